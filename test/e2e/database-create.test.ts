@@ -35,8 +35,10 @@ const accessTo = async (agent: AgentProcess, name: string): Promise<DatabaseAcce
 test("where one host cannot run it, none keeps anything, and the next try is good", async () => {
   const [first, second, third] = agents as [AgentProcess, AgentProcess, AgentProcess];
   const port = 20_000;
-  const other = createServer().listen({ host: third.address, port });
-  await once(other, "listening");
+  // Whichever three of the four are chosen, one of these is among them.
+  await using others = new AsyncDisposableStack();
+  for (const { address } of [second, third])
+    await once(others.use(createServer()).listen({ host: address, port }), "listening");
   const wish = { name: "once", copies: 3 };
   const { json } = await first.post("/muster/v1/databases", wish);
   await first.until("it is refused", async () => {
@@ -45,7 +47,7 @@ test("where one host cannot run it, none keeps anything, and the next try is goo
   });
   const listed = async () => (await second.get("/muster/v1/databases")).json.databases as unknown[];
   await second.until("nothing is left", async () => (await listed()).length === 0);
-  other.close();
+  await others.disposeAsync();
   await untilDone(second, await second.post("/muster/v1/databases", wish));
   const path = "/muster/v1/databases/sets/once?backup=false";
   await untilDone(third, await third.call(path, { method: "DELETE", auth: AUTH }));
