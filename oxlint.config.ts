@@ -48,6 +48,7 @@ export const WALLS: Walls = {
   ),
   "shared/errors": [OWN, "#shared/lib/**"],
   "shared/lib": [],
+  "shared/lib/checker.ts": TYPEBOX,
   "shared/consensus": [OWN, "#shared/membership/**", "#shared/lib/**", ...TYPEBOX],
   "shared/membership": [OWN, "#shared/consensus/**", "#shared/lib/**", ...TYPEBOX],
 

@@ -17,22 +17,12 @@ const GROWN_BYTES_MIN = 8 * 1024 * 1024;
 const HEAP_BYTES_MAX = 100 * 1024 * 1024;
 
 /**
- * Whether the heap's young generation may grow. Loading the code makes much that stays and little that dies, for which a
- * larger one is of no use, yet it would grow to 48 MiB and an idle agent would keep them. Under load it pays, so it grows then.
- */
-export function growYoungHeap(grow: boolean): void {
-  v8.setFlagsFromString(`--semi-space-growth-factor=${grow ? 2 : 1}`);
-}
-
-/**
  * Gives back, whenever there is little to do, what is not needed any more: the compiled form of code that ran once, and what the heap
  * grew by at the start or under load. An agent with little to do would otherwise keep it for hours, for it collects its garbage when
  * it makes some. It takes some hundredths of a second, and some seconds until what runs often is compiled again; a busy agent
  * is left alone, and so is one with a large heap.
  */
 export function giveBackWhenIdle(): void {
-  v8.setFlagsFromString("--expose-gc");
-  const collect = vm.runInNewContext("gc") as (options: { type: "major"; flavor: "last-resort" }) => void;
   let since = performance.eventLoopUtilization();
   let keptBytes = 0;
   setInterval(() => {
@@ -41,9 +31,17 @@ export function giveBackWhenIdle(): void {
     const bytes = heapBytes();
     if (utilization > IDLE_UTILIZATION_MAX || bytes - keptBytes < GROWN_BYTES_MIN || bytes > HEAP_BYTES_MAX)
       return;
-    collect({ type: "major", flavor: "last-resort" });
+    collector()({ type: "major", flavor: "last-resort" });
     keptBytes = heapBytes();
   }, LOOK_MS).unref();
+}
+
+/** With another flag, V8 takes no code that was compiled before, not even Node's own. So this one is set for a moment only. */
+function collector(): (options: { type: "major"; flavor: "last-resort" }) => void {
+  v8.setFlagsFromString("--expose-gc");
+  const collect = vm.runInNewContext("gc") as ReturnType<typeof collector>;
+  v8.setFlagsFromString("--no-expose-gc");
+  return collect;
 }
 
 /** What the heap takes of the machine's memory. */

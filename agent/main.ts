@@ -1,11 +1,12 @@
 import "./check-node.js";
 import { writeFileSync } from "node:fs";
+import { flushCompileCache } from "node:module";
 import { isatty } from "node:tty";
 
 import { SystemClock } from "#agent/clock/system-clock.ts";
 import { readConfig, type Config } from "#agent/config/read.ts";
 import { explainFailure } from "#agent/explain-failure.ts";
-import { giveBackWhenIdle, growYoungHeap } from "#agent/heap.ts";
+import { giveBackWhenIdle } from "#agent/heap.ts";
 import { printsToJournal } from "#agent/log/journal.ts";
 import { createLog, type RootLog } from "#agent/log/logger.ts";
 import { Notifier, NOTIFY_VARIABLES, notifySettings, tellFailure } from "#agent/systemd/notify.ts";
@@ -56,18 +57,18 @@ async function run(config: Config): Promise<number> {
   const notifier = new Notifier({ log: log.child({ part: "systemd" }), clock: new SystemClock() }, notify);
 
   try {
-    growYoungHeap(false);
     // Loaded only now: --help and a wrong configuration answer at once, and an old Node never sees libp2p.
     const { startAgent } = await import("#agent/agent.ts");
     let agent = await startAgent(config, { log });
     started.resolve(() => agent.reload());
-    growYoungHeap(true);
     giveBackWhenIdle();
     log.info({ urls: agent.urls, data_dir: config.dataDir }, "agent is ready");
     await notifier.ready(
       () => agent.summary(),
       () => agent.healthy(),
     );
+    // For the next start, where NODE_COMPILE_CACHE names a folder. Node would wait until the process ends, which a power cut does not.
+    setTimeout(flushCompileCache, 0);
     while (await Promise.race([stopAsked.then(() => false), agent.outgrown.then(() => true)])) {
       // Out of its cluster for good, the same host comes back as somebody else, so that it can join anew.
       log.info({}, "starting anew");

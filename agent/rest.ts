@@ -3,7 +3,7 @@ import type { TlsIdentity } from "#agent/api/certificate.ts";
 import { EngineAnswers } from "#agent/api/engine-answers.ts";
 import { Listeners } from "#agent/api/listeners.ts";
 import type { AgentInfo, Queries } from "#agent/api/ports.ts";
-import { createServer } from "#agent/api/server.ts";
+import { RestApi } from "#agent/api/rest-api.ts";
 import { apiCommands } from "#agent/api-commands.ts";
 import { BackupFolder } from "#agent/backup/folder.ts";
 import type { BootstrapDriver } from "#agent/bootstrap/driver.ts";
@@ -148,17 +148,13 @@ interface Served extends Entry {
   readonly certificate: CertificateKeeper;
 }
 
-function buildServer(
-  { config, clock, part, work }: Base,
-  group: Group,
-  served: Served,
-): ReturnType<typeof createServer> {
+function buildServer({ config, clock, part, work }: Base, group: Group, served: Served): RestApi {
   const { mesh, replica, cluster, logins } = group;
   const { credentials, bootstrap, departure, backups, services } = served;
   const { passwords, proofs, loginGuesses: guesses, ganetiUsers } = credentials;
   const { tokens } = proofs;
   const acting = { registry: replica, logins, voting: replica, bootstrap, departure, passwords, tokens };
-  return createServer(
+  return new RestApi(
     {
       commands: apiCommands({ ...acting, self: mesh.self }),
       queries: queriesOf(group, served, clock),

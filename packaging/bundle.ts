@@ -189,6 +189,8 @@ export async function bundle(
   for (const name of ["fence.sh", "drivers/launch.sh", "drivers/keep-output.sh", "drivers/begin.sh"])
     await copyFile(join(ROOT, "agent/instances", name), join(out, basename(name)));
   await copyFile(join(ROOT, "agent/privileged/fence-units.sh"), join(out, "fence-units.sh"));
+  // Else Node reads each file twice, to find that out.
+  await writeFile(join(out, "package.json"), '{"type": "module"}\n');
   await cp(join(ROOT, "LICENSE"), join(out, "LICENSE"));
   const modules = output.flatMap((file) => (file.type === "chunk" ? file.moduleIds : []));
   const packages = packagesOf(modules);

@@ -139,7 +139,6 @@ async function build(arch: string): Promise<{ readonly deb: string; readonly sta
   for (const file of readdirSync(dirname(lib))) {
     if (file.endsWith(".map") || file.startsWith("LICENSE")) rmSync(join(dirname(lib), file));
   }
-  writeFileSync(lib, '{"type": "module"}\n');
   const command = tree.at("usr/lib/muster/muster.js");
   writeFileSync(command, readFileSync(command, "utf8").replace(/^#!.*\n/, "")); // Started by its Node, not by itself.
   copyFileSync(join(node, "bin/node"), tree.at("usr/lib/muster/node"));

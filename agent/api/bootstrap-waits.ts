@@ -29,15 +29,16 @@ interface Deps {
  * Makes routes that tell the bootstrap's state wait for the next one. To be called before the hooks that say how fresh an answer is.
  * Beside `min_index`, `wait` is about that.
  */
-export function registerBootstrapWaits(app: FastifyInstance, deps: Deps): void {
-  const waits = new BootstrapWaits(deps);
-  app.addHook("preClose", async () => waits[Symbol.dispose]());
+export function registerBootstrapWaits(
+  app: FastifyInstance,
+  { queries, bootstrapWaits: waits }: Pick<Deps, "queries"> & { readonly bootstrapWaits: BootstrapWaits },
+): void {
   app.addHook("preHandler", (request, _reply, done) => {
     const { waitsFor } = request.routeOptions.config;
     const { wait, state } = request.query as { readonly wait?: string; readonly state?: string };
     if (waitsFor === undefined || wait === undefined) return done();
     const timeoutMs = Math.min(parseWait(wait), BOOTSTRAP_WAIT_MS_MAX);
-    const known = state ?? waitsFor(deps.queries.bootstrap.state);
+    const known = state ?? waitsFor(queries.bootstrap.state);
     request.waited = true;
     return waits
       .untilNot(known, waitsFor, { timeoutMs, signal: hangUpSignal(request), holder: holderOf(request) })
@@ -46,7 +47,7 @@ export function registerBootstrapWaits(app: FastifyInstance, deps: Deps): void {
 }
 
 /** Callers that wait for another state of the bootstrap. */
-class BootstrapWaits implements Disposable {
+export class BootstrapWaits implements Disposable {
   readonly #deps: Deps;
   readonly #releases = new Set<() => void>();
   readonly #places = new Shares(BOOTSTRAP_WAITERS_MAX);

@@ -8,11 +8,10 @@ import { createServer as createHttpsServer } from "node:https";
 import { isIP, isIPv4, isIPv6, type AddressInfo } from "node:net";
 import { Server as TlsServer } from "node:tls";
 
-import type { FastifyInstance } from "fastify";
-
 import { isLoopback, markUnixConnection } from "#agent/api/callers.ts";
 import type { TlsIdentity } from "#agent/api/certificate.ts";
 import { OpenSockets } from "#agent/api/open-sockets.ts";
+import type { RestApi } from "#agent/api/rest-api.ts";
 import { listenOnUnixSocket } from "#agent/api/unix-socket.ts";
 import { answerUnreadable } from "#agent/api/unreadable.ts";
 import type { Clock } from "#agent/ports/clock.ts";
@@ -23,7 +22,7 @@ import { HTTP_CONNECTIONS_MAX, HTTP_HEADER_BYTES_MAX } from "#shared/lib/limits.
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
 
 interface Deps {
-  readonly app: FastifyInstance;
+  readonly app: Pick<RestApi, "ready" | "routing" | "close">;
   readonly clock: Clock;
   readonly log: Log;
 }

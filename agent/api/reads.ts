@@ -30,9 +30,13 @@ declare module "fastify" {
   }
 }
 
-interface Deps {
+interface Seen {
   readonly registry: Registry;
   readonly queries: Queries;
+}
+
+interface Deps {
+  readonly registry: Registry;
   readonly clock: Clock;
 }
 
@@ -43,12 +47,8 @@ interface Deps {
  * Handlers of reads look at the registry at once, before their first `await`: it is then as of `readIndex` and `etag`, which are
  * taken in the same turn just before.
  */
-export function registerReads(app: FastifyInstance, deps: Deps): void {
-  const { registry } = deps;
-  const waiters = new ChangeWaiters(deps);
-  const reads = new Reads({ ...deps, waiters });
-  waiters.start();
-  app.addHook("preClose", async () => waiters[Symbol.dispose]());
+export function registerReads(app: FastifyInstance, deps: Seen & { readonly reads: Reads }): void {
+  const { registry, reads } = deps;
   app.decorateRequest("readIndex", null);
   app.decorateRequest("etag", null);
   app.decorateRequest("waited", false);
@@ -85,7 +85,7 @@ export function registerReads(app: FastifyInstance, deps: Deps): void {
   });
 }
 
-function sayFreshness(request: FastifyRequest, reply: FastifyReply, { registry, queries }: Deps): void {
+function sayFreshness(request: FastifyRequest, reply: FastifyReply, { registry, queries }: Seen): void {
   // From before the handler looked: the body shows at least this.
   reply.header("x-muster-index", request.readIndex);
   const { leader, ageMs } = registry.status();
@@ -95,15 +95,23 @@ function sayFreshness(request: FastifyRequest, reply: FastifyReply, { registry, 
 }
 
 /** Makes reads wait for what they wish. */
-class Reads {
+export class Reads implements Disposable {
   readonly #deps: Deps & { readonly waiters: ChangeWaiters };
   /** For callers that wait for an index or for a change. */
   readonly #waiting = new Shares(INDEX_WAITERS_MAX);
   /** For those that wait for a barrier: they are soon done. */
   readonly #proving = new Shares(INDEX_WAITERS_MAX);
 
-  constructor(deps: Deps & { readonly waiters: ChangeWaiters }) {
-    this.#deps = deps;
+  constructor({ registry, clock }: Deps) {
+    this.#deps = { registry, clock, waiters: new ChangeWaiters({ registry, clock }) };
+  }
+
+  start(): void {
+    this.#deps.waiters.start();
+  }
+
+  [Symbol.dispose](): void {
+    this.#deps.waiters[Symbol.dispose]();
   }
 
   /** Rejects with quorum_lost, index_not_reached, overloaded, not_in_cluster, or because the caller hung up. */

@@ -26,15 +26,16 @@ export class RouteTable {
 }
 
 /**
- * Fills a table from the routes that are registered from now on, and refuses those that declare no gate. Whatever answers GET answers HEAD:
+ * Fills a table from the routes that are registered from now on, and refuses those that declare no gate, or for whose paths this server is not asked. Whatever answers GET answers HEAD:
  * Node leaves the body out. Fastify would make a second route for it, with all that belongs to one.
  */
-export function collectRoutes(app: FastifyInstance): RouteTable {
+export function collectRoutes(app: FastifyInstance, owns: (path: string) => boolean): RouteTable {
   const table = new RouteTable();
   app.addHook("onRoute", (route) => {
     const { url, config } = route;
     const named = [route.method].flat();
     if (config?.gate === undefined) throw new Error(`${named.join(", ")} ${url} declares no gate`);
+    if (!owns(url)) throw new Error(`${url} is a path of another server`);
     const methods = route.method === "GET" ? ["GET", "HEAD"] : named;
     route.method = methods;
     if (config.explains !== true) table.add(methods, url);

@@ -3,141 +3,77 @@ import type { IncomingMessage } from "node:http";
 
 import Fastify, { type FastifyInstance, type FastifyRequest, LogController } from "fastify";
 
-import { LoginTokens } from "#agent/api/auth/login-tokens.ts";
-import { Verifier } from "#agent/api/auth/verifier.ts";
-import { registerBootstrapWaits } from "#agent/api/bootstrap-waits.ts";
-import { cinderDialect } from "#agent/api/dialects/cinder/index.ts";
-import { ganetiDialect } from "#agent/api/dialects/ganeti/index.ts";
-import { identityDialect } from "#agent/api/dialects/identity/index.ts";
-import { orchestratorDialect } from "#agent/api/dialects/orchestrator/index.ts";
-import { senlinDialect } from "#agent/api/dialects/senlin/index.ts";
-import { redisDialect } from "#agent/api/dialects/redis/index.ts";
-import type { Network } from "#agent/api/callers.ts";
-import { GateKeeper } from "#agent/api/gate.ts";
+import { registerBootstrapWaits, type BootstrapWaits } from "#agent/api/bootstrap-waits.ts";
+import type { GateKeeper } from "#agent/api/gate.ts";
 import { registerHangUps } from "#agent/api/hang-up.ts";
-import { History } from "#agent/api/history.ts";
+import type { History } from "#agent/api/history.ts";
 import { registerMeasure } from "#agent/api/measure.ts";
-import { ApiJobs } from "#agent/api/jobs.ts";
 import { toStrayError } from "#agent/api/native/errors.ts";
-import { nativeApi, type NativeDeps } from "#agent/api/native/index.ts";
-import { registerReads } from "#agent/api/reads.ts";
+import type { NativeDeps } from "#agent/api/native/index.ts";
+import { registerReads, type Reads } from "#agent/api/reads.ts";
 import { pathOf, registerRequestLog, RequestLog } from "#agent/api/request-log.ts";
 import { collectRoutes, type RouteTable } from "#agent/api/routes.ts";
 import { routedUrl } from "#agent/api/service-header.ts";
 import { registerJsonBodies, registerValidation } from "#agent/api/validation.ts";
 import { ErrorForms, sendError, type ToWire } from "#agent/api/wire.ts";
-import type { FileUsers, GuessLimit, Passwords, TokenSecrets } from "#agent/ports/credentials.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { HTTP_BODY_BYTES_MAX, HTTP_URL_BYTES_MAX } from "#shared/lib/limits.ts";
 
-export interface ServerDeps extends NativeDeps {
-  readonly passwords: Passwords;
-  readonly tokens: Pick<TokenSecrets, "fits">;
-  /** Of passwords at this API. */
-  readonly guesses: GuessLimit;
-  /** Users of Ganeti's remote API that this host's configuration names; absent: none. */
-  readonly ganetiUsers?: FileUsers;
-}
-
-export interface ServerOptions {
-  /** Networks, beside this host itself, that may bootstrap this agent before it is in a cluster. */
-  readonly bootstrapAllowFrom: readonly Network[];
-  /** Whether only callers on the unix socket may. Default: no. */
-  readonly bootstrapSocketOnly?: boolean;
-  /** Whether callers on this host see the bare state of its bootstrap without a login, also once it is in a cluster. Default: no. */
-  readonly bootstrapOpenStatus?: boolean;
-  /** Whether elastic clusters with policies or receivers are deleted as others are. Default: no. */
-  readonly deletesInUse?: boolean;
-  /** Whether tokens are given below `/v3` as OpenStack's Identity service does. Default: no. */
-  readonly identity?: boolean;
+/** What the servers of all dialects share. */
+export interface Common extends Pick<NativeDeps, "queries" | "registry" | "log" | "metrics"> {
+  readonly keeper: GateKeeper;
+  readonly history: History;
+  readonly reads: Reads;
+  readonly bootstrapWaits: BootstrapWaits;
 }
 
 /** Longest value of one step of a path. */
 const PARAM_CHARS_MAX = 1024;
 
-/** Longest that a login waits for users and passwords that this agent does not know yet; an election takes less. Milliseconds. */
-const CATCH_UP_MS_MAX = 3000;
-
-/**
- * The REST API of one agent: every dialect and the native API behind one gate. It listens nowhere by itself; see
- * listeners.ts. A route without a gate makes `ready()` reject.
- */
-export function createServer(deps: ServerDeps, options: ServerOptions): FastifyInstance {
-  const { queries, registry, clock, passwords, guesses } = deps;
+/** A server without routes, with all that each request passes on its way to one. `owns`: the paths for which it is asked. */
+export function createServer(common: Common, owns: (path: string) => boolean): FastifyInstance {
+  const { keeper, log } = common;
   const forms = new ErrorForms();
   const formOf = (request: FastifyRequest): ToWire => forms.of(pathOf(request.url))?.toWire ?? toStrayError;
   const app = Fastify({
-    loggerInstance: new RequestLog(() => deps.log),
+    loggerInstance: new RequestLog(() => log),
     logController: new LogController({ disableRequestLogging: true, requestIdLogLabel: "request" }),
     genReqId: requestId,
     bodyLimit: HTTP_BODY_BYTES_MAX,
     return503OnClosing: false,
     exposeHeadRoutes: false, // agent/api/routes.ts sees to it.
-    rewriteUrl: ({ url = "/", headers }) => routedUrl({ url: withSingleSlashes(url), headers }),
+    rewriteUrl: urlOf,
     routerOptions: { ignoreTrailingSlash: true, maxParamLength: PARAM_CHARS_MAX },
     // URLs that cannot be read reach no route and no hook.
     frameworkErrors: (error, request, reply) => void sendError(request, reply, formOf(request), error),
   }) as unknown as FastifyInstance; // The exact type of the logger is nobody's business.
   app.decorate("errorForms", forms);
-  app.decorate("history", new History(deps));
-  app.decorateRequest("principal", null);
-
-  const catchUp = async (): Promise<void> => {
-    await registry.readBarrier({ timeoutMs: CATCH_UP_MS_MAX }).catch(() => undefined);
-  };
-  const verifier = new Verifier({
-    clock,
-    passwords,
-    guesses,
-    users: () => registry.state.users,
-    catchUp,
-  });
-  const fileUsers = deps.ganetiUsers === undefined ? {} : { ganeti: deps.ganetiUsers };
-  const leaderAheadMs = (): number => {
-    const { leader } = queries.status();
-    return (leader === null ? null : queries.membership.view(leader).clockOffsetMs) ?? 0;
-  };
-  const tokens = new LoginTokens({
-    clock,
-    secrets: deps.tokens,
-    guesses,
-    verifier,
-    registry,
-    catchUp,
-    leaderAheadMs,
-  });
-  const keeper = new GateKeeper({ queries, registry, verifier, tokens, fileUsers }, options);
+  app.decorate("history", common.history);
   app.decorate("keeper", keeper);
-  const routes = collectRoutes(app);
-  const jobs = new ApiJobs({ ...deps, membership: deps.queries.membership });
-  jobs.start();
-  app.addHook("preClose", async () => jobs[Symbol.dispose]());
+  app.decorateRequest("principal", null);
+  const routes = collectRoutes(app, owns);
 
   registerHangUps(app);
   registerValidation(app);
   registerJsonBodies(app);
   registerHeaders(app);
   registerGate(app, keeper);
-  registerBootstrapWaits(app, { queries, clock });
-  registerReads(app, { registry, queries, clock });
-  registerRequestLog(app, deps.log);
-  registerMeasure(app, deps.metrics);
+  registerBootstrapWaits(app, common);
+  registerReads(app, common);
+  registerRequestLog(app, log);
+  registerMeasure(app, common.metrics);
 
   app.setErrorHandler((error, request, reply) => sendError(request, reply, formOf(request), error));
   app.setNotFoundHandler(async (request, reply) => {
     const error = await missing(request, forms, routes, keeper);
     return sendError(request, reply, formOf(request), error);
   });
-
-  void app.register(redisDialect, { ...deps, jobs });
-  void app.register(orchestratorDialect, deps);
-  void app.register(ganetiDialect, { ...deps, jobs });
-  const { identity = false, deletesInUse = false } = options;
-  void app.register(cinderDialect, { ...deps, identity });
-  if (identity) void app.register(identityDialect, deps);
-  void app.register(senlinDialect, { ...deps, jobs, deletesInUse });
-  void app.register(nativeApi, { ...deps, jobs });
   return app;
+}
+
+/** The URL by which a request is routed. */
+export function urlOf({ url = "/", headers }: Pick<IncomingMessage, "url" | "headers">): string {
+  return routedUrl({ url: withSingleSlashes(url), headers });
 }
 
 /** A base URL that ends with a slash makes `//v1/bootstrap` of a path. */

@@ -29,12 +29,13 @@ const COMMON = {
  * headers only, where everything is text; in a body a wrong type is the caller's error.
  */
 export function registerValidation(app: FastifyInstance): void {
-  const strict = new Ajv({ ...COMMON, coerceTypes: false });
-  const coercing = new Ajv({ ...COMMON, coerceTypes: "array" });
+  let strict: Ajv | undefined;
+  let coercing: Ajv | undefined;
   app.setValidatorCompiler(({ schema, httpPart, url }) =>
     onFirstUse(() => {
-      if (httpPart !== "body") return coercing.compile(schema as object);
-      const check = strict.compile(schema as object);
+      if (httpPart !== "body")
+        return (coercing ??= new Ajv({ ...COMMON, coerceTypes: "array" })).compile(schema as object);
+      const check = (strict ??= new Ajv({ ...COMMON, coerceTypes: false })).compile(schema as object);
       return FROM_TEMPLATES.test(url) ? withoutNothing(check, { texts: BOOTSTRAP.test(url) }) : check;
     }),
   );

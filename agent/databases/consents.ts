@@ -1,7 +1,7 @@
 import { Type } from "typebox";
-import { Compile } from "typebox/compile";
 
 import type { Transport } from "#agent/ports/transport.ts";
+import { checkerOf } from "#shared/lib/checker.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
 const METHOD = "engines.consent";
@@ -11,8 +11,8 @@ const ANSWER_MS_MAX = 1000;
 /** Whether the master of that term may go on although it hears no majority: asked for one other database of its set. */
 export const Question = Type.Object({ node: Type.String(), replicaset: Type.String(), term: Type.Integer() });
 export type Question = Type.Static<typeof Question>;
-const questions = Compile(Question);
-const answers = Compile(Type.Object({ agrees: Type.Boolean() }));
+const questions = checkerOf(Question);
+const answers = checkerOf(Type.Object({ agrees: Type.Boolean() }));
 
 /** Asks the agents of other hosts whether a master may go on, and answers them. See shared/databases/consent.ts. */
 export class MeshConsents {

@@ -1,9 +1,9 @@
 import { Type } from "typebox";
-import { Compile } from "typebox/compile";
 
 import type { EngineCfg, EngineFault, EngineJudges, EngineReports } from "#agent/ports/engines.ts";
 import type { Transport, Wire } from "#agent/ports/transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { checkerOf } from "#shared/lib/checker.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { EngineStatus } from "#shared/model/engines.ts";
 import { ENGINES_PER_HOST_MAX } from "#shared/registry/limits.ts";
@@ -14,15 +14,15 @@ const JUDGE = "engines.judge";
 const ANSWER_MS_MAX = 4000;
 
 const Answer = Type.Object({ engines: Type.Array(EngineStatus, { maxItems: ENGINES_PER_HOST_MAX }) });
-const answers = Compile(Answer);
-const Wanted = Compile(
+const answers = checkerOf(Answer);
+const Wanted = checkerOf(
   Type.Object({
     cfgs: Type.Array(Type.Object({ uuid: Type.String(), cfg: Type.Record(Type.String(), Type.Unknown()) }), {
       maxItems: ENGINES_PER_HOST_MAX,
     }),
   }),
 );
-const Judged = Compile(
+const Judged = checkerOf(
   Type.Object({
     faults: Type.Array(Type.Object({ uuid: Type.String(), reason: Type.String() }), {
       maxItems: ENGINES_PER_HOST_MAX,

@@ -3,7 +3,6 @@ import { readFile, rename, rm, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 
 import { Type, type Static } from "typebox";
-import { Compile } from "typebox/compile";
 
 import { syncFolder } from "#agent/files/whole-file.ts";
 import type { Clock } from "#agent/ports/clock.ts";
@@ -12,6 +11,7 @@ import type { Transport } from "#agent/ports/transport.ts";
 import type { SystemUser } from "#agent/supervision/users.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { EXPORT, IMPORT } from "#shared/instances/work.ts";
+import { checkerOf } from "#shared/lib/checker.ts";
 import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { ARRIVED, pack, type Packing } from "./archive.ts";
@@ -46,9 +46,9 @@ const Question = Type.Intersect([
     piece: Type.Integer({ minimum: 0 }),
   }),
 ]);
-const question = Compile(Question);
+const question = checkerOf(Question);
 const Answer = Type.Object({ data: Type.String(), last: Type.Boolean() });
-const answer = Compile(Answer);
+const answer = checkerOf(Answer);
 
 interface Deps {
   readonly registry: Pick<Registry, "state" | "readBarrier">;

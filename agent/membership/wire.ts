@@ -1,7 +1,7 @@
 import { Type, type Static, type TSchema } from "typebox";
-import { Compile } from "typebox/compile";
 import { Value } from "typebox/value";
 
+import { checkerOf } from "#shared/lib/checker.ts";
 import { CLOSED_PORTS_MAX, HOST_ADDRESSES_MAX, MEMBERS_MAX } from "#shared/lib/limits.ts";
 import { BucketNumbers, Fingerprint, Fingerprints, SwimMessage } from "#shared/membership/messages.ts";
 import { ClosedPort } from "#shared/model/closed-port.ts";
@@ -24,7 +24,7 @@ const SwimFrame = Type.Object({
   clock: Type.Optional(Type.Tuple([Type.Number(), Type.Number()])),
 });
 export type SwimFrame = Static<typeof SwimFrame>;
-export const swimFrame = Compile(SwimFrame);
+export const swimFrame = checkerOf(SwimFrame);
 
 /** Order of one host's reports: starts of its agent, then count since. */
 export const Version = Type.Tuple([Count, Count]);
@@ -32,7 +32,7 @@ export type Version = Static<typeof Version>;
 
 /** Body of topic `facts.compare`: "our tables of versions differ; these are the fingerprints of mine." */
 const FactsCompare = Type.Object({ table: Fingerprints });
-export const factsCompare = Compile(FactsCompare);
+export const factsCompare = checkerOf(FactsCompare);
 
 /** Body of topic `facts.digest`: which report of each host the sender has. */
 const FactsDigest = Type.Object({
@@ -41,11 +41,11 @@ const FactsDigest = Type.Object({
   buckets: BucketNumbers,
 });
 export type FactsDigest = Static<typeof FactsDigest>;
-export const factsDigest = Compile(FactsDigest);
+export const factsDigest = checkerOf(FactsDigest);
 
 /** Request `facts.pull`. */
 const FactsPull = Type.Object({ peers: Type.Array(Peer, { maxItems: MEMBERS_MAX }) });
-export const factsPull = Compile(FactsPull);
+export const factsPull = checkerOf(FactsPull);
 
 const Urls = Type.Array(Type.String({ maxLength: 512 }), { maxItems: HOST_ADDRESSES_MAX });
 
@@ -66,7 +66,7 @@ const FactsRecord = Type.Object({
 });
 export type FactsRecord = Static<typeof FactsRecord>;
 /** One host's report with its version. Each is judged by itself, so that one bad one does not cost the others. */
-export const factsRecord = Compile(FactsRecord);
+export const factsRecord = checkerOf(FactsRecord);
 
 /**
  * A report as far as this program knows it: hosts with a newer one may run, offer or watch what is of no kind known here, and that alone is left out.
@@ -96,4 +96,4 @@ function knownPart(schema: TSchema, value: unknown): unknown {
 
 /** Answer to `facts.pull`: as many of the wanted records as fit into a batch. */
 const FactsBatch = Type.Object({ records: Type.Array(Type.Unknown(), { maxItems: MEMBERS_MAX }) });
-export const factsBatch = Compile(FactsBatch);
+export const factsBatch = checkerOf(FactsBatch);

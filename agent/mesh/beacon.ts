@@ -1,10 +1,10 @@
 import type { Log } from "#agent/ports/log.ts";
+import { checkerOf } from "#shared/lib/checker.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { Search } from "./finder.ts";
 import { createSocket, type RemoteInfo, type Socket } from "node:dgram";
 import { once } from "node:events";
 import { Type } from "typebox";
-import { Compile } from "typebox/compile";
 
 /** Administratively scoped (RFC 2365, section 6.1): routers do not pass it on. */
 const GROUP = "239.255.94.44";
@@ -14,7 +14,7 @@ const PORT = 9444;
 const HOPS = 1;
 const BYTES_MAX = 512;
 
-const telling = Compile(
+const telling = checkerOf(
   Type.Object({
     muster: Type.Literal(1),
     peer: Type.String({ minLength: 1, maxLength: 128 }),

@@ -1,7 +1,7 @@
 import { type Static, Type } from "typebox";
 import type { Hello, Wire } from "#agent/ports/transport.ts";
+import { checkerOf } from "#shared/lib/checker.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
-import { Compile } from "typebox/compile";
 import { AppError, isErrorKind } from "#shared/errors/app-error.ts";
 import { HOST_ADDRESSES_MAX } from "#shared/lib/limits.ts";
 
@@ -64,7 +64,7 @@ export type Envelope =
   /** The request of that id is no longer waited for. */
   | { readonly c: number };
 
-const Handshake = Compile(
+const Handshake = checkerOf(
   Type.Union([
     Type.Object({ hello: WireHello }),
     Type.Object({ go: Type.Literal(1) }),

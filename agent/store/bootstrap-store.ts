@@ -1,6 +1,6 @@
-import { Compile } from "typebox/compile";
 import { Type } from "typebox";
 
+import { checkerOf } from "#shared/lib/checker.ts";
 import type { CountedWrites } from "./counted-writes.ts";
 import { KEYS } from "./keys.ts";
 import { openJson, sealRecord, type Checker } from "./record.ts";
@@ -40,7 +40,7 @@ const recovery = Type.Optional(
 );
 
 /** The states of shared/bootstrap/machine.ts, as they lie on disk. */
-const StateRecord = Compile(
+const StateRecord = checkerOf(
   Type.Union([
     Type.Object({
       name: Type.Literal("idle"),

@@ -1,8 +1,8 @@
 import { randomBytes } from "node:crypto";
 
-import { Compile } from "typebox/compile";
 import { Type } from "typebox";
 
+import { checkerOf } from "#shared/lib/checker.ts";
 import { damageIn, type Database, type Step } from "./database.ts";
 import { bytesOf, Journal, JOURNALED_BYTES_MAX, type Life } from "./journal.ts";
 import { KEYS, numberIn, numbered, under } from "./keys.ts";
@@ -32,7 +32,7 @@ const AHEAD_BYTES = 128 * 1024;
 /** … and with so many, writers wait for it. */
 const AHEAD_BYTES_MAX = 1024 * 1024;
 
-const LifeRecord = Compile(
+const LifeRecord = checkerOf(
   Type.Object({ number: Type.Integer({ minimum: 1 }), key: Type.String({ pattern: "^[0-9a-f]{16}$" }) }),
 );
 

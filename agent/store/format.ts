@@ -1,6 +1,6 @@
-import { Compile } from "typebox/compile";
 import { Type } from "typebox";
 
+import { checkerOf } from "#shared/lib/checker.ts";
 import type { Database } from "./database.ts";
 import { chainEntries } from "./format-2.ts";
 import { retireMark } from "./format-3.ts";
@@ -31,7 +31,7 @@ const MIGRATIONS: readonly Migration[] = [
   { from: 2, run: retireMark },
 ];
 
-const FormatRecord = Compile(Type.Object({ format: Type.Integer({ minimum: 1 }) }));
+const FormatRecord = checkerOf(Type.Object({ format: Type.Integer({ minimum: 1 }) }));
 
 /**
  * Brings the database to the layout of this program. True when it changed an older one: the database must then be opened

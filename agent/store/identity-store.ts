@@ -1,8 +1,8 @@
 import { randomUUID } from "node:crypto";
 
-import { Compile } from "typebox/compile";
 import { Type, type Static } from "typebox";
 
+import { checkerOf } from "#shared/lib/checker.ts";
 import type { CountedWrites } from "./counted-writes.ts";
 import { KEYS } from "./keys.ts";
 import { openJson, sealRecord } from "./record.ts";
@@ -19,9 +19,9 @@ const Host = Type.Object({
   peer: Type.Optional(Type.String({ minLength: 1 })),
 });
 type Host = Static<typeof Host>;
-const HostRecord = Compile(Host);
+const HostRecord = checkerOf(Host);
 
-const ClusterRecord = Compile(
+const ClusterRecord = checkerOf(
   Type.Object({
     clusterId: Type.String({ minLength: 1 }),
     incarnation: Type.Integer({ minimum: 1 }),

@@ -1,6 +1,6 @@
-import { Compile } from "typebox/compile";
 import { Type, type Static } from "typebox";
 
+import { checkerOf } from "#shared/lib/checker.ts";
 import type { CountedWrites } from "./counted-writes.ts";
 import type { Database, Step, View } from "./database.ts";
 import { CHAIN_START, checkLink, indexOf, readEntry, sealEntry, type LinkedEntry } from "./entry-record.ts";
@@ -13,7 +13,7 @@ import type { HardState } from "#shared/consensus/ready.ts";
 import { assert } from "#shared/lib/assert.ts";
 
 const Count = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
-const HardStateRecord = Compile(
+const HardStateRecord = checkerOf(
   Type.Object({ term: Count, vote: Type.Union([Type.String(), Type.Null()]), commit: Count }),
 );
 const FRESH: HardState = { term: 0, vote: null, commit: 0 };
@@ -21,7 +21,7 @@ const FRESH: HardState = { term: 0, vote: null, commit: 0 };
 const Anchor = Type.Object({ index: Count, hash: Type.String({ pattern: "^[0-9a-f]{8}$" }) });
 /** What the retained entries follow: the last one that was forgotten, or nothing (CHAIN_START) where a log began. */
 type Anchor = Static<typeof Anchor>;
-const AnchorRecord = Compile(Anchor);
+const AnchorRecord = checkerOf(Anchor);
 
 /** Bytes read from the disk in one go, and entries. */
 const READ_BYTES = 1024 * 1024;

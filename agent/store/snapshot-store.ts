@@ -2,9 +2,9 @@ import { createHash } from "node:crypto";
 import { promisify } from "node:util";
 import { crc32, zstdCompress, zstdDecompress } from "node:zlib";
 
-import { Compile } from "typebox/compile";
 import { Type, type Static } from "typebox";
 
+import { checkerOf } from "#shared/lib/checker.ts";
 import type { CountedWrites } from "./counted-writes.ts";
 import { KEYS, numberIn, numbered, under } from "./keys.ts";
 import { REJOIN_ADVICE, openJson, sealRecord } from "./record.ts";
@@ -31,7 +31,7 @@ const Head = Type.Object({
   crcs: Type.Optional(Type.Array(Type.Integer({ minimum: 0 }))),
 });
 type Head = Static<typeof Head>;
-const HeadRecord = Compile(Head);
+const HeadRecord = checkerOf(Head);
 
 // Off the main thread: a state of many megabytes takes long enough to delay a heartbeat. One job at a time, so that
 // three of the pool's four threads stay free for the log.

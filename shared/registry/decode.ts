@@ -1,7 +1,7 @@
 import type { TSchema } from "typebox";
-import { Compile, type Validator } from "typebox/compile";
 
 import type { BadField } from "#shared/errors/kinds.ts";
+import { checkerOf, type Checker } from "#shared/lib/checker.ts";
 import { nestsDeeperThan } from "#shared/lib/depth.ts";
 import { RULES, ruleOf, type Command } from "#shared/registry/commands.ts";
 import { Envelope } from "#shared/registry/envelope.ts";
@@ -22,9 +22,9 @@ export type Decoded =
   /** From a newer version: it may mean something, so skipping it would make this agent differ from the others. */
   | { readonly kind: "unknown"; readonly envelope: Envelope | null; readonly name: string };
 
-const envelopeValidator = Compile(Envelope);
+const envelopeValidator = checkerOf(Envelope);
 /** Made when a command is first read: most agents never see most of them, and all together take a fifth of the agent's start. */
-const commandValidators = new Map<string, Validator>();
+const commandValidators = new Map<string, Checker>();
 /** Commands that got fields later; all others need no look. */
 const LATER_FIELDS = new Map(
   Object.entries(RULES)
@@ -83,10 +83,10 @@ export function decodeCommand(data: string, level: number): Decoded {
   return { kind: "command", envelope, command, rule };
 }
 
-function validatorOf(type: string, { body }: Pick<Rule, "body">): Validator {
+function validatorOf(type: string, { body }: Pick<Rule, "body">): Checker {
   const known = commandValidators.get(type);
   if (known !== undefined) return known;
-  const made = Compile(body);
+  const made = checkerOf(body);
   commandValidators.set(type, made);
   return made;
 }
@@ -141,7 +141,7 @@ function typeOf(command: unknown): string | null {
   return typeof command.type === "string" ? command.type : null;
 }
 
-function firstError(validator: Validator, value: unknown, root: string): BadField {
+function firstError(validator: Checker, value: unknown, root: string): BadField {
   const error = validator.Errors(value)[0];
   if (error === undefined) return { field: root, rule: "is not valid" };
   return { field: root + error.instancePath.replaceAll("/", "."), rule: error.message };

@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
-import { Compile, type Validator } from "typebox/compile";
 
+import { checkerOf, type Checker } from "#shared/lib/checker.ts";
 import { byText, canonicalJson } from "#shared/lib/order.ts";
 import { finish, sortedInSteps, type Steps } from "#shared/lib/steps.ts";
 import { epochMs } from "#shared/lib/time.ts";
@@ -77,9 +77,9 @@ const Snapshot = Type.Object({
 });
 type Snapshot = Static<typeof Snapshot>;
 
-const HEAD = Compile(Type.Omit(Snapshot, ["versions"]));
+const HEAD = checkerOf(Type.Omit(Snapshot, ["versions"]));
 /** Made with the first record of each kind. */
-const RECORDS = new Map<TableName, Validator>();
+const RECORDS = new Map<TableName, Checker>();
 
 /** The state as versioned text. Equal states give equal text, however they came about. Holds password verifiers and logins. */
 export function encodeState(state: Readonly<RegistryState>): string {
@@ -295,7 +295,7 @@ function* readCollection(
   }
   const records = snapshot[name];
   if (!Array.isArray(records)) throw new Error(`the snapshot is damaged: /${name} must be array`);
-  const validator = RECORDS.get(name) ?? Compile(table.record);
+  const validator = RECORDS.get(name) ?? checkerOf(table.record);
   RECORDS.set(name, validator);
   const into = recordsOf(state, name);
   for (const [i, record] of records.entries()) {
@@ -361,7 +361,7 @@ function* parsedByLine(text: string): Steps<unknown> {
 
 const COMMA = ",".charCodeAt(0);
 
-function damaged(validator: Validator, value: unknown, root: string): Error {
+function damaged(validator: Checker, value: unknown, root: string): Error {
   const error = validator.Errors(value)[0];
   const where = `${root}${error?.instancePath ?? ""}`;
   return new Error(

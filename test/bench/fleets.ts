@@ -1,8 +1,10 @@
 import { formCluster, type AgentProcess, type TestFleet } from "#test/support/agents.ts";
 import { read } from "#test/tidy/files.ts";
 
-/** What systemd/muster.service sets: it changes how much memory an agent keeps. */
-export const AS_THE_UNIT = environmentOf(read("systemd/muster.service"));
+/** What systemd/muster.service sets: it changes how fast an agent starts, and how much memory it keeps. `compiled`: the folder for compiled code. */
+export function asTheUnit(compiled: string): Record<string, string> {
+  return { ...environmentOf(read("systemd/muster.service")), NODE_COMPILE_CACHE: compiled };
+}
 
 /** The variables of a unit's `Environment=` lines; none of ours has a space in it. */
 function environmentOf(unit: string): Record<string, string> {

@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { AS_THE_UNIT, startedIn } from "#test/bench/fleets.ts";
+import { asTheUnit, startedIn } from "#test/bench/fleets.ts";
 import { cpuSeconds } from "#test/bench/processes.ts";
 import type { Report } from "#test/bench/report.ts";
 import { SerfCluster } from "#test/bench/serf.ts";
@@ -49,7 +49,7 @@ export async function largeClusters(report: Report, sizes: readonly number[]): P
       await using serf = new SerfCluster(size, there);
       await measure(report, serf, size, there);
     }
-    await using muster = await MusterCrowd.start(size, bundle.main, there);
+    await using muster = await MusterCrowd.start(size, bundle, there);
     await measure(report, muster, size, there);
   }
 }
@@ -133,8 +133,12 @@ class MusterCrowd implements Crowd {
     this.#fleet = fleet;
   }
 
-  static async start(size: number, main: string, elsewhere: readonly string[]): Promise<MusterCrowd> {
-    const fleet = await TestFleet.create({ main, env: AS_THE_UNIT, elsewhere });
+  static async start(
+    size: number,
+    { main, compiled }: Bundle,
+    elsewhere: readonly string[],
+  ): Promise<MusterCrowd> {
+    const fleet = await TestFleet.create({ main, env: asTheUnit(compiled), elsewhere });
     await startedIn(fleet, size);
     return new MusterCrowd(fleet);
   }

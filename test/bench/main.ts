@@ -15,7 +15,7 @@ import { forwarding } from "#test/bench/forwarding.ts";
 import { formation } from "#test/bench/formation.ts";
 import { ganeti } from "#test/bench/ganeti.ts";
 import { idle } from "#test/bench/idle.ts";
-import { AS_THE_UNIT, largeCluster } from "#test/bench/fleets.ts";
+import { asTheUnit, largeCluster } from "#test/bench/fleets.ts";
 import { inProcess } from "#test/bench/in-process.ts";
 import { jobs } from "#test/bench/jobs.ts";
 import { largeClusters } from "#test/bench/large-clusters.ts";
@@ -48,7 +48,7 @@ const report = new Report();
 
 async function withFleet(measure: (fleet: TestFleet) => Promise<void>): Promise<void> {
   await using bundle = await Bundle.make();
-  await using fleet = await TestFleet.create({ main: bundle.main, env: AS_THE_UNIT });
+  await using fleet = await TestFleet.create({ main: bundle.main, env: asTheUnit(bundle.compiled) });
   await measure(fleet);
 }
 

@@ -25,6 +25,11 @@ export class Bundle implements AsyncDisposable {
     return join(this.dir, "main.js");
   }
 
+  /** For NODE_COMPILE_CACHE, which the unit sets. */
+  get compiled(): string {
+    return join(this.dir, "compiled");
+  }
+
   /** The command. */
   get muster(): string {
     return join(this.dir, "muster.js");

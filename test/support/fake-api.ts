@@ -1,11 +1,9 @@
 import { GuessLine } from "#agent/credentials/guess-line.ts";
 import { joinProofs } from "#agent/credentials/join-proofs.ts";
-import type { FastifyInstance } from "fastify";
-
 import type { AgentInfo, WriteContext } from "#agent/api/ports.ts";
 import { packBackup } from "#agent/backup/form.ts";
 import { AgentMetrics } from "#agent/metrics/agent-metrics.ts";
-import { createServer, type ServerDeps, type ServerOptions } from "#agent/api/server.ts";
+import type { RestApiDeps, RestApiOptions } from "#agent/api/rest-api.ts";
 import type { Yielded } from "#agent/ports/bootstrap.ts";
 import type { BackupHealth } from "#agent/ports/backup.ts";
 import type { Split } from "#shared/bootstrap/split.ts";
@@ -15,6 +13,7 @@ import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 import type { EngineStatus } from "#shared/model/engines.ts";
 import type { HostFacts } from "#shared/model/hardware.ts";
 import type { NewMember } from "#shared/registry/records/member.ts";
+import { CalledApi } from "#test/support/called-api.ts";
 import { CLEAR_LOGINS } from "#test/support/clear-logins.ts";
 import { FakeBootstrap } from "#test/support/fake-bootstrap.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
@@ -144,14 +143,14 @@ export class FakeApi implements AsyncDisposable {
   backups: BackupHealth = { lastSuccessAt: null, failures: 0, failure: null };
   /** What comes of giving way to it. */
   yielded: Yielded | null = null;
-  readonly app: FastifyInstance;
+  readonly app: CalledApi;
 
   constructor(
-    options: Partial<ServerOptions> = {},
-    { services = NO_SERVICES, ...deps }: Partial<Pick<ServerDeps, "ganetiUsers" | "services">> = {},
+    options: Partial<RestApiOptions> = {},
+    { services = NO_SERVICES, ...deps }: Partial<Pick<RestApiDeps, "ganetiUsers" | "services">> = {},
   ) {
     const { registry, bootstrap, inventory, membership, agent, clock, log, passwords } = this;
-    this.app = createServer(
+    this.app = new CalledApi(
       {
         registry,
         bootstrap,

@@ -1,8 +1,8 @@
 import { Type } from "typebox";
-import { Compile } from "typebox/compile";
 
 import type { DatabaseBackups, FoundBackup, SetBackupTold } from "#agent/ports/database-backups.ts";
 import type { Transport, Wire } from "#agent/ports/transport.ts";
+import { checkerOf } from "#shared/lib/checker.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { DatabaseBackup } from "#shared/model/database-backups.ts";
@@ -17,14 +17,14 @@ const ANSWER_MS_MAX = 4000;
 const BACKUPS_MAX = 2000;
 
 const Head = Type.Omit(DatabaseBackup, ["files"]);
-const answers = Compile(Type.Object({ backups: Type.Array(Head, { maxItems: BACKUPS_MAX }) }));
+const answers = checkerOf(Type.Object({ backups: Type.Array(Head, { maxItems: BACKUPS_MAX }) }));
 
 const { id: BackupId, files: Files } = DatabaseBackup.properties;
-const questions = Compile(
+const questions = checkerOf(
   Type.Object({ id: BackupId, file: Files.items.properties.name, at: Type.Integer({ minimum: 0 }) }),
 );
 /** In Base64. */
-const pieces = Compile(Type.Object({ piece: Type.String() }));
+const pieces = checkerOf(Type.Object({ piece: Type.String() }));
 
 /** What an agent serves of backups. */
 interface Served {

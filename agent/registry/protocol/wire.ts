@@ -1,9 +1,9 @@
 import { Type, type Static } from "typebox";
-import { Compile } from "typebox/compile";
 
 import type { Wire } from "#agent/ports/transport.ts";
 import { Entry, Message, SnapshotMeta } from "#shared/consensus/messages.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { checkerOf } from "#shared/lib/checker.ts";
 import { FORWARDED_COMMANDS_MAX, PULL_WAIT_MS_MAX, SNAPSHOT_BYTES_MAX } from "#shared/lib/limits.ts";
 import { Envelope } from "#shared/registry/envelope.ts";
 
@@ -92,21 +92,21 @@ const RoomAnswer = Type.Object({ room: Type.Boolean() });
 
 /** One compiled check for each shape. */
 export const check = {
-  message: Compile(Message),
-  proposeRequest: Compile(ProposeRequest),
-  proposeAnswer: Compile(ProposeAnswer),
-  pullRequest: Compile(PullRequest),
-  pullAnswer: Compile(PullAnswer),
-  readIndexRequest: Compile(ReadIndexRequest),
-  readIndexAnswer: Compile(ReadIndexAnswer),
-  snapshotRequest: Compile(SnapshotRequest),
-  snapshotPiece: Compile(SnapshotPiece),
-  stateQuestion: Compile(StateQuestion),
-  stateAnswer: Compile(StateAnswer),
-  roomAnswer: Compile(RoomAnswer),
-  leadRequest: Compile(LeadRequest),
-  voteOutRequest: Compile(VoteOutRequest),
-  votingAnswer: Compile(VotingAnswer),
+  message: checkerOf(Message),
+  proposeRequest: checkerOf(ProposeRequest),
+  proposeAnswer: checkerOf(ProposeAnswer),
+  pullRequest: checkerOf(PullRequest),
+  pullAnswer: checkerOf(PullAnswer),
+  readIndexRequest: checkerOf(ReadIndexRequest),
+  readIndexAnswer: checkerOf(ReadIndexAnswer),
+  snapshotRequest: checkerOf(SnapshotRequest),
+  snapshotPiece: checkerOf(SnapshotPiece),
+  stateQuestion: checkerOf(StateQuestion),
+  stateAnswer: checkerOf(StateAnswer),
+  roomAnswer: checkerOf(RoomAnswer),
+  leadRequest: checkerOf(LeadRequest),
+  voteOutRequest: checkerOf(VoteOutRequest),
+  votingAnswer: checkerOf(VotingAnswer),
 };
 
 interface Checker<T> {

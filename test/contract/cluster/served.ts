@@ -3,11 +3,10 @@ import { joinProofs } from "#agent/credentials/join-proofs.ts";
 import { once } from "node:events";
 import { request as httpRequest, type IncomingMessage } from "node:http";
 
-import type { FastifyInstance, InjectOptions, LightMyRequestResponse } from "fastify";
-
+import type { InjectOptions, LightMyRequestResponse } from "fastify";
 import { Listeners } from "#agent/api/listeners.ts";
-import { createServer } from "#agent/api/server.ts";
 import { epochMs } from "#shared/lib/time.ts";
+import { CalledApi } from "#test/support/called-api.ts";
 import { CLEAR_LOGINS } from "#test/support/clear-logins.ts";
 import { seedFacts } from "#test/support/fake-api.ts";
 import { FakeBootstrap } from "#test/support/fake-bootstrap.ts";
@@ -31,7 +30,7 @@ class AnyPassword extends FakePasswords {
 /** The real server over one real replica. It ends with the life of its replica, as in one process. */
 export class Served {
   readonly host: Host;
-  readonly app: FastifyInstance;
+  readonly app: CalledApi;
   readonly membership: FakeMembership;
   readonly #listeners: Listeners;
   readonly #replicas: Replicas;
@@ -71,7 +70,7 @@ export class Served {
       logins: CLEAR_LOGINS,
       split: () => null,
     };
-    this.app = createServer(
+    this.app = new CalledApi(
       {
         registry: replica,
         commands: commandsOver(replica),

@@ -7,13 +7,13 @@ import type { InjectOptions } from "fastify";
 import type { FoundBackup } from "#agent/ports/database-backups.ts";
 import { EngineAnswers } from "#agent/api/engine-answers.ts";
 import type { ApiDeps, Queries } from "#agent/api/ports.ts";
-import { createServer } from "#agent/api/server.ts";
 import type { Metrics } from "#agent/ports/metrics.ts";
 import type { EngineCfg, EngineFault } from "#agent/ports/engines.ts";
 import type { BootstrapState } from "#shared/bootstrap/machine.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import type { EngineStatus } from "#shared/model/engines.ts";
+import { CalledApi } from "#test/support/called-api.ts";
 import { FakeBootstrap } from "#test/support/fake-bootstrap.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { FakePasswords } from "#test/support/fake-passwords.ts";
@@ -62,7 +62,7 @@ export class Orchestrator {
   /** What hosts say of their databases; null: nothing, for ever. */
   readonly databases = new Map<string, readonly EngineStatus[] | null>();
   readonly #passwords = new FakePasswords();
-  readonly #app = createServer(
+  readonly #app = new CalledApi(
     {
       ...this.#deps(),
       passwords: this.#passwords,

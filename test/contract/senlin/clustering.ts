@@ -2,7 +2,7 @@ import type { LightMyRequestResponse } from "fastify";
 
 import { ElasticClusters } from "#agent/duties/elastic-clusters.ts";
 import { Jobs } from "#agent/duties/jobs.ts";
-import type { ServerOptions } from "#agent/api/server.ts";
+import type { RestApiOptions } from "#agent/api/rest-api.ts";
 import { farewells } from "#agent/jobs/farewells.ts";
 import { HostTasks } from "#agent/jobs/host-tasks.ts";
 import type { Network } from "#agent/jobs/open-addresses.ts";
@@ -41,7 +41,7 @@ export class Clustering extends FakeApi {
     webhooksTo = [],
     level = 3,
     ...options
-  }: Partial<ServerOptions> & {
+  }: Partial<RestApiOptions> & {
     readonly webhooksTo?: readonly Network[];
     readonly level?: 2 | 3;
   } = {}): Promise<Clustering> {

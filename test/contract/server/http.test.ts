@@ -1,5 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
+import { READS_REGISTRY } from "#agent/api/gate.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { HTTP_BODY_BYTES_MAX, HTTP_URL_BYTES_MAX } from "#shared/lib/limits.ts";
 import { ADMIN, FakeApi, SELF_PEER } from "#test/support/fake-api.ts";
@@ -279,8 +280,24 @@ describe("limits and forms", () => {
     expect(api.log.matching("request").map(({ level }) => level)).toEqual(["debug", "debug"]);
   });
 
-  test("a route without a gate stops the server", () => {
-    expect(() => api.app.get("/forgotten", async () => "x")).toThrow("GET /forgotten declares no gate");
+  test("a route without a gate stops the server", async () => {
+    api.app.onServer((app) => app.get("/forgotten", async () => "x"));
+    await expect(api.app.ready()).rejects.toThrow("GET /forgotten declares no gate");
+  });
+
+  test("so does a route that nobody would reach", async () => {
+    api.app.onServer((app) => app.get("/2/elsewhere", { config: { gate: READS_REGISTRY } }, async () => "x"));
+    await expect(api.app.ready()).rejects.toThrow("/2/elsewhere is a path of another server");
+  });
+
+  test("a dialect gets its routes when it is first asked, once, however its path is written", async () => {
+    const routes: string[] = [];
+    api.app.addHook("onRoute", ({ url }) => void routes.push(url));
+    expect((await get("/muster/v1/health/live")).statusCode).toBe(200);
+    expect(routes.filter((url) => !url.startsWith("/muster/"))).toEqual([]);
+    const answers = await Promise.all(["/version", "//version", "/%76ersion?a=/v1"].map((url) => get(url)));
+    expect(answers.map(({ body }) => body.trim())).toEqual(["2", "2", "2"]);
+    expect(routes.filter((url) => url === "/version" || url.startsWith("/v1"))).toEqual(["/version"]);
   });
 
   test("every AppError of a route comes out in its dialect's form", async () => {

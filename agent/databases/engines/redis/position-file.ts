@@ -3,9 +3,9 @@ import { dirname } from "node:path";
 import { crc32 } from "node:zlib";
 
 import { Type } from "typebox";
-import { Compile } from "typebox/compile";
 
 import { syncFolder } from "#agent/files/whole-file.ts";
+import { checkerOf } from "#shared/lib/checker.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 
 /** Beside the data, with which it travels. */
@@ -32,7 +32,7 @@ const PositionNote = Type.Object({
     Type.Null(),
   ]),
 });
-const notes = Compile(PositionNote);
+const notes = checkerOf(PositionNote);
 
 /** A disk writes this much at once or not at all. Bytes. */
 const PLACE_BYTES = 512;

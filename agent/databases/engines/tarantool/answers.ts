@@ -1,5 +1,6 @@
 import { Type, type Static } from "typebox";
-import { Compile } from "typebox/compile";
+
+import { checkerOf } from "#shared/lib/checker.ts";
 
 // What instance.lua answers.
 
@@ -116,9 +117,9 @@ export type Running = Static<typeof Running>;
 export type Look = Static<typeof Look>;
 export type Outcome = Static<typeof Outcome>;
 
-export const looks = Compile(Look);
-export const outcomes = Compile(Outcome);
-export const vclocks = Compile(Vclock);
+export const looks = checkerOf(Look);
+export const outcomes = checkerOf(Outcome);
+export const vclocks = checkerOf(Vclock);
 
 export function isRunning(look: Look): look is Running {
   return look.status === "running" || look.status === "orphan";

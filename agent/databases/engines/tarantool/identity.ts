@@ -2,7 +2,8 @@ import { open, readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { join, normalize } from "node:path";
 
 import { Type } from "typebox";
-import { Compile } from "typebox/compile";
+
+import { checkerOf } from "#shared/lib/checker.ts";
 
 /** Each part knows those before it. */
 const PARTS = ["kept.lua", "versions.lua", "snapshots.lua", "identity.lua"] as const;
@@ -12,7 +13,7 @@ const HEAD_BYTES = 1024;
 const INSTANCE = /^(?:SNAP|XLOG|VYLOG|RUN|INDEX)\n(?:.*\n){1,4}?Instance: (?=[\da-f-]{36}\n)/;
 
 const Answer = Type.Object({ files: Type.Union([Type.Array(Type.String()), Type.Null()]) });
-const answers = Compile(Answer);
+const answers = checkerOf(Answer);
 
 interface Identity {
   readonly uuid: string;

@@ -1,0 +1,58 @@
+import { once } from "node:events";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
+
+import type { FastifyInstance } from "fastify";
+import { inject, type InjectOptions, type Response } from "light-my-request";
+
+import { DIALECT_SERVERS, type ServerName } from "#agent/api/dialect-servers.ts";
+import { RestApi, type RestApiDeps, type RestApiOptions } from "#agent/api/rest-api.ts";
+
+type Preparation = (app: FastifyInstance) => unknown;
+
+/** The REST API as a test calls it, and looks into it. */
+export class CalledApi extends RestApi {
+  readonly #preparations: Preparation[];
+  readonly #stack = new DisposableStack();
+
+  constructor(deps: RestApiDeps, options: RestApiOptions) {
+    const preparations: Preparation[] = [];
+    const onServer = (app: FastifyInstance): void => {
+      for (const prepare of preparations) prepare(app);
+    };
+    super({ ...deps, onServer }, options);
+    this.#preparations = preparations;
+  }
+
+  /** For servers that have not been asked yet. */
+  onServer(prepare: Preparation): void {
+    this.#preparations.push(prepare);
+  }
+
+  readonly addHook = ((...hook: Parameters<FastifyInstance["addHook"]>) =>
+    this.onServer((app) => app.addHook(...hook))) as FastifyInstance["addHook"];
+
+  /** With the routes of all dialects. */
+  override ready(): Promise<void> {
+    return super.ready(Object.keys(DIALECT_SERVERS) as ServerName[]);
+  }
+
+  /** A request without a socket. */
+  async inject(options: InjectOptions | string): Promise<Response> {
+    await super.ready();
+    return inject(this.routing as Parameters<typeof inject>[0], options);
+  }
+
+  /** Answers with its URL. */
+  async listen({ host, port }: { readonly host: string; readonly port: number }): Promise<string> {
+    const server = createServer(this.routing).listen({ host, port });
+    this.#stack.defer(() => server.close().closeAllConnections());
+    await once(server, "listening");
+    return `http://${host}:${(server.address() as AddressInfo).port}`;
+  }
+
+  override async close(): Promise<void> {
+    await super.close();
+    this.#stack.dispose();
+  }
+}
