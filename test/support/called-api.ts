@@ -38,8 +38,8 @@ export class CalledApi extends RestApi {
   }
 
   /** A request without a socket. */
-  async inject(options: InjectOptions | string): Promise<Response> {
-    await super.ready();
+  inject(options: InjectOptions | string): Promise<Response> {
+    void super.ready(); // As the listeners do.
     return inject(this.routing as Parameters<typeof inject>[0], options);
   }
 
