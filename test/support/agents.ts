@@ -22,6 +22,9 @@ const inherited = Object.fromEntries(
   Object.entries(process.env).filter(([name]) => !name.startsWith("MUSTER_")),
 );
 
+/** For the environment of what is started again and again: it takes the code that was compiled before, as under its unit. */
+export const COMPILED = { NODE_COMPILE_CACHE: process.env["MUSTER_TEST_COMPILED"] };
+
 /** For the environment of an agent: a clock of its own, that far ahead; SIGUSR2 makes it believe that a minute has passed. */
 export function otherClock(aheadMs = 0): Record<string, string> {
   const { href } = new URL("other-clock.ts", import.meta.url);
@@ -144,7 +147,7 @@ export class AgentProcess {
       string,
     ];
     const child = spawn(program, args, {
-      env: { ...inherited, ...this.env },
+      env: { ...inherited, ...COMPILED, ...this.env },
       stdio: ["ignore", "pipe", "pipe"],
     });
     this.#child = child;

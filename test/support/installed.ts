@@ -5,6 +5,6 @@ export default async function makeInstalled(): Promise<(() => Promise<void>) | u
   if (process.env["MUSTER_TEST_MAIN"] !== undefined) return undefined;
   const bundle = await Bundle.make();
   process.env["MUSTER_TEST_MAIN"] = bundle.main;
-  process.env["NODE_COMPILE_CACHE"] = bundle.compiled;
+  process.env["MUSTER_TEST_COMPILED"] = bundle.compiled;
   return () => bundle[Symbol.asyncDispose]();
 }
