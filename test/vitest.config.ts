@@ -2,6 +2,8 @@ import { availableParallelism } from "node:os";
 
 import { defineConfig } from "vitest/config";
 
+import { OTHER_REDISES } from "./support/other-redises.ts";
+
 const SECONDS = 1000;
 
 /** Needs root, the machine's network tools and minutes of time, so it runs only where it is asked for: `npm run test:netns`. */
@@ -93,6 +95,17 @@ export default defineConfig({
           hookTimeout: 60 * SECONDS,
         },
       },
+      // The driver of Redis once more, with each other version that is there.
+      ...OTHER_REDISES.map(({ name, folder }) => ({
+        test: {
+          ...inPairs,
+          name: `engines-${name}`,
+          include: ["test/engines/redis.test.ts"],
+          env: { PATH: `${folder}:${process.env["PATH"]}` },
+          testTimeout: 60 * SECONDS,
+          hookTimeout: 60 * SECONDS,
+        },
+      })),
       { test: { ...agents, name: "cluster", include: [CLUSTER], fileParallelism: false } },
       {
         test: {

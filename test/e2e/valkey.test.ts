@@ -1,5 +1,5 @@
 import { mkdtempSync } from "node:fs";
-import { readdir, rm, symlink, writeFile } from "node:fs/promises";
+import { readdir, rm, symlink } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
@@ -9,10 +9,12 @@ import { LEVEL_KNOWN } from "#shared/registry/level.ts";
 import { RedisClient } from "#test/engines/clients.ts";
 import { TestFleet, type AgentProcess } from "#test/support/agents.ts";
 import { MusterCommand } from "#test/support/muster-command.ts";
+import { OTHER_REDISES } from "#test/support/other-redises.ts";
 
-// Hosts that have Valkey and no Redis. Here Valkey's names stand for the programs of Redis, from which it has come.
+// Hosts that have Valkey and no Redis. Skipped where .ci/setup has found no Valkey.
 
 const LONG = { timeout: 60_000, interval: 100 };
+const valkey = OTHER_REDISES.find(({ name }) => name.startsWith("valkey"));
 const TOOLS = ["server", "cli", "check-rdb", "check-aof"];
 
 const stack = new AsyncDisposableStack();
@@ -29,10 +31,8 @@ async function install(): Promise<void> {
       await symlink(join(folder, name), join(programs, name));
     }
   }
-  for (const tool of TOOLS) {
-    const script = `#!/bin/sh\nexec /usr/bin/redis-${tool} "$@"\n`;
-    await writeFile(join(programs, `valkey-${tool}`), script, { mode: 0o755 });
-  }
+  for (const name of TOOLS.map((tool) => `valkey-${tool}`))
+    if (!has.has(name)) await symlink(join(valkey?.folder ?? "", name), join(programs, name));
 }
 
 beforeAll(async () => {
@@ -48,7 +48,7 @@ beforeAll(async () => {
 });
 afterAll(() => stack.disposeAsync());
 
-test("a database is made, backed up and restored with it", async () => {
+test.skipIf(valkey === undefined)("a database is made, backed up and restored with it", async () => {
   const made = await line.databases("create", "shop", "--engine", "valkey");
   expect(made).toMatchObject({ engine: "redis", nodes: [{ takes_writes: true }, {}] });
   await using client = new RedisClient({ name: "shop", password: made.password ?? "" });

@@ -69,8 +69,11 @@ export class OthersRedis implements AsyncDisposable {
     const own = new Set(["ping", "info", "auth", "client|setinfo", "client|maint_notifications"]);
     const stats = String(await this.send(["INFO", "commandstats"], password));
     const done = [...stats.matchAll(/^cmdstat_(\S+?):calls=(\d+)/gm)];
+    // Valkey asks itself for two options when it starts.
+    const isValkey = String(await this.send(["INFO", "server"], password)).includes("valkey_version");
+    const atStart = (name: string): string => (isValkey && name === "config|get" ? "2" : "0");
     return done
-      .filter(([, name = "", calls]) => calls !== "0" && !own.has(name))
+      .filter(([, name = "", calls]) => calls !== atStart(name) && !own.has(name))
       .map(([, name = ""]) => name);
   }
 

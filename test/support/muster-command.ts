@@ -5,7 +5,7 @@ import { text } from "node:stream/consumers";
 import { expect } from "vitest";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
-import type { AgentProcess } from "#test/support/agents.ts";
+import { COMPILED, type AgentProcess } from "#test/support/agents.ts";
 
 const COMMAND = new URL("../../agent/muster.js", import.meta.url).pathname;
 
@@ -19,7 +19,10 @@ export class MusterCommand {
 
   async run(...argv: readonly string[]) {
     const at = ["--url", `unix:${this.#agent.socketPath}`];
-    const child = spawn(process.execPath, [COMMAND, ...argv, ...at], { stdio: ["ignore", "pipe", "pipe"] });
+    const child = spawn(process.execPath, [COMMAND, ...argv, ...at], {
+      stdio: ["ignore", "pipe", "pipe"],
+      env: { ...process.env, ...COMPILED },
+    });
     const [out, err, [code]] = await Promise.all([
       text(child.stdout),
       text(child.stderr),

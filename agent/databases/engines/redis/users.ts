@@ -52,8 +52,14 @@ export function usersOf(
 
 /** The same rules in the words of this version: until 6.2, whoever may run a command of publish and subscribe may use all channels. */
 export function inWordsOf(version: string, users: readonly AclUser[]): readonly AclUser[] {
-  if (isSince(version, "6.2")) return users;
-  return users.map((user) => ({ ...user, rules: user.rules.filter((rule) => !isOfChannels(rule)) }));
+  if (isSince(version, "7.0")) return users;
+  const isLeftOut = isSince(version, "6.2") ? isImplied : isOfChannels;
+  return users.map((user) => ({ ...user, rules: user.rules.filter((rule) => !isLeftOut(rule)) }));
+}
+
+/** There it is no command of administrators, and the rule would not be listed. */
+function isImplied(rule: string): boolean {
+  return rule === "+role";
 }
 
 function isOfChannels(rule: string): boolean {
@@ -79,11 +85,14 @@ export function userCommand({ name, on, rules }: AclUser): readonly string[] {
   return ["ACL", "SETUSER", name, "reset", on ? "on" : "off", ...rules];
 }
 
+/** What each user has after `reset`, and some versions list. */
+const USUAL = ["sanitize-payload", "alldbs"];
+
 /** Takes apart what `ACL LIST` says of each user: `user NAME on RULE RULE …`. */
 export function parseUsers(list: readonly string[]): readonly AclUser[] {
   return list.map((line) => {
     const [, name = "", state, ...rules] = line.split(" ");
-    return { name, on: state === "on", rules: rules.filter((rule) => rule !== "sanitize-payload") };
+    return { name, on: state === "on", rules: rules.filter((rule) => !USUAL.includes(rule)) };
   });
 }
 
