@@ -265,13 +265,6 @@ test("where nobody takes the writes, an operator has a copy go on with what it h
   await crash(writer as AgentProcess);
   const third = agents.find((agent) => agent !== writer && agent !== other) as AgentProcess;
   line = new MusterCommand(third);
-  // Until then the writes would be asked of it.
-  await third.until("the host of the writes is known to be lost", async () => {
-    const { members } = (await third.get("/muster/v1/members")).json;
-    return members.some(
-      (one: { name: string; liveness: string }) => one.name === writer?.name && one.liveness === "dead",
-    );
-  });
   await other?.start();
   const refused = await vi.waitFor(async () => {
     const said = await muster("databases", "switch", "left");

@@ -1,0 +1,34 @@
+import { expect, test } from "vitest";
+
+import { Jobs } from "#agent/duties/jobs.ts";
+import { SWITCH } from "#shared/databases/switching.ts";
+import { jobCommand } from "#shared/jobs/wish.ts";
+import { FakeClock } from "#test/support/fake-clock.ts";
+import { withHosts } from "#test/support/instances.ts";
+import { LocalRegistry } from "#test/support/local-registry.ts";
+import { RecordingLog } from "#test/support/recording-log.ts";
+
+/** What becomes of a job whose host answers, or not, at each of these seconds. */
+async function statusAfter(work: string, answers: readonly boolean[]): Promise<string | undefined> {
+  const clock = new FakeClock();
+  const registry = new LocalRegistry({ clock });
+  registry.replace(withHosts(2, { level: 3 }).state);
+  const step = { do: "hosts" as const, work, timeout_ms: 120_000, tasks: [{ peer: "peer-2", params: {} }] };
+  const wish = { ops: [{ name: "TEST", params: {}, steps: [step] }], locks: [] };
+  await registry.submit(jobCommand(wish, { name: "admin@example.com" }), { by: "test" });
+  const duty = new Jobs({ registry, log: new RecordingLog() });
+  for (const isAlive of answers) {
+    const alive = new Set(isAlive ? ["peer-1", "peer-2"] : ["peer-1"]);
+    duty.run({ state: registry.state, alive, nowMs: clock.monotonicMs() });
+    await clock.advance(1000);
+  }
+  return [...registry.state.jobs.values()].at(-1)?.status;
+}
+
+test.each([
+  ["a switch ends once its host is lost", SWITCH, [true, false, false, false], "error"],
+  ["but waits for an agent that restarts", SWITCH, [true, false, false, true, false, false], "running"],
+  ["other work waits for a host that reboots", "databases.restore", Array(60).fill(false), "running"],
+])("%s", async (_what, work, answers, status) => {
+  expect(await statusAfter(work, answers)).toBe(status);
+});
