@@ -306,8 +306,8 @@ export class Database implements AsyncDisposable {
 
   /** The registry has changed. */
   wake(): void {
-    this.#follower.wake();
     this.#keeper.wake();
+    this.#follower.hear();
     this.#heirs.wake();
     this.#sharder?.wake();
   }

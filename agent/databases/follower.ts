@@ -27,7 +27,7 @@ interface Deps {
   readonly registry: Pick<Registry, "state">;
   readonly clock: Clock;
   readonly log: Log;
-  readonly engine: Pick<Engine, "configure" | "load">;
+  readonly engine: Pick<Engine, "configure" | "load" | "promotesAsItIs" | "dismissWriters">;
   readonly memory: DatabaseMemory;
   readonly renewal: Pick<Renewal, "order" | "renew" | "restore" | "isEmpty">;
   readonly openLogins?: OpenLogins;
@@ -50,6 +50,11 @@ export class Follower implements AsyncDisposable {
   #isDeadly = false;
   /** Of the process, since it last followed its configuration. */
   #starts = 0;
+  /** Until when it is left as it was made last: see #mayWait. Null: it may be anything by now. */
+  #made: { untilMs: number | null } | null = null;
+  #wakes = 0;
+  /** The last mastership of another one to which its clients were sent. */
+  #dismissedFor: number | null = null;
   /** The version that the database follows; null: none. */
   applied: number | null = null;
   /** Why it does not follow the newest one. */
@@ -71,8 +76,15 @@ export class Follower implements AsyncDisposable {
     this.#rounds.start();
   }
 
-  /** Something may have changed: the registry, or the database. */
+  /** The database may have changed. */
   wake(): void {
+    this.#made = null;
+    this.#wakes += 1;
+    this.hear();
+  }
+
+  /** The registry has changed. */
+  hear(): void {
     this.#failures = 0;
     this.#rounds.wake();
   }
@@ -191,6 +203,8 @@ export class Follower implements AsyncDisposable {
   async #follow(assignment: Assignment): Promise<number> {
     const { engine, log, memory, renewal } = this.#deps;
     const { version, replicaset } = assignment;
+    await this.#dismissWriters(replicaset);
+    if (this.#mayWait(assignment)) return MASTER_EVERY_MS;
     const master = await this.#masterIn(assignment);
     const wanted = master === null ? null : assignment.following(master);
     if (master === null || wanted === null || wanted.replicaSet === null) {
@@ -205,6 +219,8 @@ export class Follower implements AsyncDisposable {
       return RIVALS_EVERY_MS;
     }
     if (renewal.order !== null) throw new Diverged(renewal.order.reason);
+    const wakes = this.#wakes;
+    this.#made = null;
     const exists = wanted.replicaSet.exists === true || memory.known.promoted?.replicaset === replicaset;
     const configure = async (to: WantedEngine): Promise<void> => {
       const replicaSet = to.replicaSet && { ...to.replicaSet, exists };
@@ -220,11 +236,44 @@ export class Follower implements AsyncDisposable {
     }
     await configure(wanted);
     await memory.change({ follows: { replicaset, master }, applied: version });
+    if (wakes === this.#wakes) this.#made = { untilMs: null };
     this.#refused = null;
     this.applied = version;
     this.error = null;
     this.hasDiverged = false;
     return master === assignment.master ? LOOK_EVERY_MS : MASTER_EVERY_MS;
+  }
+
+  /** Clients find the next master only when they connect anew. */
+  async #dismissWriters(replicaset: string): Promise<void> {
+    const { registry, engine, memory } = this.#deps;
+    const { uuid, follows } = memory.known;
+    const { writer, term } = registry.state.masters.get(replicaset) ?? {};
+    const isOver = follows?.master === uuid && writer?.term === term && writer?.node !== uuid;
+    if (!isOver || writer === undefined || this.#dismissedFor === writer.term) return;
+    this.#dismissedFor = writer.term;
+    await engine.dismissWriters?.();
+  }
+
+  /**
+   * Whether it is left alone for a moment, as the writes of its set are being handed on: clients wait for that, and a driver does one thing at a time. Only
+   * where there is nothing to change but who is master, and only once for as long as it is what it was made.
+   */
+  #mayWait({ replicaset, version }: Assignment): boolean {
+    const { registry, engine, clock } = this.#deps;
+    const {
+      next = null,
+      node = null,
+      term,
+      writer,
+      position = null,
+    } = registry.state.masters.get(replicaset) ?? {};
+    const isUnderWay = next !== null || (node !== null && position !== null && writer?.term !== term);
+    const made = this.#made;
+    if (!isUnderWay || made === null || engine.promotesAsItIs !== true || this.applied !== version)
+      return false;
+    made.untilMs ??= clock.monotonicMs() + MASTER_EVERY_MS;
+    return clock.monotonicMs() < made.untilMs;
   }
 
   /**

@@ -30,6 +30,8 @@ export interface EngineDump {
  * database does not answer; calls on one driver are carried out one after another.
  */
 export interface Engine extends AsyncDisposable {
+  /** Whether a replica needs no `configure` to become the master. */
+  readonly promotesAsItIs?: true;
   report(): Promise<EngineReport>;
   /**
    * Changes what differs from what is wanted, and answers with the names of what it has changed; nothing for a database that is as wanted.
@@ -63,6 +65,8 @@ export interface Engine extends AsyncDisposable {
    * this term and neither sealed nor restarted since.
    */
   prolong(lease: Lease): Promise<boolean>;
+  /** Ends the connections of clients that wrote here before it was sealed, for another one takes the writes now. Without it, `configure` does. */
+  dismissWriters?(): Promise<void>;
   /**
    * Writes everything that it has only in memory to its files, for its process is about to be ended. False: it is still at it, ask again. Sealed
    * before, it has nothing left to write afterwards. Rejects when its disk does not take it.

@@ -49,6 +49,11 @@ export class MemoryFile<S extends TObject> {
     await this.#saved;
   }
 
+  /** Resolves once no change is on its way to the disk any more. */
+  async written(): Promise<void> {
+    await this.#saved.catch(() => {});
+  }
+
   async #save(): Promise<void> {
     const known = this.#known;
     if (isDeepStrictEqual(known, this.#stored)) return;

@@ -39,6 +39,7 @@ import {
   admitReplicas,
   allowScripts,
   isSealed,
+  OPENED,
   save,
   seal,
   sendWritersAway,
@@ -84,6 +85,7 @@ interface RedisEngineOptions {
  * promoted.
  */
 export class RedisEngine implements Engine {
+  readonly promotesAsItIs = true;
   readonly #clock: Clock;
   readonly #uuid: string;
   readonly #callMs: number;
@@ -183,6 +185,9 @@ export class RedisEngine implements Engine {
       await this.#save(database);
       changed.push(...(await this.#settle(database, await database.redis.info())));
       await database.memory.change({ configured: true });
+      // To open it takes a moment, which clients would wait for when this database becomes the master.
+      if (replicaSet !== null && this.#guardFolder !== null)
+        this.#leaseConnection.during(ENGINE_LEASE_ANSWER_MS_MAX, async () => {}).catch(() => {});
       return [...new Set(changed)];
     });
   }
@@ -192,11 +197,12 @@ export class RedisEngine implements Engine {
 
   seal(): Promise<Position | null> {
     return this.#call(async (database) => {
-      const { promotion } = await database.memory.read();
+      const { promotion, alone } = await database.memory.read();
       const hasRestarted = promotion !== null && promotion.runId !== (await runIdOf(database));
+      const { behind } = this.#files;
       await seal(database);
-      // Where that fails, as on a full disk, the files still say that it starts sealed: no database of a set takes writes before they do.
-      await this.#save(database).catch(unlessUnreachable);
+      // The files of a database in a set say already that it starts sealed: none takes writes before they do. So a full disk does no harm here.
+      if (alone || behind) await this.#save(database).catch(unlessUnreachable);
       if (hasRestarted) return null;
       const info = await database.redis.info();
       const start = await this.#startOf(database.redis, info, true);
@@ -211,8 +217,7 @@ export class RedisEngine implements Engine {
       const { redis } = database;
       if (options.after !== null) await this.#reach(redis, options.after, options.timeoutMs);
       const isOpen = masterOf(await redis.info()) === null && !(await isSealed(redis));
-      await database.memory.change({ hasWritten: true });
-      if (isOpen && lease === undefined) return;
+      if (isOpen && lease === undefined) return database.memory.change({ hasWritten: true });
       await seal(database);
       await replicateFrom(redis, null);
       // Before the first write: should Redis restart after it as a replica, it would give it up for the data of its former master.
@@ -242,6 +247,13 @@ export class RedisEngine implements Engine {
     );
   }
 
+  /** Those who come back by mistake are sent away again when it follows the next master. */
+  dismissWriters(): Promise<void> {
+    return this.#call(async ({ redis, memory }) => {
+      if ((await memory.read()).hasWriters && (await isSealed(redis))) await redis.endClients();
+    });
+  }
+
   writeOut(): Promise<boolean> {
     return this.#call(({ redis }) => hasWritten(redis, this.#dump));
   }
@@ -260,6 +272,7 @@ export class RedisEngine implements Engine {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#connection[Symbol.asyncDispose]();
+    await this.#memory.written();
     await this.#leaseConnection[Symbol.asyncDispose]();
   }
 
@@ -281,10 +294,11 @@ export class RedisEngine implements Engine {
 
   async #take(database: Database, lease: Lease): Promise<void> {
     const promotion = { term: lease.term, runId: await runIdOf(database) };
-    await database.memory.change({ promotion, hasWriters: true });
-    await this.#leaseEnd.tell(lease);
-    if (!(await this.#leaseEnd.isArmed(database.redis, lease)))
-      throw new EngineUnreachable("this Redis could not be told when its lease ends");
+    const [isArmed] = await Promise.all([
+      this.#leaseEnd.tell(lease).then(() => this.#leaseEnd.isArmed(database.redis, lease)),
+      database.memory.change({ promotion, ...OPENED }),
+    ]);
+    if (!isArmed) throw new EngineUnreachable("this Redis could not be told when its lease ends");
   }
 
   /** Without a guard nobody would end the writes after this agent. */

@@ -15,7 +15,7 @@ import { errorCode } from "#shared/lib/error-code.ts";
 export const GUARD_FILE = fileURLToPath(new URL("./guard.sh", import.meta.url));
 
 /** How often it is looked whether the guard has done its work, and for how long. Milliseconds. */
-const ARMED_EVERY_MS = 5;
+const ARMED_EVERY_MS = 2;
 const ARMED_MS_MAX = 400;
 
 /** Longest that a guard may take to end. Milliseconds. */

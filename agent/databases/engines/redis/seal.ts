@@ -25,7 +25,8 @@ export async function seal({ redis, memory }: Database): Promise<void> {
   if (needed === SEALED) return;
   const info = await redis.info();
   const sealedAt = { position: positionOf(info), runId: info.get("run_id") ?? "" };
-  await memory.change({ sealedAt }).catch(ignore);
+  // Clients wait for the next master meanwhile. Where it is lost, a copy of the data is kept that nobody needs.
+  void memory.change({ sealedAt }).catch(ignore);
 }
 
 async function endScripts(redis: RedisCommands, memory: RedisMemory): Promise<void> {
@@ -64,10 +65,13 @@ async function silencedBy(memory: RedisMemory, users: readonly AclUser[]): Promi
 
 function ignore(): void {}
 
+/** What is noted before a database takes writes. */
+export const OPENED = { hasWriters: true, hasWritten: true, sealedAt: null } as const;
+
 /** Answers with the names of what has changed, as all of these do. */
 export async function unseal({ redis, memory }: Database): Promise<readonly string[]> {
   if (!(await isSealed(redis))) return [];
-  await memory.change({ hasWriters: true, hasWritten: true, sealedAt: null });
+  await memory.change(OPENED);
   await redis.setOption(REPLICAS_NEEDED, (await memory.read()).replicasNeeded);
   await allowScripts({ redis, memory });
   return [REPLICAS_NEEDED];

@@ -33,6 +33,8 @@ let told: WantedEngine[];
 let taken: WantedEngine[];
 /** How often it was to load its data. */
 let loaded: number;
+/** How often it was to send its clients away. */
+let dismissed: number;
 /** An option that it does not take. */
 let refuses: Readonly<Record<string, unknown>>;
 
@@ -63,6 +65,7 @@ beforeEach(async () => {
   told = [];
   taken = [];
   loaded = 0;
+  dismissed = 0;
   refuses = {};
   memory = {
     known: { version: 1, uuid: "b", follows: null, applied: null, promoted: null, consented: null },
@@ -85,6 +88,8 @@ beforeEach(async () => {
         return [];
       },
       load: async () => void (loaded += 1),
+      promotesAsItIs: true,
+      dismissWriters: async () => void (dismissed += 1),
     },
     memory,
     renewal,
@@ -92,7 +97,7 @@ beforeEach(async () => {
     elsewhere: () => elsewhere,
     isMaster: async (uuid) => uuid === taking,
   });
-  registry.onChange(() => follower.wake());
+  registry.onChange(() => follower.hear());
   follower.start();
   await clock.advance(0);
 });
@@ -136,6 +141,34 @@ test("another master is followed once it takes writes, and the former one until 
   taking = "c";
   await clock.advance(1000);
   expect(masters().at(-1)).toBe("c");
+});
+
+test("while the writes are handed on it is left alone, but not for long, and not when it has restarted", async () => {
+  taking = "a";
+  await grant("a");
+  const before = told.length;
+  await submit({ type: "master.release", ...of, term: term(), next: "b" });
+  await submit({ type: "master.released", replicaset: SET, term: term(), position: "7" });
+  expect(told.length).toBe(before);
+  await clock.advance(300);
+  expect(masters().slice(before)).toEqual(["b"]);
+  follower.started();
+  await clock.advance(0);
+  expect(masters().slice(before)).toEqual(["b", "b"]);
+});
+
+test("a former master sends its clients away once all know where to, and only once", async () => {
+  registry.replace(withReplicaSet(["a", "b", "c"], { level: 3 }).state);
+  await grant("b");
+  await submit({ type: "master.writes", replicaset: SET, term: term() });
+  await submit({ type: "master.release", ...of, term: term(), next: "c" });
+  await submit({ type: "master.released", replicaset: SET, term: term(), position: "7" });
+  await clock.advance(1000);
+  expect(dismissed).toBe(0);
+  await submit({ type: "master.writes", replicaset: SET, term: term() });
+  expect(dismissed).toBe(1);
+  await clock.advance(1000);
+  expect(dismissed).toBe(1);
 });
 
 test("the master itself waits for nobody, and begins its set once only", async () => {
