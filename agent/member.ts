@@ -257,7 +257,11 @@ export function speakForItself(
     readonly sentinel?: LocalSentinel;
     readonly forwarder?: LocalPorts;
     /** Database engines that are installed here, and news of them or of the databases. */
-    readonly installed?: { readonly found: readonly string[]; onChange(listener: () => void): Disposable };
+    readonly installed?: {
+      readonly found: readonly string[];
+      readonly takenPorts: readonly number[];
+      onChange(listener: () => void): Disposable;
+    };
   } & Pick<BootstrapDeps, "socketDirectory">,
   group: Group,
   bootstrap: BootstrapDriver,
@@ -298,6 +302,9 @@ export function speakForItself(
       ...(instances === undefined ? {} : { instances: instances.reports() }),
       ...(typeof sentinel?.address === "string" ? { sentinel: sentinel.address } : {}),
       ...(installed === undefined ? {} : { engines: installed.found }),
+      ...(installed === undefined || installed.takenPorts.length === 0
+        ? {}
+        : { takenPorts: installed.takenPorts }),
       ...(forwarder === undefined || forwarder.closed.length === 0 ? {} : { closedPorts: forwarder.closed }),
     };
     membership.publish({ peer, name, facts: inventory.current(), apiUrls, meshAddrs, ...told });

@@ -266,7 +266,9 @@ export class Databases implements AsyncDisposable {
     const inherit = (): void => void this.#inherit();
     this.#stack.use(
       registry.watch(["members"], (changes) => {
-        if (changes?.some(({ id }) => id === self) !== false) inherit();
+        if (changes?.some(({ id }) => id === self) === false) return;
+        inherit();
+        void this.installed.look();
       }),
     );
     inherit();
@@ -279,7 +281,11 @@ export class Databases implements AsyncDisposable {
     if (!this.#known.some(({ memory }) => memory.known.uuid === wanted.uuid)) {
       const { addr = "127.0.0.1" } = registry.state.members.get(self) ?? {};
       await DRIVERS[wanted.engine].load();
-      const setting = await this.#ordered.add(wanted, addr);
+      const setting = await this.#ordered.add(wanted, addr).catch(async (error: unknown) => {
+        // The next try gets another port.
+        await this.installed.look(wanted.port);
+        throw error;
+      });
       const folder = this.#folderOf(wanted.name);
       await mkdir(folder, { recursive: true, mode: 0o700 });
       const memory = await openMemory(join(folder, "instance.json"), wanted.uuid);

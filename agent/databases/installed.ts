@@ -5,13 +5,16 @@ import { runTool } from "#agent/programs/tool.ts";
 import { firstProgram } from "#agent/supervision/programs.ts";
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import { DRIVERS } from "./engines/kinds.ts";
+import { takenPorts } from "./taken-ports.ts";
 
 /** How often it is looked. Milliseconds. */
 const LOOK_EVERY_MS = 30_000;
 /** How long a program may take to tell its version. Milliseconds. */
 const VERSION_MS_MAX = 5000;
 
-/** Which database engines this host has, as it tells others. */
+type Deps = { readonly clock: Clock } & Parameters<typeof takenPorts>[0];
+
+/** Which database engines this host has, and which ports it could not give them, as it tells others. */
 export class InstalledEngines implements Disposable {
   readonly #listeners = new Set<() => void>();
   /** With what tells one program from the next. */
@@ -20,10 +23,13 @@ export class InstalledEngines implements Disposable {
     { readonly mark: string; readonly version: Promise<string | null> }
   >();
   readonly #stack = new DisposableStack();
+  readonly #deps: Deps;
   found: readonly string[] = [];
+  takenPorts: readonly number[] = [];
 
-  constructor({ clock }: { readonly clock: Clock }) {
-    this.#stack.use(clock.every(LOOK_EVERY_MS, () => void this.look()));
+  constructor(deps: Deps) {
+    this.#deps = deps;
+    this.#stack.use(deps.clock.every(LOOK_EVERY_MS, () => void this.look()));
   }
 
   /** The version of an engine that a database starts with now; null: nobody knows. */
@@ -41,7 +47,8 @@ export class InstalledEngines implements Disposable {
     return version;
   }
 
-  async look(): Promise<void> {
+  /** @param doubted a port that was given away, and may be somebody else's */
+  async look(doubted?: number): Promise<void> {
     const kinds = Object.entries(ENGINES);
     const there = await Promise.all(kinds.map(([, { programs }]) => firstProgram(programs)));
     const found = kinds.flatMap(([engine], i) => {
@@ -50,8 +57,10 @@ export class InstalledEngines implements Disposable {
       // Who asks for Valkey wants no Redis.
       return name === "valkey-server" ? [engine, "valkey"] : [engine];
     });
-    if (found.join() === this.found.join()) return;
+    const taken = await takenPorts(this.#deps, doubted);
+    if (found.join() === this.found.join() && taken.join() === this.takenPorts.join()) return;
     this.found = found;
+    this.takenPorts = taken;
     this.changed();
   }
 

@@ -42,7 +42,7 @@ export class OrderedDatabases {
     const { uuid, name, engine, port } = wanted;
     for (let i = 0; i < LOOKS_MAX && (await this.#ends(wanted)); i += 1) await setTimeout(LOOK_EVERY_MS);
     if ((await whyTaken(port, address)) !== null) {
-      const reason = `another program has the port ${port} there`;
+      const reason = `another program has the port ${port} there; the next try gets another one`;
       throw new AppError("change_refused", { what: `start the database ${name}`, reason });
     }
     const ordered: Ordered = { uuid, name, engine, port, address };

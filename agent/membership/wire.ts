@@ -2,7 +2,7 @@ import { Type, type Static, type TSchema } from "typebox";
 import { Value } from "typebox/value";
 
 import { checkerOf } from "#shared/lib/checker.ts";
-import { CLOSED_PORTS_MAX, HOST_ADDRESSES_MAX, MEMBERS_MAX } from "#shared/lib/limits.ts";
+import { CLOSED_PORTS_MAX, HOST_ADDRESSES_MAX, MEMBERS_MAX, TAKEN_PORTS_MAX } from "#shared/lib/limits.ts";
 import { BucketNumbers, Fingerprint, Fingerprints, SwimMessage } from "#shared/membership/messages.ts";
 import { ClosedPort } from "#shared/model/closed-port.ts";
 import { HostFacts } from "#shared/model/hardware.ts";
@@ -61,6 +61,7 @@ const FactsRecord = Type.Object({
     instances: Type.Optional(HostInstances),
     sentinel: Type.Optional(Type.String({ maxLength: 512 })),
     engines: Type.Optional(Type.Array(Type.String({ maxLength: 64 }), { maxItems: 64 })),
+    takenPorts: Type.Optional(Type.Array(Type.Integer(), { maxItems: TAKEN_PORTS_MAX })),
     closedPorts: Type.Optional(Type.Array(ClosedPort, { maxItems: CLOSED_PORTS_MAX })),
   }),
 });

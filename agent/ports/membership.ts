@@ -20,6 +20,8 @@ export interface HostReport {
   readonly sentinel?: string;
   /** Database engines that are installed there: see EngineKind. */
   readonly engines?: readonly string[];
+  /** Ports that would be given to databases next, and that other programs have there. */
+  readonly takenPorts?: readonly number[];
   /** Ports of replica sets that applications do not find there. */
   readonly closedPorts?: readonly ClosedPort[];
 }

@@ -9,7 +9,7 @@ import type { CommandOf } from "#shared/registry/commands.ts";
 import { Uuid } from "#shared/registry/records/fields.ts";
 import type { OpenNode, RegisteredNode } from "#shared/registry/records/node.ts";
 import {
-  freePort,
+  portFor,
   MEMORY_FACTOR,
   refused,
   SET_PORTS,
@@ -94,7 +94,7 @@ export function changeSteps(scene: Scene, { set, places }: KnownSet, asked: SetC
     return refused(what, `the port ${reads} is in use`);
   // One that gets its first name is led to as the others are from now on.
   const isAdopted = asked.name !== undefined && set.port === undefined;
-  const port = asked.port ?? (isAdopted ? freePort(used, SET_PORTS) : null);
+  const port = asked.port ?? (isAdopted ? portFor(scene, SET_PORTS) : null);
   if (asked.promise === "safe" && !keepsQuorum(engine, port === null ? set : { port }))
     return refused(what, `writes to ${engine} are safe only at the port of a database: give it one as well`);
   const reachable = copies.filter(({ place }) => heardFrom(scene, place.peer) !== null);

@@ -70,7 +70,7 @@ export type SetWish = Readonly<Static<typeof SetWish>>;
 
 /** Of sets, as in Redis Enterprise; and of their databases, as every host has the port of a set for whoever takes its writes. */
 export const SET_PORTS = { first: 10_000, last: 19_999 };
-const OWN_PORTS = { first: 20_000, last: 29_999 };
+export const OWN_PORTS = { first: 20_000, last: 29_999 };
 /** Longest that a host may take to start an empty database, and a set to take its first writes. Milliseconds. */
 const START_MS_MAX = 120_000;
 /** What an engine needs beside its data: copies while it forks or writes. */
@@ -86,8 +86,8 @@ export function foundSteps(scene: Scene, { copies, apart = false, ...wish }: Set
     return refused(what, "data is spread over all sets of this engine, and it would become a part of that");
   const used = usedPorts(scene.registry);
   if (wish.port !== null && used.has(wish.port)) return refused(what, `the port ${wish.port} is in use`);
-  const port = wish.port ?? freePort(used, SET_PORTS);
-  const own = freePort(used, OWN_PORTS);
+  const port = wish.port ?? portFor(scene, SET_PORTS);
+  const own = portFor(scene, OWN_PORTS);
   if (port === null || own === null || own === port) return refused(what, "no port is free");
   const found = hostsFor(scene, { ...wish, count: copies.length });
   if ("reasons" in found) return refused(what, found.reasons.join("; "));
@@ -147,7 +147,7 @@ export function scaleSteps(
   const gone = nodes.filter((one) => !kept.includes(one));
   const ports = new Set(nodes.map(({ node }) => portOf(node)));
   const [same = 0] = ports;
-  const own = ports.size === 1 ? same : freePort(usedPorts(registry), OWN_PORTS);
+  const own = ports.size === 1 ? same : portFor(scene, OWN_PORTS);
   if (own === null) return refused(what, "no port is free");
   const memory = Number(first?.node.cfg[ENGINES[engine].memory.option]) || null;
   const wish = { replicaset, name, engine, promise, memory, port: set.port ?? null };
@@ -300,12 +300,22 @@ function tasksOf(registry: Readonly<RegistryState>, works: readonly string[]): H
   return steps.flatMap((step) => (step.do === "hosts" && works.includes(step.work) ? step.tasks : []));
 }
 
-export function freePort(
-  used: ReadonlySet<number>,
-  { first, last }: { readonly first: number; readonly last: number },
-): number | null {
-  for (let port = first; port <= last; port += 1) if (!used.has(port)) return port;
-  return null;
+interface PortRange {
+  readonly first: number;
+  readonly last: number;
+}
+
+/** The first one that neither the cluster has given away nor another program has on some host. */
+export function portFor(scene: Scene, range: PortRange): number | null {
+  const { registry } = scene;
+  const taken = [...registry.members.keys()].flatMap((peer) => heardFrom(scene, peer)?.takenPorts ?? []);
+  const [port = null] = freePorts(new Set([...usedPorts(registry), ...taken]), range);
+  return port;
+}
+
+/** In the order in which they are given. */
+export function* freePorts(used: ReadonlySet<number>, { first, last }: PortRange): Generator<number> {
+  for (let port = first; port <= last; port += 1) if (!used.has(port)) yield port;
 }
 
 /** Where a node listens. */

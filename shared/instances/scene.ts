@@ -9,6 +9,7 @@ interface HostHeard {
     readonly facts: HostFacts;
     readonly instances?: HostInstances;
     readonly engines?: readonly string[];
+    readonly takenPorts?: readonly number[];
   } | null;
   readonly liveness: "alive" | "suspect" | "dead" | "left" | "unknown";
 }

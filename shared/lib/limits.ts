@@ -87,6 +87,8 @@ export const HEALTH_CONNECTIONS_MAX = 1024;
 export const FORWARDED_CONNECTIONS_MAX = 16_384;
 /** Ports of replica sets that a host does not have, of which it tells others. */
 export const CLOSED_PORTS_MAX = 64;
+/** Ports of other programs of which a host tells, so that databases get none of them. */
+export const TAKEN_PORTS_MAX = 64;
 /** Largest answer the command line reads from an agent. */
 export const HTTP_ANSWER_BYTES_MAX = 64 * 1024 * 1024;
 /** Consensus messages that may wait for their turn on one agent; further ones are dropped, the protocol repeats itself. */

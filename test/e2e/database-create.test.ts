@@ -1,5 +1,5 @@
 import { once } from "node:events";
-import { readdir } from "node:fs/promises";
+import { mkdir, readdir, rm, writeFile } from "node:fs/promises";
 import { createServer } from "node:net";
 import { join } from "node:path";
 
@@ -20,6 +20,9 @@ let agents: AgentProcess[];
 beforeAll(async () => {
   const fleet = stack.use(await TestFleet.create());
   agents = await Promise.all([1, 2, 3, 4].map(() => fleet.add()));
+  // As where Webmin and Usermin run.
+  for (const port of [10_000, 20_000])
+    await once(stack.use(createServer()).listen({ host: agents[2]?.address, port }), "listening");
   await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);
   for (const agent of agents)
@@ -34,21 +37,26 @@ const accessTo = async (agent: AgentProcess, name: string): Promise<DatabaseAcce
 
 test("where one host cannot run it, none keeps anything, and the next try is good", async () => {
   const [first, second, third] = agents as [AgentProcess, AgentProcess, AgentProcess];
-  const port = 20_000;
   // Whichever three of the four are chosen, one of these is among them.
-  await using others = new AsyncDisposableStack();
-  for (const { address } of [second, third])
-    await once(others.use(createServer()).listen({ host: address, port }), "listening");
+  const folders = [second, third].map(({ dir }) => join(dir, "databases"));
+  for (const folder of folders) {
+    await mkdir(folder, { recursive: true });
+    await writeFile(join(folder, "once"), "in the way");
+  }
   const wish = { name: "once", copies: 3 };
   const { json } = await first.post("/muster/v1/databases", wish);
   await first.until("it is refused", async () => {
     const job = (await first.get(`/muster/v1/jobs/${json.job}`)).json;
-    return job.status === "error" && JSON.stringify(job).includes(`another program has the port ${port}`);
+    return job.status === "error" && JSON.stringify(job).includes("EEXIST");
   });
   const listed = async () => (await second.get("/muster/v1/databases")).json.databases as unknown[];
   await second.until("nothing is left", async () => (await listed()).length === 0);
-  await others.disposeAsync();
+  for (const folder of folders) await rm(join(folder, "once"));
   await untilDone(second, await second.post("/muster/v1/databases", wish));
+  // It gets no port that another program has.
+  const { port, nodes } = await accessTo(first, "once");
+  const ports = [port, ...nodes.map(({ address }) => Number(address.split(":")[1]))];
+  expect(ports.filter((one) => one === 10_000 || one === 20_000)).toEqual([]);
   const path = "/muster/v1/databases/sets/once?backup=false";
   await untilDone(third, await third.call(path, { method: "DELETE", auth: AUTH }));
   expect(await listed()).toEqual([]);

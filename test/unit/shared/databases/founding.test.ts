@@ -54,6 +54,15 @@ test("copies go to hosts that have the engine and room, in different racks first
   });
 });
 
+test("it gets no port that another program has on some host", () => {
+  const log = withHosts(3, { level: 3 });
+  const { liveness, report } = host([]);
+  const other = { liveness, report: report && { ...report, takenPorts: [10_000, 20_000, 20_001] } };
+  const { steps } = foundSteps(sceneOf(log, [host(["redis"]), host(["redis"]), other]), WISH);
+  const ports = steps.flatMap((step) => (step.do === "hosts" ? [step.tasks[0]?.params["port"]] : []));
+  expect(ports).toEqual([20_002, 10_001]);
+});
+
 test("two that are made at the same time have different ports", () => {
   const log = withHosts(2, { level: 3 });
   const scene = sceneOf(log, [host(["redis"]), host(["redis"])]);
