@@ -1,10 +1,12 @@
 import { createHash } from "node:crypto";
+import { setImmediate } from "node:timers/promises";
 import { promisify } from "node:util";
 import { crc32, zstdCompress, zstdDecompress } from "node:zlib";
 
 import { Type, type Static } from "typebox";
 
 import { checkerOf } from "#shared/lib/checker.ts";
+import { piecesOf } from "#shared/lib/steps.ts";
 import type { CountedWrites } from "./counted-writes.ts";
 import { KEYS, numberIn, numbered, under } from "./keys.ts";
 import { REJOIN_ADVICE, openJson, sealRecord } from "./record.ts";
@@ -162,7 +164,7 @@ export class LevelSnapshotStore implements SnapshotStore {
       // Each one synced: LevelDB may change to a new log file in between, and the last sync would not cover the old one.
       await this.#writes.write([{ type: "put", key: partKey(generation, part), value }]);
     }
-    const head: Head = { meta, bytes: body.length, sha256: sha256(body), parts, crcs };
+    const head: Head = { meta, bytes: body.length, sha256: await sha256(body), parts, crcs };
     const value = sealRecord(JSON.stringify(head));
     return { generation, head: { type: "put", key: headKey(generation), value } };
   }
@@ -191,7 +193,7 @@ export class LevelSnapshotStore implements SnapshotStore {
     const pieces: Uint8Array[] = [];
     for (let part = 0; part < head.parts; part += 1) pieces.push(await this.#part(generation, part, view));
     const body = await unpack(Buffer.concat(pieces), head.bytes);
-    if (body === null || sha256(body) !== head.sha256) {
+    if (body === null || (await sha256(body)) !== head.sha256) {
       throw new StoreDamaged(`the body of snapshot ${generation} does not match its hash`, REJOIN_ADVICE);
     }
     return { meta: head.meta, body };
@@ -229,6 +231,12 @@ function partKey(generation: number, part: number): string {
   return numbered(`${numbered(KEYS.snapshotPart, generation)}/`, part);
 }
 
-function sha256(body: Uint8Array): string {
-  return createHash("sha256").update(body).digest("hex");
+/** Of tens of megabytes it takes a tenth of a second, for which nobody else is to wait. */
+async function sha256(body: Uint8Array): Promise<string> {
+  const hash = createHash("sha256");
+  for (const piece of piecesOf(body)) {
+    hash.update(piece);
+    if (piece.length < body.length) await setImmediate();
+  }
+  return hash.digest("hex");
 }

@@ -42,14 +42,22 @@ function* merge<T>(a: readonly T[], b: readonly T[], compare: (a: T, b: T) => nu
   return out;
 }
 
+/** So many are copied or hashed in one step. */
+const BYTES_AT_ONCE = 256 * 1024;
+
+/** Many bytes in pieces, for one step each. */
+export function* piecesOf(bytes: Uint8Array): Generator<Uint8Array> {
+  for (let at = 0; at < bytes.length; at += BYTES_AT_ONCE) yield bytes.subarray(at, at + BYTES_AT_ONCE);
+}
+
 /** What long work needs to know of time; a Clock has it. */
 export interface Pauses {
   monotonicMs(): number;
   sleep(ms: number): Promise<void>;
 }
 
-/** Longest that others wait for a slice of the work. Milliseconds. */
-const SLICE_MS = 8;
+/** Longest that others wait for a slice of the work; a new connection waits for several. Milliseconds. */
+const SLICE_MS = 3;
 
 /** Does it in slices, between which everything else has its turn. */
 export async function spread<T>(steps: Steps<T>, clock: Pauses): Promise<T> {

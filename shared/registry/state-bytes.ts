@@ -1,4 +1,4 @@
-import { spread, type Pauses } from "#shared/lib/steps.ts";
+import { spread, type Pauses, type Steps } from "#shared/lib/steps.ts";
 import { decodeInSteps, encodeInSteps } from "#shared/registry/snapshot.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
@@ -15,11 +15,16 @@ export async function stateToBytes(state: Readonly<RegistryState>, clock: Pauses
     length += bytes.length;
   });
   await spread(steps, clock);
+  return spread(joined(pieces, length), clock);
+}
+
+function* joined(pieces: readonly Uint8Array[], length: number): Steps<Uint8Array> {
   const whole = new Uint8Array(length);
   let at = 0;
   for (const piece of pieces) {
     whole.set(piece, at);
     at += piece.length;
+    yield;
   }
   return whole;
 }

@@ -20,11 +20,11 @@ export class ChangeListeners {
 
   watch(topics: readonly Topic[], look: (changes: readonly Change[] | null) => void): Disposable {
     const watched = new Set(topics);
+    const isWatched = ({ topic }: Change): boolean => watched.has(topic);
     const stack = new DisposableStack();
     stack.use(
       this.onChange((changes) => {
-        const own = changes.filter(({ topic }) => watched.has(topic));
-        if (own.length > 0) look(own);
+        if (changes.some(isWatched)) look(changes.filter(isWatched));
       }),
     );
     stack.use(this.onReset(() => look(null)));
