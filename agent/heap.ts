@@ -17,6 +17,15 @@ const GROWN_BYTES_MIN = 8 * 1024 * 1024;
 const HEAP_BYTES_MAX = 100 * 1024 * 1024;
 
 /**
+ * Whether the heap's young generation may grow. Reading the registry makes much that stays and little that dies, for which a larger one is of no use, yet it
+ * would grow, and an idle agent would keep it. Under load it pays, so it grows then. While it may not, V8 takes no code that was compiled before, not even
+ * Node's own: so the code is loaded first.
+ */
+export function growYoungHeap(grow: boolean): void {
+  v8.setFlagsFromString(`--semi-space-growth-factor=${grow ? 2 : 1}`);
+}
+
+/**
  * Gives back, whenever there is little to do, what is not needed any more: the compiled form of code that ran once, and what the heap
  * grew by at the start or under load. An agent with little to do would otherwise keep it for hours, for it collects its garbage when
  * it makes some. It takes some hundredths of a second, and some seconds until what runs often is compiled again; a busy agent
@@ -36,7 +45,7 @@ export function giveBackWhenIdle(): void {
   }, LOOK_MS).unref();
 }
 
-/** With another flag, V8 takes no code that was compiled before, not even Node's own. So this one is set for a moment only. */
+/** The flag is set for a moment only: see growYoungHeap. */
 function collector(): (options: { type: "major"; flavor: "last-resort" }) => void {
   v8.setFlagsFromString("--expose-gc");
   const collect = vm.runInNewContext("gc") as ReturnType<typeof collector>;

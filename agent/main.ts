@@ -6,7 +6,7 @@ import { isatty } from "node:tty";
 import { SystemClock } from "#agent/clock/system-clock.ts";
 import { readConfig, type Config } from "#agent/config/read.ts";
 import { explainFailure } from "#agent/explain-failure.ts";
-import { giveBackWhenIdle } from "#agent/heap.ts";
+import { giveBackWhenIdle, growYoungHeap } from "#agent/heap.ts";
 import { printsToJournal } from "#agent/log/journal.ts";
 import { createLog, type RootLog } from "#agent/log/logger.ts";
 import { Notifier, NOTIFY_VARIABLES, notifySettings, tellFailure } from "#agent/systemd/notify.ts";
@@ -59,8 +59,10 @@ async function run(config: Config): Promise<number> {
   try {
     // Loaded only now: --help and a wrong configuration answer at once, and an old Node never sees libp2p.
     const { startAgent } = await import("#agent/agent.ts");
+    growYoungHeap(false);
     let agent = await startAgent(config, { log });
     started.resolve(() => agent.reload());
+    growYoungHeap(true);
     giveBackWhenIdle();
     log.info({ urls: agent.urls, data_dir: config.dataDir }, "agent is ready");
     await notifier.ready(
