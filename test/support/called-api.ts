@@ -40,7 +40,7 @@ export class CalledApi extends RestApi {
   /** A request without a socket. */
   inject(options: InjectOptions | string): Promise<Response> {
     void super.ready(); // As the listeners do.
-    return inject(this.routing as Parameters<typeof inject>[0], options);
+    return inject(this.routing, options);
   }
 
   /** Answers with its URL. */

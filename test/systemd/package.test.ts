@@ -63,6 +63,18 @@ describe.skipIf(deb === "")("the package", () => {
     await untilAlive(hosts, 3);
   });
 
+  test("keeps compiled code before it ends, and starts with what a power cut has left of that", async () => {
+    const kept = (size: string) => `find /var/cache/muster -type f -user muster -size ${size}`;
+    const isKept = `timeout 60 sh -c 'until ${kept("+500k")} | grep -q .; do sleep 0.1; done'`;
+    await hosts.run(
+      "h2",
+      `${isKept}; systemctl stop muster
+       ${kept("+0")} -exec truncate --size 100 {} +
+       systemctl start muster; ${isKept}`,
+    );
+    await untilAlive(hosts, 3);
+  });
+
   test("is the same cluster after each host has rebooted", async () => {
     for (const name of NAMES) {
       await hosts.reboot(name);
