@@ -216,6 +216,11 @@ export default defineConfig({
       },
     },
     ...overridesOf(WALLS),
+    {
+      // Whoever wants to know what an agent is made of reads this file first.
+      files: ["agent/agent.ts"],
+      rules: { "max-lines": ["error", 399], "max-lines-per-function": ["error", 59] },
+    },
     { files: ["agent/cli/**", "test/**"], rules: { "no-console": "off" } },
   ],
 });

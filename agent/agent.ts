@@ -95,25 +95,14 @@ export async function startAgent(
   await comeBack(host, group, api.bootstrap);
   // Only now it can say to which cluster it belongs: members that call before are sent away, and call again.
   await group.mesh.start();
-  const { self, departure, listeners } = api;
+  const { self, listeners } = api;
   await listeners.start(former);
   stack.defer(() => (goesOn ? listeners.handOn(REQUESTS_MS_MAX) : listeners.close(REQUESTS_MS_MAX)));
 
   keepBackups(base, group, api);
   const sentinel = openSentinel(base, group, api);
   services.start();
-  const known = { ...group.deps, ...socketsOf(config), inventory: host.inventory, self, departure };
-  const declared = (): readonly DeclaredEngine[] => databases.declared;
-  const told = {
-    ...known,
-    declared,
-    installed: databases.installed,
-    services,
-    instances,
-    sentinel,
-    forwarder,
-  };
-  stack.use(speakForItself(told, group, api.bootstrap));
+  tellOthers(base, group, api, { host, databases, services, instances, sentinel, forwarder });
   stack.defer(() => group.replica.handOver(HAND_OVER_MS_MAX));
   await startWork(base, group, { databases, instances, balancers, works });
   await stack.use(sentinel).start();
@@ -121,11 +110,10 @@ export async function startAgent(
   stack.use(forwarder).start();
 
   const running = stack.move();
+  const outgrown = Promise.race([untilRetired(api.bootstrap, self.peer), databases.hasInherited]);
   return {
     urls: self.apiUrls,
-    outgrown: Promise.race([untilRetired(api.bootstrap, self.peer), databases.hasInherited]).then(() =>
-      listeners.hold(),
-    ),
+    outgrown: outgrown.then(() => listeners.hold()),
     reload: api.reload,
     healthy: () => !running.disposed && group.replica.healthy(),
     summary: () => summaryOf(self.apiUrls, group.replica.state.cluster?.name ?? null, group.replica.status()),
@@ -141,6 +129,31 @@ export async function startAgent(
       }
     },
   };
+}
+
+/** What this host is and runs is known to all from now on. */
+function tellOthers(
+  { config, stack }: Base,
+  group: Group,
+  { self, departure, bootstrap }: Reached,
+  {
+    host,
+    databases,
+    ...parts
+  }: {
+    readonly host: Host;
+    readonly databases: Databases;
+    readonly services: Services;
+    readonly instances: Instances;
+    readonly sentinel: Sentinel;
+    readonly forwarder: Forwarder;
+  },
+): void {
+  const known = { ...group.deps, ...socketsOf(config), inventory: host.inventory, self, departure };
+  const declared = (): readonly DeclaredEngine[] => databases.declared;
+  stack.use(
+    speakForItself({ ...known, declared, installed: databases.installed, ...parts }, group, bootstrap),
+  );
 }
 
 /** What runs on this host for the cluster, and what jobs ask of it. */
