@@ -391,7 +391,13 @@ export class Databases implements AsyncDisposable {
     const database = this.#demand(String(params["node"]));
     const { uuid, name, kind } = database;
     const { cfg = {} } = this.#deps.registry.state.nodes.get(uuid) ?? {};
-    const reason = await database.faultOf(cfgAfter(cfg, Value.Parse(SetChange, params), kind));
+    const change = Value.Parse(SetChange, params);
+    if (change.promise === "safe" && (await database.parts.report())?.tls === true) {
+      const why =
+        "it speaks TLS, so that the hosts at its port cannot ask it which copies have a write; let the application send WAIT";
+      throw new AppError("change_refused", { what: `make ${name} promise safe`, reason: why });
+    }
+    const reason = await database.faultOf(cfgAfter(cfg, change, kind));
     if (reason !== null) throw new AppError("cfg_error", { where: `the options of ${name}`, reason });
     return null;
   }

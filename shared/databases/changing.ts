@@ -9,11 +9,13 @@ import type { CommandOf } from "#shared/registry/commands.ts";
 import { Uuid } from "#shared/registry/records/fields.ts";
 import type { OpenNode, RegisteredNode } from "#shared/registry/records/node.ts";
 import {
-  portFor,
   MEMORY_FACTOR,
+  memoryOf,
+  portFor,
   refused,
   SET_PORTS,
   usedPorts,
+  whyOverbooked,
   type KnownSet,
   type Plan,
 } from "./founding.ts";
@@ -101,17 +103,25 @@ export function changeSteps(scene: Scene, { set, places }: KnownSet, asked: SetC
   const away = copies.filter((copy) => !reachable.includes(copy));
   const [at] = reachable;
   if (at === undefined) return refused(what, "none of its hosts answers");
-  const small = reachable.find(({ node, place }) => {
+  for (const { node, place } of reachable) {
     const before = memoryOf(node.cfg, engine);
     const more = typeof asked.memory === "number" && before !== null ? asked.memory - before : 0;
+    if (more <= 0) continue;
     const free = heardFrom(scene, place.peer)?.facts.live.memory_free ?? 0;
-    return more > 0 && free < more * MEMORY_FACTOR;
-  });
-  if (small !== undefined) return refused(what, `${small.node.hostname} has too little free memory`);
+    const why =
+      free < more * MEMORY_FACTOR ? "has too little free memory" : whyOverbooked(scene, place.peer, more);
+    if (why !== null) return refused(what, `${node.hostname} ${why}`);
+  }
   const change: SetChange = { ...asked, ...(port === null ? {} : { port }) };
   const { replicaset, memory, options } = change;
-  const judged = { replicaset, ...(memory !== undefined && { memory }), ...(options && { options }) };
-  const isJudged = memory !== undefined || options !== undefined;
+  const atPort = asked.promise === "safe" && !ENGINES[engine].hasQuorum;
+  const judged = {
+    replicaset,
+    ...(memory !== undefined && { memory }),
+    ...(options && { options }),
+    ...(atPort && { promise: "safe" }),
+  };
+  const isJudged = memory !== undefined || options !== undefined || atPort;
   const tasks = (params: object) =>
     reachable.map(({ uuid, place }) => ({ peer: place.peer, params: { ...params, node: uuid } }));
   return {
@@ -123,12 +133,6 @@ export function changeSteps(scene: Scene, { set, places }: KnownSet, asked: SetC
     ],
     log: away.map(({ node }) => `${node.hostname} does not answer: its copy follows when it is back`),
   };
-}
-
-/** Null: no limit. */
-function memoryOf(cfg: Cfg, engine: EngineKind): number | null {
-  const { option, usual } = ENGINES[engine].memory;
-  return Number(cfg[option]) || usual;
 }
 
 function asking(work: string, tasks: { peer: MemberId; params: Record<string, unknown> }[]): StepWish {

@@ -75,6 +75,7 @@ export const OWN_PORTS = { first: 20_000, last: 29_999 };
 const START_MS_MAX = 120_000;
 /** What an engine needs beside its data: copies while it forks or writes. */
 export const MEMORY_FACTOR = 1.5;
+const MIB = 2 ** 20;
 
 export type Plan = Pick<InstanceWork, "steps" | "log">;
 
@@ -245,9 +246,33 @@ function whyNot(
     return `has no ${engine}: install ${ENGINES[engine].package}`;
   if (host.engines?.some((one) => one.name === name) === true) return `has a database ${name} already`;
   const free = report.facts.live.memory_free;
-  return memory !== null && free < memory * MEMORY_FACTOR
-    ? `has too little memory: ${Math.floor(free / 2 ** 20)} MiB are free`
+  if (memory === null) return null;
+  if (free < memory * MEMORY_FACTOR) return `has too little memory: ${Math.floor(free / MIB)} MiB are free`;
+  return whyOverbooked(scene, host.peer, memory);
+}
+
+/** Why a host cannot promise so many bytes more, in words that follow its name; null when it can. Databases take what they may only as they fill. */
+export function whyOverbooked(scene: Scene, peer: MemberId, more: number): string | null {
+  const { registry } = scene;
+  const limits = (registry.members.get(peer)?.engines ?? []).map(({ uuid, engine }) => {
+    const node = registry.nodes.get(uuid);
+    return node === undefined ? 0 : (memoryOf(node.cfg, engine) ?? 0);
+  });
+  const coming = tasksOf(registry, [JOIN]).map(({ params }) => {
+    const { memory, nodes } = params as WholeSet;
+    return nodes.some((node) => node.peer === peer && !registry.nodes.has(node.uuid)) ? (memory ?? 0) : 0;
+  });
+  const promised = [...limits, ...coming].reduce((sum, bytes) => sum + bytes, 0);
+  const total = heardFrom(scene, peer)?.facts.static.memory_total ?? Infinity;
+  return promised > 0 && promised + more > total
+    ? `has too little memory: its databases may take ${Math.ceil(promised / MIB)} of ${Math.floor(total / MIB)} MiB`
     : null;
+}
+
+/** What a database with these options may take for its data. Bytes; null: no limit. */
+export function memoryOf(cfg: RegisteredNode["cfg"], engine: EngineKind): number | null {
+  const { option, usual } = ENGINES[engine].memory;
+  return Number(cfg[option]) || usual;
 }
 
 /** As far apart as can be: in other racks first, then where there are the fewest databases, then where most memory is free. */

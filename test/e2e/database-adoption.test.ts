@@ -134,6 +134,9 @@ test("one that speaks only TLS gets a name, too, and clients are told to do so",
   );
   const named = await line.databases("change", uuid, "--name", "shop-secure", "--memory", "300M");
   expect(named.urls[0]).toMatch(/^rediss:\/\/[^/]+@127\.0\.0\.1:1\d{4}$/);
+  const safe = await line.run("databases", "change", "shop-secure", "--promise", "safe");
+  expect(safe).toMatchObject({ code: 1, err: expect.stringContaining("it speaks TLS") });
+  expect((await line.databases("show", "shop-secure")).promise).toBe("fast");
   const moved = await line.databases("switch", "shop-secure");
   expect(moved.nodes[0]?.host).toBe(named.nodes[1]?.host);
 });

@@ -111,7 +111,8 @@ export async function askNodes(
       const engine = places.get(master)?.engine;
       if (report === null || engine === undefined) return null;
       const { promise: made, port } = applied.get(set) ?? {};
-      const atPort = made === "safe" && !ENGINES[engine].hasQuorum && port !== undefined ? { port } : {};
+      const isKept = made === "safe" && !ENGINES[engine].hasQuorum && report.tls !== true;
+      const atPort = isKept && port !== undefined ? { port } : {};
       const { promise: holds = "port" in atPort ? "safe" : "fast", position } = report;
       const { measure, unit } = ENGINES[engine];
       const { progress } = measure;

@@ -15,10 +15,12 @@ const WISH: SetWish = {
   copies: ["a", "b"],
 };
 
-/** What a host says that has these engines and so much free memory. MiB. */
+/** What a host says that has these engines and so much memory, all of it free. MiB. */
 function host(engines: readonly string[], memory = 8192) {
   const { liveness, report } = offers({}, { memory });
-  return { liveness, report: report && { ...report, engines } };
+  if (report === null) return { liveness, report };
+  const facts = { ...report.facts, static: { ...report.facts.static, memory_total: memory * 2 ** 20 } };
+  return { liveness, report: { ...report, facts, engines } };
 }
 
 /** Which hosts run what, by the first step of a plan; or why none do. */
@@ -75,6 +77,22 @@ test("two that are made at the same time have different ports", () => {
   expect(portsOf(foundSteps(scene, { ...WISH, name: "other" }))).toEqual([20_001, 10_001]);
   expect(placesIn(foundSteps(scene, { ...WISH, name: "other", port: 10_000 }))).toMatchObject({
     facts: { reason: "the port 10000 is in use" },
+  });
+});
+
+test("databases that are still empty are not promised more memory than their host has", () => {
+  const log = withHosts(1, { level: 3 });
+  const scene = sceneOf(log, [host(["redis"], 1000)]);
+  const wish = (name: string, mib: number) => ({ ...WISH, name, memory: mib * 2 ** 20, copies: [name] });
+  log.must({ type: "zone.create", name: "zone" });
+  log.must({ type: "member.update", peer: "peer-1", engines: [{ uuid: "a", name: "a", engine: "redis" }] });
+  log.must({ type: "node.register", uuid: "a", zone_id: 1, uri: "a:1", cfg: { maxmemory: 400 * 2 ** 20 } });
+  const plan = foundSteps(scene, wish("b", 400));
+  expect(placesIn(plan)).toEqual(["peer-1"]);
+  log.must(jobCommand({ ops: [{ name: "X", params: {}, steps: plan.steps }] }, { name: "a" }));
+  expect(placesIn(foundSteps(scene, wish("c", 200)))).toEqual(["peer-1"]);
+  expect(placesIn(foundSteps(scene, wish("c", 201)))).toMatchObject({
+    facts: { reason: expect.stringContaining("its databases may take 800 of 1000 MiB") },
   });
 });
 
