@@ -51,7 +51,7 @@ describe("how far the data of a Redis goes that has restarted", () => {
     await two.kill();
     await vi.waitFor(async () => {
       await one.engine.report();
-      expect(await one.noted()).toContain(position);
+      expect(await one.noted()).toContain(`"position":"${position}"`);
     }, LONG);
     await one.write("second", "x");
     const written = (await one.engine.report()).position;
@@ -80,7 +80,7 @@ describe("how far the data of a Redis goes that has restarted", () => {
     const { position } = await one.engine.report();
     await vi.waitFor(async () => {
       await two.engine.report();
-      expect(await two.noted()).toContain(position);
+      expect(await two.noted()).toContain(`"position":"${position}"`);
     }, LONG);
     await one.kill();
     expect(await crash(two)).toMatchObject({ position, restored: true });
@@ -91,6 +91,22 @@ describe("how far the data of a Redis goes that has restarted", () => {
     await one.engine.configure(wantedOf(one, two));
     await one.engine.promote(AT_ONCE);
     await vi.waitFor(async () => expect(await two.engine.report()).not.toHaveProperty("restored"), LONG);
+  });
+
+  test("in the first seconds: who has more is known all the same", async () => {
+    await form(["appendonly yes"]);
+    await vi.waitFor(async () => {
+      const [{ position }] = await Promise.all([one.engine.report(), two.engine.report()]);
+      for (const server of [one, two]) expect(await server.noted()).toContain(position);
+    }, LONG);
+    await two.kill();
+    await one.write("second", "x".repeat(100));
+    await one.kill();
+    const [less, more] = [await crash(two), await crash(one)];
+    const { reaches } = ENGINES.redis.measure;
+    expect([less.restored, more.restored]).toEqual([true, true]);
+    expect(reaches(more.atMost ?? "", less.atMost ?? "-")).toBe(true);
+    expect(reaches(less.atMost ?? "", more.atMost ?? "-")).toBe(false);
   });
 
   test("with dumps only: as far as the last one", async () => {
@@ -108,7 +124,7 @@ describe("how far the data of a Redis goes that has restarted", () => {
     const { position } = await one.engine.report();
     await vi.waitFor(async () => {
       await one.engine.report();
-      expect(await one.noted()).toContain(position);
+      expect(await one.noted()).toContain(`"position":"${position}"`);
     }, LONG);
     await one.kill();
     await one.removeData();

@@ -116,8 +116,8 @@ export class NotedPosition {
       at: this.#clock.now(),
     };
     const last = this.#samples.at(-1);
-    if (last === undefined || nowMs - last.monotonicMs >= SAMPLE_EVERY_MS)
-      this.#samples = [...this.#samples, now].slice(-SAMPLES_MAX);
+    const isNew = last === undefined || nowMs - last.monotonicMs >= SAMPLE_EVERY_MS;
+    if (isNew) this.#samples = [...this.#samples, now].slice(-SAMPLES_MAX);
     const safe = this.#samples.findLastIndex(
       ({ monotonicMs, delays, position }) =>
         nowMs - monotonicMs >= onDiskMs &&
@@ -126,12 +126,26 @@ export class NotedPosition {
         reaches(info, position),
     );
     const sample = this.#samples[safe];
-    if (sample === undefined) return;
+    if (sample === undefined) return isNew ? this.#noteEarly(path, run, now, onDiskMs) : undefined;
     this.#samples = this.#samples.slice(safe + 1);
     const { position, bytes, at } = sample;
     const isKnown = this.#note?.run === run && this.#note.start === null;
     if (isKnown && this.#note?.position === position && this.#note.bytes === bytes) return;
     await this.#write(path, { run, position, at, bytes, start: null });
+  }
+
+  /** The power of all may fail in the first seconds, too. It never takes the place of what is certain. */
+  async #noteEarly(
+    path: string,
+    run: string,
+    { position, at, bytes }: Sample,
+    onDiskMs: number,
+  ): Promise<void> {
+    const noted = splitPosition(this.#note?.position ?? "");
+    // One without replicas counts nothing; it begins another history with the first one.
+    const isCertain = noted.offset > 0 || noted.history === splitPosition(position).history;
+    if (isCertain || !Number.isFinite(onDiskMs)) return;
+    await this.#write(path, { run, position: "", seen: position, at: at - onDiskMs, bytes, start: null });
   }
 }
 
@@ -146,6 +160,17 @@ async function startOf(
   if (isOn(info)) {
     const bytes = bytesOf(info);
     if (note === null) return { ...nothing, bytes };
+    if (note.seen !== undefined && note.bytes !== null) {
+      const { history } = splitPosition(note.seen);
+      const atMost = endAfter(note.seen, bytes - note.bytes + UNWRITTEN_BYTES);
+      return {
+        ...nothing,
+        position: `${history}:0`,
+        at: note.at,
+        bytes,
+        start: { own, isAll: false, atMost },
+      };
+    }
     const more = note.bytes === null ? -1 : bytes - note.bytes;
     // It may have restarted before, and told then how far it was.
     const before = note.start === null ? endAfter(note.position, UNWRITTEN_BYTES) : note.start.atMost;
@@ -164,7 +189,7 @@ async function startOf(
 
 function endAfter(position: string, bytes: number): string {
   const { history, offset } = splitPosition(position);
-  return `${history}:${offset + bytes}`;
+  return `${history}:${Math.max(0, offset + bytes)}`;
 }
 
 /** Whether it has taken nothing since its start, from clients or from a master. */

@@ -19,6 +19,8 @@ const PositionNote = Type.Object({
   /** The `run_id` of the Redis that it is about. */
   run: Type.String(),
   position: Type.String(),
+  /** While none is known to be on the disk: where it was in memory. With `bytes` that tells after a restart how far the file goes about. */
+  seen: Type.Optional(Type.String()),
   /** When that was so. Milliseconds since 1970. */
   at: Type.Number(),
   /** The size of the append-only file with all of it, and nothing more; with `start` that with which it has begun. Null: not known. Bytes. */

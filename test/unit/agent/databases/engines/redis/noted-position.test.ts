@@ -71,7 +71,7 @@ describe("the position beside the data", () => {
       const all: (string | undefined)[] = [];
       for (let second = 0; second < seconds; second += 1) {
         await noted.look(info(second, changesAt(second)), { dir: folder, appendfsync }, false);
-        all.push((await readPosition(path))?.position);
+        all.push((await readPosition(path))?.position || undefined);
         await clock.advance(1000);
       }
       return all;
@@ -83,6 +83,25 @@ describe("the position beside the data", () => {
       expect((await looks("everysec", 7)).slice(4)).toEqual([undefined, "h:0", "h:1"]);
       await rm(path);
       expect((await looks("no", 62)).slice(58)).toEqual([undefined, undefined, "h:0", "h:1"]);
+    });
+
+    test.each([
+      ["more than was seen", 5000, "h:6024"],
+      ["less", 1000, "h:2024"],
+    ])("in the first seconds only about, for a file that has %s", async (_what, bytes, atMost) => {
+      const options = { dir: folder, appendfsync: "everysec" };
+      await new NotedPosition(new FakeClock()).look(info(3000), options, false);
+      // And once more: nothing has changed.
+      for (const run of ["second", "third"]) {
+        const restarted = info(0, { run_id: run, master_replid: run, aof_current_size: bytes });
+        const start = await new NotedPosition(new FakeClock()).look(restarted, options, true);
+        expect(start).toMatchObject({ position: "h:0", isAll: false, atMost });
+      }
+    });
+
+    test("what is certain stays, though a Redis has only just begun again", async () => {
+      await looks("everysec", 7);
+      expect(await looks("everysec", 2, () => ({ run_id: "next" }))).toEqual(["h:1", "h:1"]);
     });
 
     test("not while the disk is behind", async () => {
