@@ -15,6 +15,7 @@ const BREACHES: readonly (readonly [file: string, imported: string])[] = [
   ["shared/lib/a.ts", "#shared/model/hardware.ts"],
   ["shared/lib/b.ts", "node:crypto"],
   ["shared/lib/c.ts", "typebox"],
+  ["shared/lib/checker.ts", "ajv"],
   ["shared/errors/a.ts", "#shared/model/hardware.ts"],
   ["shared/consensus/a.ts", "#shared/model/hardware.ts"],
   ["shared/consensus/b.ts", "#shared/registry/command.ts"],

@@ -83,8 +83,11 @@ describe("credentials", () => {
 
 describe("what an earlier run left", () => {
   /** A process that lives until it is told to stop, with these words on its command line. */
-  function bystander(words: string): ReturnType<typeof spawn> {
-    return spawn(process.execPath, ["-e", "setInterval(() => {}, 1000)", "--", words], { stdio: "ignore" });
+  async function bystander(words: string): Promise<ReturnType<typeof spawn>> {
+    const child = spawn(process.execPath, ["-e", "console.log(); setInterval(() => {}, 1000)", "--", words]);
+    // Right after it was spawned, the system may not show its command line yet.
+    await once(child.stdout, "data");
+    return child;
   }
 
   async function recorded(dir: string, parent: number, agents: readonly number[]): Promise<RunRecord> {
@@ -95,8 +98,10 @@ describe("what an earlier run left", () => {
 
   test("its agents are stopped; a process that only has the number of one is left alone", async () => {
     const dir = folder("g");
-    const [ours, stranger] = [bystander(`--config ${dir}/muster-1/muster.json`), bystander("something else")];
-    await Promise.all([once(ours, "spawn"), once(stranger, "spawn")]);
+    const [ours, stranger] = [
+      await bystander(`--config ${dir}/muster-1/muster.json`),
+      await bystander("something else"),
+    ];
     const ended = once(ours, "exit");
     const gone = 2 ** 22; // More than the highest process number there is.
     const told: string[] = [];
@@ -110,8 +115,7 @@ describe("what an earlier run left", () => {
   });
 
   test("a run that still goes on is not disturbed", async () => {
-    const other = bystander("muster.js dev");
-    await once(other, "spawn");
+    const other = await bystander("muster.js dev");
     const record = await recorded(folder("h"), other.pid ?? 0, []);
     await expect(record.takeOver(() => undefined)).rejects.toThrow(/already runs a cluster/);
     other.kill();
