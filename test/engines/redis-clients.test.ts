@@ -50,3 +50,29 @@ test("clients are sent away for good from a master that follows another one, not
   await one.engine.configure({ ...wanted, cfg: { hz: 20 } });
   await reader.client.sendCommand(["GET", "a"]);
 });
+
+test("nobody stays with a former master who came back while that still called itself so", async () => {
+  await using one = await RedisServer.start();
+  await using two = await RedisServer.start();
+  await one.engine.configure({ ...WANTED, replicaSet: { uuid: "s", master: one.self, peers: [two.self] } });
+  await one.engine.promote(AT_ONCE);
+  // As redis-rb with a Sentinel that has not heard yet: it asks for the role when it connects, and never again.
+  const roles: string[] = [];
+  const stubborn = (async () => {
+    while (roles.at(-1) !== "slave") {
+      await using connection = await one.connect(APPLICATION).catch(() => null);
+      if (connection === null) continue;
+      const ended = new Promise((resolve) => connection.client.once("error", resolve));
+      const [role] = await connection.client.sendCommand<string[]>(["ROLE"]).catch(() => []);
+      if (role !== undefined) roles.push(role);
+      if (role === "master") await ended;
+    }
+  })();
+  await vi.waitFor(() => expect(roles).toEqual(["master"]), LONG);
+  await one.engine.seal();
+  await one.engine.dismissWriters();
+  await vi.waitFor(() => expect(roles).toEqual(["master", "master"]), LONG);
+  await one.engine.configure({ ...WANTED, replicaSet: { uuid: "s", master: two.self, peers: [two.self] } });
+  await vi.waitFor(() => expect(roles.at(-1)).toBe("slave"), { ...LONG, timeout: 20_000 });
+  await stubborn;
+});

@@ -154,10 +154,7 @@ export class RedisEngine implements Engine {
   configure(wanted: WantedEngine): Promise<readonly string[]> {
     return this.#call(async (database) => {
       const { user, replUser, replicaSet } = wanted;
-      const { ownUser, hasWriters } = await database.memory.read();
-      // Another one takes the writes by now, and clients wait for nothing here.
-      const isElsewhere = replicaSet !== null && replicaSet.master.uuid !== this.#uuid;
-      if (isElsewhere && hasWriters && (await isSealed(database.redis))) await sendWritersAway(database);
+      const { ownUser } = await database.memory.read();
       const options = {
         ...this.#defaults,
         ...optionsOfPromise(wanted),
@@ -247,7 +244,7 @@ export class RedisEngine implements Engine {
     );
   }
 
-  /** Those who come back by mistake are sent away again when it follows the next master. */
+  /** Those who come back, as it still calls itself master, are sent away again once it does not any more. */
   dismissWriters(): Promise<void> {
     return this.#call(async ({ redis, memory }) => {
       if ((await memory.read()).hasWriters && (await isSealed(redis))) await redis.endClients();
