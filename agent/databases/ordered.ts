@@ -47,7 +47,9 @@ export class OrderedDatabases {
     }
     const ordered: Ordered = { uuid, name, engine, port, address };
     const setting = this.#settingOf(ordered);
-    await mkdir(setting.workDir, { recursive: true, mode: 0o700 });
+    await mkdir(setting.workDir, { recursive: true, mode: 0o700 }).catch((error: unknown) => {
+      throw new AppError("path_error", { path: setting.workDir, cause: (error as Error).message });
+    });
     await this.#file.change(({ databases }) => ({
       databases: [...databases.filter((one) => one.uuid !== uuid), ordered],
     }));

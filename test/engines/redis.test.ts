@@ -1,9 +1,11 @@
+import { execFileSync } from "node:child_process";
 import { mkdir, rename, rmdir, stat, writeFile } from "node:fs/promises";
 
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
 import type { Login, WantedEngine } from "#agent/databases/engines/engine.ts";
 import { tellGuard, untilArmed } from "#agent/databases/engines/redis/guard.ts";
+import { isSince } from "#agent/databases/engines/redis/info.ts";
 import { SystemClock } from "#agent/clock/system-clock.ts";
 import { uptimeMs } from "#agent/supervision/uptime.ts";
 import { ENGINE_SEAL_MS } from "#shared/lib/limits.ts";
@@ -11,6 +13,13 @@ import { engineSuite } from "#test/suites/engines.ts";
 import { APPLICATION } from "#test/support/application.ts";
 import { redisMemory } from "#agent/databases/engines/redis/memory.ts";
 import { RedisServer } from "./redis-server.ts";
+
+const [, program, version = ""] =
+  /^(\w+) server v=(\S+)/.exec(execFileSync("redis-server", ["--version"], { encoding: "utf8" })) ?? [];
+/** Older ones neither count subcommands nor judge an option without setting it. */
+const isBefore7 = !isSince(version, "7.0");
+/** These read commands ahead, and do not show what waits behind one that blocks. */
+const readsAhead = program === "Redis" && isSince(version, "8.4");
 
 engineSuite("RedisEngine", async () => {
   const servers = new AsyncDisposableStack();
@@ -72,15 +81,18 @@ describe("only with Redis", () => {
     expect(await one.read("a")).toBe("1");
   });
 
-  test("told of its first lease, it has all in hand at once that it is to do in the end", async () => {
-    await one.guard();
-    await one.preemptGuard();
-    await using other = await one.connect();
-    const untilMs = uptimeMs() + 2000;
-    tellGuard(one.folder, untilMs);
-    expect(await untilArmed(one.folder, untilMs, { clock: new SystemClock() })).toBe(true);
-    expect(await other.client.sendCommand(["CLIENT", "LIST"])).toMatch(/ qbuf=[1-9]\d* .* cmd=xread /);
-  });
+  test.skipIf(readsAhead)(
+    "told of its first lease, it has all in hand at once that it is to do in the end",
+    async () => {
+      await one.guard();
+      await one.preemptGuard();
+      await using other = await one.connect();
+      const untilMs = uptimeMs() + 2000;
+      tellGuard(one.folder, untilMs);
+      expect(await untilArmed(one.folder, untilMs, { clock: new SystemClock() })).toBe(true);
+      expect(await other.client.sendCommand(["CLIENT", "LIST"])).toMatch(/ qbuf=[1-9]\d* .* cmd=xread /);
+    },
+  );
 
   test("without a user it joins no databases on other hosts, unless its protected mode is off", async () => {
     const peers = [{ uuid: "far", address: "10.0.0.1:6379" }];
@@ -255,7 +267,7 @@ describe("only with Redis", () => {
     await one.write("a", "1");
   });
 
-  test("a database that is as wanted gets no command that changes anything", async () => {
+  test.skipIf(isBefore7)("a database that is as wanted gets no command that changes anything", async () => {
     const changes = async (): Promise<readonly string[]> => {
       const lines = String(await one.send(["INFO", "commandstats"])).split("\r\n");
       return lines
@@ -279,7 +291,7 @@ describe("only with Redis", () => {
     expect(await one.option("hz")).toBe("10");
   });
 
-  test("a value that Redis would refuse is known before it is set", async () => {
+  test.skipIf(isBefore7)("a value that Redis would refuse is known before it is set", async () => {
     await one.engine.configure(WANTED);
     const judged = one.engine.judge({ "maxmemory-policy": "allkeys-lru", hz: "often" });
     await expect(judged).rejects.toMatchObject({ name: "CfgRefused", option: "hz" });

@@ -76,3 +76,13 @@ test("where the agent has a user of its own, the application may be the default 
     expect(() => usersOf(wanted, "muster-agent")).toThrow(expect.objectContaining({ option: change }));
   }
 });
+
+test.each([
+  ["6.2.6", "~* &* +@all -@admin"],
+  ["7.0.15", "~* &* +@all -@admin +role"],
+  ["7.2.4", "~* &* alldbs +@all -@admin +role"], // Valkey 9.1
+])("an application's user is as wanted when %s lists it so", (version, rules) => {
+  const [wanted] = inWordsOf(version, usersOf(WANTED));
+  const [listed] = parseUsers([`user ${wanted?.name} on sanitize-payload ${wanted?.rules[0]} ${rules}`]);
+  expect(wanted !== undefined && listed !== undefined && isSameUser(wanted, listed)).toBe(true);
+});
