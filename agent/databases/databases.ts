@@ -266,9 +266,7 @@ export class Databases implements AsyncDisposable {
     const inherit = (): void => void this.#inherit();
     this.#stack.use(
       registry.watch(["members"], (changes) => {
-        if (changes?.some(({ id }) => id === self) === false) return;
-        inherit();
-        void this.installed.look();
+        if (changes?.some(({ id }) => id === self) !== false) inherit();
       }),
     );
     inherit();

@@ -1,8 +1,10 @@
 import { stat } from "node:fs/promises";
 
 import type { Clock } from "#agent/ports/clock.ts";
+import type { Registry } from "#agent/ports/registry.ts";
 import { runTool } from "#agent/programs/tool.ts";
 import { firstProgram } from "#agent/supervision/programs.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import { DRIVERS } from "./engines/kinds.ts";
 import { takenPorts } from "./taken-ports.ts";
@@ -12,7 +14,12 @@ const LOOK_EVERY_MS = 30_000;
 /** How long a program may take to tell its version. Milliseconds. */
 const VERSION_MS_MAX = 5000;
 
-type Deps = { readonly clock: Clock } & Parameters<typeof takenPorts>[0];
+interface Deps {
+  readonly clock: Clock;
+  readonly registry: Pick<Registry, "state" | "watch">;
+  /** This host. */
+  readonly self: MemberId;
+}
 
 /** Which database engines this host has, and which ports it could not give them, as it tells others. */
 export class InstalledEngines implements Disposable {
@@ -30,6 +37,12 @@ export class InstalledEngines implements Disposable {
   constructor(deps: Deps) {
     this.#deps = deps;
     this.#stack.use(deps.clock.every(LOOK_EVERY_MS, () => void this.look()));
+    // Only a member knows at which address its databases listen.
+    this.#stack.use(
+      deps.registry.watch(["members"], (changes) => {
+        if (changes?.some(({ id }) => id === deps.self) !== false) void this.look();
+      }),
+    );
   }
 
   /** The version of an engine that a database starts with now; null: nobody knows. */

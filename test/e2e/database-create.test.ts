@@ -44,11 +44,9 @@ test("where one host cannot run it, none keeps anything, and the next try is goo
     await writeFile(join(folder, "once"), "in the way");
   }
   const wish = { name: "once", copies: 3 };
-  const { json } = await first.post("/muster/v1/databases", wish);
-  await first.until("it is refused", async () => {
-    const job = (await first.get(`/muster/v1/jobs/${json.job}`)).json;
-    return job.status === "error" && JSON.stringify(job).includes("EEXIST");
-  });
+  const ordered = await first.post("/muster/v1/databases", wish);
+  // The leader may not have heard yet which ports are taken.
+  await expect(untilDone(first, ordered)).rejects.toThrow(/EEXIST|another program has the port/);
   const listed = async () => (await second.get("/muster/v1/databases")).json.databases as unknown[];
   await second.until("nothing is left", async () => (await listed()).length === 0);
   for (const folder of folders) await rm(join(folder, "once"));
