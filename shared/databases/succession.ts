@@ -25,6 +25,8 @@ export const WHOLE_MS_MAX = 30_000;
 export const RETURN_MS_MAX = 15_000;
 /** Two notes of what hosts had are of one time when they differ by less: clocks do, too. Milliseconds. */
 const SAME_TIME_MS = 5000;
+/** Where writes are confirmed, the questions about that count in positions, but are in no file: at most so many times as much as the writes. */
+const CONFIRMED_TIMES_MAX = 8;
 
 /** What becomes of a set in which nobody takes writes. */
 export function successor(view: SetView): MasterStep {
@@ -47,9 +49,49 @@ export function successor(view: SetView): MasterStep {
   // What the former one had may still be on its way.
   if (!chosen.isWhole && master.position !== null && view.freeMs < WHOLE_MS_MAX) return askAll;
   if (view.quorum === null || chosen.isWhole) return grant(view, chosen.node, chosen.report.position);
-  // Nothing that was answered may be missing, whoever has it.
-  if (!isNamed(view, master, chosen.node) && !coversAll(view, master, answers)) return askAll;
-  return grant(view, chosen.node, furthest(answers)?.report.position ?? chosen.report.position);
+  const named = answers.find(
+    (one) => isNamed(view, master, one.node) && isHeir(view, master, one) && holds(one),
+  );
+  const otherwise = named === undefined ? askAll : grant(view, named.node, named.report.position);
+  return withAllAnswered(view, master, { chosen, answers }) ?? otherwise;
+}
+
+/** Where a write was answered once a quorum had it: none of these may be missing, whoever has it. Null: nobody can tell yet. */
+function withAllAnswered(
+  view: SetView,
+  master: Master,
+  { chosen, answers }: { readonly chosen: Candidate; readonly answers: readonly Candidate[] },
+): MasterCommand | null {
+  const byPosition = grant(view, chosen.node, (furthest(answers) ?? chosen).report.position);
+  const certain = answers.filter(knowsItsEnd);
+  const isCertain = coversAll(view, master, certain) || coversAll(view, master, [chosen]);
+  if (isCertain || isNamed(view, master, chosen.node)) return byPosition;
+  if (!coversAll(view, master, answers)) return null;
+  // Too many have restarted, and cannot tell who got the last writes. Who answered them had each on its disk before.
+  const seat = view.seats.find(({ node }) => node === (master.writer?.node ?? master.former));
+  if (seat !== undefined && isSilent(view, seat)) return null;
+  const last = answers.find(({ node }) => node === seat?.node);
+  const hasAll =
+    last !== undefined && holds(last) && isHeir(view, master, last) && !isOutdated(last, answers);
+  return hasAll ? grant(view, last.node, last.report.position) : byPosition;
+}
+
+function knowsItsEnd(one: Candidate): boolean {
+  return ENGINES[one.engine].measure.outlastsCrash || hasGoneOn(one) || one.report.isAll === true;
+}
+
+/** Whether a master has come back with a disk from an earlier time. */
+function isOutdated(last: Candidate, answers: readonly Candidate[]): boolean {
+  const { progress } = ENGINES[last.engine].measure;
+  const { position, atMost } = last.report;
+  const beyond = atMost === undefined ? Infinity : progress(atMost) - progress(position);
+  const end = progress(position) + CONFIRMED_TIMES_MAX * beyond;
+  return isOlder(last, answers) || answers.some(({ report }) => progress(report.position) > end);
+}
+
+/** Whether its data is from a clearly earlier time than that of another one. It may not have served for long enough to know. */
+function isOlder({ report: { dataAt: own = Infinity } }: Candidate, others: readonly Candidate[]): boolean {
+  return others.some(({ report: { dataAt = 0 } }) => dataAt - own > SAME_TIME_MS);
 }
 
 /** Whether one of these has each write that was answered: as the set is now, and as its last master knew it. */
@@ -181,9 +223,11 @@ function mostAdvanced(
   const { former } = master;
   const zone = former === null ? undefined : seatOf(view, former)?.zone;
   const holders = answers.filter(holds);
-  const heirs = withLastMoment(heirsAmong(view, master, { holders, isComplete }));
+  const able = heirsAmong(view, master, { holders, isComplete });
   if (holders.length === 0 && isComplete) return answers.find(({ node }) => node === former);
-  const last = lastWriter(heirs, former);
+  // With a quorum nothing is guessed: see withAllAnswered.
+  const heirs = view.quorum === null ? withLastMoment(able) : able;
+  const last = view.quorum === null ? lastWriter(heirs, former) : undefined;
   if (last !== undefined) return last;
   const rankOf = (one: Candidate): readonly number[] => [
     ...dataRankOf(one),
@@ -253,7 +297,5 @@ function lastWriter(heirs: readonly Candidate[], former: string | null): Candida
   if (last === undefined || heirs.some(hasGoneOn)) return undefined;
   const [best] = heirs.toSorted((a, b) => endOf(b) - endOf(a));
   if (best !== undefined && endsLater(best, last)) return best;
-  // It may not have served for long enough to know.
-  const { dataAt: lastAt = Infinity } = last.report;
-  return heirs.some(({ report: { dataAt = 0 } }) => dataAt - lastAt > SAME_TIME_MS) ? undefined : last;
+  return isOlder(last, heirs) ? undefined : last;
 }

@@ -1,3 +1,4 @@
+import { ENGINES } from "#shared/model/engine-kinds.ts";
 import type { Generation } from "#shared/model/engines.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -37,7 +38,13 @@ export function waitsForNewer(
   const quorum = keepsQuorum(engine, set) ? quorumOf(applied, set) : null;
   if (quorum !== null && master.begun === true && master.position === null) {
     const present = set.nodes.filter(({ off }) => !off).length;
-    return `its set waits until ${present - quorum + 1} of its ${present} nodes tell what they have, as each write is on ${quorum} of them; to go on with what this one has instead: ${command}`;
+    const enough = `${present - quorum + 1} of its ${present} nodes`;
+    const last = master.writer?.node ?? master.former;
+    const forgets = engine !== undefined && !ENGINES[engine].measure.outlastsCrash && last !== null;
+    const awaited = forgets
+      ? `for ${nameOf(last)}, or until ${enough} that have not restarted`
+      : `until ${enough}`;
+    return `its set waits ${awaited} tell what they have, as each write is on ${quorum} of them; to go on with what this one has instead: ${command}`;
   }
   if (master.synced === undefined) return null;
   const newer = [...new Set([...(master.former === null ? [] : [master.former]), ...master.synced])];

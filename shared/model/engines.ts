@@ -43,6 +43,8 @@ const EngineReport = Type.Object({
   dataAt: Type.Optional(Type.Number()),
   /** With `restored`: its data goes no further than that. Absent: nobody knows. */
   atMost: Type.Optional(Text),
+  /** With `restored`: it has got no write after its position. */
+  isAll: Type.Optional(Type.Literal(true)),
   /** Grows with each master whose writes its data has. Absent: its engine does not tell. */
   turn: Type.Optional(Type.Number()),
   /** It has writes that its master lacks, or cannot take those of its master: it follows nobody. */

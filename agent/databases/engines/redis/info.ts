@@ -103,6 +103,7 @@ export function reportOf(
     position: start?.position ?? positionOf(info),
     ...(start === null ? {} : { restored: true, dataAt: start.at }),
     ...(start === null || start.atMost === null ? {} : { atMost: start.atMost }),
+    ...(start?.isAll === true ? { isAll: true } : {}),
     ...(history.length > 0 ? { history: [...new Set(history)] } : {}),
     ...(known.refuses && takesWrites ? { refuses: known.refuses } : {}),
     ...(known.warning ? { warning: known.warning } : {}),

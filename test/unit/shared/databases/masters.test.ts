@@ -601,6 +601,86 @@ describe("a set that answers a write once several have it", () => {
     expect(decide({ ...LOST, ...more })).toEqual(step);
   });
 
+  describe("of Redis, which cannot tell how far it was after a restart", () => {
+    const restarted = (noted: number, atMost: number, more: Partial<EngineReport> = {}) => ({
+      position: `h:${noted}`,
+      history: ["h"],
+      restored: true as const,
+      dataAt: 0,
+      atMost: `h:${atMost}`,
+      ...more,
+    });
+    const running = (offset: number) => ({ position: `h:${offset}`, history: ["h"] });
+    const at = (node: string, offset: number) => grant(node, { position: `h:${offset}` });
+    const waits = ask("a", "b", "c");
+    test.each<[string, Parameters<typeof from>[0], object, Partial<Master>?]>([
+      [
+        "goes on with the last master, from where that is, though a replica has noted more",
+        { a: restarted(100, 1300), b: restarted(230, 1290), c: restarted(90, 1200) },
+        at("a", 100),
+      ],
+      [
+        "also where a replica seems to have more on its disk",
+        { a: restarted(100, 1300), b: restarted(900, 1990), c: restarted(90, 1200) },
+        at("a", 100),
+      ],
+      [
+        "and where one has kept its power, but may have lagged",
+        { a: restarted(100, 1300), b: restarted(90, 1290), c: running(2000) },
+        at("a", 100),
+      ],
+      [
+        "goes on with who has written last, not with one that was about to",
+        { a: restarted(200, 1300), b: restarted(100, 1290), c: restarted(90, 1200) },
+        at("b", 100),
+        { writer: { node: "b", term: 5 } },
+      ],
+      [
+        "waits for the last master where the others have restarted",
+        { b: restarted(9, 99), c: restarted(9, 99) },
+        waits,
+      ],
+      ["or one of them", { b: restarted(9, 99), c: running(50) }, waits],
+      [
+        "not where they have got nothing after what they had noted",
+        { b: restarted(9, 99, { isAll: true }), c: restarted(23, 99, { isAll: true }) },
+        at("c", 23),
+      ],
+      ["nor where they have not restarted", { b: running(60), c: running(50) }, at("b", 60)],
+      [
+        "takes no last master whose disk is from an earlier time",
+        { a: restarted(100, 1300), b: restarted(900, 1990, { dataAt: 60_000 }), c: restarted(90, 1200) },
+        at("b", 900),
+      ],
+      ["nor one that is far behind", { a: restarted(100, 1300), c: running(1e6) }, at("c", 1e6)],
+      [
+        "nor one without data",
+        { a: { position: "new:0" }, b: restarted(230, 1290), c: restarted(90, 1200) },
+        at("b", 230),
+      ],
+    ])("%s", (_, reports, step, more = {}) => {
+      const master = { ...LOST.master, ...more };
+      expect(decide({ ...LOST, ...from(reports), master, engine: "redis", freeMs: 1e9 })).toEqual(step);
+    });
+
+    test("needs no last master where each write is on both of two", () => {
+      const two = { nodes: ["a", "b"], master: { ...LOST.master, among: ["b"] }, freeMs: 1e9 };
+      expect(decide({ ...LOST, ...from({ b: restarted(9, 99) }), ...two, engine: "redis" })).toEqual(
+        at("b", 9),
+      );
+    });
+
+    test("does not wait for the last master once an operator has named another one", () => {
+      const named = {
+        ...LOST,
+        ...from({ b: restarted(20, 99), c: restarted(9, 99) }),
+        wish: "c",
+        version: 2,
+      };
+      expect(decide({ ...named, engine: "redis" })).toEqual({ ...at("c", 9), version: 2 });
+    });
+  });
+
   test("needs nobody else where the former master has told what it had", () => {
     const master = { ...FREE, position: '{"1":9}' };
     expect(decide({ ...LOST, master, answers: { b: 9 } })).toEqual(grant("b"));
