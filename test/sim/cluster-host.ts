@@ -100,7 +100,7 @@ export class SimHost {
     this.peer = `peer-${n}`;
     this.uuid = `uuid-${n}`;
     this.name = `host-${this.peer}`;
-    this.address = `10.0.0.${n}`;
+    this.address = `10.0.${n >> 8}.${n & 255}`;
     this.disk = new SimDisk(world, { uuid: this.uuid });
     this.version = world.prng.chance(0.5) ? OLD_VERSION : SOFTWARE_VERSION;
     this.time = { rate: 1 + (world.prng.next() * 2 - 1) * drift, wallOffsetMs: 0 };

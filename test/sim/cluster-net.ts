@@ -3,6 +3,7 @@ import type { SimTransport } from "./cluster-transport.ts";
 import type { StreamClass, Wire } from "#agent/ports/transport.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { Prng } from "#shared/lib/prng.ts";
+import { ALL_MAX } from "#shared/membership/neighbourhood.ts";
 
 /** How the network is now. */
 export interface NetWeather {
@@ -41,6 +42,8 @@ export interface Link {
 /** Connections between processes, and all that may happen to what they carry. */
 export class SimNet {
   weather: NetWeather = CALM_NET;
+  /** How many have come up. */
+  connections = 0;
   /** Called for every message that arrives, for the trace. */
   onArrival: (from: MemberId, to: MemberId, name: string, text: string) => void = () => undefined;
   readonly #schedule: Schedule;
@@ -141,20 +144,27 @@ export class SimNet {
 
   #look(): void {
     for (const [key, link] of this.#links) this.#examine(key, link);
+    for (const [a, b] of this.#dialling()) {
+      const key = keyOf(a.self, b.self);
+      if (this.#links.has(key)) continue;
+      if (a.outlivedBy(b)) this.#introduce(a, b);
+      else if (b.outlivedBy(a)) this.#introduce(b, a);
+      if (!this.#wanted(a, b) || !this.#prng.chance(DIAL)) continue;
+      if (a.life.frozen || b.life.frozen) continue;
+      const link: Link = { ends: [a, b] };
+      this.#links.set(key, link);
+      this.connections += 1;
+      a.life.after(1, () => a.up(b, link));
+      b.life.after(1, () => b.up(a, link));
+    }
+  }
+
+  /** Who may be calling whom: in a small cluster anybody, in a large one each its few. */
+  *#dialling(): Iterable<readonly [SimTransport, SimTransport]> {
     const nodes = [...this.#nodes.values()].filter(({ life }) => life.alive);
     for (const [i, a] of nodes.entries()) {
-      for (const b of nodes.slice(i + 1)) {
-        const key = keyOf(a.self, b.self);
-        if (this.#links.has(key)) continue;
-        if (a.outlivedBy(b)) this.#introduce(a, b);
-        else if (b.outlivedBy(a)) this.#introduce(b, a);
-        if (!this.#wanted(a, b) || !this.#prng.chance(DIAL)) continue;
-        if (a.life.frozen || b.life.frozen) continue;
-        const link: Link = { ends: [a, b] };
-        this.#links.set(key, link);
-        a.life.after(1, () => a.up(b, link));
-        b.life.after(1, () => b.up(a, link));
-      }
+      const others = nodes.length <= ALL_MAX ? nodes.slice(i + 1) : a.lacking().map((id) => this.node(id));
+      for (const b of others) if (b !== null) yield [a, b];
     }
   }
 
@@ -172,6 +182,8 @@ export class SimNet {
       if (seen) this.#close(key, "closed");
     } else if (!a.admits(b.self) || !b.admits(a.self)) {
       this.#close(key, "not_a_member");
+    } else if (!a.wants(b.self) && !b.wants(a.self)) {
+      this.#close(key, "unused");
     } else if (!this.#wanted(a, b) && this.#prng.chance(GIVE_UP)) {
       this.#close(key, "silent");
     }

@@ -16,6 +16,12 @@ import { AppError } from "#shared/errors/app-error.ts";
 import type { Refusal } from "#shared/errors/kinds.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
+/** How long a link to one who was called for a moment is kept, as by the mesh; and how often the caller looks whether it is there. Milliseconds. */
+const IDLE_MS = 30_000;
+const CALL_MS = 50;
+/** How long `answers` waits for a link. Milliseconds. */
+const ANSWER_MS = 1000;
+
 interface Asked {
   readonly to: MemberId;
   readonly resolve: (body: Wire) => void;
@@ -47,6 +53,9 @@ export class SimTransport implements Transport, StrangerTransport {
   readonly #heardMs = new Map<MemberId, number>();
   readonly #serving = new Map<AbortController, MemberId>();
   #members: ReadonlySet<MemberId> = new Set();
+  #kept: ReadonlySet<MemberId> | null = null;
+  /** Until when a link is wanted to those to whom none is kept. */
+  readonly #calledUntilMs = new Map<MemberId, number>();
   #cluster: ClusterLife | null = null;
   #requests = 0;
 
@@ -81,6 +90,7 @@ export class SimTransport implements Transport, StrangerTransport {
   ): Promise<Wire> {
     const { signal, timeoutMs } = options;
     signal?.throwIfAborted();
+    if (!this.#keeps(to)) await this.#call(to, timeoutMs);
     if (!this.#up.has(to)) throw new AppError("peer_unreachable", { peer: to });
     this.#requests += 1;
     const id = this.#requests;
@@ -117,10 +127,11 @@ export class SimTransport implements Transport, StrangerTransport {
   }
 
   refusing(): readonly MemberId[] {
-    return [...this.#members].filter((peer) => peer !== this.self && !this.#up.has(peer));
+    return this.lacking();
   }
 
   async answers(peer: MemberId): Promise<boolean> {
+    if (!this.#keeps(peer)) await this.#call(peer, ANSWER_MS);
     return this.#up.has(peer) && this.admits(peer) && this.#deps.net.node(peer)?.admits(this.self) === true;
   }
 
@@ -142,8 +153,8 @@ export class SimTransport implements Transport, StrangerTransport {
     this.#members = new Set(members.map(({ peer }) => peer));
   }
 
-  setLinks(): void {
-    // These clusters are so small that there are links among all.
+  setLinks(peers: ReadonlySet<MemberId> | null): void {
+    this.#kept = peers;
   }
 
   setCluster(cluster: ClusterLife | null): void {
@@ -163,6 +174,18 @@ export class SimTransport implements Transport, StrangerTransport {
   }
 
   // ---- what the network asks
+
+  wants(peer: MemberId): boolean {
+    return this.#keeps(peer) || (this.#calledUntilMs.get(peer) ?? 0) > this.#deps.clock.monotonicMs();
+  }
+
+  /** Members to whom it wants a link, and has none. */
+  lacking(): readonly MemberId[] {
+    const some = this.#kept === null ? this.#members : [...this.#kept, ...this.#calledUntilMs.keys()];
+    return [...some].filter(
+      (peer) => !this.#up.has(peer) && peer !== this.self && this.#members.has(peer) && this.wants(peer),
+    );
+  }
 
   /** Whether frames of that peer are let in. */
   admits(peer: MemberId): boolean {
@@ -221,6 +244,18 @@ export class SimTransport implements Transport, StrangerTransport {
     }
     for (const [served, asker] of this.#serving) if (asker === peer) served.abort(new Error("gone"));
     this.#tell({ type: "down", peer, reason });
+  }
+
+  #keeps(peer: MemberId): boolean {
+    return this.#kept?.has(peer) ?? true;
+  }
+
+  /** Resolves once there is a link, or that time is over. */
+  async #call(peer: MemberId, timeoutMs: number): Promise<void> {
+    const { clock } = this.#deps;
+    const fromMs = clock.monotonicMs();
+    this.#calledUntilMs.set(peer, fromMs + IDLE_MS);
+    while (!this.#up.has(peer) && clock.monotonicMs() - fromMs < timeoutMs) await clock.sleep(CALL_MS);
   }
 
   #tell(event: PeerEvent): void {

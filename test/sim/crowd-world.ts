@@ -1,0 +1,201 @@
+import { SimHost, type HostWorld } from "./cluster-host.ts";
+import { SimNet } from "./cluster-net.ts";
+import { ClusterOracle, demand } from "./cluster-oracle.ts";
+import { Schedule } from "./cluster-schedule.ts";
+import { Strangers } from "./cluster-strangers.ts";
+import { Prng } from "#shared/lib/prng.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { request } from "#test/unit/agent/bootstrap/fake-host.ts";
+
+/** So many join at a time. */
+const FORKS = 20;
+/** How often it is looked whether all is well, and for how long at most. Milliseconds. */
+const LOOK_MS = 250;
+const SETTLE_MS_MAX = 600_000;
+/** Hosts that get their power back at once start their agents within this time. Milliseconds. */
+const BOOT_MS = 2000;
+
+/** What a part of a cluster's life has taken. */
+export interface Cost {
+  /** Virtual. */
+  readonly seconds: number;
+  readonly connections: number;
+  /** Of all hosts, by the names of the messages. */
+  readonly bytes: ReadonlyMap<string, number>;
+}
+
+/** A large cluster of whole members in one process, on a good network and with good disks: what grows with its size shows here. */
+export class CrowdWorld implements HostWorld, Disposable {
+  readonly schedule = new Schedule();
+  readonly prng: Prng;
+  readonly net: SimNet;
+  readonly strangers: Strangers;
+  readonly raft = {};
+  readonly joiningMs = 60_000;
+  readonly hosts: SimHost[] = [];
+  /** Attempts to join that have failed, by their codes. */
+  readonly failures: string[] = [];
+  readonly #oracle = new ClusterOracle({ isUp: () => true, note: () => undefined });
+  #bytes = new Map<string, number>();
+  #broken: unknown = null;
+
+  constructor(seed: number) {
+    this.prng = new Prng(seed);
+    this.net = new SimNet(this);
+    this.net.onArrival = (_from, _to, name, { length }) =>
+      this.#bytes.set(name, (this.#bytes.get(name) ?? 0) + length);
+    this.strangers = new Strangers(this);
+    this.net.start();
+  }
+
+  [Symbol.dispose](): void {
+    for (const host of this.hosts) host.life?.end();
+    this.schedule[Symbol.dispose]();
+  }
+
+  /** One creates the cluster and the others join it, until all know all. */
+  form(size: number): Promise<Cost> {
+    return this.#measure(async () => {
+      const first = this.#bring();
+      await this.#until("the first host has a cluster", () => {
+        const isDone = this.#enters(first, () => ["create_cluster", request({ clusterName: "crowd" })]);
+        return isDone ? null : "not yet";
+      });
+      let joining: SimHost[] = [];
+      await this.#until("all have joined", () => {
+        while (joining.length < FORKS && this.hosts.length < size) joining.push(this.#bring());
+        const asked = () => ["join_cluster", request({ nodes: [first.address] })] as const;
+        joining = joining.filter((host) => !this.#enters(host, asked));
+        return joining.length === 0 && this.hosts.length === size ? null : `${joining.length} are joining`;
+      });
+      await this.#until("all know all", () => this.#whatIsWrong());
+    });
+  }
+
+  idle(ms: number): Promise<Cost> {
+    return this.#measure(async () => {
+      await this.#pass(ms);
+      const wrong = this.#whatIsWrong();
+      demand(wrong === null, `an idle cluster is not well: ${wrong}`);
+    });
+  }
+
+  /** All lose their power and get it back, until all know all again. */
+  losePower(): Promise<Cost> {
+    return this.#measure(async () => {
+      for (const host of this.hosts) host.crash(true);
+      for (const host of this.hosts) this.schedule.after(this.prng.between(1, BOOT_MS), () => host.boot());
+      await this.#until("all are back", () => this.#whatIsWrong());
+    });
+  }
+
+  /** Through the host that came last, until all have it. */
+  write(name: string): Promise<Cost> {
+    return this.#measure(async () => {
+      const submitted = this.hosts
+        .at(-1)
+        ?.process?.replica.submit({ type: "zone.create", name }, { by: "x" });
+      submitted?.catch(this.defect);
+      const lacks = ({ process }: SimHost): boolean =>
+        ![...(process?.replica.state.zones.values() ?? [])].some((zone) => zone.name === name);
+      await this.#until("all have a write", () => this.hosts.find(lacks)?.peer ?? null, 10);
+    });
+  }
+
+  // ---- what hosts ask of the world
+
+  oracleOf(): ClusterOracle {
+    return this.#oracle;
+  }
+
+  recovers(host: SimHost): void {
+    demand(false, `${host.peer} recovers a cluster that is not lost`);
+  }
+
+  newClusterId(): string {
+    return "crowd";
+  }
+
+  mayDie(): boolean {
+    return false;
+  }
+
+  hostAt(address: string): SimHost | null {
+    return this.hosts.find((host) => host.address === address) ?? null;
+  }
+
+  readonly count = (): void => undefined;
+  readonly note = (): void => undefined;
+  readonly defect = (error: unknown): void => {
+    this.#broken ??= error;
+  };
+
+  // ----
+
+  #bring(): SimHost {
+    const host = new SimHost(this, this.hosts.length + 1, 0);
+    host.version = SOFTWARE_VERSION;
+    this.hosts.push(host);
+    host.boot();
+    return host;
+  }
+
+  /** Whether it is a member by now. */
+  #enters(
+    { process }: SimHost,
+    asked: () => Readonly<Parameters<NonNullable<SimHost["process"]>["bootstrap"]["start"]>>,
+  ): boolean {
+    if (process === null) return false;
+    const { state } = process.bootstrap;
+    if (state.name === "error") this.failures.push(state.failure.code);
+    if (state.name === "idle" || state.name === "error")
+      process.bootstrap.start(...asked()).catch(this.defect);
+    return state.name === "completed";
+  }
+
+  #whatIsWrong(): string | null {
+    const { lastApplied } = this.#oracle;
+    for (const { peer, process } of this.hosts) {
+      if (process === null) return `${peer} is down`;
+      const { leader, quorum, applied, halted } = process.replica.status();
+      if (leader === null || !quorum || halted !== null) return `${peer} knows no leader`;
+      if (applied !== lastApplied) return `${peer} is at ${applied}, not at ${lastApplied}`;
+    }
+    for (const { peer, process } of this.hosts) {
+      const unknown = this.hosts.find((other) => {
+        const { liveness, report } = process?.membership.view(other.peer) ?? {};
+        const record = process?.replica.state.members.get(other.peer);
+        return (
+          liveness !== "alive" || report === null || record?.status !== "active" || record.failedAt !== null
+        );
+      });
+      if (unknown !== undefined) return `${peer} does not know ${unknown.peer} to be well`;
+    }
+    return null;
+  }
+
+  async #until(what: string, wrong: () => string | null, everyMs = LOOK_MS): Promise<void> {
+    const lateMs = this.schedule.nowMs + SETTLE_MS_MAX;
+    for (let problem = wrong(); problem !== null; problem = wrong()) {
+      demand(this.schedule.nowMs < lateMs, `not in time: ${what}: ${problem}`);
+      await this.#pass(everyMs);
+    }
+  }
+
+  async #pass(ms: number): Promise<void> {
+    await this.schedule.run(ms, () => this.#broken !== null);
+    if (this.#broken !== null) throw this.#broken as Error;
+  }
+
+  async #measure(work: () => Promise<void>): Promise<Cost> {
+    const [fromMs, before] = [this.schedule.nowMs, this.net.connections];
+    const bytes = new Map<string, number>();
+    this.#bytes = bytes;
+    await work();
+    return {
+      seconds: (this.schedule.nowMs - fromMs) / 1000,
+      connections: this.net.connections - before,
+      bytes,
+    };
+  }
+}

@@ -1,0 +1,32 @@
+import { parseArgs } from "node:util";
+
+import { CrowdWorld, type Cost } from "./crowd-world.ts";
+
+// `npm run sim:crowd -- --hosts 1000` lets so many whole members form a cluster, idle, lose their power and come back, in virtual time and in one process.
+
+const { values } = parseArgs({
+  options: { hosts: { type: "string", default: "100" }, seed: { type: "string", default: "1" } },
+});
+const size = Number(values.hosts);
+const IDLE_MS = 20_000;
+
+async function tell(what: string, part: () => Promise<Cost>): Promise<void> {
+  const before = process.cpuUsage();
+  const { seconds, connections, bytes } = await part();
+  const { user, system } = process.cpuUsage(before);
+  const each = (sum: number): string => (sum / size / 1024).toFixed(1);
+  const most = [...bytes].toSorted(([, a], [, b]) => b - a).slice(0, 4);
+  const all = [...bytes.values()].reduce((sum, one) => sum + one, 0);
+  process.stdout.write(
+    `${what}: ${seconds} s, ${connections} connections; each host ${Math.round((user + system) / 1000 / size)} ms of a core, ` +
+      `${each(all)} KiB (${most.map(([name, sum]) => `${name} ${each(sum)}`).join(", ")})\n`,
+  );
+}
+
+using world = new CrowdWorld(Number(values.seed));
+await tell(`${size} form a cluster`, () => world.form(size));
+await tell("idle", () => world.idle(IDLE_MS));
+await tell("a write reaches all", () => world.write("before"));
+await tell("back after a power cut", () => world.losePower());
+await tell("a write reaches all", () => world.write("after"));
+process.stdout.write(`joins that failed: ${world.failures.length}\n`);
