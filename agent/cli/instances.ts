@@ -1,7 +1,12 @@
 import { type Command, InvalidArgumentError, Option } from "commander";
 
 import { checked } from "#shared/contract/check.ts";
-import { GanetiInstance, GanetiInstances, GanetiRefusal } from "#shared/contract/instances.ts";
+import {
+  DISK_TEMPLATE_NAMES,
+  GanetiInstance,
+  GanetiInstances,
+  GanetiRefusal,
+} from "#shared/contract/instances.ts";
 import type { Job } from "#shared/contract/jobs.ts";
 import { visible } from "#shared/lib/visible.ts";
 
@@ -51,9 +56,7 @@ export function instanceCommands(program: Command): void {
     .option("--memory <size>", "what it may use, such as 512M")
     .option("--vcpus <n>", "processors that it may use", wholeNumber(1, 4096))
     .addOption(listOption("--disk <sizes>", "its disks, such as 2G"))
-    .addOption(
-      new Option("--disk-template <template>", "where they are").choices(["diskless", "file", "sharedfile"]),
-    )
+    .addOption(new Option("--disk-template <template>", "where they are").choices(DISK_TEMPLATE_NAMES))
     .option("--on <host>", "where it is put; the host with most room when left out")
     .option("--network <name>", "a network of which it gets an address")
     .option("--param <name=value>", "what its program is told; may be given again", readParam)

@@ -2,6 +2,7 @@ import { Type } from "typebox";
 
 import type { SystemSetting } from "#agent/ports/instances.ts";
 import { brokenFields, meantFields, type Fields } from "#shared/model/fields.ts";
+import { InstanceKind } from "#shared/model/instances.ts";
 
 /** Each field of something that instances may run. */
 const FIELDS: Fields = {
@@ -9,7 +10,7 @@ const FIELDS: Fields = {
     schema: Type.String({ pattern: "^[A-Za-z0-9]([A-Za-z0-9._+-]*[A-Za-z0-9])?$", maxLength: 64 }),
     rule: "is not a name of at most 64 letters, digits, dots, dashes, underscores and plus signs",
   },
-  kind: { schema: Type.Enum(["process", "fake"]), rule: "is none of process, fake" },
+  kind: { schema: InstanceKind, rule: `is none of ${InstanceKind.enum.join(", ")}` },
   command: {
     schema: Type.Array(Type.String({ minLength: 1, maxLength: 4096 }), { minItems: 1, maxItems: 64 }),
     rule: 'is not a list of a program and its arguments, like ["/usr/bin/python3", "-m", "http.server"]',

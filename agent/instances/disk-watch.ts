@@ -12,8 +12,9 @@ import {
   reserveOf,
   type Weighed,
 } from "#shared/instances/reserve.ts";
+import { DISK_TEMPLATES } from "#shared/model/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import type { Driver } from "./drivers/driver.ts";
+import type { Drivers } from "./drivers/driver.ts";
 import type { Storage } from "./storage.ts";
 
 const MIB = 1024 * 1024;
@@ -28,7 +29,7 @@ interface Deps {
   readonly clock: Clock;
   readonly log: Log;
   readonly registry: Pick<Registry, "state">;
-  readonly drivers: readonly Driver[];
+  readonly drivers: Drivers;
   readonly storage: Pick<Storage, "folderOf" | "onDisksOf">;
   /** Uuids of those that run. */
   readonly running: () => readonly string[];
@@ -109,7 +110,7 @@ export class DiskWatch implements AsyncDisposable {
     const stay = Math.round(reserveOf(now) / MIB);
     const why = `it took the last of its host's disk, of which ${stay} MiB stay free; make room, then start it`;
     log.error({ instance: filler, free_bytes: now.freeBytes }, "an instance fills the disk, and is ended");
-    await this.#driverOf(running.find(({ uuid }) => uuid === filler))?.end(filler, why);
+    for (const { uuid, kind } of running) if (uuid === filler) await this.#deps.drivers[kind].end(uuid, why);
     return nextLookMs(now);
   }
 
@@ -117,19 +118,15 @@ export class DiskWatch implements AsyncDisposable {
   get #running(): readonly Instance[] {
     const { registry, running } = this.#deps;
     const all = running().flatMap((uuid) => registry.state.instances.get(uuid) ?? []);
-    return all.filter(({ diskTemplate }) => diskTemplate !== "sharedfile");
-  }
-
-  #driverOf(instance: Instance | undefined): Driver | undefined {
-    return this.#deps.drivers.find(({ kind }) => kind === instance?.kind);
+    return all.filter(({ diskTemplate }) => !DISK_TEMPLATES[diskTemplate].isShared);
   }
 
   /** Its disks may take what they were given. Nothing of one that cannot be weighed: the others are. */
   async #weigh(instance: Instance): Promise<readonly (readonly [string, number])[]> {
-    const { storage } = this.#deps;
-    const { uuid } = instance;
+    const { storage, drivers } = this.#deps;
+    const { uuid, kind } = instance;
     try {
-      const bytes = (await this.#driverOf(instance)?.taken(uuid, storage.folderOf(instance))) ?? 0;
+      const bytes = await drivers[kind].taken(uuid, storage.folderOf(instance));
       return [[uuid, bytes - (await storage.onDisksOf(instance))]];
     } catch (error) {
       this.#complain(error);

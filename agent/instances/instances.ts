@@ -34,7 +34,7 @@ import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
 import { ApartDriver } from "./drivers/apart.ts";
 import { ControlGroups } from "./drivers/control-groups.ts";
 import { DiskWatch, disksOf } from "./disk-watch.ts";
-import type { Driver } from "./drivers/driver.ts";
+import type { Driver, Drivers } from "./drivers/driver.ts";
 import { FakeDriver } from "./drivers/fake.ts";
 import { Ports } from "./drivers/ports.ts";
 import { ProcessDriver } from "./drivers/process.ts";
@@ -107,7 +107,7 @@ type Offer = Pick<HostInstances, "systems" | "shared" | "limits" | "balancer">;
 /** The instances on this host: each is kept as the registry wants it, for as long as it names this host. */
 export class Instances implements LocalInstances, AsyncDisposable {
   readonly #deps: Deps;
-  readonly #drivers: readonly Driver[];
+  readonly #drivers: Drivers;
   readonly #leases: InstanceLeases;
   readonly #storage: Storage;
   readonly #transfers: Transfers;
@@ -178,7 +178,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
         : new ApartDriver({ privileged, beside, ports, onEnd }, { folder, local, systems, homeMb });
     const timed = (one: Driver): Driver =>
       timedCalls(one, clock, ({ call, ...how }) => timings?.called(one.kind, call, how));
-    this.#drivers = [driver, new FakeDriver()].map(timed);
+    this.#drivers = { process: timed(driver), fake: timed(new FakeDriver()) };
     const onFading = (uuid: string): void => void this.#askToEnd(uuid);
     this.#leases = new InstanceLeases({ ...deps, uptimeMs, supervisor, onFading }, { self, folder });
   }
@@ -219,7 +219,9 @@ export class Instances implements LocalInstances, AsyncDisposable {
       }),
     );
     this.#leftovers = await this.#storage.arriving();
-    const known = await Promise.all([...this.#drivers, this.#storage].map((one) => one.known()));
+    const known = await Promise.all(
+      [...Object.values(this.#drivers), this.#storage].map((one) => one.known()),
+    );
     for (const uuid of known.flat().filter(isPlainUuid)) this.#keep(uuid);
     this.#lookAtAll();
     await this.#measure();
@@ -357,7 +359,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
 
   async #askToEnd(uuid: string): Promise<void> {
     this.#deps.log.warn({ instance: uuid }, "an instance is to end: this host is cut off from the cluster");
-    for (const driver of this.#drivers) await driver.ask(uuid).catch(() => undefined);
+    for (const driver of Object.values(this.#drivers)) await driver.ask(uuid).catch(() => undefined);
   }
 
   /** Removes disks that nobody sends any more: the instance is somebody else's by now, or the job has ended. */
@@ -402,7 +404,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
       const hasChanged = room !== null && Math.abs(room - (this.#room ?? 0)) > room * ROOM_STEP;
       if (hasChanged) this.#room = room;
       if (isNews || hasChanged) this.#changes.add();
-      const used = await Promise.all(this.#drivers.map((driver) => driver.used()));
+      const used = await Promise.all(Object.values(this.#drivers).map((driver) => driver.used()));
       this.#used = used.reduce((sum, one) => sum + one, 0);
     } catch (err) {
       this.#deps.log.warn({ err }, "how much instances use could not be found out");

@@ -8,6 +8,7 @@ import { Rounds } from "#agent/supervision/rounds.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import {
+  DISK_TEMPLATES,
   INSTANCE_SAID_CHARS_MAX,
   INSTANCE_WHY_CHARS_MAX,
   type InstanceEnd,
@@ -17,7 +18,7 @@ import type { Command } from "#shared/registry/commands.ts";
 import { paramsOf } from "#shared/elastic/template.ts";
 import { isPinned } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import type { Driver, Ended, Limits, Up } from "./drivers/driver.ts";
+import type { Driver, Drivers, Ended, Limits, Up } from "./drivers/driver.ts";
 import type { InstanceLeases } from "./leases.ts";
 import { StartTimes } from "./start-times.ts";
 import { DisksLost, type Storage } from "./storage.ts";
@@ -39,7 +40,7 @@ interface Deps {
   readonly clock: Clock;
   readonly log: Log;
   readonly self: MemberId;
-  readonly drivers: readonly Driver[];
+  readonly drivers: Drivers;
   readonly leases: Pick<InstanceLeases, "take" | "drop" | "has">;
   readonly storage: Pick<Storage, "make" | "remove">;
   readonly transfers: Pick<Transfers, "fetch">;
@@ -340,7 +341,7 @@ export class InstanceKeeper implements AsyncDisposable {
     }
     // Its disks have arrived elsewhere, if it has any.
     if (host !== null && source !== self) {
-      if (diskTemplate !== "sharedfile") await storage.remove(this.#uuid, diskTemplate);
+      if (!DISK_TEMPLATES[diskTemplate].isShared) await storage.remove(this.#uuid, diskTemplate);
       await driver.remove(this.#uuid);
     }
     return GONE;
@@ -359,7 +360,7 @@ export class InstanceKeeper implements AsyncDisposable {
   /** The registry does not know it. Its disks stay: nobody has said that they may go. */
   async #abandon(): Promise<Outcome> {
     const { registry, drivers, leases, log } = this.#deps;
-    for (const driver of drivers) {
+    for (const driver of Object.values(drivers)) {
       if ((await driver.see(this.#uuid)).state === "absent") continue;
       await registry.readBarrier({ timeoutMs: BARRIER_MS }).catch((error: unknown) => {
         // A host that has left its cluster has nobody to ask, and runs nothing for it any more.
@@ -406,9 +407,7 @@ export class InstanceKeeper implements AsyncDisposable {
   }
 
   #driverOf({ kind }: Instance): Driver {
-    const driver = this.#deps.drivers.find((one) => one.kind === kind);
-    if (driver === undefined) throw new Error(`this host runs no instances of the kind ${kind}`);
-    return driver;
+    return this.#deps.drivers[kind];
   }
 }
 

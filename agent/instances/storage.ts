@@ -5,7 +5,7 @@ import { makeFolder } from "#agent/files/make-folder.ts";
 import { spaceUnder } from "#agent/files/space.ts";
 import { syncFolder, writeWhole } from "#agent/files/whole-file.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import type { DiskTemplate } from "#shared/model/instances.ts";
+import { DISK_TEMPLATES, type DiskTemplate } from "#shared/model/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { isPlainUuid } from "./names.ts";
 
@@ -65,7 +65,7 @@ export class Storage {
     const folder = this.folderOf(instance);
     const mark = await readMark(folder);
     const lost = await this.#lostOf(instance, mark);
-    const isGone = mark === null && made && diskTemplate !== "diskless";
+    const isGone = mark === null && made && DISK_TEMPLATES[diskTemplate].hasDisks;
     if (isGone || lost.length > 0) throw new DisksLost(folder, lost);
     if (mark === null || mark.installed < installed) await rm(folder, { recursive: true, force: true });
     const home = await makeHome(folder);
@@ -138,7 +138,7 @@ export class Storage {
 
   folderOf({ uuid, diskTemplate }: Pick<Instance, "uuid" | "diskTemplate">): string {
     const name = plain(uuid);
-    if (diskTemplate !== "sharedfile") return join(this.local, name);
+    if (!DISK_TEMPLATES[diskTemplate].isShared) return join(this.local, name);
     if (this.#shared === null) throw new Error("this host has no shared folder");
     return join(this.#shared, name);
   }

@@ -1,6 +1,10 @@
 import { Type, type Static } from "typebox";
 
+import { DiskTemplate } from "#shared/model/instances.ts";
+
 // What the command line reads of Ganeti's remote API (docs/api/ganeti.md).
+
+export const DISK_TEMPLATE_NAMES: readonly string[] = DiskTemplate.enum;
 
 const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
 

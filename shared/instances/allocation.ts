@@ -1,9 +1,16 @@
 import type { MemberId } from "#shared/lib/ids.ts";
-import type { DiskTemplate, InstanceKind } from "#shared/model/instances.ts";
+import { DISK_TEMPLATES, type DiskTemplate, type InstanceKind } from "#shared/model/instances.ts";
 import { REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";
 import { groupOf } from "#shared/registry/queries/groups.ts";
 import { policyOf } from "#shared/registry/queries/instance-policy.ts";
-import { hostLoads, loadOf, NO_LOAD, placeOf, type HostLoad } from "#shared/registry/queries/instances.ts";
+import {
+  hostLoads,
+  isPinned,
+  loadOf,
+  NO_LOAD,
+  placeOf,
+  type HostLoad,
+} from "#shared/registry/queries/instances.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { InstancePolicy } from "#shared/registry/records/instance-policy.ts";
@@ -109,7 +116,7 @@ function judge(
   const offer = heardFrom(scene, host.peer)?.instances;
   const offered = offer?.systems.some(({ name, kind }) => name === guest.system && kind === guest.kind);
   if (offered !== true) return `does not offer ${guest.system} (${guest.kind})`;
-  if (guest.diskTemplate === "sharedfile" && !sharesDisks(scene, guest, offer?.shared ?? null))
+  if (DISK_TEMPLATES[guest.diskTemplate].isShared && !sharesDisks(scene, guest, offer?.shared ?? null))
     return "does not share the folder of its disks";
   const room = roomOf(scene, host);
   if (room === null) return "does not answer";
@@ -162,7 +169,7 @@ function whyAgainst(policy: InstancePolicy, guest: Guest): string | null {
     "cpu-count": [guest.vcpus],
     "nic-count": [guest.nics.length],
     "spindle-use": [guest.spindles],
-    "disk-count": diskTemplate === "diskless" ? [] : [disks.length],
+    "disk-count": DISK_TEMPLATES[diskTemplate].hasDisks ? [disks.length] : [],
     "disk-size": disks.map(({ size }) => size),
   };
   const names = Object.keys(values) as (keyof typeof values)[];
@@ -193,8 +200,8 @@ function withGuest(load: HostLoad, guest: Guest): HostLoad {
 }
 
 /** What it takes of its host's own disks. */
-function sizeOf({ diskTemplate, disks }: Guest): number {
-  return diskTemplate === "file" ? disks.reduce((sum, { size }) => sum + size, 0) : 0;
+function sizeOf(guest: Guest): number {
+  return isPinned(guest) ? guest.disks.reduce((sum, { size }) => sum + size, 0) : 0;
 }
 
 function byScore(a: Candidate, b: Candidate): number {

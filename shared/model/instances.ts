@@ -22,6 +22,21 @@ export type InstanceKind = Static<typeof InstanceKind>;
 export const DiskTemplate = Type.Enum(["diskless", "file", "sharedfile"]);
 export type DiskTemplate = Static<typeof DiskTemplate>;
 
+/** What differs between them. How each kind is run is in agent/instances/instances.ts. */
+export const INSTANCE_KINDS: Readonly<Record<InstanceKind, { readonly prints: boolean }>> = {
+  process: { prints: true },
+  fake: { prints: false },
+};
+
+/** `isShared`: in the folder that several hosts have, where others are on the instance's own host. */
+export const DISK_TEMPLATES: Readonly<
+  Record<DiskTemplate, { readonly hasDisks: boolean; readonly isShared: boolean }>
+> = {
+  diskless: { hasDisks: false, isShared: false },
+  file: { hasDisks: true, isShared: false },
+  sharedfile: { hasDisks: true, isShared: true },
+};
+
 const Text = Type.String({ maxLength: 128 });
 const Count = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 

@@ -16,7 +16,7 @@ import { applyEntry, type LogEntry } from "#shared/registry/reduce.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
-import { offers, wantInstance, withHosts } from "#test/support/instances.ts";
+import { forAllKinds, offers, wantInstance, withHosts } from "#test/support/instances.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
 export const TICK_MS = 100;
@@ -174,7 +174,7 @@ class Host {
       {
         ...this.#deps(),
         self: this.peer,
-        drivers: [this.#driver()],
+        drivers: forAllKinds(this.#driver()),
         leases: this.#leases as InstanceLeases,
         transfers: { fetch: async () => undefined },
         storage: { make: async () => ({ home: "/", disks: [] }), remove: async () => undefined },

@@ -1,6 +1,7 @@
+import type { Driver, Drivers } from "#agent/instances/drivers/driver.ts";
 import type { NewInstance } from "#shared/instances/work.ts";
 import type { Scene } from "#shared/instances/scene.ts";
-import type { HostInstances } from "#shared/model/instances.ts";
+import { InstanceKind, type HostInstances } from "#shared/model/instances.ts";
 import { versionOfLevel } from "#shared/registry/level.ts";
 import { makeFacts } from "#test/support/builders.ts";
 import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
@@ -29,6 +30,10 @@ export function wantInstance(n: number, more: Partial<NewInstance> = {}): NewIns
     wanted: "up",
     ...more,
   };
+}
+
+export function forAllKinds(driver: Driver): Drivers {
+  return Object.fromEntries(InstanceKind.enum.map((kind) => [kind, driver])) as Drivers;
 }
 
 /** A cluster of so many members that knows instances. */

@@ -72,3 +72,6 @@ export interface Driver extends AsyncDisposable {
   /** The same for good, with what it has printed. */
   remove(uuid: string): Promise<void>;
 }
+
+/** No kind is without one. */
+export type Drivers = Readonly<Record<InstanceKind, Driver>>;

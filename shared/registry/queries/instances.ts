@@ -1,5 +1,6 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 import { byText } from "#shared/lib/order.ts";
+import { DISK_TEMPLATES } from "#shared/model/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
@@ -35,7 +36,8 @@ export function placeOf({ host, next, former }: Instance): MemberId | null {
 
 /** Whether its disks are on one host only: no other can start it while that one does not answer, so nothing has to be known of its lease. */
 export function isPinned({ diskTemplate }: Pick<Instance, "diskTemplate">): boolean {
-  return diskTemplate === "file";
+  const { hasDisks, isShared } = DISK_TEMPLATES[diskTemplate];
+  return hasDisks && !isShared;
 }
 
 /** What the instances of one host take together. Sizes in MiB. */

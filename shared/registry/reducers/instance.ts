@@ -2,7 +2,7 @@ import { Type } from "typebox";
 
 import type { MemberId } from "#shared/lib/ids.ts";
 import { byText, canonicalJson } from "#shared/lib/order.ts";
-import { DiskTemplate, InstanceKind } from "#shared/model/instances.ts";
+import { DISK_TEMPLATES, DiskTemplate, InstanceKind } from "#shared/model/instances.ts";
 import {
   INSTANCE_GRACE_S_MAX,
   INSTANCE_NAME_CHARS_MAX,
@@ -306,7 +306,7 @@ function faultIn(
     return refuse("bad_request", { field: "uuid", rule: "must be of letters, digits, _ and -" });
   if (memory.min > memory.max)
     return refuse("bad_request", { field: "memory", rule: "the minimum must not be above the maximum" });
-  if (diskTemplate === "diskless" && disks.length > 0)
+  if (!DISK_TEMPLATES[diskTemplate].hasDisks && disks.length > 0)
     return refuse("bad_request", { field: "disks", rule: "a diskless instance has none" });
   if (new Set(disks.map(({ uuid }) => uuid)).size < disks.length)
     return refuse("bad_request", { field: "disks", rule: "each needs a uuid of its own" });

@@ -1,5 +1,6 @@
 import { heardFrom, type Scene } from "#shared/instances/scene.ts";
 import { isRunning, type InstanceView } from "#shared/instances/views.ts";
+import { INSTANCE_KINDS } from "#shared/model/instances.ts";
 
 import { HYPERVISORS } from "./hypervisors.ts";
 
@@ -13,7 +14,7 @@ export function consoleOf(scene: Scene, { instance, host, report }: InstanceView
   if (host === null || isRunning({ report }) !== true) return null;
   const { name, uuid, kind } = instance;
   const output = heardFrom(scene, host.peer)?.instances?.output;
-  if (kind === "process" && output !== undefined) {
+  if (INSTANCE_KINDS[kind].prints && output !== undefined) {
     const command = ["tail", "-n", LINES, "-F", `${output}/${uuid}/output.log`];
     return { instance: name, kind: "ssh", host: host.addr, user: USER, command };
   }

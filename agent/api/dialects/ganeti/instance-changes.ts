@@ -2,6 +2,7 @@ import type { Queries } from "#agent/api/ports.ts";
 import { withAddresses, withMacs, type WantedNic } from "#shared/instances/cards.ts";
 import type { changeInstance } from "#shared/instances/work.ts";
 import type { StepWish } from "#shared/jobs/wish.ts";
+import { DISK_TEMPLATES } from "#shared/model/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
 import { badRequest } from "./errors.ts";
@@ -170,7 +171,7 @@ function nicsOf(queries: Queries, { nics: before }: Instance, given: readonly Ch
 
 function disksOf({ disks: before, diskTemplate }: Instance, given: readonly Change[]) {
   if (given.length === 0) return { changes: {}, told: [] };
-  if (diskTemplate === "diskless")
+  if (!DISK_TEMPLATES[diskTemplate].hasDisks)
     return { fails: wrongInput("Disk operations not supported for diskless instances") };
   const disks = [...before];
   const told: Told[] = [];

@@ -4,7 +4,7 @@ import type { Where } from "#shared/instances/orders.ts";
 import type { NewInstance } from "#shared/instances/work.ts";
 import type { StepWish } from "#shared/jobs/wish.ts";
 import { sizeIn } from "#shared/lib/sizes.ts";
-import { DiskTemplate } from "#shared/model/instances.ts";
+import { DiskTemplate, InstanceKind } from "#shared/model/instances.ts";
 import { policyOf } from "#shared/registry/queries/instance-policy.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
@@ -51,7 +51,7 @@ export function wishOf(
       nics: nics.nics,
       params: textsIn("osparams", params["osparams"] as Parameters | undefined),
       metadata: {},
-      disk_template: (params["disk_template"] ?? (disks.length > 0 ? "file" : "diskless")) as DiskTemplate,
+      disk_template: templateIn(params) ?? (disks.length > 0 ? "file" : "diskless"),
       auto_balance: beparams.auto_balance ?? true,
       tags: (params["tags"] ?? []) as string[],
       wanted: params["start"] === false ? "down" : "up",
@@ -83,14 +83,18 @@ function unfitIn(queries: Known, params: Parameters): StepWish | null {
     );
   const templates = policyOf(queries.registry)["disk-templates"];
   if (template === undefined) return null;
-  if (DiskTemplate.enum.some((one) => one === template) && templates.includes(template)) return null;
+  if (templateIn(params) !== undefined && templates.includes(template)) return null;
   const enabled = `Enabled disk templates are: ${templates.join(",")}`;
   return wrongInput(`Disk template '${template}' is not enabled in cluster. ${enabled}`);
 }
 
+function templateIn(params: Parameters): DiskTemplate | undefined {
+  return DiskTemplate.enum.find((one) => one === params["disk_template"]);
+}
+
 function kindOf(queries: Known, hypervisor: unknown, system: string): Instance["kind"] {
-  if (hypervisor === undefined) return systemsNow(queries).get(system) ?? "process";
-  return hypervisor === HYPERVISORS.fake ? "fake" : "process";
+  const named = InstanceKind.enum.find((kind) => HYPERVISORS[kind] === hypervisor);
+  return named ?? systemsNow(queries).get(system) ?? "process";
 }
 
 /** Where it may be put: a node that is named, or a group. An allocator may have any name: there is one. */

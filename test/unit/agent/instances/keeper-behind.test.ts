@@ -3,7 +3,7 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { FakeDriver, type FakeRuns } from "#agent/instances/drivers/fake.ts";
 import { InstanceKeeper } from "#agent/instances/keeper.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
-import { wantInstance, withHosts } from "#test/support/instances.ts";
+import { forAllKinds, wantInstance, withHosts } from "#test/support/instances.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import type { RegistryLog } from "#test/support/registry-log.ts";
 
@@ -58,7 +58,7 @@ beforeEach(() => {
       clock,
       log: new RecordingLog(),
       self: "peer-1",
-      drivers: [new CountedDriver(runs)],
+      drivers: forAllKinds(new CountedDriver(runs)),
       leases: { take: async () => Infinity, drop: () => undefined, has: () => true },
       storage: { make: async () => ({ home: "/", disks: [] }), remove: async () => undefined },
       transfers: { fetch: async () => undefined },

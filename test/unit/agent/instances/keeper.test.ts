@@ -5,7 +5,7 @@ import { FakeDriver } from "#agent/instances/drivers/fake.ts";
 import { StartTimes } from "#agent/instances/start-times.ts";
 import { InstanceKeeper } from "#agent/instances/keeper.ts";
 import type { Command } from "#shared/registry/commands.ts";
-import { wantInstance } from "#test/support/instances.ts";
+import { forAllKinds, wantInstance } from "#test/support/instances.ts";
 import { LocalRegistry } from "#test/support/local-registry.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
@@ -42,7 +42,7 @@ test("one that is stopped right after a restart is asked to end as well, and not
       clock: new SystemClock(),
       log: new RecordingLog(),
       self: SELF,
-      drivers: [new FakeDriver()],
+      drivers: forAllKinds(new FakeDriver()),
       leases: { take: async () => Infinity, drop: () => undefined, has: () => true },
       storage: { make: async () => ({ home: "/", disks: [] }), remove: async () => undefined },
       transfers: { fetch: async () => undefined },

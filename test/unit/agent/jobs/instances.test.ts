@@ -16,7 +16,7 @@ import {
 import { jobCommand } from "#shared/jobs/wish.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { hasEnded, type Job } from "#shared/registry/records/job.ts";
-import { offers, wantInstance } from "#test/support/instances.ts";
+import { forAllKinds, offers, wantInstance } from "#test/support/instances.ts";
 import { leaderOf, Replicas, type Host } from "#test/unit/agent/registry/replicas.ts";
 
 // Real replicas, keepers and tasks; what runs is noted down, and outlives the agent of its host. Time is virtual.
@@ -101,7 +101,7 @@ class Farm {
         clock,
         log,
         self,
-        drivers: [new CountedDriver(runs, self, this.starts)],
+        drivers: forAllKinds(new CountedDriver(runs, self, this.starts)),
         leases: { take: async () => Infinity, drop: () => undefined, has: () => true },
         storage: { make: async () => ({ home: "/", disks: [] }), remove: async () => undefined },
         transfers: { fetch: async () => undefined },
