@@ -81,7 +81,9 @@ export const WALLS: Walls = {
   "agent/duties": PART,
   "agent/supervision": [...PART, ...TYPEBOX],
   ...inOrder("agent/services", ["checks", "commands"], [...PART, ...TYPEBOX, SUPERVISION]),
-  ...inOrder("agent/instances", ["drivers"], [...PART, ...TYPEBOX, SUPERVISION]),
+  ...inOrder("agent/instances", ["machines", "drivers"], [...PART, ...TYPEBOX, SUPERVISION]),
+  // An agent that is root makes them itself, in the same way.
+  "agent/instances/machines/taps.ts": [...PART, SUPERVISION, "#agent/privileged/taps.ts"],
   "agent/masters": PART,
   "agent/balancers": [...PART, ...TYPEBOX, SUPERVISION],
   "agent/forwarding": [...PART, ...TYPEBOX, SUPERVISION, "redis"],
@@ -133,7 +135,7 @@ export const WALLS: Walls = {
   "agent/api/dialects/cinder": [...TRANSLATOR, "#agent/api/openstack/**"],
   "agent/api/dialects/identity": [...TRANSLATOR, "#agent/api/openstack/**"],
   "agent/api/dialects/senlin": [...TRANSLATOR, "#agent/api/openstack/**", "#agent/api/kept-answers.ts"],
-  "agent/cli": [OWN, "#shared/contract/**", "#shared/lib/**", ...NODE, "commander", "cli-table3"],
+  "agent/cli": [OWN, "#shared/contract/**", "#shared/lib/**", "#agent/programs/qemu.ts", ...NODE, "commander", "cli-table3"],
 };
 
 /**

@@ -89,7 +89,7 @@ export async function startAgent(
   const balancers = await openBalancers(base, group);
   const instances = await openInstances(base, group, balancers);
   const forwarder = openForwarder(base, group);
-  const api = await buildApi(base, host, group, { services, certificate });
+  const api = await buildApi(base, host, group, { services, certificate, consoles: instances.consoles });
 
   // What a former life agreed to goes on before anybody can ask.
   await comeBack(host, group, api.bootstrap);

@@ -15,6 +15,7 @@ import type { Group } from "#agent/group.ts";
 import type { Base, Host } from "#agent/host.ts";
 import { buildBootstrap, buildDeparture } from "#agent/member.ts";
 import { AgentMetrics } from "#agent/metrics/agent-metrics.ts";
+import type { Consoles } from "#agent/ports/instances.ts";
 import type { Services } from "#agent/services/services.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
@@ -74,7 +75,7 @@ export async function buildApi(
   base: Base,
   host: Host,
   group: Group,
-  { services, certificate }: { readonly services: Services; readonly certificate: OwnCertificate },
+  { certificate, ...parts }: Pick<Served, "services" | "consoles"> & { readonly certificate: OwnCertificate },
 ): Promise<Reached> {
   const { config, clock, part } = base;
   const { mesh } = group;
@@ -93,7 +94,7 @@ export async function buildApi(
   };
   const entry = buildEntry(base, host, group, self);
   const { keeper } = certificate;
-  const app = buildServer(base, group, { ...entry, self, services, inventory, certificate: keeper });
+  const app = buildServer(base, group, { ...entry, ...parts, self, inventory, certificate: keeper });
   let tls = await certificate.first;
   const listeners = new Listeners(
     { app, clock, log: part("api") },
@@ -144,13 +145,14 @@ function buildEntry({ config, clock, stack, part }: Base, host: Host, group: Gro
 interface Served extends Entry {
   readonly self: AgentInfo;
   readonly services: Services;
+  readonly consoles: Consoles;
   readonly inventory: Host["inventory"];
   readonly certificate: CertificateKeeper;
 }
 
 function buildServer({ config, clock, part, work }: Base, group: Group, served: Served): RestApi {
   const { mesh, replica, cluster, logins } = group;
-  const { credentials, bootstrap, departure, backups, services } = served;
+  const { credentials, bootstrap, departure, backups, services, consoles } = served;
   const { passwords, proofs, loginGuesses: guesses, ganetiUsers } = credentials;
   const { tokens } = proofs;
   const acting = { registry: replica, logins, voting: replica, bootstrap, departure, passwords, tokens };
@@ -167,6 +169,7 @@ function buildServer({ config, clock, part, work }: Base, group: Group, served: 
       clock,
       log: part("api"),
       services,
+      consoles,
       incarnation: () => cluster.identity?.incarnation ?? null,
       packBackup: async () => {
         if (cluster.identity === null) throw new AppError("not_in_cluster", {});

@@ -186,7 +186,13 @@ export async function bundle(
   for (const name of [...programs.map((program) => `tarantool/${program}`), "redis/guard.sh"]) {
     await copyFile(join(ROOT, ENGINES, name), join(out, basename(name)));
   }
-  for (const name of ["fence.sh", "drivers/launch.sh", "drivers/keep-output.sh", "drivers/begin.sh"])
+  for (const name of [
+    "fence.sh",
+    "drivers/launch.sh",
+    "drivers/keep-output.sh",
+    "drivers/begin.sh",
+    "machines/machine.sh",
+  ])
     await copyFile(join(ROOT, "agent/instances", name), join(out, basename(name)));
   await copyFile(join(ROOT, "agent/privileged/fence-units.sh"), join(out, "fence-units.sh"));
   // Else Node reads each file twice, to find that out.

@@ -160,7 +160,7 @@ async function build(arch: string): Promise<{ readonly deb: string; readonly sta
   tree.copy("CHANGELOG.md", `${doc}/CHANGELOG.md`);
   tree.copy("packaging/deb/lintian-overrides", "usr/share/lintian/overrides/muster");
   tree.copy("README.md", `${doc}/README.md`);
-  for (const page of ["DATABASES", "OPERATIONS", "SECURITY", "UPGRADES"])
+  for (const page of ["DATABASES", "MACHINES", "OPERATIONS", "SECURITY", "UPGRADES"])
     tree.copy(`docs/${page}.md`, `${doc}/docs/${page}.md`);
   cpSync(join(ROOT, "docs/api"), tree.at(`${doc}/docs/api`), { recursive: true });
 

@@ -11,6 +11,7 @@ import { REDIS_FILES } from "#shared/lib/redis-files.ts";
 
 import { NoAnswer } from "./client.ts";
 import { brokenBucketKey, brokenEngineFiles, type EngineFiles } from "./engine-files.ts";
+import { lackedByMachines, type SystemFiles } from "./machine-needs.ts";
 import { say } from "./terminal.ts";
 import { foldersElsewhere, missingLines, type UnitRights, type UnitWishes } from "./unit-needs.ts";
 import { rightsOf } from "./unit-rights.ts";
@@ -50,7 +51,7 @@ interface Settings {
     readonly listen?: string;
     readonly managed?: boolean;
   })[];
-  readonly systems?: readonly unknown[];
+  readonly systems?: readonly SystemFiles[];
   readonly balancer_listen?: string;
   readonly ganeti?: { readonly users?: string };
   readonly database?: { readonly backup_path?: string; readonly backup_s3_key_file?: string };
@@ -71,6 +72,7 @@ export function configCommands(program: Command): void {
       const advice = [
         ...(await brokenEngineFiles(settings.engines ?? [], CREDENTIALS)),
         ...(await brokenBucketKey(settings.database?.backup_s3_key_file, CREDENTIALS)),
+        ...(await lackedByMachines(settings.systems ?? [], existsSync(PRIVILEGED))),
         ...(rights === null ? [] : adviceFor(wishesOf(settings), rights)),
       ];
       if (advice.length > 0) throw new NoAnswer(advice.join("; "));

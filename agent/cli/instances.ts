@@ -12,11 +12,14 @@ import { visible } from "#shared/lib/visible.ts";
 
 import { call, NoAnswer, refusedBy, type Method, type Target } from "./client.ts";
 import { connecting, listOption, print, targetOf, wholeNumber, type Connection } from "./connection.ts";
+import { consoleCommand } from "./console.ts";
 import { doneJob } from "./jobs.ts";
 import { bytes, table } from "./print.ts";
+import { readText } from "./text-file.ts";
 
 const PATH = "/2/instances";
 const MIB = 1024 * 1024;
+const FILE_BYTES_MAX = 64 * 1024;
 const INSTANCE = "its name, the first part of it, or its uuid";
 
 interface Details {
@@ -27,14 +30,20 @@ interface Details {
   readonly diskTemplate?: string;
   readonly on?: string;
   readonly network?: string;
+  readonly bridge?: string;
   readonly param?: Readonly<Record<string, string>>;
+  readonly hvparam?: Readonly<Record<string, string>>;
+  readonly sshKey?: string;
+  readonly userData?: string;
   readonly tag?: readonly string[];
   readonly stopped?: true;
 }
 
 /** `muster instances` and what is below it. Each change waits until it is done. */
 export function instanceCommands(program: Command): void {
-  const instances = program.command("instances").description("run programs on whichever host has room");
+  const instances = program
+    .command("instances")
+    .description("run programs and virtual machines on whichever host has room");
 
   connecting(instances.command("list", { isDefault: true }).description("list the instances")).action(
     async (options: Connection) => {
@@ -59,12 +68,27 @@ export function instanceCommands(program: Command): void {
     .addOption(new Option("--disk-template <template>", "where they are").choices(DISK_TEMPLATE_NAMES))
     .option("--on <host>", "where it is put; the host with most room when left out")
     .option("--network <name>", "a network of which it gets an address")
+    .option(
+      "--bridge <name>",
+      "of a virtual machine: a bridge of its host; without it or a network it has one of its own",
+    )
     .option("--param <name=value>", "what its program is told; may be given again", readParam)
+    .option("--ssh-key <file>", "of a virtual machine: public keys that may log in")
+    .option(
+      "--user-data <file>",
+      "of a virtual machine: what cloud-init is told; all who may look at the cluster see it",
+    )
+    .option("--hvparam <name=value>", "of a virtual machine: how it is built; may be given again", readParam)
     .addOption(listOption("--tag <tags>", "its tags"))
     .option("--stopped", "do not start it")
     .action(async (name: string, options: Connection & Details) => {
       const target = await targetOf(options);
-      const job = await finish(target, "POST", PATH, toBody(name, options));
+      const job = await finish(
+        target,
+        "POST",
+        PATH,
+        toBody(name, { ...options, param: await paramsOf(options) }),
+      );
       const so = await soFar(target, name);
       print(options, job, () => `the instance ${visible(name)} is made on ${visible(hostIn(job))}${so}`);
     });
@@ -126,34 +150,71 @@ export function instanceCommands(program: Command): void {
       print(options, job, () => `the instance ${visible(instance)} is on ${visible(pnode ?? "no host")}`);
     });
 
-  connecting(
-    instances.command("move").description("let another host run an instance; it is ended there first"),
-  )
-    .argument("<instance>", INSTANCE)
-    .option("--to <host>", "which one; the one with most room when left out")
-    .action(async (instance: string, options: Connection & { readonly to?: string }) => {
-      const { to } = options;
-      const target = await targetOf(options);
-      const body = to === undefined ? {} : { target_node: to };
-      const job = await finish(target, "PUT", `${pathOf(instance)}/failover`, body);
-      const { pnode } = await ask(target, "GET", pathOf(instance), asInstance);
-      print(options, job, () => `the instance ${visible(instance)} is on ${visible(pnode ?? "no host")}`);
-    });
+  for (const [name, path, description] of MOVES)
+    connecting(instances.command(name).description(description))
+      .argument("<instance>", INSTANCE)
+      .option("--to <host>", "which one; the one with most room when left out")
+      .action(async (instance: string, options: Connection & { readonly to?: string }) => {
+        const { to } = options;
+        const target = await targetOf(options);
+        const body = to === undefined ? {} : { target_node: to };
+        const job = await finish(target, "PUT", `${pathOf(instance)}/${path}`, body);
+        const { pnode } = await ask(target, "GET", pathOf(instance), asInstance);
+        print(options, job, () => `the instance ${visible(instance)} is on ${visible(pnode ?? "no host")}`);
+      });
+
+  consoleCommand(instances);
+}
+
+const MOVES = [
+  ["move", "failover", "let another host run an instance; it is ended there first"],
+  ["migrate", "migrate", "move a virtual machine to another host while it runs"],
+] as const;
+
+/** With what is in files. */
+async function paramsOf({ param, sshKey, userData }: Details): Promise<Record<string, string>> {
+  const keys = sshKey === undefined ? undefined : (await readText(sshKey, FILE_BYTES_MAX)).trim();
+  if (keys?.includes("PRIVATE KEY"))
+    throw new NoAnswer(`${sshKey} is a private key; the public one ends in .pub`);
+  return {
+    ...param,
+    ...(keys !== undefined && { ssh_key: keys }),
+    ...(userData !== undefined && { user_data: await readText(userData, FILE_BYTES_MAX) }),
+  };
 }
 
 function toBody(name: string, details: Details): object {
-  const { system, memory, vcpus, disk = [], diskTemplate, on, network, param, tag, stopped } = details;
+  const {
+    system,
+    memory,
+    vcpus,
+    disk = [],
+    diskTemplate,
+    on,
+    network,
+    bridge,
+    param = {},
+    hvparam,
+    tag,
+    stopped,
+  } = details;
   return {
     __version__: 1,
     mode: "create",
     name,
     os: system,
     disks: disk.map((size) => ({ size })),
-    nics: [network === undefined ? {} : { network, ip: "pool" }],
+    nics: [
+      {
+        ...(network !== undefined && { network, ip: "pool" }),
+        ...(bridge !== undefined && { link: bridge }),
+      },
+    ],
     beparams: { ...(memory === undefined ? {} : { memory }), ...(vcpus === undefined ? {} : { vcpus }) },
     ...(diskTemplate === undefined ? {} : { disk_template: diskTemplate }),
     ...(on === undefined ? {} : { pnode: on }),
-    ...(param === undefined ? {} : { osparams: param }),
+    ...(Object.keys(param).length === 0 ? {} : { osparams: param }),
+    ...(hvparam === undefined ? {} : { hvparams: hvparam }),
     ...(tag === undefined ? {} : { tags: tag }),
     ...(stopped ? { start: false } : {}),
   };
@@ -232,11 +293,14 @@ function instancesTable(instances: readonly GanetiInstance[]): string {
 
 function instanceTable(one: GanetiInstance): string {
   const params = Object.entries(one.custom_osparams).map(([name, value]) => `${name}=${value}`);
+  const built = Object.entries(one.custom_hvparams ?? {}).map(([name, value]) => `${name}=${String(value)}`);
   const rows = [
     ["instance", one.name],
     ["uuid", one.uuid],
     ["status", one.status],
+    ...(one.trouble === undefined ? [] : [["trouble", one.trouble]]),
     ["host", one.pnode ?? "-"],
+    ...(one.port === undefined ? [] : [["port", String(one.port)]]),
     ["system", one.os],
     ["memory", bytes(one.beparams.maxmem * MIB)],
     ["vcpus", String(one.beparams.vcpus)],
@@ -244,6 +308,7 @@ function instanceTable(one: GanetiInstance): string {
     ["kept", one.disk_template],
     ["cards", one["nic.macs"].map((mac, i) => `${mac} ${one["nic.ips"][i] ?? ""}`.trim()).join(", ") || "-"],
     ["parameters", params.join(" ") || "-"],
+    ...(built.length === 0 ? [] : [["machine", built.join(" ")]]),
     ["tags", one.tags.join(", ") || "-"],
     ...endRows(one),
   ];

@@ -156,7 +156,8 @@ const TABLE = {
   systems: {
     kind: "json",
     schema: Type.Array(Type.Unknown(), { maxItems: SYSTEMS_PER_HOST_MAX }),
-    about: "programs that instances may run on this host, as a list in JSON: docs/OPERATIONS.md",
+    about:
+      "programs and images of virtual machines that instances may run on this host, as a list in JSON: docs/OPERATIONS.md",
     fallback: [],
   },
   instances_path: path("folder for the disks of instances", "instances in the persistent path"),

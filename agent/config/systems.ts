@@ -1,8 +1,28 @@
 import { Type } from "typebox";
 
-import type { SystemSetting } from "#agent/ports/instances.ts";
+import type { Boot, SystemSetting } from "#agent/ports/instances.ts";
 import { brokenFields, meantFields, type Fields } from "#shared/model/fields.ts";
 import { InstanceKind } from "#shared/model/instances.ts";
+
+const FILE = { schema: Type.String({ pattern: "^/", maxLength: 4096 }), rule: "is no absolute path" };
+
+/** Those of a virtual machine. */
+const BOOT_FIELDS: Fields = {
+  image: {
+    schema: Type.String({ pattern: "^(?:/|[Hh][Tt][Tt][Pp][Ss]?://[^/@\\s]+/)", maxLength: 4096 }),
+    rule: "is neither an absolute path nor a URL of http or https without a login",
+  },
+  checksum: {
+    schema: Type.String({ pattern: "^(?:[Ss][Hh][Aa]-?(?:256|512)[:=])?(?:[0-9A-Fa-f]{64}){1,2}$" }),
+    rule: "is not what sha256sum or sha512sum prints",
+  },
+  kernel: FILE,
+  initrd: FILE,
+  kernel_args: {
+    schema: Type.String({ pattern: "^[ -~]*$", maxLength: 1024 }),
+    rule: "is not one line of ASCII",
+  },
+};
 
 /** Each field of something that instances may run. */
 const FIELDS: Fields = {
@@ -19,9 +39,28 @@ const FIELDS: Fields = {
     schema: Type.String({ pattern: "^[A-Za-z_][A-Za-z0-9_.-]*$", maxLength: 32 }),
     rule: "is not the name of a user",
   },
+  ...BOOT_FIELDS,
 };
 
-type Written = Partial<SystemSetting> & Pick<SystemSetting, "name">;
+/** Which fields each kind has to have, and which it cannot. */
+const KINDS: Readonly<
+  Record<
+    InstanceKind,
+    { readonly needs: readonly string[]; readonly lacks: readonly string[]; readonly called: string }
+  >
+> = {
+  process: { needs: ["name", "command"], lacks: Object.keys(BOOT_FIELDS), called: "a program" },
+  vm: { needs: ["name"], lacks: ["command"], called: "a virtual machine" },
+  fake: {
+    needs: ["name"],
+    lacks: ["command", ...Object.keys(BOOT_FIELDS)],
+    called: "a fake, which runs nothing",
+  },
+};
+
+type Written = Partial<SystemSetting> &
+  Pick<SystemSetting, "name"> &
+  Partial<Record<"image" | "checksum" | "kernel" | "initrd" | "kernel_args", string>>;
 
 /** Reads one entry of the setting `systems`, the `number`th; else the rules that it breaks. */
 export function parseSystem(item: unknown, number: number): SystemSetting | readonly string[] {
@@ -29,13 +68,33 @@ export function parseSystem(item: unknown, number: number): SystemSetting | read
     return [`entry ${number} is no object like {"name": "web", "command": ["/usr/bin/nginx"]}`];
   const given = meantFields(item as Readonly<Record<string, unknown>>, FIELDS);
   const name = typeof given["name"] === "string" ? ` (${given["name"]})` : "";
-  const isFake = given["kind"] === "fake";
-  const broken = [...brokenFields(given, FIELDS, isFake ? ["name"] : ["name", "command"])];
-  if (isFake && Object.hasOwn(given, "command"))
-    broken.push("`command` is not for a fake, which runs nothing");
+  const isMachine = ["image", "kernel"].some((key) => Object.hasOwn(given, key));
+  const said = InstanceKind.enum.find((one) => one === given["kind"]);
+  const kind = said ?? (isMachine ? "vm" : "process");
+  const broken = [...brokenFields(given, FIELDS, KINDS[kind].needs), ...misplacedIn(given, kind)];
   if (broken.length > 0) return broken.map((rule) => `entry ${number}${name}: ${rule}`);
-  const { kind = "process", command = null, user = null, ...same } = given as unknown as Written;
-  return { ...same, kind, command, user };
+  const { command = null, user = null, ...written } = given as unknown as Written;
+  return { name: written.name, kind, command, user, ...(kind === "vm" && { boot: bootOf(written) }) };
+}
+
+function* misplacedIn(given: Readonly<Record<string, unknown>>, kind: InstanceKind): Generator<string> {
+  const { lacks, called } = KINDS[kind];
+  const has = (key: string): boolean => Object.hasOwn(given, key);
+  for (const key of lacks.filter(has)) yield `\`${key}\` is not for ${called}`;
+  if (lacks.includes("image")) return;
+  if (/^http/i.test(String(given["image"])) && !has("checksum"))
+    yield "`checksum` is missing: an image from a server needs one";
+  if (has("checksum") && !has("image")) yield "`checksum` is of no `image`";
+  for (const key of ["initrd", "kernel_args"].filter(has))
+    if (!has("kernel")) yield `\`${key}\` needs \`kernel\``;
+}
+
+function bootOf({ image, checksum, kernel, initrd, kernel_args: args = "" }: Written): Boot {
+  const sum = checksum?.replace(/^.*[:=]/, "").toLowerCase() ?? null;
+  return {
+    image: image === undefined ? null : { source: image, checksum: sum },
+    kernel: kernel === undefined ? null : { path: kernel, initrd: initrd ?? null, args },
+  };
 }
 
 /** Names that two of them cannot have both. */

@@ -39,6 +39,8 @@ export class InstanceHosts implements Duty {
   readonly #watched = new Map<string, WatchedSet>();
   /** For which it was told that no host fits. */
   readonly #told = new Set<string>();
+  /** Whose migrations are being ended. */
+  readonly #ending = new Set<string>();
   #changes = 0;
 
   constructor(deps: Deps) {
@@ -53,6 +55,7 @@ export class InstanceHosts implements Duty {
     const homeless: Instance[] = [];
     for (const instance of state.instances.values()) {
       const { uuid, host, term } = instance;
+      this.#breakOff(instance, view);
       if (host !== null && alive.has(host) && state.members.has(host)) {
         if (this.#watched.delete(uuid)) this.#told.delete(uuid);
         continue;
@@ -80,6 +83,17 @@ export class InstanceHosts implements Duty {
   reset(): void {
     this.#watched.clear();
     this.#told.clear();
+  }
+
+  /** A migration of which one side does not answer: the other one would wait for it. To end one is always safe. */
+  #breakOff({ uuid, host, migration }: Instance, { alive }: DutyView): void {
+    if (migration === undefined || (alive.has(host ?? "") && alive.has(migration.to))) return;
+    if (this.#ending.has(uuid) || !mayJudge(this.#deps)) return;
+    this.#ending.add(uuid);
+    void this.#deps.registry
+      .submit({ type: "instance.stays", uuid, migration: migration.index }, { by: "agent" })
+      .catch(() => undefined) // The next run sees that.
+      .finally(() => this.#ending.delete(uuid));
   }
 
   #place(homeless: readonly Instance[], view: DutyView): void {

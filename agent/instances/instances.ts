@@ -7,23 +7,20 @@ import { Type } from "typebox";
 import { Gathering } from "#agent/clock/gathering.ts";
 import { makeFolder } from "#agent/files/make-folder.ts";
 import type { Beat, Clock } from "#agent/ports/clock.ts";
-import type { LocalInstances, SystemSetting } from "#agent/ports/instances.ts";
+import type { Consoles, LocalInstances, SystemSetting } from "#agent/ports/instances.ts";
 import type { HostTask, HostWork } from "#agent/ports/jobs.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Timings } from "#agent/ports/metrics.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { Transport } from "#agent/ports/transport.ts";
-import { runTool } from "#agent/programs/tool.ts";
 import type { LeaseOffice } from "#agent/supervision/lease.ts";
-import { findPrivileged, type Privileged } from "#agent/supervision/privileged.ts";
 import { Supervisor } from "#agent/supervision/supervisor.ts";
-import { timedCalls } from "#agent/supervision/timed-calls.ts";
 import { uptimeMs } from "#agent/supervision/uptime.ts";
 import { userOf } from "#agent/supervision/users.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { PREPARE, RECEIVE, SEND } from "#shared/instances/remote.ts";
 import { SETTLE } from "#shared/instances/steps.ts";
-import { EXPORT, IMPORT, REMAKE } from "#shared/instances/work.ts";
+import { EXPORT, IMPORT, MIGRATE, REMAKE } from "#shared/instances/work.ts";
 import {
   INSTANCES_PER_HOST_MAX,
   INSTANCES_QUOTED_MAX,
@@ -31,16 +28,14 @@ import {
   type InstanceExport,
 } from "#shared/model/instances.ts";
 import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
-import { ApartDriver } from "./drivers/apart.ts";
-import { ControlGroups } from "./drivers/control-groups.ts";
+import { MeshConsoles } from "./consoles.ts";
 import { DiskWatch, disksOf } from "./disk-watch.ts";
-import type { Driver, Drivers } from "./drivers/driver.ts";
-import { FakeDriver } from "./drivers/fake.ts";
-import { Ports } from "./drivers/ports.ts";
-import { ProcessDriver } from "./drivers/process.ts";
+import type { Drivers } from "./drivers/driver.ts";
+import { openDrivers, type DriversOfHost } from "./drivers-of-host.ts";
 import { Exports } from "./exports.ts";
 import { InstanceKeeper } from "./keeper.ts";
-import { FENCE_FILE, FENCE_FOLDER, InstanceLeases } from "./leases.ts";
+import { FENCE_FOLDER, InstanceLeases } from "./leases.ts";
+import { Migrations } from "./migrations.ts";
 import { formed, isPlainUuid, PlainUuid } from "./names.ts";
 import { RemoteReceiver } from "./remote/receiver.ts";
 import { RemoteSender } from "./remote/sender.ts";
@@ -65,8 +60,6 @@ const GATHER_MS = 100;
 const SOON_MS = 20;
 /** Longest that a majority may take to answer. Milliseconds. */
 const ANSWER_MS_MAX = 2500;
-/** Longest that the processes of an instance may take to be gone after they were killed. Milliseconds. */
-const KILL_MS_MAX = 10_000;
 
 interface Deps {
   readonly registry: Registry;
@@ -76,12 +69,6 @@ interface Deps {
   readonly transport: Pick<Transport, "self" | "request" | "onRequest">;
   /** Left out: nobody wants to know how long drivers take. */
   readonly timings?: Timings;
-}
-
-/** How this host can hold what it runs to its limits. */
-interface Found {
-  readonly groups: ControlGroups | null;
-  readonly privileged: Privileged | null;
 }
 
 interface Options {
@@ -106,7 +93,9 @@ type Offer = Pick<HostInstances, "systems" | "shared" | "limits" | "balancer">;
 
 /** The instances on this host: each is kept as the registry wants it, for as long as it names this host. */
 export class Instances implements LocalInstances, AsyncDisposable {
+  readonly consoles: Consoles;
   readonly #deps: Deps;
+  readonly #migrations: Migrations;
   readonly #drivers: Drivers;
   readonly #leases: InstanceLeases;
   readonly #storage: Storage;
@@ -129,10 +118,9 @@ export class Instances implements LocalInstances, AsyncDisposable {
   #leftovers: readonly string[] = [];
   #isTidy = false;
 
-  private constructor(deps: Deps, options: Options, offer: Offer, found: Found) {
-    const { groups } = found;
-    const { registry, clock, log, timings } = deps;
-    const { dataDir, systems, folder: local, shared, homeMb = 0 } = options;
+  private constructor(deps: Deps, options: Options, offer: Offer, found: DriversOfHost) {
+    const { registry, clock, log } = deps;
+    const { dataDir, systems, folder: local, shared } = options;
     const folder = join(dataDir, "instances");
     this.#deps = deps;
     const tell = (): void => {
@@ -163,35 +151,28 @@ export class Instances implements LocalInstances, AsyncDisposable {
     this.#sender = new RemoteSender({ ...deps, ...disks }, options);
     this.#receiver = this.#stack.use(new RemoteReceiver(reception, options));
     const supervisor = this.#stack.use(new Supervisor({ clock, log }));
-    const end = async (uuid: string): Promise<void> => {
-      await runTool(["bash", FENCE_FILE, folder, uuid], { timeout: KILL_MS_MAX }).catch(() => {
-        throw new Error("its processes do not end");
-      });
-    };
-    const onEnd = (uuid: string): void => this.#keepers.get(uuid)?.wake();
-    const ports = new Ports();
-    const beside = new ProcessDriver({ log, uptimeMs, end, onEnd }, { folder, systems, groups, ports });
-    const { privileged } = found;
-    const driver =
-      privileged === null
-        ? beside
-        : new ApartDriver({ privileged, beside, ports, onEnd }, { folder, local, systems, homeMb });
-    const timed = (one: Driver): Driver =>
-      timedCalls(one, clock, ({ call, ...how }) => timings?.called(one.kind, call, how));
-    this.#drivers = { process: timed(driver), fake: timed(new FakeDriver()) };
+    this.#drivers = this.#stack.use(found).drivers;
+    const { vm: driver } = found.drivers;
+    const keeperOf = (uuid: string): InstanceKeeper => this.#keep(uuid);
+    this.#migrations = new Migrations({ ...deps, uptimeMs, driver, storage: this.#storage, keeperOf });
+    this.consoles = this.#stack.use(
+      new MeshConsoles({ ...deps, connect: (uuid, kind) => driver.console(uuid, kind) }),
+    );
     const onFading = (uuid: string): void => void this.#askToEnd(uuid);
     this.#leases = new InstanceLeases({ ...deps, uptimeMs, supervisor, onFading }, { self, folder });
   }
 
   /** Finds out what this host can offer. Nothing is started or touched yet. */
   static async open(deps: Deps, options: Options): Promise<Instances> {
-    const { dataDir, systems, folder, shared, balancer } = options;
-    const isUsed = systems.length > 0;
+    const { dataDir, systems, folder, shared, balancer, homeMb = 0 } = options;
     await mkdir(join(dataDir, "instances"), { recursive: true, mode: 0o711 });
-    if (isUsed) await makeFolder(folder, 0o711);
-    const privileged = isUsed ? await findPrivileged() : null;
-    // Units have limits of their own, and groups below the service would keep systemd from starting the agent again.
-    const groups = isUsed && privileged === null ? await ControlGroups.open() : null;
+    if (systems.length > 0) await makeFolder(folder, 0o711);
+    let opened: Instances | null = null;
+    const onEnd = (uuid: string): void => {
+      if (opened !== null) opened.#keepers.get(uuid)?.wake();
+    };
+    const { self } = deps.transport;
+    const found = await openDrivers({ ...deps, onEnd }, { self, dataDir, systems, local: folder, homeMb });
     const name =
       shared === null
         ? null
@@ -200,12 +181,13 @@ export class Instances implements LocalInstances, AsyncDisposable {
             return null;
           });
     const offer = {
-      systems: systems.map(({ name, kind }) => ({ name, kind })),
+      systems: found.systems,
       shared: name,
-      limits: groups === null && privileged === null ? ("rlimit" as const) : ("cgroup" as const),
+      limits: found.limits,
       ...(balancer === undefined ? {} : { balancer }),
     };
-    return new Instances(deps, options, offer, { groups, privileged });
+    opened = new Instances(deps, options, offer, found);
+    return opened;
   }
 
   async start(): Promise<void> {
@@ -266,6 +248,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
           return { state };
         },
       },
+      { name: MIGRATE, carryOut: (task) => this.#migrations.send(task) },
       { name: REMAKE, carryOut: (task) => this.#remake(task) },
       {
         name: EXPORT,

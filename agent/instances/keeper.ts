@@ -1,5 +1,3 @@
-import { stripVTControlCharacters } from "node:util";
-
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
@@ -9,29 +7,34 @@ import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import {
   DISK_TEMPLATES,
-  INSTANCE_SAID_CHARS_MAX,
+  INSTANCE_KINDS,
   INSTANCE_WHY_CHARS_MAX,
   type InstanceEnd,
   type InstanceReport,
 } from "#shared/model/instances.ts";
 import type { Command } from "#shared/registry/commands.ts";
-import { paramsOf } from "#shared/elastic/template.ts";
+import { fateOf, isMigrationAsked } from "#shared/instances/migration.ts";
 import { isPinned } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import type { Driver, Drivers, Ended, Limits, Up } from "./drivers/driver.ts";
+import type { Driver, Drivers, Ended, Place, Up } from "./drivers/driver.ts";
 import type { InstanceLeases } from "./leases.ts";
+import {
+  AGAIN,
+  AWAITING,
+  GONE,
+  IDLE_MS,
+  lastWords,
+  reasonOf,
+  RETRY_MS,
+  runs,
+  STOPPING,
+  type Outcome,
+} from "./outcome.ts";
 import { StartTimes } from "./start-times.ts";
 import { DisksLost, type Storage } from "./storage.ts";
 import type { Transfers } from "./transfers.ts";
+import { wantedOf } from "./wanted.ts";
 
-/** How often it is looked whether one that runs still does. Of most an end is told at once. Milliseconds. */
-const LOOK_EVERY_MS = 5000;
-/** The same of one that is to end. Milliseconds. */
-const END_CHECK_MS = 100;
-/** Until what has failed is tried again. Milliseconds. */
-const RETRY_MS = 1000;
-/** Nothing is to be done before something changes. Milliseconds. */
-const IDLE_MS = 600_000;
 /** Longest that a majority may take to answer. Milliseconds. */
 const BARRIER_MS = 2500;
 
@@ -48,25 +51,6 @@ interface Deps {
   readonly onChange: () => void;
   /** Nothing of it is here any more. */
   readonly onGone: () => void;
-}
-
-/** What a round has come to. */
-interface Outcome {
-  /** Null: nothing of it is here. */
-  readonly state: InstanceReport["state"] | null;
-  readonly why?: string;
-  /** Uuids of disks that are lost. */
-  readonly lost?: readonly string[];
-  /** It is as the registry wants it, or cannot be. */
-  readonly settled: boolean;
-  /** Until the next round. */
-  readonly waitMs: number;
-  /** Of what runs; left out: those of the registry. */
-  readonly limits?: Limits;
-  /** It was started, and its program has ended: that is the program's own fault. */
-  readonly hasRun?: boolean;
-  /** Where what runs is told to answer. */
-  readonly port?: number;
 }
 
 /** Who starts one is told when it ends within so long. Milliseconds. */
@@ -89,13 +73,15 @@ export class InstanceKeeper implements AsyncDisposable {
   #retryMs: number | null = null;
   /** How it has ended last when nobody had asked it to. */
   #end: InstanceEnd | null = null;
+  /** What was begun last of rounds, and of what is done between them. */
+  #turn: Promise<unknown> = Promise.resolve();
   /** Those for whom it stands still. */
   readonly #holders = new Set<object>();
 
   constructor(deps: Deps, uuid: string) {
     this.#deps = { ...deps, log: deps.log.child({ instance: uuid }) };
     this.#uuid = uuid;
-    this.#rounds = new Rounds(deps, (signal) => this.#round(signal));
+    this.#rounds = new Rounds(deps, (signal) => this.#inTurn(() => this.#round(signal)));
   }
 
   /** Of its last start here; another one for each. */
@@ -131,7 +117,7 @@ export class InstanceKeeper implements AsyncDisposable {
       for (;;) {
         const { settled, state, why = "", hasRun = false } = await Promise.race([this.#next(), over.promise]);
         if (!settled) continue;
-        if (state !== "failed" || hasRun) return state;
+        if (state === "failed" ? hasRun : why === "") return state;
         const name = this.#instance?.name ?? this.#uuid;
         throw new AppError("change_refused", { what: `make ${name} as it is to be`, reason: why });
       }
@@ -167,12 +153,23 @@ export class InstanceKeeper implements AsyncDisposable {
     }
   }
 
+  /** Does something to it between two rounds. The next one sees what has come of that. */
+  alone<T>(work: () => Promise<T>): Promise<T> {
+    return this.#inTurn(work).finally(() => this.wake());
+  }
+
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#rounds[Symbol.asyncDispose]();
   }
 
   get #instance(): Instance | undefined {
     return this.#deps.registry.state.instances.get(this.#uuid);
+  }
+
+  #inTurn<T>(work: () => Promise<T>): Promise<T> {
+    const turn = this.#turn.then(work, work);
+    this.#turn = turn;
+    return turn;
   }
 
   /** How the next round ends. */
@@ -213,14 +210,41 @@ export class InstanceKeeper implements AsyncDisposable {
     if (JSON.stringify(this.#report) !== before) this.#deps.onChange();
   }
 
-  #step(signal: AbortSignal): Promise<Outcome> {
+  async #step(signal: AbortSignal): Promise<Outcome> {
+    const migrating = await this.#migrate();
+    if (migrating !== null) return migrating;
     const instance = this.#instance;
     if (instance === undefined) return this.#abandon();
     if (instance.host !== this.#deps.self) return this.#leave(instance);
     if (instance.deleting) return this.#delete(instance);
     if (instance.source !== null) return this.#bring(instance, signal);
     if (this.#holders.size > 0) return this.#standStill(instance);
-    return instance.wanted === "up" ? this.#run(instance) : this.#rest(instance);
+    return instance.wanted === "up" ? this.#run(instance, signal) : this.#rest(instance, signal);
+  }
+
+  /** Sees to the part that this host has in a migration, or had. Null: it has none, and the round goes on. */
+  async #migrate(): Promise<Outcome | null> {
+    const { registry, self, leases } = this.#deps;
+    const known = this.#instance;
+    if (known === undefined || !INSTANCE_KINDS[known.kind].isMachine) return null;
+    const driver = this.#driverOf(known);
+    const seen = await driver.see(this.#uuid);
+    const instance = this.#instance ?? known;
+    const { migration, host } = instance;
+    if (migration !== undefined && host === self) {
+      // Before it is started anew: the other host may have all of what has ended here.
+      if (seen.state === "up" && isMigrationAsked(registry.state, this.#uuid))
+        return this.#goOn(instance, driver, seen);
+      await this.#say({ type: "instance.stays", uuid: this.#uuid, migration: migration.index });
+      return AGAIN;
+    }
+    if (seen.state === "up" && seen.migration !== undefined) {
+      const fate = fateOf(seen.migration, this.#instance, { self, applied: registry.state.index });
+      if (fate === "open") return AWAITING;
+      if (fate === "runs" && !isPinned(instance) && !leases.has(this.#uuid)) await leases.take(this.#uuid);
+      await (fate === "runs" ? driver.conclude?.(this.#uuid) : driver.kill(this.#uuid));
+    }
+    return this.#instance?.migration?.to === self ? AWAITING : null;
   }
 
   /** Its disks are still on the host that it has left. */
@@ -231,7 +255,7 @@ export class InstanceKeeper implements AsyncDisposable {
     return { state: "making", settled: false, waitMs: 0 };
   }
 
-  async #run(instance: Instance): Promise<Outcome> {
+  async #run(instance: Instance, signal: AbortSignal): Promise<Outcome> {
     const driver = this.#driverOf(instance);
     const seen = await driver.see(this.#uuid);
     const ordered = Math.max(instance.started, instance.restarted);
@@ -256,35 +280,30 @@ export class InstanceKeeper implements AsyncDisposable {
       const why = reasonOf(this.#end ?? this.#endOf(seen));
       if (waitMs > 0) return { state: "failed", why, hasRun: true, settled: true, waitMs };
     }
-    return this.#start(instance, driver, ordered);
+    return this.#start(instance, driver, signal);
   }
 
-  async #start(instance: Instance, driver: Driver, run: number): Promise<Outcome> {
-    const { registry, clock, log, leases, storage } = this.#deps;
+  async #start(instance: Instance, driver: Driver, signal: AbortSignal): Promise<Outcome> {
+    const { registry, clock, log, leases, self } = this.#deps;
     const times = new StartTimes(clock);
     await driver.kill(this.#uuid);
-    const place = await storage.make(instance);
+    const place = await this.#make(instance, signal);
     times.done("disks");
     let untilMs: number | null = null;
     if (isPinned(instance)) await registry.readBarrier({ timeoutMs: BARRIER_MS });
     else untilMs = await leases.take(this.#uuid);
     times.done("lease");
     const now = this.#instance;
-    if (now?.host !== this.#deps.self || now.wanted !== "up" || now.installed !== instance.installed)
-      return { state: "starting", settled: false, waitMs: 0 };
-    const { uuid, name, system, memory, vcpus, nics } = now;
-    const up = await driver.start({
-      uuid,
-      name,
-      system,
-      run,
-      memory: memory.max,
-      vcpus,
-      nics,
-      params: paramsOf(registry.state, now),
-      ...place,
-      untilMs,
-    });
+    if (
+      now?.host !== this.#deps.self ||
+      now.wanted !== "up" ||
+      now.installed !== instance.installed ||
+      now.migration !== undefined
+    )
+      return AGAIN;
+    const { name, system } = now;
+    const run = Math.max(instance.started, instance.restarted);
+    const up = await driver.start({ ...wantedOf(registry.state, self, now), run, ...place, untilMs });
     times.done("program");
     this.#times = times;
     this.#startedMs = clock.monotonicMs();
@@ -296,21 +315,43 @@ export class InstanceKeeper implements AsyncDisposable {
   }
 
   async #goOn(instance: Instance, driver: Driver, seen: Up): Promise<Outcome> {
-    const { leases } = this.#deps;
+    const { registry, leases, storage, self } = this.#deps;
     this.#endsSinceMs = null;
     // One of a former life of the agent.
     if (!isPinned(instance) && !leases.has(this.#uuid)) await leases.take(this.#uuid);
     const limits = { memory: instance.memory.max, vcpus: instance.vcpus };
     const isSame = seen.memory === limits.memory && seen.vcpus === limits.vcpus;
-    return isSame || (await driver.limit(this.#uuid, limits)) ? runs(seen) : { ...runs(seen), limits: seen };
+    const going =
+      isSame || (await driver.limit(this.#uuid, limits)) ? runs(seen) : { ...runs(seen), limits: seen };
+    if (instance.migration !== undefined) return going;
+    try {
+      await driver.adjust?.(wantedOf(registry.state, self, instance), instance.disks, () =>
+        storage.make(instance),
+      );
+      return going;
+    } catch (error) {
+      // Of one that has just ended the next round tells.
+      if ((await driver.see(this.#uuid)).state !== "up") return AGAIN;
+      return { ...going, why: error instanceof Error ? error.message : String(error) };
+    }
+  }
+
+  #make(instance: Instance, signal: AbortSignal): Promise<Place> {
+    const driver = this.#driverOf(instance);
+    return this.#deps.storage.make(instance, async (place) => {
+      if (driver.install === undefined) return;
+      // Why the last attempt has failed stays known.
+      if (this.#report?.state !== "failed") this.#tell({ state: "making", settled: false, waitMs: 0 });
+      await driver.install(instance, place, signal);
+    });
   }
 
   /** It is not to run; but its disks are to be what the registry says. */
-  async #rest(instance: Instance): Promise<Outcome> {
+  async #rest(instance: Instance, signal: AbortSignal): Promise<Outcome> {
     const driver = this.#driverOf(instance);
     if (!(await this.#hasEnded(instance, driver))) return STOPPING;
     await driver.forget(this.#uuid);
-    await this.#deps.storage.make(instance);
+    await this.#make(instance, signal);
     this.#ends = 0;
     this.#retryMs = null;
     this.#end = null;
@@ -329,8 +370,13 @@ export class InstanceKeeper implements AsyncDisposable {
 
   /** Another host may run it, or will: that one waits for the word of this one. */
   async #leave(instance: Instance): Promise<Outcome> {
-    const { self, storage } = this.#deps;
+    const { registry, self, storage } = this.#deps;
     const driver = this.#driverOf(instance);
+    // After a restart this host may not know yet that it has come here: what it has of it would be all there is.
+    if (instance.host !== null && isPinned(instance)) {
+      await registry.readBarrier({ timeoutMs: BARRIER_MS });
+      if (this.#instance !== instance) return AGAIN;
+    }
     if (!(await this.#hasEnded(instance, driver))) return STOPPING;
     await driver.forget(this.#uuid);
     this.#deps.leases.drop(this.#uuid);
@@ -410,26 +456,3 @@ export class InstanceKeeper implements AsyncDisposable {
     return this.#deps.drivers[kind];
   }
 }
-
-/** Whole lines, as many as are told of it. */
-function lastWords(printed: string): string {
-  const lines = stripVTControlCharacters(printed)
-    .replaceAll(/[^\P{Cc}\n]/gu, "")
-    .trim();
-  const end = lines.slice(-INSTANCE_SAID_CHARS_MAX);
-  return (end.length < lines.length ? end.slice(end.indexOf("\n") + 1) : end).toWellFormed();
-}
-
-/** With its last line, which mostly says it best. */
-function reasonOf({ why, said }: InstanceEnd): string {
-  const last = said.split("\n").at(-1) ?? "";
-  return last === "" ? why : `${why}: ${last}`;
-}
-
-function runs({ port }: Up): Outcome {
-  const where = port === undefined ? {} : { port };
-  return { state: "up", settled: true, waitMs: LOOK_EVERY_MS, ...where };
-}
-
-const STOPPING: Outcome = { state: "stopping", settled: false, waitMs: END_CHECK_MS };
-const GONE: Outcome = { state: null, settled: true, waitMs: IDLE_MS };

@@ -7,24 +7,19 @@ import { syncFolder, writeWhole } from "#agent/files/whole-file.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { DISK_TEMPLATES, type DiskTemplate } from "#shared/model/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
+import type { Place } from "./drivers/driver.ts";
 import { isPlainUuid } from "./names.ts";
 
 const MIB = 1024 * 1024;
 /** Of a block, as files are measured. Bytes. */
 const BLOCK_BYTES = 512;
 const DISK = "disk-";
+const HOME = "home";
 /** Says of which installation the disks are (see Instance), and which ones were made: a line for each. */
 const MARK = "installed";
 
 /** At the end of a folder's name: disks that are still on their way here. */
 export const ARRIVING = ".arriving";
-
-/** What an instance finds on its host. */
-export interface Place {
-  /** The folder that it works in. */
-  readonly home: string;
-  readonly disks: readonly { readonly path: string; readonly size: number }[];
-}
 
 type Stored = Pick<Instance, "uuid" | "diskTemplate" | "disks" | "installed" | "made">;
 
@@ -59,27 +54,47 @@ export class Storage {
     this.#shared = options.shared;
   }
 
-  /** Makes what is missing, and makes disks as large as they are to be. Rejects with DisksLost when what was there is gone. */
-  async make(instance: Stored): Promise<Place> {
+  /**
+   * Makes what is missing, and makes disks as large as they are to be. Rejects with DisksLost when what was there is gone.
+   *
+   * @param install is called when all of them are new; they count as made once it has resolved
+   */
+  async make(instance: Stored, install?: (place: Place) => Promise<void>): Promise<Place> {
     const { diskTemplate, disks, installed, made } = instance;
     const folder = this.folderOf(instance);
     const mark = await readMark(folder);
     const lost = await this.#lostOf(instance, mark);
     const isGone = mark === null && made && DISK_TEMPLATES[diskTemplate].hasDisks;
     if (isGone || lost.length > 0) throw new DisksLost(folder, lost);
-    if (mark === null || mark.installed < installed) await rm(folder, { recursive: true, force: true });
-    const home = await makeHome(folder);
-    const wanted = new Map(disks.map((disk) => [fileOf(disk.uuid), disk.size]));
+    const isNew = mark === null || mark.installed < installed;
+    if (isNew) await rm(folder, { recursive: true, force: true });
+    await makeHome(folder);
+    const wanted = new Set(disks.map((disk) => fileOf(disk.uuid)));
     for (const name of await readdir(folder))
       if (name.startsWith(DISK) && !wanted.has(name)) await rm(join(folder, name));
-    const known = mark === null || mark.installed < installed ? new Set() : mark.disks;
+    const known = isNew ? new Set() : mark.disks;
     for (const { uuid, size } of disks) {
       const path = join(folder, fileOf(uuid));
       // One that goes just now is lost, too: nobody gets an empty one in its place unasked.
       if (!(await grow(path, size * MIB, !known.has(uuid)))) throw new DisksLost(folder, [uuid]);
     }
+    const place = this.#placeOf(instance);
+    if (isNew) await install?.(place);
     await writeMark(folder, instance, mark);
-    return { home, disks: [...wanted].map(([name, size]) => ({ path: join(folder, name), size })) };
+    return place;
+  }
+
+  /** For one that comes while it runs: empty disks to copy its own to; or those that it is using, which are left alone. */
+  async await(instance: Stored): Promise<Place> {
+    if (DISK_TEMPLATES[instance.diskTemplate].isShared) return this.#placeOf(instance);
+    await this.remove(instance.uuid, instance.diskTemplate);
+    return this.make({ ...instance, made: false });
+  }
+
+  #placeOf(instance: Stored): Place {
+    const folder = this.folderOf(instance);
+    const disks = instance.disks.map(({ uuid, size }) => ({ uuid, path: join(folder, fileOf(uuid)), size }));
+    return { home: join(folder, HOME), disks };
   }
 
   /** Makes disks that are lost anew, empty: all of them, or those that are named. Resolves with the uuids of those that it has made. */
@@ -193,12 +208,11 @@ function fileOf(disk: string): string {
   return `${DISK}${plain(disk)}`;
 }
 
-async function makeHome(folder: string): Promise<string> {
+async function makeHome(folder: string): Promise<void> {
   await makeFolder(folder, 0o711); // Its user has to get through.
-  const home = join(folder, "home");
+  const home = join(folder, HOME);
   await mkdir(home, { recursive: true, mode: 0o700 });
   if (!(await lstat(home)).isDirectory()) throw new Error(`${home} is a link, and has to be a folder`);
-  return home;
 }
 
 async function readMark(folder: string): Promise<Mark | null> {

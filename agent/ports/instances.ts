@@ -1,4 +1,20 @@
+import type { MemberId } from "#shared/lib/ids.ts";
 import type { HostInstances, InstanceKind } from "#shared/model/instances.ts";
+
+/** What the first disk of a new virtual machine gets: raw, or qcow2. */
+export interface Image {
+  /** A path, or a URL. */
+  readonly source: string;
+  /** SHA-256 or SHA-512, in hex. Null: of a file, which is taken as it is. */
+  readonly checksum: string | null;
+}
+
+/** How a virtual machine comes up; with neither it has what somebody has put on its disks. */
+export interface Boot {
+  readonly image: Image | null;
+  /** Files of the host. Null: it boots from its first disk. */
+  readonly kernel: { readonly path: string; readonly initrd: string | null; readonly args: string } | null;
+}
 
 /** Something that this host's configuration lets instances run. */
 export interface SystemSetting {
@@ -9,6 +25,23 @@ export interface SystemSetting {
   readonly command: readonly [string, ...string[]] | null;
   /** Who it runs as; null: the agent's own user. */
   readonly user: string | null;
+  /** Of virtual machines alone. */
+  readonly boot?: Boot;
+}
+
+export type ConsoleKind = "serial" | "vnc";
+
+/** See ConsolePiece. */
+export type ConsoleOutput = { readonly data: string; readonly next: number; readonly ended: string | null };
+
+/** Consoles of the virtual machines on any host. Bytes are in base64. All reject with an AppError. */
+export interface Consoles {
+  /** Answers with the name of a session. Whoever had that console loses it. */
+  open(host: MemberId, uuid: string, kind: ConsoleKind): Promise<string>;
+  /** What has come after so many bytes; waits for a while where that is nothing. */
+  read(host: MemberId, session: string, from: number): Promise<ConsoleOutput>;
+  write(host: MemberId, session: string, data: string): Promise<void>;
+  close(host: MemberId, session: string): Promise<void>;
 }
 
 /** The instances on this host. */

@@ -31,6 +31,8 @@ export interface StartOrder {
   readonly room?: number;
   /** Whether it may listen on ports below 1024. */
   readonly lowPorts?: boolean;
+  /** Whether it may use KVM, and tap devices that are its own. */
+  readonly isMachine?: boolean;
 }
 
 /** To all processes of a unit. */
@@ -84,6 +86,17 @@ export interface LvmOrder {
   readonly command: readonly string[];
 }
 
+/** Makes a tap device on a bridge of the host, or removes one. */
+export interface TapOrder {
+  readonly do: "tap";
+  /** Only a few are taken: see agent/privileged/taps.ts. */
+  readonly name: string;
+  /** Null: it is removed. */
+  readonly to: { readonly bridge: string; readonly vlan: number | null } | null;
+  /** Whose user may open it; left out: the agent's. */
+  readonly unit?: string;
+}
+
 /** All that the part of muster with the rights of root does for the agent. */
 export type PrivilegedOrder =
   | StartOrder
@@ -93,6 +106,7 @@ export type PrivilegedOrder =
   | WeighOrder
   | LimitOrder
   | FenceOrder
+  | TapOrder
   | LvmOrder;
 
 export interface PrivilegedAnswer {

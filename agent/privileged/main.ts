@@ -18,6 +18,7 @@ import {
   variablesText,
   weighArguments,
 } from "./orders.ts";
+import { tapCommands } from "./taps.ts";
 
 // The only part of muster with the rights of root. systemd starts it for each order on a socket that nobody but the agent's user can open: see
 // systemd/muster-privileged.socket. One line comes in, and one goes out. It has no memory of its own.
@@ -35,6 +36,11 @@ const run = promisify(execFile);
 async function carryOut(order: PrivilegedOrder): Promise<PrivilegedAnswer> {
   if (order.do === "lvm") return { output: (await run("systemd-run", toolArguments(order.command))).stdout };
   const { uid, gid } = lstatSync(SOCKET);
+  if (order.do === "tap") {
+    for (const command of tapCommands(order, order.unit === undefined ? uid : userOf(order.unit)))
+      await run("systemd-run", toolArguments(command, "network"));
+    return {};
+  }
   const [agent, program] = [
     { uid, gid },
     { uid: userOf(order.unit), gid: userOf(order.unit) },
@@ -54,7 +60,7 @@ async function carryOut(order: PrivilegedOrder): Promise<PrivilegedAnswer> {
         });
       try {
         writeFileSync(variablesFile(order.unit), variablesText(order.variables), { mode: 0o600 });
-        await run("systemd-run", startArguments(order));
+        await run("systemd-run", startArguments(order, order.isMachine === true ? await kvmGroup() : null));
       } finally {
         rmSync(variablesFile(order.unit), { force: true });
       }
@@ -104,6 +110,11 @@ async function limitRoom({ folders }: StartOrder, user: number, room: number): P
       throw new Error(`${disk} (${path}) has no quotas for users, which instances_home_mb needs`);
   }
   for (const disk of disks) await run("systemd-run", toolArguments(quotaArguments(user, room, disk)));
+}
+
+async function kvmGroup(): Promise<number | null> {
+  const { stdout } = await run("getent", ["group", "kvm"]).catch(() => ({ stdout: "" }));
+  return Number(stdout.split(":")[2]) || null;
 }
 
 type State = Readonly<Record<string, string>>;

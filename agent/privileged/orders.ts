@@ -2,9 +2,10 @@ import { createHash } from "node:crypto";
 import { basename } from "node:path";
 import { fileURLToPath } from "node:url";
 
-import type { LvmOrder, PrivilegedOrder, StartOrder, UnitLimits } from "#agent/ports/privileged.ts";
+import type { LvmOrder, PrivilegedOrder, StartOrder, TapOrder, UnitLimits } from "#agent/ports/privileged.ts";
+import { BRIDGE, TAP } from "./taps.ts";
 
-const KINDS = ["start", "signal", "take", "tell", "weigh", "limit", "fence", "lvm"];
+const KINDS = ["start", "signal", "take", "tell", "weigh", "limit", "fence", "lvm", "tap"];
 const SIGNALS = ["SIGTERM", "SIGKILL"];
 const UNIT = /^[a-z]+-[A-Za-z0-9][A-Za-z0-9._-]{0,99}$/;
 const VARIABLE = /^[A-Za-z_][A-Za-z0-9_]*$/;
@@ -33,6 +34,7 @@ export function readOrder(text: string): PrivilegedOrder {
     );
     return order as unknown as LvmOrder;
   }
+  if (kind === "tap") return readTap(order);
   demand(typeof unit === "string" && UNIT.test(unit), "no name of a unit");
   demand(SIGNALS.includes(signal as string), "no such signal");
   demand(Array.isArray(folders) && folders.every(isShared), "no list of folders");
@@ -58,6 +60,20 @@ export function readOrder(text: string): PrivilegedOrder {
     );
   }
   return order as unknown as PrivilegedOrder;
+}
+
+function readTap({ name, to, unit }: Readonly<Record<string, unknown>>): TapOrder {
+  demand(typeof name === "string" && TAP.test(name), "no name of a tap device");
+  demand(unit === undefined || (typeof unit === "string" && UNIT.test(unit)), "no name of a unit");
+  const whose = unit === undefined ? {} : { unit };
+  if (to === null) return { do: "tap", name, to, ...whose };
+  const { bridge, vlan } = (to ?? {}) as Readonly<Record<string, unknown>>;
+  demand(typeof bridge === "string" && BRIDGE.test(bridge), "no name of a bridge");
+  demand(
+    vlan === null || (typeof vlan === "number" && Number.isInteger(vlan) && vlan > 0 && vlan < 4095),
+    "no VLAN",
+  );
+  return { do: "tap", name, to: { bridge, vlan }, ...whose };
 }
 
 function isShared({ path, names = [] }: Readonly<Record<string, unknown>>): boolean {
@@ -89,7 +105,6 @@ const PROPERTIES = [
   "InaccessiblePaths=-/etc/muster",
   "BindReadOnlyPaths=-/run/systemd/resolve -/run/resolvconf -/run/NetworkManager", // /etc/resolv.conf may be a link to there.
   "PrivateTmp=yes",
-  "PrivateDevices=yes",
   "ProtectClock=yes",
   "ProtectControlGroups=yes",
   "ProtectKernelLogs=yes",
@@ -109,6 +124,9 @@ const PROPERTIES = [
   "Before=muster.service",
 ];
 
+/** Beside those that do no harm, such as /dev/null. */
+const MACHINE_DEVICES = ["DevicePolicy=closed", "DeviceAllow=/dev/kvm rw", "DeviceAllow=/dev/net/tun rw"];
+
 /** To become its user; gone from then on. */
 const RIGHTS = "CAP_SETUID CAP_SETGID CAP_SETPCAP";
 
@@ -127,19 +145,16 @@ export function variablesText(variables: StartOrder["variables"]): string {
   return lines.join("");
 }
 
-/** The arguments of systemd-run(1) for it. No shell reads them. */
-export function startArguments({
-  unit,
-  command,
-  workDir,
-  folders,
-  limits,
-  lowPorts = false,
-}: StartOrder): readonly string[] {
+/** The arguments of systemd-run(1) for it. No shell reads them. @param kvmGroup who may open /dev/kvm */
+export function startArguments(
+  { unit, command, workDir, folders, limits, lowPorts = false, isMachine = false }: StartOrder,
+  kvmGroup: number | null = null,
+): readonly string[] {
   const user = userOf(unit);
   const [program = ""] = command;
   const properties = [
     ...PROPERTIES,
+    ...(isMachine ? MACHINE_DEVICES : ["PrivateDevices=yes"]),
     `WorkingDirectory=${workDir}`,
     `BindPaths=${folders.map(({ path }) => path).join(" ")}`,
     `SyslogIdentifier=${basename(program)}`,
@@ -153,7 +168,7 @@ export function startArguments({
     "setpriv",
     `--reuid=${user}`,
     `--regid=${user}`,
-    "--clear-groups",
+    isMachine && kvmGroup !== null ? `--groups=${kvmGroup}` : "--clear-groups",
     `--inh-caps=${kept}`,
     `--ambient-caps=${kept}`,
     "--",
@@ -171,11 +186,14 @@ export function startArguments({
 }
 
 /** The same for a program of the system, which needs devices or sees all files, and is waited for. */
-export function toolArguments(command: readonly string[]): readonly string[] {
+export function toolArguments(
+  command: readonly string[],
+  needs: "disks" | "network" = "disks",
+): readonly string[] {
   const properties = [
     "NoNewPrivileges=yes",
     "ProtectHome=yes",
-    "PrivateNetwork=yes",
+    needs === "disks" ? "PrivateNetwork=yes" : "CapabilityBoundingSet=CAP_NET_ADMIN",
     "RuntimeMaxSec=50",
     "Environment=LC_ALL=C LVM_SUPPRESS_FD_WARNINGS=1",
   ];
@@ -184,7 +202,7 @@ export function toolArguments(command: readonly string[]): readonly string[] {
     "--collect",
     "--wait",
     "--pipe",
-    "--description=looks after disks for muster",
+    `--description=looks after ${needs} for muster`,
     ...properties.map((property) => `--property=${property}`),
     "--",
     ...command,

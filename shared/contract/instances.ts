@@ -24,6 +24,10 @@ export const GanetiInstance = Type.Object({
   custom_osparams: Type.Record(Type.String(), Type.String()),
   uuid: Type.String(),
   tags: Type.Array(Type.String()),
+  custom_hvparams: Type.Optional(Type.Record(Type.String(), Type.Unknown())),
+  /** What is wrong with it, and the port of its host at which it answers; of one that is asked for alone. */
+  trouble: Type.Optional(Type.String()),
+  port: Type.Optional(Type.Number()),
   /** How its program has ended when nobody had asked it to; of one that is asked for alone. Time in seconds since 1970. */
   last_end: Type.Optional(
     Type.Object({ reason: Type.String(), time: Type.Number(), output: Type.Array(Type.String()) }),
@@ -35,3 +39,27 @@ export const GanetiInstances = Type.Array(GanetiInstance);
 
 /** The message has HTML's entities for some characters. */
 export const GanetiRefusal = Type.Object({ code: Type.Number(), message: Type.String() });
+
+// Consoles of virtual machines, in the native API (docs/api/native.md).
+
+/** What one request may bring. Bytes. */
+export const CONSOLE_INPUT_BYTES_MAX = 48 * 1024;
+
+export const ConsoleKindName = Type.Enum(["serial", "vnc"]);
+export const ConsoleRequest = Type.Union([
+  Type.Object({ kind: Type.Optional(ConsoleKindName) }),
+  Type.Null(),
+]);
+export const OpenedConsole = Type.Object({ session: Type.String() });
+/** In base64. */
+export const ConsoleInput = Type.Object({
+  data: Type.String({ maxLength: (CONSOLE_INPUT_BYTES_MAX / 3) * 4, pattern: "^[A-Za-z0-9+/]*={0,2}$" }),
+});
+export const ConsolePiece = Type.Object({
+  /** In base64; empty: nothing has come for a while. */
+  data: Type.String(),
+  /** Where to ask from next. */
+  next: Type.Integer(),
+  /** Why nothing more will come. */
+  ended: OrNull(Type.String()),
+});

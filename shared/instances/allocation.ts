@@ -22,7 +22,8 @@ import { heardFrom, whyUnfit, type Scene } from "./scene.ts";
 export type Guest = Pick<
   Instance,
   "uuid" | "name" | "kind" | "system" | "memory" | "vcpus" | "spindles" | "disks" | "nics" | "wanted"
-> & { readonly kind: InstanceKind; readonly diskTemplate: DiskTemplate };
+> &
+  Pick<Instance, "hvparams"> & { readonly kind: InstanceKind; readonly diskTemplate: DiskTemplate };
 
 export interface Wishes {
   /** Only on these hosts. */
@@ -114,8 +115,10 @@ function judge(
   const unfit = whyUnfit(scene, host);
   if (unfit !== null) return unfit;
   const offer = heardFrom(scene, host.peer)?.instances;
-  const offered = offer?.systems.some(({ name, kind }) => name === guest.system && kind === guest.kind);
-  if (offered !== true) return `does not offer ${guest.system} (${guest.kind})`;
+  const offered = offer?.systems.find(({ name, kind }) => name === guest.system && kind === guest.kind);
+  if (offered === undefined) return `does not offer ${guest.system} (${guest.kind})`;
+  const kvm = guest.hvparams?.["kvm_flag"];
+  if (offered.emulated && kvm === "enabled") return "has no KVM";
   if (DISK_TEMPLATES[guest.diskTemplate].isShared && !sharesDisks(scene, guest, offer?.shared ?? null))
     return "does not share the folder of its disks";
   const room = roomOf(scene, host);
@@ -133,6 +136,7 @@ function judge(
   const full = fullness(room, after, policy["vcpu-ratio"]);
   const near = (wishes.apartFrom ?? []).flatMap((peer) => scene.registry.members.get(peer) ?? []);
   const score = [
+    Number(offered.emulated === true && kvm !== "disabled"),
     group?.allocPolicy === "last_resort" ? 1 : 0,
     near.filter((one) => zoneOf(scene, one) === zoneOf(scene, host)).length,
     near.filter(({ peer }) => peer === host.peer).length,

@@ -1,5 +1,8 @@
+import { groupOf } from "#shared/registry/queries/groups.ts";
 import { freeAddress } from "#shared/registry/queries/networks.ts";
 import type { InstanceNic } from "#shared/registry/records/instance.ts";
+import type { Member } from "#shared/registry/records/member.ts";
+import type { Network } from "#shared/registry/records/network.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** Locally administered; Ganeti's own default, which clients are told as `mac_prefix`. */
@@ -10,6 +13,31 @@ export const POOL = "pool";
 
 /** A card as somebody asks for it: without a hardware address it gets one, and with POOL one of its network. */
 export type WantedNic = Omit<InstanceNic, "mac"> & { readonly mac: string | null };
+
+/** A card with what its network says of it on its host. An empty link: it is connected to nothing of the host. */
+export interface ConnectedCard extends Omit<InstanceNic, "network"> {
+  readonly network: Network | undefined;
+  readonly mode: string;
+  readonly link: string;
+  readonly vlan: string;
+}
+
+export function connected(
+  registry: Readonly<RegistryState>,
+  host: Member | null,
+  nic: InstanceNic,
+): ConnectedCard {
+  const network = nic.network === null ? undefined : registry.networks.get(nic.network);
+  const group = host === null ? undefined : groupOf(registry, host)?.uuid;
+  const link = network?.links.find((one) => one.group === group);
+  return {
+    ...nic,
+    network,
+    mode: nic.mode ?? link?.mode ?? "bridged",
+    link: nic.link ?? link?.link ?? "",
+    vlan: nic.vlan ?? link?.vlan ?? "",
+  };
+}
 
 /** With an address for each, made of the card's uuid; no other instance has it. */
 export function withMacs(

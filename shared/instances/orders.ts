@@ -78,9 +78,15 @@ const KINDS = {
     work: (scene, { wish, origin }, wishes) => receiveInstance(scene, wish, origin, wishes),
   }),
   move_instance: kind({
-    body: Type.Object({ instance: Uuid, where: Where }),
-    work: (scene, { instance }, wishes) =>
-      withInstance(scene, instance, (known) => moveInstance(scene, known, wishes)),
+    body: Type.Object({
+      instance: Uuid,
+      where: Where,
+      migration: Type.Optional(Type.Enum(["live", "non-live"])),
+    }),
+    work: (scene, { instance, migration }, wishes) =>
+      withInstance(scene, instance, (known) =>
+        moveInstance(scene, known, { ...wishes, ...(migration && { migration }) }),
+      ),
   }),
   remake_disks: kind({
     /** `places`: those of the disks; left out, all that are lost. */

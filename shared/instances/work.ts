@@ -1,5 +1,6 @@
 import type { StepWish } from "#shared/jobs/wish.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import { INSTANCE_KINDS } from "#shared/model/instances.ts";
 import type { Command, CommandOf } from "#shared/registry/commands.ts";
 import { instancesByName, isPinned, placeOf } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -23,6 +24,7 @@ import {
   workOn,
   type InstanceWork,
 } from "./steps.ts";
+import { instanceView } from "./views.ts";
 
 // How each thing that can be done with instances is done: all dialects ask here, and add the names and parameters by which their callers know it.
 
@@ -36,6 +38,14 @@ export type NewInstance = Omit<
 export const EXPORT = "instances.export";
 export const IMPORT = "instances.import";
 export const REMAKE = "instances.remake";
+
+/** By this name an agent sends a virtual machine to another host while that runs. */
+export const MIGRATE = "instances.migrate";
+
+/** How a virtual machine that runs takes its memory along: `live`, or standing still meanwhile. */
+export type MigrationMode = "live" | "non-live";
+/** Left out: whatever moves ends on its host, and begins anew on the other. */
+type Moving = Wishes & { readonly migration?: MigrationMode };
 
 /** What it is given to end by itself when nobody says. Seconds. */
 const GRACE_S = 120;
@@ -241,8 +251,8 @@ export function deleteInstance(
   return workOn(uuid, host, [commands(stop, { type: "instance.delete", uuid }), gone]);
 }
 
-/** Lets another host run it, whether the present one answers or not. It is ended there first: its memory does not come along. */
-export function moveInstance(scene: Scene, instance: Instance, wishes: Wishes = {}): InstanceWork {
+/** Lets another host run it, whether the present one answers or not. */
+export function moveInstance(scene: Scene, instance: Instance, wishes: Moving = {}): InstanceWork {
   const [work] = moveAll(scene, [instance], wishes);
   return work as InstanceWork;
 }
@@ -259,7 +269,7 @@ export function evacuateHost(
 }
 
 /** All of them are on the same host. */
-function moveAll(scene: Scene, instances: readonly Instance[], wishes: Wishes): readonly InstanceWork[] {
+function moveAll(scene: Scene, instances: readonly Instance[], wishes: Moving): readonly InstanceWork[] {
   const [first] = instances;
   if (first === undefined) return [];
   const from = hostOf(scene, first);
@@ -281,8 +291,25 @@ function moveAll(scene: Scene, instances: readonly Instance[], wishes: Wishes): 
       return failing({ kind: "change_refused", facts: { what: `move ${name}`, reason } });
     }
     if (place.host === null) return noRoom(name, place);
-    return workOn(uuid, place.host, movedTo(instance, place), place.log);
+    const { migration: mode } = wishes;
+    if (mode === undefined || from === null || !canMigrate(scene, instance))
+      return workOn(uuid, place.host, movedTo(instance, place), place.log);
+    const steps = [
+      commands({ type: "instance.migrate", uuid, to: place.host.peer }),
+      onHost(MIGRATE, from, { uuid, mode }, MAKE_MS_MAX),
+      settle(uuid, place.host, START_MS_MAX),
+    ];
+    return workOn(uuid, place.host, steps, place.log);
   });
+}
+
+/** Whether it has memory that can come along, as far as anybody can tell. */
+export function canMigrate(scene: Scene, instance: Instance): boolean {
+  const { kind, wanted } = instance;
+  if (!INSTANCE_KINDS[kind].isMachine || wanted !== "up") return false;
+  const { host, report } = instanceView(scene, instance);
+  // Word of one that has just come there may still be on its way.
+  return host !== null && answers(scene, host) && report?.state !== "ended" && report?.state !== "failed";
 }
 
 function movedTo({ uuid, graceS }: Instance, { host }: Allocation): StepWish[] {

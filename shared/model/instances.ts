@@ -14,18 +14,25 @@ export const INSTANCE_SAID_CHARS_MAX = 400;
 /** Instances of one host of which it tells what they said last: those that are down at once are few, or all say the same. */
 export const INSTANCES_QUOTED_MAX = 64;
 
-/** What runs an instance: a program of the host, or nothing at all, for trying things out. */
-export const InstanceKind = Type.Enum(["process", "fake"]);
+/** What runs an instance: a program of the host, QEMU, or nothing at all, for trying things out. */
+export const InstanceKind = Type.Enum(["process", "vm", "fake"]);
 export type InstanceKind = Static<typeof InstanceKind>;
 
 /** Where its disks are: nowhere, on its host, or in a folder that several hosts share (Ganeti remote API: `disk_template`). */
 export const DiskTemplate = Type.Enum(["diskless", "file", "sharedfile"]);
 export type DiskTemplate = Static<typeof DiskTemplate>;
 
-/** What differs between them. How each kind is run is in agent/instances/instances.ts. */
-export const INSTANCE_KINDS: Readonly<Record<InstanceKind, { readonly prints: boolean }>> = {
-  process: { prints: true },
-  fake: { prints: false },
+interface InstanceKindTraits {
+  readonly prints: boolean;
+  /** It has consoles and `hvparams`, gets and loses devices while it runs, and can take its memory to another host. */
+  readonly isMachine: boolean;
+}
+
+/** What differs between them. How each kind is run is in agent/instances/drivers-of-host.ts. */
+export const INSTANCE_KINDS: Readonly<Record<InstanceKind, InstanceKindTraits>> = {
+  process: { prints: true, isMachine: false },
+  vm: { prints: true, isMachine: true },
+  fake: { prints: false, isMachine: false },
 };
 
 /** `isShared`: in the folder that several hosts have, where others are on the instance's own host. */
@@ -41,7 +48,12 @@ const Text = Type.String({ maxLength: 128 });
 const Count = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 
 /** Something that a host can run; its configuration says how. Ganeti calls it an OS. */
-const OfferedSystem = Type.Object({ name: Text, kind: InstanceKind });
+const OfferedSystem = Type.Object({
+  name: Text,
+  kind: InstanceKind,
+  /** Its host has no KVM: guests are many times slower there. */
+  emulated: Type.Optional(Type.Literal(true)),
+});
 
 /**
  * How an instance is. `ended`: by itself, and well; it stays down until somebody starts it. `failed`: it ought to run and does not; its host
@@ -70,7 +82,7 @@ export const InstanceReport = Type.Object({
   vcpus: Count,
   /** Where it is told to answer, while it runs. Left out: it was told nothing. */
   port: Type.Optional(Type.Integer({ minimum: 1, maximum: 65_535 })),
-  /** Why it has failed; empty: it has not. */
+  /** Why it has failed, or is not quite as it is to be; empty: all is well. */
   why: Type.String({ maxLength: INSTANCE_WHY_CHARS_MAX }),
   /** Its last end since it was stopped last, also while it runs again. Left out: there was none. */
   end: Type.Optional(InstanceEnd),

@@ -7,6 +7,7 @@ import { elasticClusterRules } from "#shared/registry/reducers/elastic-cluster.t
 import { elasticNodeRules } from "#shared/registry/reducers/elastic-node.ts";
 import { groupRules } from "#shared/registry/reducers/group.ts";
 import { instanceRules } from "#shared/registry/reducers/instance.ts";
+import { instanceMigrationRules } from "#shared/registry/reducers/instance-migration.ts";
 import { jobFilterRules } from "#shared/registry/reducers/job-filter.ts";
 import { jobRules } from "#shared/registry/reducers/job.ts";
 import { levelRules } from "#shared/registry/reducers/level.ts";
@@ -47,6 +48,7 @@ export const RULES = {
   ...masterRules,
   ...serviceClusterRules,
   ...instanceRules,
+  ...instanceMigrationRules,
   ...profileRules,
   ...elasticClusterRules,
   ...elasticNodeRules,

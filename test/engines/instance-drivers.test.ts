@@ -45,7 +45,7 @@ const PROGRAMS: Readonly<Record<string, readonly [string, ...string[]]>> = {
 
 function launchOf(uuid: string, home: string): Launch {
   const same = { name: `${uuid}.example`, run: 7, memory: 128, vcpus: 1, nics: [], params: {}, disks: [] };
-  return { uuid, system: "sleeper", home, untilMs: null, ...same };
+  return { uuid, system: "sleeper", installed: 1, cards: [], home, untilMs: null, ...same };
 }
 
 interface ProcessHarness extends DriverHarness {
@@ -238,7 +238,7 @@ test("a program is told of its instance, has its own user, and its end is known 
   const isRoot = process.getuid?.() === 0;
   const driver = isRoot ? harness.open("nobody") : harness.driver;
   const base = { ...(await harness.launch(1)), system: "teller" };
-  const disks = [{ path: base.home, size: 10 }];
+  const disks = [{ uuid: "d-1", path: base.home, size: 10 }];
   await driver.start({ ...base, disks, params: { code: "3", "api-url": "http://a" } });
   await vi.waitFor(async () => expect((await driver.see("drv-1")).state).toBe("ended"), LONG);
   expect(await harness.reopen().see("drv-1")).toMatchObject({

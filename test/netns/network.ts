@@ -102,6 +102,39 @@ export class Network implements AsyncDisposable {
     await Promise.all([...this.#places.keys()].map((host) => this.#filter(host)));
   }
 
+  /** What this host sends takes its time: so many megabits a second; null: as fast as it goes again. */
+  async throttle(host: number, megabits: number | null): Promise<void> {
+    const slow = [
+      "replace",
+      "dev",
+      "eth0",
+      "root",
+      "tbf",
+      "rate",
+      `${megabits}mbit`,
+      "burst",
+      "64k",
+      "latency",
+      "50ms",
+    ];
+    await run(
+      "tc",
+      "-n",
+      this.#at(host).namespace,
+      "qdisc",
+      ...(megabits === null ? ["del", "dev", "eth0", "root"] : slow),
+    );
+  }
+
+  /** Gives a host a bridge of that name, which has its cable and its address. */
+  async bridge(host: number, name: string): Promise<void> {
+    const { namespace, address } = this.#at(host);
+    await this.#ip(namespace, `link add ${name} up type bridge`);
+    await this.#ip(namespace, "address flush dev eth0");
+    await this.#ip(namespace, `link set eth0 master ${name}`);
+    await this.#ip(namespace, `address add ${address}/24 dev ${name}`);
+  }
+
   /** All paths work again. */
   async heal(): Promise<void> {
     for (const { cutFrom } of this.#places.values()) cutFrom.clear();

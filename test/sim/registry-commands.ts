@@ -305,7 +305,7 @@ function randomInstance(prng: Prng, peer: string, state?: Readonly<RegistryState
     type: "instance.create",
     uuid,
     name,
-    kind: "fake",
+    kind: uuid > "i-1" ? "vm" : "fake",
     system: "none",
     memory: { min: prng.below(4), max: 1 + prng.below(9) },
     vcpus: 1,
@@ -328,6 +328,11 @@ function randomInstance(prng: Prng, peer: string, state?: Readonly<RegistryState
     return known.released
       ? { type: "instance.place", uuid, term, host: peer }
       : { type: "instance.released", uuid, term };
+  const migration = known?.migration?.index ?? term;
+  if (known?.kind === "vm" && prng.chance(0.5))
+    return known.migration === undefined && prng.chance(0.8)
+      ? { type: "instance.migrate", uuid, to: peer }
+      : { type: prng.pick(["instance.migrated", "instance.stays"] as const), uuid, migration };
   return prng.pick<() => Command>([
     create,
     () => ({ type: "instance.rename", uuid, name }),

@@ -142,6 +142,9 @@ interface Guest {
   readonly free: boolean;
   readonly term: number;
   readonly leaves: boolean;
+  readonly isMachine: boolean;
+  /** Where it goes while it runs, and since when. */
+  readonly flight: { readonly to: string; readonly since: number } | null;
 }
 
 /** Addresses for instances. */
@@ -860,13 +863,18 @@ export class RegistryOracle {
       }
       case "instance.create": {
         const { name, host, memory } = command;
+        if (command.kind === "vm" && this.level < 3) return no("bad_request");
         if (this.guests.some((one) => one.uuid === command.uuid || alike(one.name, name)))
           return no("instance_exists");
         if (memory.min > memory.max) return no("bad_request");
         const closed = this.#closedTo(host);
         if (closed !== null) return closed;
         const used = this.guests
-          .filter((one) => one.wanted !== "offline" && [one.host, one.next, one.former].find(isSet) === host)
+          .filter(
+            (one) =>
+              one.wanted !== "offline" &&
+              [[one.host, one.next, one.former].find(isSet), one.flight?.to].includes(host ?? ""),
+          )
           .reduce((sum, one) => sum + one.memory, 0);
         if (host !== null && used + memory.max > (command.memory_room ?? Infinity)) return no("no_host_fits");
         const at = { host, next: null, former: null, free: host === null, term: this.index };
@@ -878,7 +886,10 @@ export class RegistryOracle {
           tags: [],
           ...at,
         };
-        this.guests = [...this.guests, { ...guest, leaves: false }];
+        this.guests = [
+          ...this.guests,
+          { ...guest, leaves: false, isMachine: command.kind === "vm", flight: null },
+        ];
         return say();
       }
       case "instance.change":
@@ -894,6 +905,9 @@ export class RegistryOracle {
       case "instance.released":
       case "instance.place":
       case "instance.arrived":
+      case "instance.migrate":
+      case "instance.migrated":
+      case "instance.stays":
         return this.#guest(command);
       case "network.create":
       case "network.update":
@@ -1131,13 +1145,17 @@ export class RegistryOracle {
     const [known] = this.guests.filter(({ uuid }) => uuid === command.uuid);
     const others = this.guests.filter((one) => one !== known);
     const becomes = (changes: Partial<Guest>): Expected => {
-      if (known !== undefined) this.guests = [...others, { ...known, ...changes }];
+      // Whatever ends it where it runs ends its flight.
+      const goesOn = ["instance.start", "instance.rename"].includes(command.type);
+      if (known !== undefined)
+        this.guests = [...others, { ...known, ...(goesOn ? {} : { flight: null }), ...changes }];
       return say();
     };
     const goesTo = (host: string) => ({ host, next: null, free: false, term: this.index });
     if (known === undefined)
       return no(
-        "term" in command && command.term !== undefined && command.type !== "instance.release"
+        "migration" in command ||
+          ("term" in command && command.term !== undefined && command.type !== "instance.release")
           ? "change_refused"
           : "instance_not_found",
       );
@@ -1158,7 +1176,7 @@ export class RegistryOracle {
         if (command.offline === true && isUp) return no("instance_marked");
         return becomes({ wanted: command.offline === true ? "offline" : "down" });
       case "instance.restart":
-        return isUp ? say() : no("instance_marked");
+        return isUp ? becomes({}) : no("instance_marked");
       case "instance.reinstall":
         return isUp ? no("instance_marked") : say();
       case "instance.delete": {
@@ -1194,6 +1212,18 @@ export class RegistryOracle {
         return this.#closedTo(command.host) ?? becomes(goesTo(command.host));
       case "instance.arrived":
         return isNow && known.host !== null ? say() : no("change_refused");
+      case "instance.migrate":
+        if (!known.isMachine || !isUp || known.flight !== null || [null, command.to].includes(known.host))
+          return no("change_refused");
+        return this.#closedTo(command.to) ?? becomes({ flight: { to: command.to, since: this.index } });
+      case "instance.migrated": {
+        const to = known.flight?.since === command.migration ? known.flight.to : "";
+        return this.hosts.some(({ peer }) => peer === to)
+          ? becomes({ ...goesTo(to), former: known.host })
+          : no("change_refused");
+      }
+      case "instance.stays":
+        return known.flight?.since === command.migration ? becomes({}) : no("change_refused");
     }
   }
 
@@ -1437,6 +1467,8 @@ export function factsOf(state: RegistryState): object {
     guests: [...state.instances.values()].map((one) => ({
       ...one,
       memory: one.memory.max,
+      isMachine: one.kind === "vm",
+      flight: one.migration === undefined ? null : { to: one.migration.to, since: one.migration.index },
       free: one.released,
       leaves: one.deleting === true,
     })),
@@ -1586,8 +1618,22 @@ function facts(of: Facts): object {
       .sort(),
     removed: of.removed.toSorted(),
     guests: of.guests
-      .map(({ uuid, name, wanted, memory, tags, host, next, former, free, term, leaves }) =>
-        [uuid, name, wanted, memory, ...tags, host, next, former, free, term, leaves].join(),
+      .map(({ uuid, name, wanted, memory, tags, host, next, former, free, term, leaves, flight }) =>
+        [
+          uuid,
+          name,
+          wanted,
+          memory,
+          ...tags,
+          host,
+          next,
+          former,
+          free,
+          term,
+          leaves,
+          flight?.to,
+          flight?.since,
+        ].join(),
       )
       .sort(),
     nets: of.nets
@@ -1674,7 +1720,8 @@ const LATER =
   /^(?:group|replicaset|router|sharding|config|master|tags|servicecluster|instance|job|job_filter|network|login_key|login_token|logins)\.|^member\.(?:assign_role|set_host_parameters)$/;
 
 /** What came with the third one. */
-const LATEST = /^(?:master\.(?:synced|writes|restore)|replicaset\.reserve_uid|user\.revoke)$/;
+const LATEST =
+  /^(?:master\.(?:synced|writes|restore)|replicaset\.reserve_uid|user\.revoke|instance\.(?:migrate|migrated|stays))$/;
 
 /** Whether it goes back to this one without a step from before that time. */
 function blames(trail: Trail, name: string, since: number): boolean {

@@ -11,10 +11,8 @@ export interface DriverHarness extends AsyncDisposable {
   reopen(): Driver;
 }
 
-const LONG = { timeout: 30_000 };
-
 /** What each driver of instances must do, whatever it runs. */
-export function driverSuite(build: () => Promise<DriverHarness>): void {
+export function driverSuite(build: () => Promise<DriverHarness>, long = { timeout: 30_000 }): void {
   let harness: DriverHarness;
   beforeEach(async () => {
     harness = await build();
@@ -42,7 +40,7 @@ export function driverSuite(build: () => Promise<DriverHarness>): void {
     await driver.ask(launch.uuid);
     await vi.waitFor(async () => {
       expect(await driver.see(launch.uuid)).toMatchObject({ state: "ended", run: launch.run, well: false });
-    }, LONG);
+    }, long);
     await driver.forget(launch.uuid);
     expect(await driver.see(launch.uuid)).toEqual({ state: "absent" });
     expect(await driver.known()).toEqual([]);

@@ -14,7 +14,7 @@ import { OwnNet } from "#test/support/own-net.ts";
 export const MAIN =
   process.env["MUSTER_TEST_MAIN"] ?? new URL("../../agent/main.ts", import.meta.url).pathname;
 
-const ADMIN = { username: "admin@example.com", password: "correct horse battery" } as const;
+export const ADMIN = { username: "admin@example.com", password: "correct horse battery" } as const;
 export const AUTH = `${ADMIN.username}:${ADMIN.password}`;
 
 /** Not the variables of the tests themselves: an agent refuses a MUSTER_ variable that it does not know. */

@@ -33,6 +33,10 @@ interface Options {
   readonly clock?: Clock;
   /** Where the disks of instances are; left out: in a folder of its own. */
   readonly folder?: string;
+  /** Of the rules; left out: 2. */
+  readonly level?: 3;
+  /** Longest that a job may take. Milliseconds. */
+  readonly patienceMs?: number;
 }
 
 /** A cluster of one host that runs real instances, by the orders that dialects give. */
@@ -55,7 +59,8 @@ export class LoneHost implements AsyncDisposable {
     const host = new LoneHost(await mkdtemp(join(tmpdir(), "muster-host-")), options);
     const member = makeMember(1, { peer: SELF, addr: "127.0.0.1", software_version: "0.3.0" });
     await host.registry.submit(makeCluster(member), { by: "agent" });
-    await host.registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
+    for (let to = 2; to <= (options.level ?? 2); to += 1)
+      await host.registry.submit({ type: "level.raise", to }, { by: "agent" });
     await host.begin();
     return host;
   }
@@ -106,12 +111,15 @@ export class LoneHost implements AsyncDisposable {
   async ended(id: number): Promise<Job> {
     const duty = new Jobs({ registry: this.registry, log: this.#log });
     const clock = new SystemClock();
-    return vi.waitFor(() => {
-      duty.run({ state: this.registry.state, alive: new Set([SELF]), nowMs: clock.monotonicMs() });
-      const job = this.registry.state.jobs.get(id);
-      if (job === undefined || !hasEnded(job)) throw new Error(`the job is ${job?.status}`);
-      return job;
-    }, LONG);
+    return vi.waitFor(
+      () => {
+        duty.run({ state: this.registry.state, alive: new Set([SELF]), nowMs: clock.monotonicMs() });
+        const job = this.registry.state.jobs.get(id);
+        if (job === undefined || !hasEnded(job)) throw new Error(`the job is ${job?.status}`);
+        return job;
+      },
+      { ...LONG, timeout: this.#options.patienceMs ?? LONG.timeout },
+    );
   }
 
   async order(work: InstanceWork): Promise<Job> {

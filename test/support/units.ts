@@ -18,7 +18,7 @@ export class Units implements Disposable {
   readonly #units = new Map<string, Unit>();
 
   readonly carryOut = async (order: PrivilegedOrder): Promise<PrivilegedAnswer> => {
-    if (order.do === "lvm") throw new Error("no unit runs LVM");
+    if (order.do === "lvm" || order.do === "tap") throw new Error(`no unit does that: ${order.do}`);
     const unit = this.#units.get(order.unit);
     const pid = unit === undefined || unit.ended !== null ? undefined : unit.pid;
     switch (order.do) {

@@ -67,6 +67,8 @@ const BREACHES: readonly (readonly [file: string, imported: string])[] = [
   ["agent/privileged/a.ts", "#agent/supervision/programs.ts"],
   ["agent/instances/a.ts", "#agent/databases/databases.ts"],
   ["agent/instances/drivers/a.ts", "#agent/instances/keeper.ts"],
+  ["agent/instances/machines/a.ts", "#agent/instances/keeper.ts"],
+  ["agent/instances/machines/taps.ts", "#agent/privileged/orders.ts"],
   ["agent/services/a.ts", "#agent/databases/databases.ts"],
   ["agent/services/commands/a.ts", "#agent/services/checks/check.ts"],
   ["agent/config/a.ts", "#agent/log/logger.ts"],

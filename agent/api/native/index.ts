@@ -2,6 +2,7 @@ import type { FastifyPluginAsync } from "fastify";
 
 import type { ApiDeps, Jobs } from "#agent/api/ports.ts";
 import { registerErrorForm, trimBodies } from "#agent/api/wire.ts";
+import type { Consoles } from "#agent/ports/instances.ts";
 import type { Metrics } from "#agent/ports/metrics.ts";
 import type { LocalServices } from "#agent/ports/services.ts";
 import type { BackupHead } from "#shared/contract/backup.ts";
@@ -9,6 +10,7 @@ import type { BackupHead } from "#shared/contract/backup.ts";
 import { toNativeError } from "./errors.ts";
 import { backupRoutes } from "./backup.ts";
 import { clusterRoutes } from "./cluster.ts";
+import { consoleRoutes } from "./consoles.ts";
 import { databaseSetRoutes } from "./database-sets.ts";
 import { databaseRoutes } from "./databases.ts";
 import { eventRoutes } from "./events.ts";
@@ -34,6 +36,8 @@ export interface NativeDeps extends ApiDeps {
   readonly incarnation: () => number | null;
   readonly metrics: Metrics;
   readonly services: LocalServices;
+  /** Absent: no machine has any. */
+  readonly consoles?: Consoles;
   /** This agent's copy of the registry, as of now, as a backup. Throws not_in_cluster. */
   readonly packBackup: () => Promise<{ readonly head: BackupHead; readonly bytes: Buffer }>;
 }
@@ -61,4 +65,5 @@ export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }>
   await app.register(databaseSetRoutes, options);
   await app.register(metricsRoutes, options);
   await app.register(serviceRoutes, options);
+  await app.register(consoleRoutes, options);
 };

@@ -14,7 +14,7 @@ import type { Privileged } from "#agent/supervision/privileged.ts";
 import { canBeShared, howEnded } from "#agent/supervision/running.ts";
 import { isUnder } from "#shared/lib/paths.ts";
 import { memoryIn } from "./control-groups.ts";
-import type { Driver, Ended, Launch, Limits, Seen, Up } from "./driver.ts";
+import type { Ended, Launch, Limits, Runner, Seen, Up } from "./driver.ts";
 import { mark } from "./mark.ts";
 import { memoryOf } from "./memory.ts";
 import type { Ports } from "./ports.ts";
@@ -46,7 +46,7 @@ type Started = Readonly<Static<typeof Started>>;
 interface Deps {
   readonly privileged: Privileged;
   /** Runs those that cannot run apart, and has those that ran before. */
-  readonly beside: Driver;
+  readonly beside: Runner;
   readonly ports: Ports;
   readonly onEnd: (uuid: string) => void;
 }
@@ -62,7 +62,7 @@ interface Options {
 }
 
 /** Runs programs of this host as units of systemd, each with a user of its own that sees its own folder and nothing of the agent's. */
-export class ApartDriver implements Driver {
+export class ApartDriver implements Runner {
   readonly kind = "process";
   readonly #deps: Deps;
   readonly #options: Options;
@@ -101,32 +101,50 @@ export class ApartDriver implements Driver {
     const { folder, local, systems, homeMb = 0 } = this.#options;
     const { command, user } = await offeredFor(launch, systems);
     const own = dirname(home);
-    const canShare = isUnder(own, local) && (await canBeShared([{ path: own }]));
-    if (user !== null || !canShare) return beside.start(launch);
+    if (!(await this.#runsApart(home, user, launch.program !== undefined))) return beside.start(launch);
 
     await this.#drop(uuid);
     await mkdir(join(folder, uuid), { recursive: true, mode: 0o700 });
     const port = wishedPort(launch) ?? (await ports.take(uuid));
     const folders = [{ path: own, names: [basename(home), ...disks.map(({ path }) => basename(path))] }];
+    const isLocal = isUnder(own, local);
     if (untilMs !== null) await privileged({ do: "fence", unit: "fence-instances", folder });
     const until = untilMs === null ? "-" : String(Math.floor(untilMs / 1000));
     const { pid = 0 } = await privileged({
       do: "start",
       unit: unitOf(uuid),
-      command: ["/bin/sh", BEGIN_FILE, until, ...command],
+      command: ["/bin/sh", BEGIN_FILE, until, ...command(port)],
       workDir: home,
       folders,
       variables: variablesOf(launch, { folder: join(folder, uuid), port }),
       limits: { memory, vcpus },
-      room: homeMb === 0 ? 0 : disks.reduce((sum, { size }) => sum + size, homeMb),
+      ...(launch.program?.isMachine && { isMachine: true }),
+      room: homeMb === 0 || !isLocal ? 0 : disks.reduce((sum, { size }) => sum + size, homeMb),
     });
     // It may have ended already.
     const boot = currentBoot();
     const identity = identify(pid) ?? { pid, startTicks: "", bootId: boot };
-    const started = { run, memory, vcpus, port, ...identity, boot, folders };
+    // What hosts share is never taken back: it may be running on another one by then, as the same user.
+    const started = { run, memory, vcpus, port, ...identity, boot, folders: isLocal ? folders : [] };
     await this.#note(uuid, started);
     this.#watch(uuid, started);
     return { state: "up", run, memory, vcpus, port };
+  }
+
+  async ownerOf(of: Pick<Launch, "uuid" | "home">, user: string | null): ReturnType<Runner["ownerOf"]> {
+    return (await this.#runsApart(of.home, user, true))
+      ? { unit: unitOf(of.uuid) }
+      : this.#deps.beside.ownerOf(of, user);
+  }
+
+  /** In a folder that hosts share, programs have always run as the agent's user; machines never have. */
+  async #runsApart(home: string, user: string | null, isMachine: boolean): Promise<boolean> {
+    const own = dirname(home);
+    return (
+      user === null &&
+      (isMachine || isUnder(own, this.#options.local)) &&
+      (await canBeShared([{ path: own }]))
+    );
   }
 
   async ask(uuid: string): Promise<void> {

@@ -1,3 +1,5 @@
+import type { ConnectedCard } from "#shared/instances/cards.ts";
+import type { MigrationPart } from "#shared/instances/migration.ts";
 import type { InstanceKind } from "#shared/model/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
@@ -7,13 +9,36 @@ export interface Limits {
   readonly vcpus: number;
 }
 
-/** An instance that is to start. */
-export interface Launch extends Limits, Pick<Instance, "uuid" | "name" | "system" | "nics" | "params"> {
+/** What an instance finds on its host. */
+export interface Place {
+  /** The folder that it works in. */
+  readonly home: string;
+  readonly disks: readonly { readonly uuid: string; readonly path: string; readonly size: number }[];
+}
+
+/** What the registry says of an instance. */
+export interface Wanted
+  extends Limits, Pick<Instance, "uuid" | "name" | "system" | "nics" | "params" | "installed" | "hvparams"> {
   /** Index of the order by which it runs: see Instance. */
   readonly run: number;
-  /** The folder that it works in, and its disks. */
-  readonly home: string;
-  readonly disks: readonly { readonly path: string; readonly size: number }[];
+  /** Its `nics` on this host. */
+  readonly cards: readonly ConnectedCard[];
+}
+
+/** A program that another driver has put together. */
+interface Program {
+  /** @param port see Up */
+  readonly command: (port: number) => readonly [string, ...string[]];
+  /** See SystemSetting. */
+  readonly user: string | null;
+  /** It needs the devices for virtual machines. */
+  readonly isMachine: true;
+}
+
+/** An instance that is to start. */
+export interface Launch extends Wanted, Place {
+  /** Left out: the one that the settings name for its system. */
+  readonly program?: Program;
   /**
    * When its lease ends, in milliseconds since the machine has started: it must not begin later than that, however long its start is held up. Null:
    * it needs none.
@@ -21,8 +46,15 @@ export interface Launch extends Limits, Pick<Instance, "uuid" | "name" | "system
   readonly untilMs: number | null;
 }
 
-/** An instance that runs. `port`: where it is told to answer; left out: it was told nothing. */
-export type Up = { readonly state: "up"; readonly run: number; readonly port?: number } & Limits;
+/** An instance that runs. */
+export interface Up extends Limits {
+  readonly state: "up";
+  readonly run: number;
+  /** Where it is told to answer; left out: it was told nothing. */
+  readonly port?: number;
+  /** It is being sent or awaited, or was: it may be standing still. */
+  readonly migration?: MigrationPart;
+}
 
 /** How an instance is on this host, whoever has started it. */
 export type Seen = { readonly state: "absent" } | Up | Ended;
@@ -44,9 +76,6 @@ export interface Ended {
 /**
  * Runs instances of one kind on this host. They do not depend on the agent: a driver of its next life finds them by what this one has left in the
  * folder of each. Every process that it starts for an instance has MUSTER_INSTANCE, with that folder, among its variables: by that the fence finds it.
- *
- * A driver that moves the memory of what runs to another host gets methods of its own for that: one to await it there without letting it run, one to send it, and
- * one to let it run once the registry names the new host. One whose disks are copied while it runs opens them in `start`.
  */
 export interface Driver extends AsyncDisposable {
   readonly kind: InstanceKind;
@@ -71,6 +100,25 @@ export interface Driver extends AsyncDisposable {
   forget(uuid: string): Promise<void>;
   /** The same for good, with what it has printed. */
   remove(uuid: string): Promise<void>;
+  /** Puts its system on disks that are new. Left out: they stay empty. */
+  install?(wanted: Pick<Wanted, "system">, place: Place, signal: AbortSignal): Promise<void>;
+  /**
+   * Gives one that runs these disks and cards. Rejects with the reason; it goes on all the same. Left out: they count from its next start.
+   *
+   * @param make makes the disks on the host what they are to be
+   */
+  adjust?(wanted: Wanted, disks: Instance["disks"], make: () => Promise<Place>): Promise<void>;
+  /** Lets one go on here whose migration has ended so. */
+  conclude?(uuid: string): Promise<void>;
+}
+
+/** One that runs programs, also those of other drivers. */
+export interface Runner extends Driver {
+  /** As whom it runs that: the user of a unit, or one by his number. @param user see SystemSetting */
+  ownerOf(
+    of: Pick<Launch, "uuid" | "home">,
+    user: string | null,
+  ): Promise<{ readonly unit: string } | { readonly uid: number }>;
 }
 
 /** No kind is without one. */

@@ -25,8 +25,9 @@ import {
 import { boundOutput, endOfOutput, openOutput } from "#agent/supervision/output.ts";
 import { readPidFile, writePidFile } from "#agent/supervision/pid-file.ts";
 import { asUser, userOf, type SystemUser } from "#agent/supervision/users.ts";
+import { fnv1a52 } from "#shared/registry/digest.ts";
 import { joinGroups, memoryIn, removeGroups, type ControlGroups } from "./control-groups.ts";
-import type { Driver, Ended, Launch, Limits, Seen, Up } from "./driver.ts";
+import type { Ended, Launch, Limits, Runner, Seen, Up } from "./driver.ts";
 import { mark } from "./mark.ts";
 import { greedyIn, memoryOf } from "./memory.ts";
 import { Ports } from "./ports.ts";
@@ -81,7 +82,7 @@ interface Options {
 }
 
 /** Runs programs of this host, each in a session of its own, with the user, the folder and the limits that are meant for it. */
-export class ProcessDriver implements Driver {
+export class ProcessDriver implements Runner {
   readonly kind = "process";
   readonly #deps: Deps;
   readonly #options: Options;
@@ -136,13 +137,15 @@ export class ProcessDriver implements Driver {
     await mkdir(join(folder, uuid), { recursive: true, mode: 0o700 });
     const limits = { memory, vcpus };
     const port = wishedPort(launch) ?? (await this.#ports.take(uuid));
-    const made = groups === null ? [] : await groups.make(uuid, limits);
+    // While a machine migrates, another agent on this host may have it, too.
+    const group = launch.program === undefined ? uuid : `${uuid}.${fnv1a52(folder).toString(36)}`;
+    const made = groups === null ? [] : await groups.make(group, limits);
     await using output = await openOutput(join(folder, uuid));
     await using exit = await open(this.#path(uuid, "exit"), "w", 0o600);
     const until = untilMs === null ? "-" : String(Math.floor(untilMs / 1000));
     const perProcess = groups === null ? String(memory * 1024 + RESERVE_KIB) : "-";
     const launcher = [LAUNCH_FILE, until, perProcess, join(folder, uuid), String(OUTPUT_BYTES_MAX.hosted)];
-    const program = [...(user === null ? [] : asUser(user)), ...offered.command];
+    const program = [...(user === null ? [] : asUser(user)), ...offered.command(port)];
     const child = spawn("bash", [...launcher, ...program], {
       cwd: home,
       detached: true,
@@ -159,7 +162,7 @@ export class ProcessDriver implements Driver {
       await joinGroups(made, identity.pid);
       if (untilMs !== null && this.#deps.uptimeMs() >= untilMs)
         throw new Error("its lease has ended meanwhile");
-      writeFileSync(this.#path(uuid, "groups"), made.map((group) => `${group}\n`).join(""), { mode: 0o600 });
+      writeFileSync(this.#path(uuid, "groups"), made.map((path) => `${path}\n`).join(""), { mode: 0o600 });
       writeFileSync(this.#path(uuid, "started.json"), JSON.stringify(started), { mode: 0o600 });
       writePidFile(join(folder, uuid), identity);
     } catch (error) {
@@ -170,6 +173,10 @@ export class ProcessDriver implements Driver {
     this.#watch(started);
     go.end("go\n");
     return { state: "up", run: launch.run, ...limits, port };
+  }
+
+  async ownerOf(_of: unknown, user: string | null): Promise<{ readonly uid: number }> {
+    return { uid: (await userOf(user))?.uid ?? process.getuid?.() ?? 0 };
   }
 
   async ask(uuid: string): Promise<void> {

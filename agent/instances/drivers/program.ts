@@ -3,21 +3,20 @@ import { variablesFor } from "#agent/programs/surroundings.ts";
 import { hasProgram } from "#agent/supervision/programs.ts";
 import type { Launch } from "./driver.ts";
 
-interface Offered extends SystemSetting {
-  readonly command: NonNullable<SystemSetting["command"]>;
-}
+type Offered = Pick<NonNullable<Launch["program"]>, "command" | "user">;
 
 /** What this host runs for it. Rejects with the reason when that is nothing. */
 export async function offeredFor(
-  { system: wanted }: Launch,
+  { system: wanted, program: given }: Launch,
   systems: readonly SystemSetting[],
 ): Promise<Offered> {
-  const { command = null, ...offered } =
+  if (given !== undefined) return given;
+  const { command = null, user = null } =
     systems.find(({ name, kind }) => name === wanted && kind === "process") ?? {};
   if (command === null) throw new Error(`this host does not offer ${wanted}`);
   const [program] = command;
   if (!(await hasProgram(program))) throw new Error(`there is no program ${program} on this host`);
-  return { ...(offered as SystemSetting), command };
+  return { command: () => command, user };
 }
 
 /** A program that listens on a port of its own choice has it as its parameter `port`. */

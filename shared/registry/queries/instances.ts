@@ -52,9 +52,13 @@ export interface HostLoad {
 
 export const NO_LOAD: HostLoad = { instances: [], memory: 0, disk: 0, vcpus: 0, spindles: 0 };
 
-/** What each host has, by the instances that count for it. Those that are offline take no more than their disks. */
+/** What each host has, by the instances that count for it, or are on their way there. Those that are offline take no more than their disks. */
 export function hostLoads(state: State): ReadonlyMap<MemberId, HostLoad> {
-  const placed = Map.groupBy(instancesByName(state), placeOf);
+  const all = instancesByName(state);
+  const placed = Map.groupBy(all, placeOf);
+  for (const one of all)
+    if (one.migration !== undefined)
+      placed.set(one.migration.to, [...(placed.get(one.migration.to) ?? []), one]);
   return new Map(
     [...placed].flatMap(([peer, instances]) => (peer === null ? [] : [[peer, loadOf(instances)] as const])),
   );

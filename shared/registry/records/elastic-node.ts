@@ -1,16 +1,16 @@
 import { Type, type Static } from "typebox";
 
-import { DiskTemplate, InstanceKind } from "#shared/model/instances.ts";
+import { DiskTemplate } from "#shared/model/instances.ts";
 import { INSTANCE_DISKS_MAX, INSTANCE_MIB_MAX } from "#shared/registry/limits.ts";
 import { At, Count, Id } from "#shared/registry/records/fields.ts";
-import { INSTANCE_FIELDS } from "#shared/registry/records/instance.ts";
+import { INSTANCE_FIELDS, KnownKind } from "#shared/registry/records/instance.ts";
 import { Free } from "#shared/registry/records/profile.ts";
 
 const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
 
 /** What the instances of nodes are made like: see Instance. */
 export const NodeTemplate = Type.Object({
-  kind: InstanceKind,
+  kind: KnownKind,
   system: INSTANCE_FIELDS.system,
   memory: INSTANCE_FIELDS.memory,
   vcpus: INSTANCE_FIELDS.vcpus,

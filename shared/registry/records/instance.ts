@@ -10,6 +10,7 @@ import {
   INSTANCE_TEXT_CHARS_MAX,
 } from "#shared/registry/limits.ts";
 import { At, Count, Id, Uuid } from "#shared/registry/records/fields.ts";
+import { valuesSince } from "#shared/registry/reducers/later-values.ts";
 
 // All sizes in MiB, as in Ganeti's remote API.
 
@@ -34,7 +35,7 @@ export const InstanceNic = Type.Object({
 export type InstanceNic = Readonly<Static<typeof InstanceNic>>;
 
 /** Short texts by their names. Everybody who may look at the cluster sees them: nothing secret. */
-const InstanceTexts = Type.Record(
+export const InstanceTexts = Type.Record(
   Type.String({ pattern: `^.{1,${INSTANCE_TEXT_CHARS_MAX}}$` }),
   Type.String({ maxLength: INSTANCE_PARAM_CHARS_MAX }),
   { maxProperties: INSTANCE_PARAMS_MAX, additionalProperties: false },
@@ -57,6 +58,9 @@ export const INSTANCE_FIELDS = {
   metadata: InstanceTexts,
 };
 
+/** As commands say it. */
+export const KnownKind = valuesSince({ vm: 3 }, Type.Enum([...InstanceKind.enum]));
+
 const Host = OrNull(Id);
 
 /**
@@ -72,6 +76,8 @@ export const Instance = Type.Object({
   kind: InstanceKind,
   ...INSTANCE_FIELDS,
   diskTemplate: DiskTemplate,
+  /** Of a virtual machine: see hypervisor-parameters.ts. Left out: nothing was said. */
+  hvparams: Type.Optional(InstanceTexts),
   /** Whether it is started elsewhere when its host fails. */
   autoBalance: Type.Boolean(),
   /** In order, each once. */
@@ -102,6 +108,10 @@ export const Instance = Type.Object({
   term: Count,
   /** Who still has its disks, while they are on their way to `host`, which starts it afterwards; null: they are where they belong. */
   source: Host,
+  /** It is on its way to that host while it runs, since that index. */
+  migration: Type.Optional(Type.Object({ to: Id, index: Count })),
+  /** The migration that has brought it to `host`: what has arrived there by that one may run. */
+  cameBy: Type.Optional(Count),
   createdAt: At,
   changedAt: At,
 });

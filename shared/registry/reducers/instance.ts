@@ -2,7 +2,7 @@ import { Type } from "typebox";
 
 import type { MemberId } from "#shared/lib/ids.ts";
 import { byText, canonicalJson } from "#shared/lib/order.ts";
-import { DISK_TEMPLATES, DiskTemplate, InstanceKind } from "#shared/model/instances.ts";
+import { DISK_TEMPLATES, DiskTemplate, INSTANCE_KINDS } from "#shared/model/instances.ts";
 import {
   INSTANCE_GRACE_S_MAX,
   INSTANCE_NAME_CHARS_MAX,
@@ -14,9 +14,14 @@ import { instanceNamed, isPinned, placeOf } from "#shared/registry/queries/insta
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { addressFault } from "#shared/registry/queries/networks.ts";
 import { Count, Peer, PLAIN_UUID, Uuid } from "#shared/registry/records/fields.ts";
-import { INSTANCE_FIELDS, type Instance } from "#shared/registry/records/instance.ts";
+import {
+  INSTANCE_FIELDS,
+  InstanceTexts,
+  KnownKind,
+  type Instance,
+} from "#shared/registry/records/instance.ts";
 import { done, refuse, type Refused, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { ruleSince, type Moment } from "#shared/registry/reducers/rule.ts";
+import { newSince, ruleSince, type Moment } from "#shared/registry/reducers/rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const Name = Type.String({ pattern: `^[\\w-][\\w.-]{0,${INSTANCE_NAME_CHARS_MAX - 1}}$` });
@@ -26,6 +31,7 @@ const Tags = Type.Array(Type.String({ minLength: 1, maxLength: TAG_CHARS_MAX, pa
 const GraceS = Type.Integer({ minimum: 0, maximum: INSTANCE_GRACE_S_MAX });
 const GRACE_S_DEFAULT = 120;
 const { system, memory, vcpus, spindles, disks, nics, params, metadata } = INSTANCE_FIELDS;
+const hvparams = () => newSince(3, Type.Optional(InstanceTexts));
 const Said = { uuid: Uuid, term: Count };
 
 /** On a host, or on none yet: then the leader finds one. */
@@ -34,7 +40,8 @@ const create = ruleSince(
   {
     uuid: Uuid,
     name: Name,
-    kind: InstanceKind,
+    kind: KnownKind,
+    hvparams: hvparams(),
     ...INSTANCE_FIELDS,
     disk_template: DiskTemplate,
     auto_balance: Type.Boolean(),
@@ -99,6 +106,7 @@ const change = ruleSince(
     nics: Type.Optional(nics),
     params: Type.Optional(params),
     metadata: Type.Optional(metadata),
+    hvparams: hvparams(),
     auto_balance: Type.Optional(Type.Boolean()),
   },
   (state, command, moment) => {
@@ -111,7 +119,8 @@ const change = ruleSince(
     if (fault !== null) return fault;
     for (const { uuid: disk, size } of known.disks) {
       const kept = next.disks.find((one) => one.uuid === disk);
-      if (kept === undefined && known.wanted === "up") return marked(known, "take a disk from");
+      const isInUse = known.wanted === "up" && !INSTANCE_KINDS[known.kind].isMachine;
+      if (kept === undefined && isInUse) return marked(known, "take a disk from");
       if (kept !== undefined && kept.size < size)
         return refuse("change_refused", {
           what: `shrink a disk of ${known.name}`,
@@ -150,7 +159,7 @@ const stop = ruleSince(
     const known = state.instances.get(uuid);
     if (known === undefined) return missing(uuid);
     if (offline && known.wanted === "up") return marked(known, "take offline");
-    return done([put(state, { ...known, wanted: offline ? "offline" : "down", graceS }, moment)]);
+    return done([put(state, { ...unmoved(known), wanted: offline ? "offline" : "down", graceS }, moment)]);
   },
 );
 
@@ -162,7 +171,7 @@ const restart = ruleSince(
     const known = state.instances.get(uuid);
     if (known === undefined) return missing(uuid);
     if (known.wanted !== "up") return marked(known, "restart");
-    return done([put(state, { ...known, restarted: moment.index, graceS }, moment)]);
+    return done([put(state, { ...unmoved(known), restarted: moment.index, graceS }, moment)]);
   },
 );
 
@@ -196,7 +205,7 @@ const drop = ruleSince(2, { uuid: Uuid, force: Type.Optional(Type.Boolean()) }, 
   if (force || holder === null || !state.members.has(holder)) return done([remove(state, uuid)]);
   if (known.deleting) return done([]);
   const stays = known.host === null ? owned(holder, moment) : {};
-  return done([put(state, { ...known, ...stays, wanted: "down", deleting: true }, moment)]);
+  return done([put(state, { ...unmoved(known), ...stays, wanted: "down", deleting: true }, moment)]);
 });
 
 /** Said by its host: nothing is left of it there. */
@@ -225,7 +234,7 @@ const release = ruleSince(
     }
     if (known.host === next) return done([]);
     const asked = { host: null, former: known.host, next, released: false, term: moment.index };
-    return done([put(state, { ...known, ...asked }, moment)]);
+    return done([put(state, { ...unmoved(known), ...asked }, moment)]);
   },
 );
 
@@ -237,13 +246,13 @@ const released = ruleSince(2, Said, (state, { uuid, term }, moment) => {
   const { next } = known;
   if (next === null && !isPinned(known)) {
     const free = { host: null, former, next, released: true, term: moment.index };
-    return done([put(state, { ...known, ...free }, moment)]);
+    return done([put(state, { ...unmoved(known), ...free }, moment)]);
   }
   // Where the next one cannot take it any more, it stays.
   const taker = next !== null && whyClosed(state, known.name, next) === null ? next : former;
   const holds = known.source ?? former;
   const source = isPinned(known) && known.made && holds !== taker ? holds : null;
-  return done([put(state, { ...known, ...owned(taker, moment), former, source }, moment)]);
+  return done([put(state, { ...unmoved(known), ...owned(taker, moment), former, source }, moment)]);
 });
 
 /** Said by the leader, once nobody can run it any more. */
@@ -284,16 +293,21 @@ export const instanceRules = {
   "instance.arrived": arrived,
 };
 
-type Fields = { -readonly [F in keyof typeof INSTANCE_FIELDS]: Instance[F] };
+type Fields = { -readonly [F in keyof typeof INSTANCE_FIELDS | "hvparams"]-?: NonNullable<Instance[F]> };
 
 /** Those that a command has. */
 function fieldsOf<C extends Partial<Fields>>(command: C): Pick<C, keyof C & keyof Fields> {
-  const names = Object.keys(INSTANCE_FIELDS) as (keyof Fields)[];
+  const names = [...Object.keys(INSTANCE_FIELDS), "hvparams"] as (keyof Fields)[];
   const given = names.filter((name) => command[name] !== undefined);
   return Object.fromEntries(given.map((name) => [name, command[name]])) as Pick<C, keyof C & keyof Fields>;
 }
 
-function owned(host: MemberId, { index }: Moment) {
+/** It is to end where it runs: its memory goes nowhere, and what has come of it is of no use. */
+export function unmoved({ migration: _ended, cameBy: _over, ...instance }: Instance): Instance {
+  return instance;
+}
+
+export function owned(host: MemberId, { index }: Moment) {
   return { host, next: null, released: false, term: index };
 }
 
@@ -324,7 +338,7 @@ function misplacedIn(
 }
 
 /** Why a host takes no instances; null when it does. */
-function whyClosed(state: RegistryState, instance: string, peer: MemberId): Refused | null {
+export function whyClosed(state: RegistryState, instance: string, peer: MemberId): Refused | null {
   const member = state.members.get(peer);
   if (member === undefined) return refuse("member_not_found", { peer });
   const { name, status, outOfService } = member;
@@ -336,11 +350,12 @@ function whyClosed(state: RegistryState, instance: string, peer: MemberId): Refu
 function memoryOn({ instances }: RegistryState, host: MemberId): number {
   let sum = 0;
   for (const one of instances.values())
-    if (one.wanted !== "offline" && placeOf(one) === host) sum += one.memory.max;
+    if (one.wanted !== "offline" && (placeOf(one) === host || one.migration?.to === host))
+      sum += one.memory.max;
   return sum;
 }
 
-function put(state: RegistryState, instance: Instance, { at }: Moment): Touched {
+export function put(state: RegistryState, instance: Instance, { at }: Moment): Touched {
   state.instances.set(instance.uuid, { ...instance, changedAt: at });
   return { topic: "instances", op: "set", id: instance.uuid };
 }
@@ -350,7 +365,7 @@ function remove(state: RegistryState, uuid: string): Touched {
   return { topic: "instances", op: "delete", id: uuid };
 }
 
-function missing(instance: string): Refused {
+export function missing(instance: string): Refused {
   return refuse("instance_not_found", { instance });
 }
 
@@ -358,7 +373,7 @@ function marked({ name, wanted }: Instance, what: string): Refused {
   return refuse("instance_marked", { instance: name, wanted, what });
 }
 
-function outdated(uuid: string): Refused {
+export function outdated(uuid: string): Refused {
   const reason = "it has changed since";
   return refuse("change_refused", { what: `say who runs the instance ${uuid}`, reason });
 }

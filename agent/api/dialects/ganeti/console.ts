@@ -13,6 +13,14 @@ const LINES = "200";
 export function consoleOf(scene: Scene, { instance, host, report }: InstanceView) {
   if (host === null || isRunning({ report }) !== true) return null;
   const { name, uuid, kind } = instance;
+  if (INSTANCE_KINDS[kind].isMachine)
+    return {
+      instance: name,
+      kind: "ssh",
+      host: host.addr,
+      user: USER,
+      command: ["muster", "instances", "console", uuid],
+    };
   const output = heardFrom(scene, host.peer)?.instances?.output;
   if (INSTANCE_KINDS[kind].prints && output !== undefined) {
     const command = ["tail", "-n", LINES, "-F", `${output}/${uuid}/output.log`];

@@ -2,13 +2,14 @@ import type { FastifyPluginAsync } from "fastify";
 
 import type { Queries } from "#agent/api/ports.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { InstanceKind } from "#shared/model/instances.ts";
 import { hostParametersOf, policyOf } from "#shared/registry/queries/instance-policy.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { versionOf } from "#shared/registry/versions.ts";
 
 import { READ_INFO } from "./gates.ts";
 import { DISK_PARAMETERS } from "./group-view.ts";
-import { hypervisorsNow } from "./hypervisors.ts";
+import { hvparamsOf, HYPERVISORS, hypervisorsNow } from "./hypervisors.ts";
 import { toNdparams } from "./node-view.ts";
 import { serve } from "./serve.ts";
 import { toSeconds } from "./text.ts";
@@ -78,6 +79,7 @@ export function toInfo(queries: Queries) {
   const { architecture } = inventory.current().static.cpu;
   const policy = policyOf(registry);
   const hypervisors = hypervisorsNow(queries);
+  const kinds = InstanceKind.enum.filter((kind) => hypervisors.includes(HYPERVISORS[kind]));
   return {
     software_version: GANETI,
     protocol_version: GANETI_VERSION,
@@ -91,8 +93,8 @@ export function toInfo(queries: Queries) {
     master: leader === null ? "" : nameOf(registry, leader),
     default_hypervisor: hypervisors[0],
     enabled_hypervisors: hypervisors,
-    // They have none, and clients look for those of each.
-    hvparams: Object.fromEntries(hypervisors.map((name) => [name, {}])),
+    // Clients look for those of each.
+    hvparams: Object.fromEntries(kinds.map((kind) => [HYPERVISORS[kind], hvparamsOf({ kind })])),
     beparams: { default: INSTANCE_DEFAULTS },
     ipolicy: policy,
     nicparams: { default: { mode: "bridged", link: "", vlan: "" } },

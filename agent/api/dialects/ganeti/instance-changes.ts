@@ -2,10 +2,11 @@ import type { Queries } from "#agent/api/ports.ts";
 import { withAddresses, withMacs, type WantedNic } from "#shared/instances/cards.ts";
 import type { changeInstance } from "#shared/instances/work.ts";
 import type { StepWish } from "#shared/jobs/wish.ts";
-import { DISK_TEMPLATES } from "#shared/model/instances.ts";
+import { DISK_TEMPLATES, INSTANCE_KINDS } from "#shared/model/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
 import { badRequest } from "./errors.ts";
+import { hvparamsIn } from "./hypervisors.ts";
 import { beparamsIn, diskSizeIn, disksIn, memoryOf, nicIn, textsIn } from "./instance-wish.ts";
 import { givenIn, type Parameters as Given } from "./parameters.ts";
 import { wrongInput, wrongState } from "./sentences.ts";
@@ -22,8 +23,10 @@ export type Wanted =
 
 /** Reads a change of an instance. Throws bad_request for what cannot be read. */
 export function changesOf(queries: Queries, instance: Instance, params: Given): Wanted {
-  const [hvparam] = Object.keys(givenIn(params["hvparams"]));
-  if (hvparam !== undefined) return { fails: wrongInput(`Unknown parameter '${hvparam}'`) };
+  const said = (params["hvparams"] ?? {}) as Given;
+  const hvparams = hvparamsIn(instance.kind, merged("hvparams", instance.hvparams ?? {}, said));
+  if (typeof hvparams === "string") return { fails: wrongInput(hvparams) };
+  const isSaid = Object.keys(said).length > 0 && INSTANCE_KINDS[instance.kind].isMachine;
   if (params["disk_template"] !== undefined && params["disk_template"] !== instance.diskTemplate)
     return {
       fails: wrongInput(`Conversion from the '${instance.diskTemplate}' disk template is not supported`),
@@ -39,23 +42,29 @@ export function changesOf(queries: Queries, instance: Instance, params: Given): 
     ...backend.changes,
     ...nics.changes,
     ...disks.changes,
+    ...(isSaid && { hvparams }),
     ...(system === undefined ? {} : { system }),
     ...(Object.keys(own).length === 0 ? {} : { params: mergedParams(instance, own) }),
   };
   const told = [
     ...disks.told,
     ...nics.told,
+    ...Object.entries(isSaid ? said : {}).map(([name, value]): Told => [`hv/${name}`, value]),
     ...backend.told,
     ...Object.entries(own).map(([name, value]): Told => [`os/${name}`, value]),
   ];
   return { changes, told };
 }
 
-/** `default` and null take a value back. */
 export function mergedParams({ params }: Instance, given: Given): Record<string, string> {
+  return merged("osparams", params, given);
+}
+
+/** `default` and null take a value back. */
+function merged(what: string, params: Instance["params"], given: Given): Record<string, string> {
   const kept = Object.entries(params).filter(([name]) => !Object.hasOwn(given, name));
   const said = Object.entries(given).filter(([, value]) => value !== "default" && value !== null);
-  return { ...Object.fromEntries(kept), ...textsIn("osparams", Object.fromEntries(said)) };
+  return { ...Object.fromEntries(kept), ...textsIn(what, Object.fromEntries(said)) };
 }
 
 function backendOf(instance: Instance, given: Given) {

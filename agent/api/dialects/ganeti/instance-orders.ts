@@ -4,6 +4,7 @@ import type { Jobs, Queries } from "#agent/api/ports.ts";
 import { ordered, wishesOf } from "#shared/instances/orders.ts";
 import type { InstanceWork } from "#shared/instances/steps.ts";
 import {
+  canMigrate,
   changeInstance,
   growDisk,
   reinstallInstance,
@@ -11,8 +12,10 @@ import {
   restartInstance,
   startInstance,
   stopInstance,
+  type MigrationMode,
 } from "#shared/instances/work.ts";
 import { sizeIn } from "#shared/lib/sizes.ts";
+import { INSTANCE_KINDS } from "#shared/model/instances.ts";
 import { placeOf } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -22,7 +25,7 @@ import { badRequest } from "./errors.ts";
 import { WRITE } from "./gates.ts";
 import { changesOf, mergedParams } from "./instance-changes.ts";
 import { marked, orderServer, type Order } from "./instance-order.ts";
-import { placeIn } from "./instance-wish.ts";
+import { migrationModeIn, placeIn } from "./instance-wish.ts";
 import { findInstance, instanceNameIn, notKnown } from "./instances.ts";
 import { demandName } from "./names.ts";
 import type { OpcodeName } from "./opcodes.ts";
@@ -160,7 +163,7 @@ export const instanceOrderRoutes: FastifyPluginAsync<Deps> = async (app, { queri
     },
   });
 
-  const move = (instance: Instance, params: Parameters): Order => {
+  const move = (instance: Instance, params: Parameters, migration?: MigrationMode): Order => {
     if (params["cleanup"] === true) return { result: null };
     const where = placeIn(queries, params);
     if ("fails" in where) return { steps: [where.fails] };
@@ -169,15 +172,28 @@ export const instanceOrderRoutes: FastifyPluginAsync<Deps> = async (app, { queri
       const sentence = `Cannot migrate instance ${instance.name} to its primary (${nameOf(queries.registry, at)})`;
       return { steps: [wrongState(`move ${instance.name}`, sentence)] };
     }
-    return ordered({ what: "move_instance", instance: instance.uuid, where });
+    return ordered({
+      what: "move_instance",
+      instance: instance.uuid,
+      where,
+      ...(migration && { migration }),
+    });
   };
-  serveOrder({ method: "PUT", path: "failover", opcode: "OP_INSTANCE_FAILOVER", order: move });
+  serveOrder({
+    method: "PUT",
+    path: "failover",
+    opcode: "OP_INSTANCE_FAILOVER",
+    order: (instance, params) => move(instance, params),
+  });
   serveOrder({
     method: "PUT",
     path: "migrate",
     opcode: "OP_INSTANCE_MIGRATE",
     order: (instance, params) => {
-      if (instance.wanted !== "up" && params["allow_failover"] !== true) {
+      if (canMigrate(queries, instance)) return move(instance, params, migrationModeIn(params));
+      // Whoever migrates a machine counts on its memory.
+      const isDown = instance.wanted !== "up" || INSTANCE_KINDS[instance.kind].isMachine;
+      if (isDown && params["allow_failover"] !== true) {
         const sentence = `Can't migrate, please use failover: Instance ${instance.name} is not running`;
         return { steps: [wrongState(`move ${instance.name}`, sentence)] };
       }

@@ -1,26 +1,32 @@
 import type { Queries } from "#agent/api/ports.ts";
+import { connected } from "#shared/instances/cards.ts";
 import { instanceView, isRunning, type InstanceView } from "#shared/instances/views.ts";
+import { typedParameters } from "#shared/model/hypervisor-parameters.ts";
 import { groupOf } from "#shared/registry/queries/groups.ts";
 import type { Instance, InstanceNic } from "#shared/registry/records/instance.ts";
-import type { Member } from "#shared/registry/records/member.ts";
 import { versionOf } from "#shared/registry/versions.ts";
 
-import { HYPERVISORS } from "./hypervisors.ts";
+import { hvparamsOf, HYPERVISORS } from "./hypervisors.ts";
 import { toSeconds } from "./text.ts";
 
 type Known = Pick<Queries, "registry" | "membership">;
 
-/** With how its program has ended, if nobody had asked it to: the original has no such field. */
+/** With how its program has ended if nobody had asked it to, what is wrong, and where it answers: the original has no such fields. */
 export function oneInstance(queries: Known, instance: Instance) {
   const view = instanceView(queries, instance);
-  const { end } = view.report ?? {};
+  const { end, why = "", port } = view.report ?? {};
   const told = end && {
     reason: end.why,
     exit_code: end.code ?? null,
     time: toSeconds(end.at),
     output: end.said === "" ? [] : end.said.split("\n"),
   };
-  return { ...toInstance(queries, view), ...(told && { last_end: told }) };
+  return {
+    ...toInstance(queries, view),
+    ...(told && { last_end: told }),
+    ...(why !== "" && { trouble: why }),
+    ...(port !== undefined && { port }),
+  };
 }
 
 /** An instance as every list has it. Sizes in MiB. */
@@ -29,7 +35,7 @@ export function toInstance(queries: Known, view: InstanceView) {
   const { name, uuid, disks, nics, system, wanted, diskTemplate, tags } = instance;
   const isThere = !status.startsWith("ERROR_node");
   const running = isThere ? isRunning(view) === true : null;
-  const cards = nics.map((nic) => cardOf(queries, host, nic));
+  const cards = nics.map((nic) => connected(queries.registry, host, nic));
   return {
     name,
     admin_state: wanted,
@@ -54,12 +60,12 @@ export function toInstance(queries: Known, view: InstanceView) {
     "disk.uuids": disks.map((disk) => disk.uuid),
     "disk.names": disks.map((disk) => disk.name),
     beparams: toBeparams(instance),
-    hvparams: {},
+    hvparams: hvparamsOf(instance),
     oper_state: running,
     oper_ram: running === true ? (report?.memory ?? null) : null,
     oper_vcpus: running === true ? (report?.vcpus ?? null) : null,
     status,
-    custom_hvparams: {},
+    custom_hvparams: typedParameters(instance.hvparams ?? {}),
     custom_beparams: { minmem: instance.memory.min, maxmem: instance.memory.max, vcpus: instance.vcpus },
     custom_nicparams: nics.map(ownOf),
     custom_osparams: instance.params,
@@ -89,7 +95,7 @@ export function toInstanceInfo(queries: Known, instance: Instance, isStatic: boo
     snodes_group_names: [],
     os: full.os,
     nics: instance.nics
-      .map((nic) => cardOf(queries, view.host, nic))
+      .map((nic) => connected(queries.registry, view.host, nic))
       .map((card) => [
         card.name,
         card.uuid,
@@ -118,8 +124,8 @@ export function toInstanceInfo(queries: Known, instance: Instance, isStatic: boo
     })),
     hypervisor: HYPERVISORS[instance.kind],
     network_port: null,
-    hv_instance: {},
-    hv_actual: {},
+    hv_instance: full.custom_hvparams,
+    hv_actual: full.hvparams,
     be_instance: full.custom_beparams,
     be_actual: beparams,
     os_instance: instance.params,
@@ -128,20 +134,6 @@ export function toInstanceInfo(queries: Known, instance: Instance, isStatic: boo
     mtime: full.mtime,
     ctime: full.ctime,
     uuid: full.uuid,
-  };
-}
-
-/** A network card with what its network says of it on its host. */
-function cardOf({ registry }: Known, host: Member | null, nic: InstanceNic) {
-  const network = nic.network === null ? undefined : registry.networks.get(nic.network);
-  const group = host === null ? undefined : groupOf(registry, host)?.uuid;
-  const link = network?.links.find((one) => one.group === group);
-  return {
-    ...nic,
-    network,
-    mode: nic.mode ?? link?.mode ?? "bridged",
-    link: nic.link ?? link?.link ?? "",
-    vlan: nic.vlan ?? link?.vlan ?? "",
   };
 }
 

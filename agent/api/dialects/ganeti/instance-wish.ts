@@ -1,7 +1,7 @@
 import type { Queries } from "#agent/api/ports.ts";
 import { POOL, type WantedNic, withAddresses } from "#shared/instances/cards.ts";
 import type { Where } from "#shared/instances/orders.ts";
-import type { NewInstance } from "#shared/instances/work.ts";
+import type { MigrationMode, NewInstance } from "#shared/instances/work.ts";
 import type { StepWish } from "#shared/jobs/wish.ts";
 import { sizeIn } from "#shared/lib/sizes.ts";
 import { DiskTemplate, InstanceKind } from "#shared/model/instances.ts";
@@ -9,7 +9,7 @@ import { policyOf } from "#shared/registry/queries/instance-policy.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
 import { badRequest } from "./errors.ts";
-import { HYPERVISORS, hypervisorsNow, systemsNow } from "./hypervisors.ts";
+import { hvparamsIn, HYPERVISORS, hypervisorsNow, systemsNow } from "./hypervisors.ts";
 import { demandName, findGroup, findNetwork, findNode } from "./names.ts";
 import { givenIn, type Parameters } from "./parameters.ts";
 import { wrongInput, wrongState } from "./sentences.ts";
@@ -29,6 +29,8 @@ export function wishOf(
   if (refused !== null) return { fails: refused };
   const system = params["os_type"] as string;
   const kind = kindOf(queries, params["hypervisor"], system);
+  const hvparams = hvparamsIn(kind, textsIn("hvparams", params["hvparams"] as Parameters | undefined));
+  if (typeof hvparams === "string") return { fails: wrongInput(hvparams) };
   const disks = disksIn(params["disks"] as readonly Parameters[]);
   const nics = nicsIn(queries, params["nics"] as readonly Parameters[]);
   if ("fails" in nics) return nics;
@@ -51,6 +53,7 @@ export function wishOf(
       nics: nics.nics,
       params: textsIn("osparams", params["osparams"] as Parameters | undefined),
       metadata: {},
+      ...(Object.keys(hvparams).length > 0 && { hvparams }),
       disk_template: templateIn(params) ?? (disks.length > 0 ? "file" : "diskless"),
       auto_balance: beparams.auto_balance ?? true,
       tags: (params["tags"] ?? []) as string[],
@@ -65,8 +68,7 @@ function unknownIn(params: Parameters): StepWish | null {
   if (mode !== "create") return wrongInput("Several at once are made with the mode 'create' only");
   if (forthcoming === true || commit === true)
     return wrongInput("An instance is either made or not: there are no forthcoming ones here");
-  const [key] = Object.keys(givenIn(params["hvparams"]));
-  return key === undefined ? null : wrongInput(`Unknown parameter '${key}'`);
+  return null;
 }
 
 /** What the cluster has not. */
@@ -116,6 +118,11 @@ export function placeIn(queries: Known, params: Parameters): Wanted<Where> {
       fails: { do: "fail", error: { kind: "group_not_found", facts: { group: groupName } } },
     };
   return { ...policy, group: group.uuid };
+}
+
+/** Said in either of Ganeti's two ways. */
+export function migrationModeIn({ mode, live }: Parameters): MigrationMode {
+  return mode === "non-live" || live === false ? "non-live" : "live";
 }
 
 export function disksIn(given: readonly Parameters[]): Instance["disks"] {

@@ -3,12 +3,12 @@ import type { FastifyPluginAsync, FastifyRequest } from "fastify";
 import type { Jobs, Queries } from "#agent/api/ports.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { ordered, wishesOf } from "#shared/instances/orders.ts";
-import { evacuateHost } from "#shared/instances/work.ts";
+import { canMigrate, evacuateHost } from "#shared/instances/work.ts";
 
 import { flagIn, textIn } from "./arguments.ts";
 import { badRequest } from "./errors.ts";
 import { WRITE } from "./gates.ts";
-import { placeIn } from "./instance-wish.ts";
+import { migrationModeIn, placeIn } from "./instance-wish.ts";
 import { findNode, nodeNameIn } from "./names.ts";
 import type { OpcodeName } from "./opcodes.ts";
 import { parametersOf, type Parameters } from "./parameters.ts";
@@ -93,8 +93,20 @@ export const nodeMoveRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
       const own = { instance_name: instance.name, ...target };
       const { uuid } = instance;
       const likely = work.host === null ? {} : { likely: work.host.peer };
-      const move = ordered({ what: "move_instance", instance: uuid, where: { ...where, ...likely } });
-      const order = { name: opcode, params: own, ...move, result: null, part: uuid };
+      const migration = canMigrate(queries, instance) && { migration: migrationModeIn(params) };
+      const move = ordered({
+        what: "move_instance",
+        instance: uuid,
+        where: { ...where, ...likely },
+        ...migration,
+      });
+      const order = {
+        name: migration ? "OP_INSTANCE_MIGRATE" : opcode,
+        params: own,
+        ...move,
+        result: null,
+        part: uuid,
+      };
       submitted.push([true, await submit(jobs, request, order)]);
     }
     return submit(jobs, request, { name, params, result: { jobs: submitted }, log });

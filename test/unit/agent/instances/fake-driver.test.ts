@@ -7,7 +7,9 @@ test("one that is told to take its time runs when that has passed, and not befor
   const launch = { uuid: "a", name: "a.example", system: "nothing", run: 1, memory: 64, vcpus: 1, home: "" };
   const start = driver.start({
     ...launch,
+    installed: 1,
     nics: [],
+    cards: [],
     disks: [],
     untilMs: null,
     params: { simulated_wait_time: "0.02" },

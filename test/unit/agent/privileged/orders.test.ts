@@ -104,3 +104,26 @@ test("an argument with a blank in it is not taken for two", () => {
 test("a user is held to what the program may keep, in KiB, whoever's folder it is in", () => {
   expect(quotaArguments(7, 10, "/srv").join(" ")).toBe("setquota -u 7 0 10240 0 0 /srv");
 });
+
+test("only a virtual machine gets devices, and the group that may open KVM", () => {
+  const rights = (order: StartOrder) => startArguments(order, 104).filter((one) => /Device|groups/.test(one));
+  expect(rights(START)).toEqual(["--property=PrivateDevices=yes", "--clear-groups"]);
+  expect(rights({ ...START, isMachine: true })).toEqual([
+    "--property=DevicePolicy=closed",
+    "--property=DeviceAllow=/dev/kvm rw",
+    "--property=DeviceAllow=/dev/net/tun rw",
+    "--groups=104",
+  ]);
+});
+
+const TAP = { do: "tap", name: "muster0123abcde", to: { bridge: "br0", vlan: 7 }, unit: "instance-a" };
+
+test.each([
+  ["a device of the host", { name: "eth0", to: null }],
+  ["an option in place of a bridge", { to: { bridge: "-force", vlan: null } }],
+  ["a VLAN that is none", { to: { bridge: "br0", vlan: "1 self" } }],
+  ["nothing to connect it to", { to: undefined }],
+])("no tap device is made or removed of %s", (_what, change) => {
+  expect(readOrder(JSON.stringify(TAP))).toEqual(TAP);
+  expect(() => readOrder(JSON.stringify({ ...TAP, ...change }))).toThrow("not understood");
+});

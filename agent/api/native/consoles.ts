@@ -1,0 +1,71 @@
+import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
+import type { FastifyContextConfig } from "fastify";
+import { Type } from "typebox";
+
+import type { Queries } from "#agent/api/ports.ts";
+import type { Consoles } from "#agent/ports/instances.ts";
+import { ConsoleInput, ConsolePiece, ConsoleRequest, OpenedConsole } from "#shared/contract/instances.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { INSTANCE_KINDS } from "#shared/model/instances.ts";
+import { instanceCalled } from "#shared/registry/queries/instances.ts";
+
+/** For administrators: who has a console has the machine. Also without a majority, when one is needed most. */
+const AT_CONSOLE: FastifyContextConfig = {
+  dialect: "native",
+  gate: { before: "member", auth: "write", needs: "nothing" },
+};
+/** Each key that is pressed is a request. */
+const IN_SESSION: FastifyContextConfig = { ...AT_CONSOLE, routine: "probe" };
+
+const Named = Type.Object({ instance: Type.String({ minLength: 1, maxLength: 256 }) });
+/** Its host, and what that calls it. */
+const Session = Type.Object({ session: Type.String({ pattern: "^[\\w-]{1,128}\\.[\\w-]{1,64}$" }) });
+const From = Type.Object({ from: Type.Optional(Type.Integer({ minimum: 0 })) });
+
+/** The serial port and the screen of virtual machines, through any agent. */
+export const consoleRoutes: FastifyPluginAsyncTypebox<{ queries: Queries; consoles?: Consoles }> = async (
+  app,
+  { queries, consoles },
+) => {
+  if (consoles === undefined) return;
+  const placeOf = (session: string) => session.split(".") as [host: string, session: string];
+
+  const open = {
+    schema: { params: Named, body: ConsoleRequest, response: { 201: OpenedConsole } },
+    config: AT_CONSOLE,
+  };
+  app.post("/instances/:instance/console", open, async (request, reply) => {
+    const instance = instanceCalled(queries.registry, request.params.instance);
+    if (instance === undefined)
+      throw new AppError("instance_not_found", { instance: request.params.instance });
+    const { name, uuid, kind, host } = instance;
+    const what = `open the console of ${name}`;
+    if (!INSTANCE_KINDS[kind].isMachine)
+      throw new AppError("change_refused", { what, reason: "only virtual machines have one" });
+    if (host === null) throw new AppError("change_refused", { what, reason: "it does not run" });
+    const session = await consoles.open(host, uuid, request.body?.kind ?? "serial");
+    reply.code(201);
+    return { session: `${host}.${session}` };
+  });
+
+  const url = "/consoles/:session";
+  const read = {
+    schema: { params: Session, querystring: From, response: { 200: ConsolePiece } },
+    config: IN_SESSION,
+  };
+  app.get(url, read, ({ params, query }) => consoles.read(...placeOf(params.session), query.from ?? 0));
+
+  app.post(
+    url,
+    { schema: { params: Session, body: ConsoleInput }, config: IN_SESSION },
+    async ({ params, body }, reply) => {
+      await consoles.write(...placeOf(params.session), body.data);
+      return reply.code(204).send();
+    },
+  );
+
+  app.delete(url, { schema: { params: Session }, config: AT_CONSOLE }, async ({ params }, reply) => {
+    await consoles.close(...placeOf(params.session));
+    return reply.code(204).send();
+  });
+};

@@ -1,0 +1,119 @@
+import { once } from "node:events";
+import { createServer, type AddressInfo, type Socket } from "node:net";
+import type { Readable, Writable } from "node:stream";
+
+import type { Command } from "commander";
+
+import { checked } from "#shared/contract/check.ts";
+import { CONSOLE_INPUT_BYTES_MAX, ConsolePiece, OpenedConsole } from "#shared/contract/instances.ts";
+import { visible } from "#shared/lib/visible.ts";
+
+import { demand, NoAnswer, succeed, type Target } from "./client.ts";
+import { connecting, targetOf, wholeNumber, type Connection } from "./connection.ts";
+import { complain } from "./terminal.ts";
+
+/** Ctrl-], as in telnet and virsh. */
+const LEAVE = 0x1d;
+
+/** `muster instances console`. */
+export function consoleCommand(instances: Command): void {
+  connecting(
+    instances
+      .command("console")
+      .description("type at the serial port of a virtual machine; Ctrl-] leaves it"),
+  )
+    .argument("<instance>", "its name, the first part of it, or its uuid")
+    .option(
+      "--vnc <port>",
+      "show its screen instead: to one VNC viewer, at this port of 127.0.0.1",
+      wholeNumber(0, 65_535),
+    )
+    .action(async (instance: string, options: Connection & { readonly vnc?: number }) => {
+      const target = await targetOf(options);
+      await (options.vnc === undefined ? serial(target, instance) : screen(target, instance, options.vnc));
+    });
+}
+
+/** What the guest prints is for the terminal to read, as with ssh. */
+async function serial(target: Target, instance: string): Promise<void> {
+  const path = await open(target, instance, "serial");
+  const { stdin, stdout } = process;
+  complain(`at the console of ${instance}; press Enter to wake it, and Ctrl-] to leave`);
+  if (stdin.isTTY) stdin.setRawMode(true);
+  try {
+    await relay(target, path, { input: stdin, output: stdout, leave: LEAVE });
+  } finally {
+    if (stdin.isTTY) stdin.setRawMode(false);
+    stdin.destroy();
+    stdout.write("\n");
+  }
+}
+
+/** The first who comes is the only one: others on this host are not to find the port open. */
+async function screen(target: Target, instance: string, port: number): Promise<void> {
+  // So that nobody starts a viewer in vain.
+  await succeed(target, "DELETE", await open(target, instance, "vnc"));
+  const server = createServer({ pauseOnConnect: true }).listen(port, "127.0.0.1");
+  await once(server, "listening").catch(() => {
+    throw new NoAnswer(`port ${port} cannot be had; with --vnc 0 any is taken`);
+  });
+  complain(
+    `the screen of ${instance} waits for a viewer at 127.0.0.1:${(server.address() as AddressInfo).port}`,
+  );
+  const [viewer] = (await once(server, "connection")) as [Socket];
+  server.close();
+  viewer.on("error", () => viewer.destroy());
+  try {
+    await relay(target, await open(target, instance, "vnc"), { input: viewer, output: viewer, leave: null });
+  } finally {
+    viewer.destroy();
+  }
+}
+
+async function open(target: Target, instance: string, kind: "serial" | "vnc"): Promise<string> {
+  const path = `/muster/v1/instances/${encodeURIComponent(instance)}/console`;
+  const { session } = await demand(target, "POST", path, (body) => checked(OpenedConsole, body), { kind });
+  return `/muster/v1/consoles/${session}`;
+}
+
+interface Ends {
+  readonly input: Readable;
+  readonly output: Writable;
+  /** The byte with which whoever types ends it. */
+  readonly leave: number | null;
+}
+
+/** Until the input ends. Rejects with NoAnswer when the console does. */
+async function relay(target: Target, path: string, { input, output, leave }: Ends): Promise<void> {
+  let hasLeft = false;
+  const type = async (): Promise<void> => {
+    for await (const piece of input.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>) {
+      const end = leave === null ? -1 : piece.indexOf(leave);
+      const typed = end === -1 ? piece : piece.subarray(0, end);
+      for (let at = 0; at < typed.length; at += CONSOLE_INPUT_BYTES_MAX)
+        await succeed(target, "POST", path, {
+          data: typed.toString("base64", at, at + CONSOLE_INPUT_BYTES_MAX),
+        });
+      if (end !== -1) break;
+    }
+    hasLeft = true;
+    await succeed(target, "DELETE", path);
+  };
+  const show = async (): Promise<void> => {
+    for (let from = 0; ;) {
+      const { data, next, ended } = await demand(target, "GET", `${path}?from=${from}`, (body) =>
+        checked(ConsolePiece, body),
+      );
+      if (hasLeft) return;
+      if (ended !== null) throw new NoAnswer(`the console is closed: ${visible(ended)}`);
+      await new Promise((resolve) => output.write(Buffer.from(data, "base64"), resolve));
+      from = next;
+    }
+  };
+  await Promise.all([
+    type(),
+    show().catch((error: unknown) => {
+      if (!hasLeft) throw error;
+    }),
+  ]);
+}

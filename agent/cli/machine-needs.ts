@@ -1,0 +1,50 @@
+import { access, constants } from "node:fs/promises";
+
+import { findQemu, whyEmulated } from "#agent/programs/qemu.ts";
+import { errorCode } from "#shared/lib/error-code.ts";
+import { isUnder } from "#shared/lib/paths.ts";
+
+import { say } from "./terminal.ts";
+
+/** What the check looks at of an entry of `systems`. */
+export interface SystemFiles {
+  readonly name?: string;
+  readonly kind?: string;
+  readonly image?: string;
+  readonly kernel?: string;
+  readonly initrd?: string;
+}
+
+/** What the service does not see; and beside that what the unit of a machine does not. */
+const HIDDEN = ["/home", "/root", "/tmp", "/var/tmp"];
+const HIDDEN_FROM_MACHINES = [...HIDDEN, "/etc/muster", "/var/lib/muster", "/run"];
+
+/** What this host lacks for the virtual machines that it offers, each with its remedy. That they would be slow is only said. */
+export async function lackedByMachines(
+  systems: readonly SystemFiles[],
+  isService: boolean,
+): Promise<readonly string[]> {
+  const machines = systems.filter(
+    ({ kind, image, kernel }) => kind === "vm" || (image ?? kernel) !== undefined,
+  );
+  if (machines.length === 0) return [];
+  const lacked = await findQemu().then(
+    (): string[] => [],
+    (error: unknown) => [(error as Error).message],
+  );
+  const slow = await whyEmulated(isService);
+  if (slow !== null) say(`virtual machines are emulated, and many times slower: ${slow}`);
+  for (const system of machines)
+    for (const key of ["image", "kernel", "initrd"] as const) {
+      const path = system[key];
+      if (path?.startsWith("/") !== true) continue;
+      const fault = await access(path, constants.R_OK).then(() => null, errorCode);
+      const hidden = (key === "image" ? HIDDEN : HIDDEN_FROM_MACHINES).find((folder) =>
+        isUnder(path, folder),
+      );
+      if (fault !== null) lacked.push(`the ${key} of ${system.name}, ${path}, cannot be read (${fault})`);
+      else if (isService && hidden !== undefined)
+        lacked.push(`the service does not see the ${key} of ${system.name} in ${hidden}: move it to /srv`);
+    }
+  return lacked;
+}

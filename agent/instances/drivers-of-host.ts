@@ -1,0 +1,112 @@
+import { createHash } from "node:crypto";
+import { join } from "node:path";
+
+import type { Clock } from "#agent/ports/clock.ts";
+import type { SystemSetting } from "#agent/ports/instances.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Timings } from "#agent/ports/metrics.ts";
+import { findQemu, whyEmulated } from "#agent/programs/qemu.ts";
+import { runTool } from "#agent/programs/tool.ts";
+import { findPrivileged } from "#agent/supervision/privileged.ts";
+import { timedCalls } from "#agent/supervision/timed-calls.ts";
+import { uptimeMs } from "#agent/supervision/uptime.ts";
+import type { Hypervisor } from "#shared/instances/machine.ts";
+import { INSTANCE_KINDS, type HostInstances } from "#shared/model/instances.ts";
+import { ApartDriver } from "./drivers/apart.ts";
+import { ControlGroups } from "./drivers/control-groups.ts";
+import type { Driver, Drivers } from "./drivers/driver.ts";
+import { FakeDriver } from "./drivers/fake.ts";
+import { Ports } from "./drivers/ports.ts";
+import { ProcessDriver } from "./drivers/process.ts";
+import { FENCE_FILE } from "./leases.ts";
+import { MachineDriver } from "./machines/driver.ts";
+import { Images } from "./machines/images.ts";
+import { Taps } from "./machines/taps.ts";
+
+/** Longest that the processes of an instance may take to be gone after they were killed. Milliseconds. */
+const KILL_MS_MAX = 10_000;
+
+interface Deps {
+  readonly clock: Clock;
+  readonly log: Log;
+  /** Left out: nobody wants to know how long drivers take. */
+  readonly timings?: Timings;
+  readonly onEnd: (uuid: string) => void;
+}
+
+interface Options {
+  readonly self: string;
+  readonly dataDir: string;
+  readonly systems: readonly SystemSetting[];
+  /** Where homes and disks are that only this host has. */
+  readonly local: string;
+  /** See ApartDriver. */
+  readonly homeMb: number;
+}
+
+/** How this host runs instances, and which. */
+export interface DriversOfHost extends Pick<HostInstances, "systems" | "limits">, Disposable {
+  readonly drivers: Drivers & { readonly vm: MachineDriver };
+}
+
+/** Finds out what this host can do of what its settings offer. Nothing is started or touched. */
+export async function openDrivers(deps: Deps, options: Options): Promise<DriversOfHost> {
+  const { clock, log, timings, onEnd } = deps;
+  const { self, dataDir, systems } = options;
+  const folder = join(dataDir, "instances");
+  const isUsed = systems.length > 0;
+  const privileged = isUsed ? await findPrivileged() : null;
+  // Units have limits of their own, and groups below the service would keep systemd from starting the agent again.
+  const groups = isUsed && privileged === null ? await ControlGroups.open() : null;
+  const end = async (uuid: string): Promise<void> => {
+    await runTool(["bash", FENCE_FILE, folder, uuid], { timeout: KILL_MS_MAX }).catch(() => {
+      throw new Error("its processes do not end");
+    });
+  };
+  const ports = new Ports();
+  const beside = new ProcessDriver({ log, uptimeMs, end, onEnd }, { folder, systems, groups, ports });
+  const runner =
+    privileged === null
+      ? beside
+      : new ApartDriver({ privileged, beside, ports, onEnd }, { ...options, folder });
+
+  const hypervisor = await hypervisorFor(systems, privileged !== null, log);
+  const images = new Images(deps, { folder: join(dataDir, "images") });
+  await images.keep(systems.flatMap(({ boot }) => boot?.image ?? []));
+  const tag = createHash("sha256").update(self).digest("hex").slice(0, 8);
+  const taps = new Taps({ privileged }, { host: self });
+  const machines = new MachineDriver({ runner, images, taps, ports }, { folder, systems, hypervisor, tag });
+
+  const timed = <D extends Driver>(one: D): D =>
+    timedCalls(one, clock, ({ call, ...how }) => timings?.called(one.kind, call, how));
+  return {
+    drivers: { process: timed(runner), vm: timed(machines), fake: timed(new FakeDriver()) },
+    systems: systems.flatMap(({ name, kind }) => {
+      if (!INSTANCE_KINDS[kind].isMachine) return { name, kind };
+      if (typeof hypervisor === "string") return [];
+      return { name, kind, ...(hypervisor.whyEmulated !== null && { emulated: true as const }) };
+    }),
+    limits: groups === null && privileged === null ? "rlimit" : "cgroup",
+    [Symbol.dispose]: () => images[Symbol.dispose](),
+  };
+}
+
+/** Or why there is none. */
+async function hypervisorFor(
+  systems: readonly SystemSetting[],
+  isApart: boolean,
+  log: Log,
+): Promise<Hypervisor | string> {
+  if (!systems.some(({ kind }) => INSTANCE_KINDS[kind].isMachine))
+    return "this host offers no virtual machines";
+  try {
+    const found = { ...(await findQemu()), whyEmulated: await whyEmulated(isApart) };
+    if (found.whyEmulated !== null)
+      log.warn({ reason: found.whyEmulated }, "virtual machines are emulated here, and slow");
+    return found;
+  } catch (error) {
+    const { message } = error as Error;
+    log.warn({ reason: message }, "no virtual machine comes to this host");
+    return message;
+  }
+}

@@ -1,0 +1,406 @@
+import type { Socket } from "node:net";
+import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { fileURLToPath } from "node:url";
+
+import type {
+  Driver,
+  Launch,
+  Limits,
+  Place,
+  Runner,
+  Seen,
+  Up,
+  Wanted,
+} from "#agent/instances/drivers/driver.ts";
+import type { Ports } from "#agent/instances/drivers/ports.ts";
+import type { SystemSetting } from "#agent/ports/instances.ts";
+import { QEMU } from "#agent/programs/qemu.ts";
+import type { ConnectedCard } from "#shared/instances/cards.ts";
+import { seedFiles } from "#shared/instances/cloud-init.ts";
+import {
+  argumentsOf,
+  cardModelOf,
+  changesTo,
+  demandFit,
+  isUnchanged,
+  newMachine,
+  processLimitsOf,
+  type Connection,
+  type Devices,
+  type Hypervisor,
+  type Machine,
+  type MachineCard,
+} from "#shared/instances/machine.ts";
+import type { MigrationPart } from "#shared/instances/migration.ts";
+import { parametersOf } from "#shared/model/hypervisor-parameters.ts";
+import { Home } from "./home.ts";
+import { changeDevices, fileOf } from "./hot-plug.ts";
+import type { Images } from "./images.ts";
+import {
+  beginReceiving,
+  KEY_USER,
+  send,
+  statusOf,
+  takeBack,
+  takeOver,
+  untilLoaded,
+  type Reception,
+  type Sending,
+} from "./migration.ts";
+import { Monitor } from "./monitor.ts";
+import { Notes, type Note } from "./notes.ts";
+import { seedDisk } from "./seed.ts";
+import type { Taps } from "./taps.ts";
+
+const MACHINE_FILE = fileURLToPath(new URL("./machine.sh", import.meta.url));
+/** Longest that QEMU may take until it answers, and how often it is called. Milliseconds. */
+const BEGIN_MS_MAX = 30_000;
+const BEGIN_EVERY_MS = 20;
+
+interface Deps {
+  /** Runs QEMU as it does any program: finds it again, limits it, and ends it with its lease. */
+  readonly runner: Runner;
+  readonly images: Pick<Images, "copy">;
+  readonly taps: Taps;
+  readonly ports: Ports;
+}
+
+interface Options {
+  /** It has a folder below it for each instance. */
+  readonly folder: string;
+  readonly systems: readonly SystemSetting[];
+  /** Or why this host runs no machines. */
+  readonly hypervisor: Hypervisor | string;
+  /** Tells the files of this host from those of another one in a folder that both have. */
+  readonly tag: string;
+}
+
+/** One migration, as both of its hosts know it. */
+export interface Journey {
+  readonly part: MigrationPart;
+  /** In hex; for this one only. */
+  readonly key: string;
+  readonly sharesDisks: boolean;
+}
+
+/** Runs virtual machines with QEMU. */
+export class MachineDriver implements Driver {
+  readonly kind = "vm";
+  readonly #deps: Deps;
+  readonly #options: Options;
+  readonly #notes: Notes;
+  readonly #files: Readonly<Record<"monitor" | "serial" | "vnc" | "seed" | "key", string>>;
+  /** The last conversation with each. */
+  readonly #turns = new Map<string, Promise<unknown>>();
+
+  constructor(deps: Deps, options: Options) {
+    const { tag } = options;
+    this.#deps = deps;
+    this.#options = options;
+    this.#notes = new Notes(options.folder);
+    const [monitor, serial, vnc] = [`monitor-${tag}`, `serial-${tag}`, `vnc-${tag}`];
+    this.#files = { monitor, serial, vnc, seed: `seed-${tag}`, key: `key-${tag}` };
+  }
+
+  async known(): Promise<readonly string[]> {
+    const all = await this.#deps.runner.known();
+    const notes = await Promise.all(all.map((uuid) => this.#notes.of(uuid)));
+    return all.filter((_, i) => notes[i] !== null);
+  }
+
+  async see(uuid: string): Promise<Seen> {
+    const seen = await this.#deps.runner.see(uuid);
+    if (seen.state === "ended")
+      return seen.code === 0 && seen.well ? { ...seen, why: "its guest has powered off" } : seen;
+    const note = seen.state === "up" ? await this.#notes.of(uuid) : null;
+    return seen.state === "up" && note !== null ? upOf(seen, note) : seen;
+  }
+
+  async install(
+    { system }: Pick<Launch, "system">,
+    { disks: [first] }: Place,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { image } = this.#systemOf(system);
+    if (image === null) return;
+    if (first === undefined) throw new Error(`${system} needs a disk`);
+    await this.#deps.images.copy(image, first, signal);
+  }
+
+  async start(launch: Launch): Promise<Up> {
+    const { memory, vcpus, hvparams } = launch;
+    const machine = newMachine(
+      { memory, vcpus, ...devicesOf(launch) },
+      parametersOf(hvparams),
+      this.#hypervisor,
+    );
+    return this.#run(launch, { machine, home: launch.home });
+  }
+
+  /** Makes its disks and cards what is wanted, and sees to it that it goes on. */
+  async adjust(wanted: Wanted, disks: Devices["disks"], make: () => Promise<Place>): Promise<void> {
+    const { uuid } = wanted;
+    const note = await this.#notes.demand(uuid);
+    if (note.migration !== undefined) return;
+    const devices = { disks: sizesOf(disks), cards: cardsOf(wanted) };
+    await this.#talk(uuid, async (monitor, home) => {
+      await this.#keepGoing(uuid, monitor);
+      await changeDevices(monitor, note.machine, devices, {
+        makeDisks: make,
+        share: (path) => home.share(path),
+        connect: async (card) => {
+          await this.#connect({ ...wanted, home: note.home }, card);
+          return this.#connectionOf(card, null);
+        },
+        disconnect: (card) => this.#deps.taps.remove(card),
+        noteDown: (machine) => this.#notes.put(uuid, { ...note, machine }),
+      });
+    });
+  }
+
+  /** What another host has to build for it. Rejects when it is not all that the registry says. */
+  async machineOf(wanted: Wanted, disks: Devices["disks"]): Promise<Machine> {
+    const { machine } = await this.#notes.demand(wanted.uuid);
+    if (isUnchanged(changesTo(machine, { disks, cards: cardsOf(wanted) }))) return machine;
+    throw new Error("its disks or cards are not as they are to be yet");
+  }
+
+  /** Builds a machine that waits for the memory of one that runs elsewhere, at that address of this host. */
+  async receive(
+    launch: Launch,
+    like: Machine,
+    { host, ...journey }: Journey & { readonly host: string },
+  ): Promise<Reception> {
+    const { uuid, home } = launch;
+    const { ports } = this.#deps;
+    demandFit(like, this.#hypervisor);
+    // The same cards may lead elsewhere here.
+    const here = cardsOf(launch);
+    const cards = like.cards.map((card) => ({
+      ...card,
+      link: here.find((one) => one.uuid === card.uuid)?.link ?? "",
+    }));
+    await this.#run(launch, { machine: { ...like, cards }, home, migration: journey.part });
+    const holders = [`${uuid} memory`, `${uuid} disks`] as const;
+    try {
+      const at = { host, memory: await ports.take(holders[0]), disks: await ports.take(holders[1]) };
+      await this.#talk(uuid, async (monitor, folder) =>
+        beginReceiving(monitor, { at, ...(await this.#wayOf(like, journey, folder)) }),
+      );
+      return at;
+    } finally {
+      for (const holder of holders) ports.giveBack(holder);
+    }
+  }
+
+  /** See `send` in migration.ts. Whatever comes of it, `conclude` is to follow. */
+  async send(uuid: string, at: Reception, journey: Journey, how: Sending): Promise<number> {
+    return this.#talk(uuid, async (monitor, home) => {
+      const note = await this.#notes.demand(uuid);
+      await this.#notes.put(uuid, { ...note, migration: journey.part });
+      return send(monitor, { at, ...(await this.#wayOf(note.machine, journey, home)) }, how);
+    });
+  }
+
+  untilArrived(uuid: string): Promise<void> {
+    return this.#talk(uuid, untilLoaded);
+  }
+
+  /** Its migration has ended, and it is to run here. */
+  async conclude(uuid: string): Promise<void> {
+    await this.#talk(uuid, async (monitor, home) => {
+      const { migration, ...note } = await this.#notes.demand(uuid);
+      if (migration === undefined) return;
+      await (migration.side === "source" ? takeBack(monitor) : takeOver(monitor));
+      await home.remove(this.#files.key);
+      await this.#notes.put(uuid, note);
+    });
+  }
+
+  /** It takes one connection at a time. */
+  async console(uuid: string, which: "serial" | "vnc"): Promise<Socket> {
+    await using home = await Home.open((await this.#notes.demand(uuid)).home);
+    return await home.connect(this.#files[which]);
+  }
+
+  /** Presses its power button. */
+  ask(uuid: string): Promise<void> {
+    return this.#deps.runner.ask(uuid);
+  }
+
+  async kill(uuid: string): Promise<void> {
+    await this.#deps.runner.kill(uuid);
+    const note = await this.#notes.of(uuid);
+    if (note === null) return;
+    for (const card of note.machine.cards) await this.#deps.taps.remove(card);
+    // It may be gone with its disks.
+    await using home = await Home.open(note.home).catch(() => null);
+    for (const name of Object.values(this.#files)) await home?.remove(name);
+  }
+
+  end(uuid: string, why: string): Promise<void> {
+    return this.#deps.runner.end(uuid, why);
+  }
+
+  taken(uuid: string, folder: string): Promise<number> {
+    return this.#deps.runner.taken(uuid, folder);
+  }
+
+  async limit(_uuid: string, _limits: Limits): Promise<boolean> {
+    return false;
+  }
+
+  /** Its runner counts them with all its programs. */
+  async used(): Promise<number> {
+    return 0;
+  }
+
+  async forget(uuid: string): Promise<void> {
+    await this.#deps.runner.forget(uuid);
+    await this.#notes.remove(uuid);
+  }
+
+  async remove(uuid: string): Promise<void> {
+    await this.#notes.remove(uuid);
+    await this.#deps.runner.remove(uuid);
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    // They go on.
+  }
+
+  get #hypervisor(): Hypervisor {
+    const { hypervisor } = this.#options;
+    if (typeof hypervisor === "string") throw new Error(hypervisor);
+    return hypervisor;
+  }
+
+  #systemOf(name: string): Pick<SystemSetting, "user"> & NonNullable<SystemSetting["boot"]> {
+    const { boot, user = null } = this.#options.systems.find((one) => one.name === name) ?? {};
+    if (boot === undefined) throw new Error(`this host does not offer ${name}`);
+    return { ...boot, user };
+  }
+
+  async #run(launch: Launch, note: Note): Promise<Up> {
+    const { uuid, name, system, params } = launch;
+    const { machine } = note;
+    const { user, ...boot } = this.#systemOf(system);
+    await this.#notes.put(uuid, note);
+    await using home = await Home.open(launch.home);
+    for (const file of Object.values(this.#files)) await home.remove(file);
+    await home.write(
+      this.#files.seed,
+      await seedDisk(seedFiles(launch), join(this.#options.folder, uuid, "seed")),
+    );
+    for (const card of machine.cards) await this.#connect(launch, card);
+    const { root_path: root, kernel_args: more } = parametersOf(launch.hvparams);
+    const append = ["console=ttyS0", boot.kernel?.args, root && `root=${root}`, more]
+      .filter(Boolean)
+      .join(" ");
+    const guestPort = Number(params["guest_port"]);
+    const forwards = Number.isInteger(guestPort) && guestPort > 0 && guestPort <= 65_535;
+    const forwarded = forwards ? machine.cards.find(({ link }) => link === "") : undefined;
+    const command = (port: number): readonly [string, ...string[]] => [
+      "bash",
+      MACHINE_FILE,
+      QEMU,
+      ...argumentsOf(machine, {
+        name,
+        uuid,
+        files: this.#files,
+        fileOf: (disk) => fileOf(launch, disk),
+        connectionOf: (card) => this.#connectionOf(card, card === forwarded ? [port, guestPort] : null),
+        kernel: boot.kernel && { ...boot.kernel, append },
+        isAwaited: note.migration !== undefined,
+        endsAtPanic: this.#hypervisor.endsAtPanic,
+      }),
+    ];
+    const program = { command, user, isMachine: true } as const;
+    // What its guest is told is nothing to QEMU.
+    const { port } = params;
+    const own = { ...processLimitsOf(machine), params: port === undefined ? {} : { port } };
+    const up = await this.#deps.runner.start({ ...launch, ...own, program });
+    await this.#untilItAnswers(uuid);
+    return upOf(up, note);
+  }
+
+  async #untilItAnswers(uuid: string): Promise<void> {
+    const lateMs = performance.now() + BEGIN_MS_MAX;
+    for (;;) {
+      const error = await this.#talk(uuid, statusOf).then(
+        () => null,
+        (reason: unknown) => reason as Error,
+      );
+      if (error === null) return;
+      const seen = await this.#deps.runner.see(uuid);
+      if (seen.state === "ended") throw new Error(seen.said?.trim().split("\n").at(-1) || seen.why);
+      if (performance.now() > lateMs) throw error;
+      await sleep(BEGIN_EVERY_MS);
+    }
+  }
+
+  /** QEMU stops a guest by itself when it cannot go on. */
+  async #keepGoing(uuid: string, monitor: Monitor): Promise<void> {
+    const status = await statusOf(monitor);
+    if (status === "internal-error" || status === "guest-panicked") await this.#deps.runner.kill(uuid);
+    if (status !== "io-error") return;
+    // It tries the same write again: the guest notices nothing but the wait.
+    await monitor.tell("cont");
+    throw new Error("its guest waits, as its host's disk is full or fails");
+  }
+
+  async #connect(launch: Wanted & Pick<Place, "home">, { uuid, link }: MachineCard): Promise<void> {
+    const card = launch.cards.find((one) => one.uuid === uuid);
+    if (link === "" || card === undefined) return;
+    await this.#deps.taps.make(
+      card,
+      await this.#deps.runner.ownerOf(launch, this.#systemOf(launch.system).user),
+    );
+  }
+
+  #connectionOf(card: MachineCard, forward: readonly [number, number] | null): Connection {
+    return card.link === "" ? { forward } : { tap: this.#deps.taps.nameOf(card) };
+  }
+
+  async #wayOf({ disks }: Machine, { key, sharesDisks }: Journey, home: Home) {
+    await using folder = await home.folder(this.#files.key);
+    await folder.write("keys.psk", `${KEY_USER}:${key}\n`);
+    return { keyFolder: this.#files.key, disks: sharesDisks ? [] : disks };
+  }
+
+  /** One after the other. */
+  async #talk<T>(uuid: string, work: (monitor: Monitor, home: Home) => Promise<T>): Promise<T> {
+    const talk = async (): Promise<T> => {
+      await using home = await Home.open((await this.#notes.demand(uuid)).home);
+      using monitor = await Monitor.open(await home.connect(this.#files.monitor));
+      return await work(monitor, home);
+    };
+    const turn = (this.#turns.get(uuid) ?? Promise.resolve()).then(talk, talk);
+    this.#turns.set(uuid, turn);
+    try {
+      return await turn;
+    } finally {
+      if (this.#turns.get(uuid) === turn) this.#turns.delete(uuid);
+    }
+  }
+}
+
+function upOf(up: Up, { machine: { memory, vcpus }, migration }: Note): Up {
+  return { ...up, memory, vcpus, ...(migration && { migration }) };
+}
+
+function devicesOf(launch: Launch): Devices {
+  return { disks: sizesOf(launch.disks), cards: cardsOf(launch) };
+}
+
+function sizesOf(disks: Devices["disks"]): Devices["disks"] {
+  return disks.map(({ uuid, size }) => ({ uuid, size }));
+}
+
+function cardsOf({ cards, hvparams }: Pick<Launch, "cards" | "hvparams">): Devices["cards"] {
+  const model = cardModelOf(parametersOf(hvparams));
+  const linkOf = ({ mode, link, vlan }: ConnectedCard): string =>
+    link === "" ? "" : `${mode} ${link} ${vlan}`;
+  return cards.map((card) => ({ uuid: card.uuid, mac: card.mac, model, link: linkOf(card) }));
+}

@@ -1,0 +1,129 @@
+import { Type } from "typebox";
+
+import type { Place } from "#agent/instances/drivers/driver.ts";
+import {
+  backendName,
+  cardBackend,
+  cardDevice,
+  changesTo,
+  deviceName,
+  diskBackend,
+  diskDevice,
+  isUnchanged,
+  type Connection,
+  type Devices,
+  type Machine,
+  type MachineCard,
+} from "#shared/instances/machine.ts";
+import type { Monitor } from "./monitor.ts";
+
+const MIB = 1024 * 1024;
+/** Longest that a guest may take to let go of a device, and how often it is looked whether it has. Milliseconds. */
+const UNPLUG_MS_MAX = 15_000;
+const LOOK_EVERY_MS = 500;
+
+const Names = Type.Array(Type.Object({ name: Type.String() }));
+
+type Device = { readonly slot: number };
+type Options = Readonly<Record<string, unknown>>;
+
+const BACKENDS = {
+  disk: { add: "blockdev-add", remove: "blockdev-del", by: "node-name" },
+  card: { add: "netdev_add", remove: "netdev_del", by: "id" },
+} as const;
+type Kind = keyof typeof BACKENDS;
+
+/** What is to be done on the host for that. */
+interface Host {
+  readonly makeDisks: () => Promise<Place>;
+  /** Lets QEMU open a file. */
+  readonly share: (path: string) => Promise<void>;
+  readonly connect: (card: MachineCard) => Promise<Connection>;
+  readonly disconnect: (card: MachineCard) => Promise<void>;
+  readonly noteDown: (machine: Machine) => Promise<void>;
+}
+
+/** Gives a machine that runs these disks and cards. Each step may be done again after an agent has died in the middle of it. */
+export async function changeDevices(
+  monitor: Monitor,
+  before: Machine,
+  wanted: Devices,
+  host: Host,
+): Promise<void> {
+  const changes = changesTo(before, wanted);
+  if (isUnchanged(changes)) return;
+  let machine = before;
+  const noteDown = (changed: Partial<Machine>): Promise<void> => {
+    machine = { ...machine, ...changed };
+    return host.noteDown(machine);
+  };
+  for (const card of changes.removed.cards) {
+    await unplug(monitor, "card", card);
+    await host.disconnect(card);
+    await noteDown({ cards: machine.cards.filter(({ slot }) => slot !== card.slot) });
+  }
+  for (const disk of changes.removed.disks) {
+    await unplug(monitor, "disk", disk);
+    await noteDown({ disks: machine.disks.filter(({ slot }) => slot !== disk.slot) });
+  }
+  // Only now: it removes the files of those that are gone.
+  const place = await host.makeDisks();
+  for (const disk of changes.grown) {
+    await monitor.tell("block_resize", { "node-name": backendName(disk), size: disk.size * MIB });
+    await noteDown({ disks: machine.disks.map((one) => (one.slot === disk.slot ? disk : one)) });
+  }
+  for (const disk of changes.added.disks) {
+    const path = fileOf(place, disk);
+    await host.share(path);
+    await plug(monitor, "disk", disk, diskBackend(disk, path), diskDevice(disk));
+    await noteDown({ disks: [...machine.disks, disk] });
+  }
+  for (const card of changes.added.cards) {
+    if (!(await isPlugged(monitor, card)))
+      await plug(monitor, "card", card, cardBackend(card, await host.connect(card)), cardDevice(card));
+    await noteDown({ cards: [...machine.cards, card] });
+  }
+}
+
+export function fileOf({ disks }: Place, disk: { readonly uuid: string }): string {
+  const found = disks.find(({ uuid }) => uuid === disk.uuid);
+  if (found === undefined) throw new Error("it has a disk that the registry does not know");
+  return found.path;
+}
+
+async function plug(
+  monitor: Monitor,
+  kind: Kind,
+  place: Device,
+  backend: Options,
+  device: Options,
+): Promise<void> {
+  if (await isPlugged(monitor, place)) return;
+  await removeBackend(monitor, kind, place);
+  await monitor.tell(BACKENDS[kind].add, backend);
+  await monitor.tell("device_add", device);
+}
+
+/** The guest has to agree. */
+async function unplug(monitor: Monitor, kind: Kind, place: Device): Promise<void> {
+  const lateMs = performance.now() + UNPLUG_MS_MAX;
+  await monitor.until(async () => {
+    if (!(await isPlugged(monitor, place))) return true;
+    if (performance.now() > lateMs)
+      throw new Error(`the guest does not let go of a ${kind}; it goes at its next start`);
+    // Again and again: one that is just booting does not hear it.
+    await monitor.tellAnyway("device_del", { id: deviceName(place) });
+    return null;
+  }, LOOK_EVERY_MS);
+  await removeBackend(monitor, kind, place);
+}
+
+function removeBackend(monitor: Monitor, kind: Kind, place: Device): Promise<void> {
+  const { remove, by } = BACKENDS[kind];
+  return monitor.tellAnyway(remove, { [by]: backendName(place) });
+}
+
+async function isPlugged(monitor: Monitor, place: Device): Promise<boolean> {
+  const all = await monitor.ask("qom-list", Names, { path: "/machine/peripheral" });
+  return all.some(({ name }) => name === deviceName(place));
+}

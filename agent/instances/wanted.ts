@@ -1,0 +1,25 @@
+import { paramsOf } from "#shared/elastic/template.ts";
+import { connected } from "#shared/instances/cards.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import type { Wanted } from "./drivers/driver.ts";
+
+/** What a driver on this host is told of an instance. */
+export function wantedOf(state: Readonly<RegistryState>, self: MemberId, instance: Instance): Wanted {
+  const { uuid, name, system, memory, vcpus, nics, installed, hvparams } = instance;
+  const host = state.members.get(self) ?? null;
+  return {
+    uuid,
+    name,
+    system,
+    run: Math.max(instance.started, instance.restarted),
+    memory: memory.max,
+    vcpus,
+    nics,
+    cards: nics.map((nic) => connected(state, host, nic)),
+    params: paramsOf(state, instance),
+    installed,
+    ...(hvparams && { hvparams }),
+  };
+}

@@ -1,0 +1,55 @@
+import { access, constants, readFile } from "node:fs/promises";
+
+import { runTool } from "./tool.ts";
+
+export const QEMU = "qemu-system-x86_64";
+const ANSWER_MS_MAX = 20_000;
+
+/** What this host's QEMU can do. Rejects with what the host lacks for virtual machines, and how to get that. */
+export async function findQemu(): Promise<{
+  readonly types: readonly string[];
+  readonly endsAtPanic: boolean;
+}> {
+  if (process.arch !== "x64") throw new Error("virtual machines need a host with x86-64 processors");
+  const ask = (program: string, ...args: string[]): Promise<string> =>
+    runTool([program, ...args], { timeout: ANSWER_MS_MAX }).then(
+      ({ stdout }) => stdout,
+      () => {
+        throw new Error(`virtual machines need ${program}: apt-get install qemu-system-x86 qemu-utils`);
+      },
+    );
+  const [version, machines] = await Promise.all([
+    ask(QEMU, "--version"),
+    ask(QEMU, "-machine", "help"),
+    ask("qemu-img", "--version"),
+  ]);
+  const [, major = "0", minor = "0"] = /version (\d+)\.(\d+)/.exec(version) ?? [];
+  const isSince = (first: number, second: number): boolean =>
+    100 * Number(major) + Number(minor) >= 100 * first + second;
+  if (!isSince(6, 2))
+    throw new Error(`virtual machines need QEMU 6.2 or later; this host has ${major}.${minor}`);
+  const [, usual] = /^pc .*alias of ([\w.-]+)/m.exec(machines) ?? [];
+  const types = machines.match(/^pc-i440fx-\S+/gm) ?? [];
+  return { types: usual === undefined ? types : [usual, ...types], endsAtPanic: isSince(7, 1) };
+}
+
+/**
+ * Why guests are emulated on this host; null: they have KVM. That its device is there proves nothing: some hosts that are guests themselves have one with
+ * which no kernel boots, and their processors do not say that they could.
+ *
+ * @param isGiven whether root gives the device to each guest, so that whoever asks need not see it
+ */
+export async function whyEmulated(isGiven: boolean): Promise<string | null> {
+  const processors = await readFile("/proc/cpuinfo", "utf8").catch(() => "");
+  if (!/^flags\b.*\b(?:vmx|svm)\b/m.test(processors))
+    return "this host's processors offer no virtualization: turn it on in the firmware, or for the machine that this host is";
+  const can = (path: string, how: number): Promise<boolean> =>
+    access(path, how).then(
+      () => true,
+      () => false,
+    );
+  if (!(await can("/sys/class/misc/kvm", constants.F_OK)))
+    return "KVM is not loaded: modprobe kvm_intel, or kvm_amd";
+  const isOpen = isGiven || (await can("/dev/kvm", constants.R_OK | constants.W_OK));
+  return isOpen ? null : "the agent may not open /dev/kvm: add its user to the group kvm";
+}

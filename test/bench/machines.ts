@@ -1,0 +1,70 @@
+import { statSync } from "node:fs";
+import { mkdir } from "node:fs/promises";
+import { join } from "node:path";
+
+import { residentMegabytes } from "#test/bench/processes.ts";
+import type { Report } from "#test/bench/report.ts";
+import { median } from "#test/bench/statistics.ts";
+import { formCluster, type AgentProcess, type TestFleet } from "#test/support/agents.ts";
+import { GUEST_MIB, makeGuest, WITHOUT_GUESTS } from "#test/support/guest.ts";
+import { ClusterGuest } from "#test/support/machine-cluster.ts";
+
+const MIGRATIONS = 20;
+/** The guest prints that all the time, into a file of whichever host has it. */
+const TICK = "(while :; do echo tick; usleep 5000; done) & true";
+const LOOK_EVERY_MS = 3;
+
+/** A small Linux under QEMU on three hosts: until it answers, and how long a migration takes it away. */
+export async function machines(report: Report, fleet: TestFleet): Promise<void> {
+  if (WITHOUT_GUESTS !== null) throw new Error(WITHOUT_GUESTS);
+  const shared = join(fleet.root, "shared");
+  await mkdir(shared);
+  const systems = JSON.stringify([{ name: "small", ...(await makeGuest(fleet.root)) }]);
+  const agents: AgentProcess[] = [];
+  for (let n = 0; n < 3; n += 1)
+    agents.push(await fleet.add({ MUSTER_SYSTEMS: systems, MUSTER_SHARED_PATH: shared }));
+  await Promise.all(agents.map((agent) => agent.start()));
+  await formCluster(agents);
+  for (const template of ["file", "sharedfile"]) {
+    report.chapter(
+      `A guest of ${GUEST_MIB} MiB with a disk of 64 MiB (${template}), emulated where there is no KVM`,
+    );
+    const guest = new ClusterGuest(template, agents);
+    await guest.allow([template]);
+    const began = performance.now();
+    await guest.create({ disk_template: template });
+    report.row("from the request until its shell answers", performance.now() - began, "ms");
+    const { uuid } = await guest.now();
+    const outputs = agents.map(({ dir }) => join(dir, "instances", uuid, "output.log"));
+    await (await guest.shell()).type(TICK);
+    const [jobs, gaps]: [number[], number[]] = [[], []];
+    for (let n = 0; n < MIGRATIONS; n += 1) {
+      const from = await guest.host();
+      const at = performance.now();
+      const gap = await longestSilence(outputs, () => guest.does("migrate"));
+      jobs.push(performance.now() - at);
+      gaps.push(gap);
+      await from.until("it is gone there", async () => (await guest.qemus(from)).length === 0);
+    }
+    report.row(`a migration, of ${MIGRATIONS}, p50`, median(jobs), "ms");
+    report.row(`a migration, of ${MIGRATIONS}, slowest`, Math.max(...jobs), "ms");
+    report.row("the guest is silent, p50", median(gaps), "ms");
+    report.row("the guest is silent, slowest", Math.max(...gaps), "ms");
+    report.row("its QEMU", residentMegabytes((await guest.qemus())[0] ?? 0), "MB");
+    await guest.delete();
+  }
+}
+
+/** The longest time in which none of these files has grown while that was done. Milliseconds. */
+async function longestSilence(paths: readonly string[], work: () => Promise<void>): Promise<number> {
+  const sizesNow = () => paths.map((path) => statSync(path, { throwIfNoEntry: false })?.size ?? 0);
+  let [sizes, heardMs, longestMs] = [sizesNow(), performance.now(), 0];
+  const looking = setInterval(() => {
+    const before = sizes;
+    sizes = sizesNow();
+    longestMs = Math.max(longestMs, performance.now() - heardMs);
+    if (sizes.some((size, i) => size > (before[i] ?? 0))) heardMs = performance.now();
+  }, LOOK_EVERY_MS);
+  await work().finally(() => clearInterval(looking));
+  return longestMs;
+}

@@ -1,0 +1,200 @@
+import { execFile, spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdir, mkdtemp, readdir, rm } from "node:fs/promises";
+import { connect } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { promisify } from "node:util";
+
+import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
+
+import { ADMIN, AUTH, formCluster, TestFleet, type AgentProcess } from "#test/support/agents.ts";
+import { makeGuest, WITHOUT_GUESTS } from "#test/support/guest.ts";
+import { ClusterGuest } from "#test/support/machine-cluster.ts";
+
+// Real guests in a cluster of three agents. What a network does to a migration is in test/netns/machines.test.ts.
+
+const MUSTER = new URL("../../agent/muster.js", import.meta.url).pathname;
+const SLOW = { timeout: 120_000, interval: 50 };
+
+let fleet: TestFleet;
+const agents: AgentProcess[] = [];
+let folder: string;
+
+const others = (...but: readonly AgentProcess[]) =>
+  agents.filter((one) => !but.includes(one)) as [AgentProcess, AgentProcess];
+const flags = (agent: AgentProcess) => ["--url", `unix:${agent.socketPath}`];
+
+/** `muster instances console`, with what it has printed. */
+function atConsole(agent: AgentProcess, ...args: string[]) {
+  const child = spawn(process.execPath, [MUSTER, "instances", "console", ...args, ...flags(agent)]);
+  let said = "";
+  for (const stream of [child.stdout, child.stderr])
+    stream.on("data", (bytes: Buffer) => (said += String(bytes)));
+  const says = (text: RegExp) => vi.waitFor(() => text.exec(said) ?? Promise.reject(new Error(said)), SLOW);
+  return { input: child.stdin, says, code: once(child, "exit").then(([code]) => code as number) };
+}
+
+describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", () => {
+  beforeAll(async () => {
+    folder = await mkdtemp(join(tmpdir(), "muster-guests-"));
+    await mkdir(join(folder, "shared"));
+    fleet = await TestFleet.create();
+    const settings = {
+      MUSTER_SYSTEMS: JSON.stringify([{ name: "small", ...(await makeGuest(folder)) }]),
+      MUSTER_SHARED_PATH: join(folder, "shared"),
+    };
+    for (let n = 1; n <= 3; n += 1) agents.push(await fleet.add(settings));
+    await Promise.all(agents.map((agent) => agent.start()));
+    await formCluster(agents);
+  });
+
+  afterAll(async () => {
+    await fleet[Symbol.asyncDispose]();
+    await rm(folder, { recursive: true });
+  });
+
+  describe("with disks on its host", () => {
+    const guest = new ClusterGuest("own", agents);
+    /** Its host, one to go to, and the third, which is asked. */
+    const cast = async () => {
+      const from = await guest.host();
+      const [to, third] = others(from);
+      guest.asked = third;
+      return { from, to };
+    };
+    const staysOn = async (from: AgentProcess, id: number, status = "error") => {
+      expect(await guest.ended(id)).toMatchObject({ status });
+      await guest.untilAlone(from);
+    };
+
+    beforeAll(async () => {
+      [guest.asked] = others();
+      await guest.create({ hypervisor: "kvm", disk_template: "file" });
+    });
+    afterAll(() => guest.delete());
+
+    test("its serial port and its screen are reached through any agent, by administrators", async () => {
+      await cast();
+      const serial = atConsole(guest.asked, "own");
+      serial.input.write("echo $((6 * 7))\n");
+      await serial.says(/^42\r$/m);
+      const second = atConsole(guest.asked, "own");
+      await serial.says(/somebody else has opened it/);
+      second.input.write("\u001D");
+      expect([await serial.code, await second.code]).toEqual([1, 0]);
+
+      const screen = atConsole(guest.asked, "own", "--vnc", "0");
+      const viewer = connect(Number((await screen.says(/127\.0\.0\.1:(\d+)/))[1]), "127.0.0.1");
+      const [greeting] = (await once(viewer, "data")) as [Buffer];
+      viewer.write(greeting);
+      expect([String(greeting), (await once(viewer, "data"))[0]]).toEqual(["RFB 003.008\n", Buffer.of(1, 1)]);
+      viewer.end();
+      expect(await screen.code).toBe(0);
+
+      await guest.asked.post("/v1/users", {
+        email: "guest@example.com",
+        name: "guest",
+        password: "Secret-123",
+        role: "cluster_viewer",
+      });
+      const open = (auth?: string) =>
+        guest.asked.call("/muster/v1/instances/own/console", {
+          method: "POST",
+          body: {},
+          ...(auth && { auth }),
+        });
+      expect([(await open()).status, (await open("guest@example.com:Secret-123")).status]).toEqual([
+        401, 403,
+      ]);
+    });
+
+    test("it moves while it writes, also with a disk that it got while it ran, and leaves nothing behind", async () => {
+      const { from, to } = await cast();
+      await guest.does("modify", { disks: [["add", { size: 16 }]] });
+      await guest.throughout(async () => {
+        const args = [MUSTER, "instances", "migrate", "own", "--to", to.name, ...flags(guest.asked)];
+        expect((await promisify(execFile)(process.execPath, args)).stdout).toBe(
+          `the instance own is on ${to.name}\n`,
+        );
+      });
+      await guest.untilAlone(to);
+      const { uuid } = await guest.now();
+      await vi.waitFor(
+        async () => expect((await readdir(from.dir, { recursive: true })).join()).not.toContain(uuid),
+        SLOW,
+      );
+      expect((await readdir(to.dir, { recursive: true })).join(), "nor its key").not.toContain("keys.psk");
+    });
+
+    test("it stays when the job is canceled, or what was to take it is killed", async () => {
+      const { from, to } = await cast();
+      await guest.throughout(async () => {
+        const canceled = await guest.beginMigration(to, "its memory");
+        await guest.asked.call(`/muster/v1/jobs/${canceled}`, { method: "DELETE", auth: AUTH });
+        await staysOn(from, canceled, "canceled");
+        const killed = await guest.beginMigration(to, "its memory");
+        for (const pid of await guest.qemus(to)) process.kill(pid, "SIGKILL");
+        await staysOn(from, killed);
+      });
+    });
+
+    test("it stays when the agent of its host dies meanwhile", async () => {
+      const { from, to } = await cast();
+      await guest.throughout(async () => {
+        const id = await guest.beginMigration(to, "its memory");
+        await from.stop("SIGKILL");
+        await from.start();
+        await staysOn(from, id);
+      });
+    });
+
+    test("it begins anew where it was when it is killed there meanwhile", async () => {
+      const { from, to } = await cast();
+      const id = await guest.beginMigration(to, "its memory");
+      for (const pid of await guest.qemus(from)) process.kill(pid, "SIGKILL");
+      await staysOn(from, id);
+      expect(await (await guest.shell()).run("ls /count")).toContain("No such file");
+    });
+
+    test("Ganeti's client finds its parameters and its console, migrates it, and empties its node", async () => {
+      const { from, to } = await cast();
+      const script = new URL("../support/ganeti-machines.py", import.meta.url).pathname;
+      const env = { PASSWORD: ADMIN.password };
+      await guest.throughout(async () => {
+        const args = [script, new URL(guest.asked.url).host, ADMIN.username, "own", to.name];
+        const { stdout } = await promisify(execFile)("/usr/bin/python3", args, { env });
+        expect(JSON.parse(stdout)).toEqual({
+          hypervisors: ["kvm"],
+          usual: [100, false, "paravirtual"],
+          own: { migration_bandwidth: 0, migration_downtime: 250 },
+          refused: expect.stringContaining("files of a host are named in its `systems`"),
+          console: ["ssh", "muster", "instances", "console"],
+          nodes: [from.name, to.name, expect.not.stringMatching(to.name)],
+        });
+      });
+    });
+  });
+
+  test("with disks that all share it moves while it writes, and begins anew elsewhere when its host is lost", async () => {
+    const guest = new ClusterGuest("shared", agents);
+    const [asked, to] = others();
+    const [from] = others(asked, to);
+    await guest.allow(["sharedfile"]);
+    await guest.create({ disk_template: "sharedfile", pnode: from.name });
+    await guest.throughout(() => guest.does("migrate", { target_node: to.name }));
+    await guest.untilAlone(to);
+    const written = await (await guest.shell()).run("md5sum </copy");
+    // Its guest goes on, until the fence ends it.
+    await to.stop("SIGKILL");
+    let most = 0;
+    await asked.until("it runs elsewhere", async () => {
+      most = Math.max(most, (await guest.qemus()).length);
+      const { pnode, status } = await guest.now();
+      return status === "running" && pnode !== to.name;
+    });
+    expect(most).toBe(1);
+    expect(await (await guest.shell()).run("head -c 1048576 /dev/vda | md5sum")).toBe(written);
+    await guest.delete();
+  });
+});

@@ -1,0 +1,250 @@
+import { execFileSync } from "node:child_process";
+import { createHash } from "node:crypto";
+import { once } from "node:events";
+import { mkdir, mkdtemp, readdir, readFile, rm, symlink, writeFile } from "node:fs/promises";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+
+import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
+
+import { SystemClock } from "#agent/clock/system-clock.ts";
+import { parseSystem } from "#agent/config/systems.ts";
+import { openDrivers } from "#agent/instances/drivers-of-host.ts";
+import type { SystemSetting } from "#agent/ports/instances.ts";
+import { instanceView } from "#shared/instances/views.ts";
+import {
+  changeInstance,
+  createInstance,
+  deleteInstance,
+  growDisk,
+  reinstallInstance,
+  startInstance,
+  stopInstance,
+  type NewInstance,
+} from "#shared/instances/work.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import { GUEST_MIB, GuestShell, makeGuest, WITHOUT_GUESTS } from "#test/support/guest.ts";
+import { wantInstance } from "#test/support/instances.ts";
+import { LoneHost, SELF } from "#test/support/lone-host.ts";
+import { RecordingLog } from "#test/support/recording-log.ts";
+import { driverSuite } from "#test/suites/instance-drivers.ts";
+
+// Real QEMU, emulated where the machine has no KVM, with a real Linux in it.
+
+const SLOW = { timeout: 120_000, interval: 50 };
+vi.setConfig({ testTimeout: 300_000 });
+
+let folder: string;
+let guest: Awaited<ReturnType<typeof makeGuest>>;
+
+const systemOf = (name: string, more: object = {}): SystemSetting =>
+  parseSystem({ name, ...guest, ...more }, 1) as SystemSetting;
+
+describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", () => {
+  beforeAll(async () => {
+    folder = await mkdtemp(join(tmpdir(), "muster-machines-"));
+    guest = await makeGuest(folder);
+  });
+  afterAll(() => rm(folder, { recursive: true }));
+
+  describe("their driver", () => {
+    driverSuite(async () => {
+      const dataDir = await mkdtemp(join(folder, "host-"));
+      await mkdir(join(dataDir, "instances"));
+      const deps = { clock: new SystemClock(), log: new RecordingLog(), onEnd: () => undefined };
+      const options = { self: SELF, dataDir, systems: [systemOf("small")], local: dataDir, homeMb: 0 };
+      const [driver, next] = [await openDrivers(deps, options), await openDrivers(deps, options)].map(
+        (one) => one.drivers.vm,
+      );
+      if (driver === undefined || next === undefined) throw new Error("there are two");
+      return {
+        driver,
+        reopen: () => next,
+        launch: async (n) => {
+          const home = join(dataDir, `home-${n}`);
+          await mkdir(home);
+          const same = {
+            run: 7,
+            installed: 1,
+            memory: GUEST_MIB,
+            vcpus: 1,
+            nics: [],
+            cards: [],
+            params: {},
+            disks: [],
+          };
+          return {
+            uuid: `vm-${process.pid}-${n}`,
+            name: `vm${n}`,
+            system: "small",
+            home,
+            untilMs: null,
+            ...same,
+          };
+        },
+        [Symbol.asyncDispose]: async () => {
+          for (const uuid of await driver.known()) {
+            await driver.kill(uuid);
+            await driver.remove(uuid);
+          }
+        },
+      };
+    }, SLOW);
+  });
+
+  describe("on a host", () => {
+    const DISK = { uuid: "d-1", name: null, size: 16 };
+    const server = createServer((request, answer) => {
+      fetched.push(request.url ?? "");
+      readFile(join(folder, request.url?.split("?")[0] ?? "")).then(
+        (bytes) => answer.end(bytes),
+        () => answer.writeHead(404).end(),
+      );
+    });
+    const fetched: string[] = [];
+    let host: LoneHost;
+
+    beforeAll(async () => {
+      await writeFile(join(folder, "image.raw"), Buffer.from("as it was shipped".padEnd(8 * 2 ** 20, "\0")));
+      const qemuImg = (...args: string[]) => execFileSync("qemu-img", args, { cwd: folder });
+      qemuImg("convert", "-O", "qcow2", "image.raw", "image.qcow2");
+      qemuImg("create", "-f", "qcow2", "-F", "raw", "-b", "image.raw", "part.qcow2");
+      execFileSync("gzip", ["--keep", "image.raw"], { cwd: folder });
+      await once(server.listen(0, "127.0.0.1"), "listening");
+      const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+      const sum = createHash("sha512")
+        .update(await readFile(join(folder, "image.qcow2")))
+        .digest("hex");
+      const systems = [
+        systemOf("small", { image: `${url}/image.qcow2`, checksum: `SHA512:${sum.toUpperCase()}` }),
+        systemOf("forged", { image: `${url}/image.raw?secret`, checksum: "0".repeat(64) }),
+        systemOf("gone", { image: `${url}/none`, checksum: "1".repeat(64) }),
+        systemOf("part", { image: join(folder, "part.qcow2") }),
+        systemOf("packed", { image: join(folder, "image.raw.gz") }),
+      ];
+      host = await LoneHost.create({ systems, level: 3, patienceMs: SLOW.timeout });
+    });
+    afterAll(async () => {
+      server.close();
+      await host[Symbol.asyncDispose]();
+    });
+
+    const wish = (n: number, more: Partial<NewInstance> = {}): NewInstance =>
+      wantInstance(n, { kind: "vm", system: "small", disk_template: "file", disks: [DISK], ...more });
+    const create = (n: number, more?: Partial<NewInstance>) =>
+      host.order(createInstance(host.scene, wish(n, more), { ignorePolicy: true }));
+    const vm = (n = 1): Instance => host.registry.state.instances.get(`i-${n}`) as Instance;
+    const view = () => instanceView(host.scene, vm());
+    const succeeds = async (work: Parameters<LoneHost["order"]>[0]) =>
+      expect((await host.order(work)).ops).toMatchObject([{ status: "success" }]);
+    const shellOf = async (): Promise<GuestShell> => {
+      const { consoles } = host.instances;
+      const session = await consoles.open(SELF, "i-1", "serial");
+      return GuestShell.at({
+        read: (from) => consoles.read(SELF, session, from),
+        write: (data) => consoles.write(SELF, session, data),
+      });
+    };
+
+    test("a guest gets its image, its name and its keys", async () => {
+      const hvparams = { kernel_args: "told=yes" };
+      expect(await create(1, { params: { ssh_key: "ssh-ed25519 AAAA me" }, hvparams })).toMatchObject({
+        status: "success",
+      });
+      const shell = await shellOf();
+      expect(await shell.run("head -c 17 /dev/vda; echo")).toBe("as it was shipped");
+      expect(await shell.run("cat /proc/cmdline")).toMatch(/ told=yes$/);
+      expect(await shell.run("cat /sys/class/net/eth0/address")).toBe(vm().nics[0]?.mac);
+      const meta = await shell.run(
+        "mkdir /seed; mount -o ro $(findfs LABEL=CIDATA) /seed; cat /seed/meta-data",
+      );
+      expect(JSON.parse(meta)).toMatchObject({
+        "local-hostname": "web1.example.com",
+        "public-keys": ["ssh-ed25519 AAAA me"],
+      });
+    });
+
+    test("it goes on through a restart of the agent, and gets and loses devices while it runs", async () => {
+      await (
+        await shellOf()
+      ).run("echo remembered >/note; printf 'as it was changed' | dd of=/dev/vda conv=fsync 2>/dev/null");
+      await host.stop();
+      await host.begin();
+      const shell = await shellOf();
+      expect(await shell.run("cat /note")).toBe("remembered");
+      const sees = (command: string, wanted: string) =>
+        vi.waitFor(async () => expect((await shell.run(command)).replaceAll(/\s+/g, " ")).toBe(wanted), SLOW);
+      await succeeds(growDisk(host.scene, vm(), 0, 32));
+      await sees("blockdev --getsize64 /dev/vda", String(32 * 2 ** 20));
+      const [{ disks, nics }, mac] = [vm(), "aa:00:00:00:00:02"];
+      const more = {
+        disks: [...disks, { ...DISK, uuid: "d-2" }],
+        nics: nics.flatMap((nic) => [nic, { ...nic, uuid: "n-2", mac }]),
+      };
+      await succeeds(changeInstance(host.scene, vm(), more));
+      await sees("cat /sys/block/vdc/serial; echo; cat /sys/class/net/eth1/address", `d2 ${mac}`);
+      await succeeds(changeInstance(host.scene, vm(), { disks, nics }));
+      await sees("echo /sys/block/* /sys/class/net/e*", "/sys/block/vda /sys/block/vdb /sys/class/net/eth0");
+      expect(await readdir(join(host.root, "disks", "i-1"))).not.toContain("disk-d-2");
+    });
+
+    test("a card that cannot be connected is refused with the reason, and the guest goes on", async () => {
+      const { nics } = vm();
+      const wrong = nics.flatMap((nic) => [nic, { ...nic, uuid: "n-3", mac: null, link: "nosuchbridge" }]);
+      const { ops } = await host.order(changeInstance(host.scene, vm(), { nics: wrong }));
+      expect(JSON.stringify(ops)).toContain("this host has no bridge nosuchbridge");
+      expect(view().status).toBe("running");
+      await succeeds(changeInstance(host.scene, vm(), { nics }));
+    });
+
+    test("no link is followed that is in the place of its console", async () => {
+      const home = join(host.root, "disks", "i-1", "home");
+      const names = await readdir(home);
+      const [vnc = "", monitor = ""] = ["vnc", "monitor"].map((begin) =>
+        names.find((name) => name.startsWith(begin)),
+      );
+      await rm(join(home, vnc));
+      await symlink(monitor, join(home, vnc));
+      await expect(host.instances.consoles.open(SELF, "i-1", "vnc")).rejects.toThrow("open its console");
+    });
+
+    test("one that panics is started again, and one that powers off stays down", async () => {
+      await (await shellOf()).type("echo c >/proc/sysrq-trigger");
+      await vi.waitFor(() => expect(view().report).toMatchObject({ state: "up", end: { code: 1 } }), SLOW);
+      await (await shellOf()).type("poweroff -f");
+      await vi.waitFor(() => expect(view().status).toBe("USER_down"), SLOW);
+      expect(view().report?.end?.why).toBe("its guest has powered off");
+    });
+
+    test("it is stopped by its power button, keeps its disk, and gets its image anew when it is reinstalled", async () => {
+      const begin = async () =>
+        (await readFile(join(host.root, "disks", "i-1", "disk-d-1"))).toString("utf8", 0, 17);
+      await succeeds(startInstance(host.scene, vm()));
+      await succeeds(stopInstance(host.scene, vm()));
+      expect(await readFile(join(host.root, "instances", "i-1", "output.log"), "utf8")).toContain(
+        "the button was pressed",
+      );
+      expect(await begin()).toBe("as it was changed");
+      await succeeds(reinstallInstance(host.scene, vm()));
+      expect(await begin()).toBe("as it was shipped");
+      expect(fetched, "it was fetched once").toEqual(["/image.qcow2"]);
+    });
+
+    test.each<[Partial<NewInstance>, string]>([
+      [{ system: "forged" }, "/image.raw does not have its checksum"],
+      [{ system: "gone" }, "its server answers 404"],
+      [{ system: "part" }, "needs another file"],
+      [{ system: "packed" }, "is packed by gzip"],
+      [{ disks: [{ ...DISK, size: 4 }] }, "needs a first disk of 8 MiB or more"],
+      [{ disks: [], disk_template: "diskless" }, "small needs a disk"],
+      [{ hvparams: { machine_version: "pc-i440fx-99.0" } }, "has no machine pc-i440fx-99.0"],
+      [{ hvparams: { cpu_type: "Abacus" } }, "Abacus"],
+    ])("%j is refused: %s", async (more, reason) => {
+      const { status, ops } = await create(2, more);
+      expect([status, JSON.stringify(ops)]).toEqual(["error", expect.stringContaining(reason)]);
+      await succeeds(deleteInstance(host.scene, vm(2), { graceS: 0 }));
+    });
+  });
+});

@@ -1,0 +1,131 @@
+import { mkdir, mkdtemp, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+
+import { describe, expect } from "vitest";
+
+import { AUTH, formCluster, type AgentProcess } from "#test/support/agents.ts";
+import { makeGuest, WITHOUT_GUESTS } from "#test/support/guest.ts";
+import { ClusterGuest } from "#test/support/machine-cluster.ts";
+
+import type { Bed } from "./bed.ts";
+import { run } from "./commands.ts";
+import { untilAllAlive } from "./expectations.ts";
+import { scenario } from "./scenario.ts";
+
+// A real guest on hosts with a bridge each, and what their network does to it.
+
+const ADDRESS = "10.77.0.200";
+
+function runOn({ network }: Bed, host: number, command: string): Promise<string> {
+  const [program = "", ...args] = network.onHost(host);
+  return run(program, ...args, ...command.split(" "));
+}
+
+/** Three hosts; the guest is on the first, and is asked about at the last. */
+async function begin(bed: Bed, template: "file" | "sharedfile") {
+  const folder = await mkdtemp(join(tmpdir(), "muster-guests-"));
+  await mkdir(join(folder, "shared"));
+  const MUSTER_SYSTEMS = JSON.stringify([{ name: "small", ...(await makeGuest(folder)) }]);
+  for (let host = 1; host <= 3; host += 1) {
+    Object.assign((await bed.add()).env, { MUSTER_SYSTEMS, MUSTER_SHARED_PATH: join(folder, "shared") });
+    await bed.network.bridge(host, "br0");
+  }
+  await Promise.all(bed.agents.map((agent) => agent.start()));
+  await formCluster(bed.agents);
+  const [from, to, asked] = bed.agents as [AgentProcess, AgentProcess, AgentProcess];
+  const guest = new ClusterGuest("guest", bed.agents);
+  guest.asked = asked;
+  await guest.allow([template]);
+  await guest.create({ disk_template: template, pnode: from.name, nics: [{ link: "br0" }] });
+  await (await guest.shell()).run(`ip address add ${ADDRESS}/24 dev eth0; ip link set eth0 up`);
+  const load = await bed.startLoad({ writers: 1, pauseMs: 150 });
+  return {
+    guest,
+    from,
+    to,
+    /** The guest answers at its address, and all hosts take writes. */
+    isReached: async (): Promise<void> => {
+      await untilAllAlive(bed.agents);
+      const ping = () => runOn(bed, 3, `busybox ping -c 1 -W 1 ${ADDRESS}`);
+      await asked.until("the guest answers", async () => (await ping()).includes("1 packets received"));
+      await load.untilMore(10, [from, to]);
+    },
+    [Symbol.asyncDispose]: async (): Promise<void> => {
+      await asked.call("/2/instances/guest", { method: "DELETE", auth: AUTH, body: { shutdown_timeout: 0 } });
+      for (const pid of await guest.qemus()) process.kill(pid, "SIGKILL");
+      await rm(folder, { recursive: true, force: true, maxRetries: 5 });
+    },
+  };
+}
+
+describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", () => {
+  scenario(
+    "the cable is cut during a migration: the guest goes on, and moves with its address later",
+    "short",
+    async (bed) => {
+      await using cast = await begin(bed, "file");
+      const { guest, from, to } = cast;
+      await cast.isReached();
+      const cutOff = async (id: number): Promise<void> => {
+        await bed.network.cut(bed.hosts(to), bed.hosts(...bed.others(to)));
+        expect(await guest.ended(id)).toMatchObject({ status: "error" });
+        await guest.shell();
+        await bed.network.heal();
+        await guest.untilAlone(from);
+        await cast.isReached();
+      };
+      await guest.throughout(async () => {
+        await cutOff(await guest.beginMigration(to, "its memory"));
+        // With so much time it stands still for nearly all of its memory, and QEMU answers nobody.
+        await guest.does("modify", { hvparams: { migration_downtime: 900_000 } });
+        await bed.network.throttle(1, 40);
+        const id = await guest.beginMigration(to, "its memory");
+        const sent = async () => Number(await runOn(bed, 1, "cat /sys/class/net/eth0/statistics/tx_bytes"));
+        const before = await sent();
+        await guest.asked.until(
+          "the last of it is under way",
+          async () => (await sent()) > before + 4 * 2 ** 20,
+        );
+        await bed.network.throttle(1, 1);
+        await cutOff(id);
+        await bed.network.throttle(1, null);
+        await guest.does("modify", {
+          hvparams: { migration_downtime: "default", migration_bandwidth: "default" },
+        });
+        await guest.does("migrate", { target_node: to.name });
+      });
+      await guest.untilAlone(to);
+      await cast.isReached();
+      const hasTaps = async (host: number) => (await runOn(bed, host, "ip tuntap")).includes("muster");
+      await guest.asked.until(
+        "its card is gone where it was",
+        async () => !(await hasTaps(1)) && (await hasTaps(2)),
+      );
+    },
+  );
+
+  for (const fault of ["is cut off", "has an agent that hangs"])
+    scenario(
+      `the host of a guest with shared disks ${fault}: it begins elsewhere, and never runs twice`,
+      "long",
+      async (bed) => {
+        await using cast = await begin(bed, "sharedfile");
+        const { guest, from } = cast;
+        if (fault === "is cut off") await bed.network.cut(bed.hosts(from), bed.hosts(...bed.others(from)));
+        else from.signal("SIGSTOP");
+        let most = 0;
+        await guest.asked.until("it runs elsewhere", async () => {
+          most = Math.max(most, (await guest.qemus()).length);
+          const { pnode, status } = await guest.now();
+          return status === "running" && pnode !== from.name;
+        });
+        expect(most).toBe(1);
+        await bed.network.heal();
+        from.signal("SIGCONT");
+        await (await guest.shell()).run(`ip address add ${ADDRESS}/24 dev eth0; ip link set eth0 up`);
+        await cast.isReached();
+        await guest.untilAlone(await guest.host());
+      },
+    );
+});

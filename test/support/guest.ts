@@ -1,0 +1,120 @@
+import { execFileSync } from "node:child_process";
+import { existsSync } from "node:fs";
+import { copyFile, mkdir, readFile, rm } from "node:fs/promises";
+import { join } from "node:path";
+
+import type { ConsoleOutput } from "#agent/ports/instances.ts";
+
+/** Debian's kernel for clouds, with some of its modules: see .ci/setup. */
+const FOLDER = "/opt/muster-tests/guest";
+const MODULES = [
+  "virtio_pci",
+  "virtio_blk",
+  "virtio_net",
+  "button",
+  "evdev",
+  "vfat",
+  "nls_cp437",
+  "nls_ascii",
+  "pvpanic-mmio",
+];
+/** Longest that an emulated guest may take to boot, or to answer. Milliseconds. */
+const ANSWER_MS_MAX = 120_000;
+
+/** Why no guest can run here; null: one can. */
+export const WITHOUT_GUESTS = existsSync(FOLDER)
+  ? null
+  : "there is no kernel for guests: .ci/setup fetches it";
+/** The least with which it boots. MiB. */
+export const GUEST_MIB = 128;
+
+/** Makes a small Linux in that folder, and answers with what the setting `systems` says of it. */
+export async function makeGuest(
+  folder: string,
+): Promise<{ kernel: string; initrd: string; kernel_args: string }> {
+  const tree = join(folder, "tree");
+  for (const name of ["bin", "dev", "modules", "proc", "sys"])
+    await mkdir(join(tree, name), { recursive: true });
+  await copyFile("/bin/busybox", join(tree, "bin/busybox"));
+  await copyFile(new URL("guest-init.sh", import.meta.url), join(tree, "init"));
+  const ordered = new Set<string>();
+  const add = async (name: string): Promise<void> => {
+    // Some kernels have it built in.
+    const module = await readFile(join(FOLDER, `${name}.ko`), "latin1").catch(() => null);
+    if (module === null) return;
+    for (const needed of /\0depends=([^\0]+)/.exec(module)?.[1]?.split(",") ?? []) await add(needed);
+    ordered.add(name);
+  };
+  for (const name of MODULES) await add(name);
+  for (const [place, name] of [...ordered].entries())
+    await copyFile(join(FOLDER, `${name}.ko`), join(tree, "modules", `${100 + place}.ko`));
+  const initrd = join(folder, "initrd");
+  execFileSync("sh", ["-c", 'chmod +x init && find . | busybox cpio -o -H newc >"$0" 2>/dev/null', initrd], {
+    cwd: tree,
+  });
+  await rm(tree, { recursive: true });
+  // Under load an emulated timer may miss the kernel's test of it.
+  return {
+    kernel: join(FOLDER, "kernel"),
+    initrd,
+    kernel_args: "quiet no_timer_check mitigations=off cryptomgr.notests",
+  };
+}
+
+/** A session at a serial port. */
+export interface Serial {
+  read(from: number): Promise<ConsoleOutput>;
+  write(data: string): Promise<unknown>;
+}
+
+/** The shell of such a guest. */
+export class GuestShell {
+  readonly #serial: Serial;
+  #from = 0;
+  #unread = "";
+  #commands = 0;
+
+  private constructor(serial: Serial) {
+    this.#serial = serial;
+  }
+
+  /** Resolves once it has booted. */
+  static async at(serial: Serial): Promise<GuestShell> {
+    const shell = new GuestShell(serial);
+    // What is typed before that is lost.
+    const knocking = setInterval(() => void shell.type("echo ans''wers").catch(() => undefined), 300);
+    try {
+      await shell.#until(/answers/);
+    } finally {
+      clearInterval(knocking);
+    }
+    return shell;
+  }
+
+  type(line: string): Promise<unknown> {
+    return this.#serial.write(Buffer.from(`${line}\n`).toString("base64"));
+  }
+
+  /** What it prints. */
+  async run(command: string): Promise<string> {
+    this.#commands += 1;
+    const mark = `${process.pid}.${Date.now()}.${this.#commands}`;
+    await this.type(`echo "<${mark}"; ${command}; echo "${mark}>"`);
+    const [, said = ""] = await this.#until(new RegExp(`<${mark}\\n(.*)${mark}>\\n`, "s"));
+    return said.trim();
+  }
+
+  async #until(wanted: RegExp): Promise<RegExpExecArray> {
+    for (const lateMs = performance.now() + ANSWER_MS_MAX; performance.now() < lateMs;) {
+      const { data, next, ended } = await this.#serial.read(this.#from);
+      if (ended !== null) throw new Error(`${ended}, after: ${this.#unread}`);
+      this.#from = next;
+      this.#unread += Buffer.from(data, "base64").toString().replaceAll("\r", "");
+      const found = wanted.exec(this.#unread);
+      if (found === null) continue;
+      this.#unread = "";
+      return found;
+    }
+    throw new Error(`the guest does not print ${wanted}, but: ${this.#unread}`);
+  }
+}

@@ -1,0 +1,107 @@
+import { mkdtemp, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { basename, join } from "node:path";
+
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+
+import { makeGuest, WITHOUT_GUESTS } from "#test/support/guest.ts";
+
+import { SystemdHosts } from "./hosts.ts";
+import { untilAlive } from "./members.ts";
+import { builtPackage } from "./packaged.ts";
+
+// A virtual machine as the package runs it: a unit of systemd with a user of its own, on a bridge that root connects it to. Tests run in order.
+
+const deb = builtPackage();
+const HOSTS = ["h1", "h2"] as const;
+
+/** Has the guest's shell run that, as soon as it listens, and prints the line with the answer. */
+const inGuest = (command: string): string => `
+  rm -f /tmp/said; touch /tmp/said
+  (for _ in $(seq 400); do grep -aq '^said:' /tmp/said && break; echo 'echo said:$(${command})'; sleep 0.3; done) |
+    muster instances console vm >/tmp/said
+  grep -am1 '^said:' /tmp/said`;
+const curl = (path: string, body: object): string =>
+  `curl -sf --unix-socket /run/muster/muster.sock -X PUT -H 'Content-Type: application/json' -d '${JSON.stringify(body)}' http://localhost${path}`;
+const QEMU = "ps -o uid= -C qemu-system-x86";
+
+describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a virtual machine of the package", () => {
+  let hosts: SystemdHosts;
+  beforeAll(async () => {
+    const folder = await mkdtemp(join(tmpdir(), "muster-guest-"));
+    const { kernel, initrd, kernel_args } = await makeGuest(folder);
+    const systems = [{ name: "small", kernel: "/srv/kernel", initrd: "/srv/initrd", kernel_args }];
+    hosts = await SystemdHosts.boot(HOSTS.length);
+    await Promise.all(
+      HOSTS.map(async (host) => {
+        for (const file of [deb, kernel, initrd]) await hosts.put(host, file, "/srv");
+        await hosts.run(
+          host,
+          `mkdir -p /etc/muster; echo '${JSON.stringify({ systems })}' >/etc/muster/muster.json
+           chmod 666 /dev/net/tun # As udev has it on a host that is no container.
+           ip link add br0 up type bridge; ip address add 192.0.2.1/24 dev br0
+           apt-get install -y -o Dpkg::Options::=--force-confold /srv/${basename(deb)}`,
+        );
+      }),
+    );
+    await rm(folder, { recursive: true });
+    const [, joining = ""] = /^sudo (muster join .*)$/m.exec(await hosts.run("h1", "muster up")) ?? [];
+    await hosts.run("h2", joining);
+    await untilAlive(hosts, HOSTS.length);
+  }, 240_000);
+  afterAll(() => hosts?.[Symbol.asyncDispose]());
+
+  test("runs with a user of its own, on a bridge of its host", async () => {
+    expect(await hosts.run("h1", "muster config check")).toContain("the settings can be used");
+    await hosts.run("h1", "muster instances create vm --system small --disk 1G --bridge br0 --on h1");
+    expect(Number(await hosts.run("h1", QEMU))).toBeGreaterThanOrEqual(0x70_00_00_00);
+    const ping =
+      "ip address add 192.0.2.2/24 dev eth0; ip link set eth0 up; ping -c1 192.0.2.1 | grep received";
+    expect(await hosts.run("h2", inGuest(ping))).toContain("1 packets received");
+  });
+
+  test("gets a disk, and moves with it while it runs", async () => {
+    await hosts.run(
+      "h1",
+      `muster jobs wait $(${curl("/2/instances/vm/modify", { disks: [["add", { size: "1G" }]] })})`,
+    );
+    const write =
+      "until [ -b /dev/vdc ]; do sleep 1; done; echo kept >/note; dd if=/note of=/dev/vdc conv=fsync";
+    await hosts.run("h1", inGuest(write));
+    await hosts.run("h1", "muster instances migrate vm");
+    const read =
+      "cat /note; dd if=/dev/vdc iflag=direct count=1 2>&- | head -c 4; ping -c1 192.0.2.1 | grep -c seq=";
+    expect(await hosts.run("h1", inGuest(`ip neigh flush all; ${read}`))).toContain("said:kept kept1");
+    await hosts.run(
+      "h1",
+      `for _ in $(seq 100); do { ${QEMU} || ip tuntap | grep .; } || exit 0; sleep 0.2; done; exit 1`,
+    );
+  });
+
+  test("has a user of its own in a shared folder, too, also when it starts again", async () => {
+    await hosts.run(
+      "h1",
+      `install -d -o muster -g muster /var/lib/muster/shared
+       sed -i 's|^{|{"shared_path": "/var/lib/muster/shared",|' /etc/muster/muster.json
+       systemctl restart muster
+       until ${curl("/2/modify", { ipolicy: { "disk-templates": ["file", "sharedfile"] } })}; do sleep 0.2; done
+       until muster instances create other --system small --disk 1G --disk-template sharedfile --on h1; do
+         ! muster instances show other || exit 1
+       done
+       muster jobs wait $(${curl("/2/instances/other/shutdown", { timeout: 0 })})
+       muster instances start other`,
+    );
+    expect(Number(await hosts.run("h1", QEMU))).toBeGreaterThanOrEqual(0x70_00_00_00);
+    await hosts.run(
+      "h1",
+      `muster jobs wait $(${curl("/2/instances/other/shutdown", { timeout: 0 })}); muster instances delete other`,
+    );
+    expect(await hosts.run("h1", "ls /var/lib/muster/shared")).toBe("");
+  });
+
+  test("is shut down by its power button when its unit is stopped, as by a host that goes down", async () => {
+    await hosts.run("h2", "systemctl stop muster 'muster-instance-*'; journalctl --sync");
+    const said = await hosts.run("h2", "journalctl --output=cat --all --identifier=sh");
+    expect(said).toContain("the button was pressed");
+  });
+});

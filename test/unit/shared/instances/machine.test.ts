@@ -1,0 +1,115 @@
+import { describe, expect, test } from "vitest";
+
+import { allocate } from "#shared/instances/allocation.ts";
+import type { ConnectedCard } from "#shared/instances/cards.ts";
+import { seedFiles } from "#shared/instances/cloud-init.ts";
+import { changesTo, newMachine, type Hypervisor } from "#shared/instances/machine.ts";
+import { meantParameter, parameterFault, parametersOf } from "#shared/model/hypervisor-parameters.ts";
+import type { Network } from "#shared/registry/records/network.ts";
+import { offers, sceneOf, wantInstance, withHosts } from "#test/support/instances.ts";
+
+const WITH_KVM: Hypervisor = {
+  types: ["pc-i440fx-8.0", "pc-i440fx-7.2"],
+  whyEmulated: null,
+  endsAtPanic: true,
+};
+const WITHOUT: Hypervisor = { ...WITH_KVM, whyEmulated: "there is none" };
+const disk = (uuid: string, size = 1) => ({ uuid, size });
+const card = (uuid: string, link = "") => ({ uuid, link, mac: "aa:00:00:00:00:01", model: "e1000" });
+const build = (said: Record<string, string>, on = WITH_KVM, disks = [disk("a"), disk("b")]) =>
+  newMachine({ memory: 128, vcpus: 1, disks, cards: [card("n")] }, parametersOf(said), on);
+
+describe("a new machine", () => {
+  test("has KVM where there is any, unless its owner says otherwise", () => {
+    const all = [build({}), build({}, WITHOUT), build({ kvm_flag: "disabled" })];
+    expect(all.map(({ accelerator }) => accelerator)).toEqual(["kvm", "tcg", "tcg"]);
+    expect(() => build({ kvm_flag: "enabled" }, WITHOUT)).toThrow("it needs KVM, and there is none");
+  });
+
+  test("is of a type with a version, which the next QEMU has, too", () => {
+    expect([build({}).type, build({ machine_version: "pc-i440fx-7.2" }).type]).toEqual(WITH_KVM.types);
+  });
+
+  test("has room for so many devices", () => {
+    const disks = Array.from({ length: 28 }, (_, n) => disk(`d${n}`));
+    expect(build({}, WITH_KVM, disks.slice(1)).disks.at(-1)?.slot).toBe(30);
+    expect(() => build({}, WITH_KVM, disks)).toThrow("room for 28 disks and cards");
+  });
+
+  test("comes to a host with KVM, though another one has more room", () => {
+    const systems = [{ name: "web", kind: "vm" as const }];
+    const slow = offers({ systems: [{ name: "web", kind: "vm", emulated: true }] }, { memory: 65_536 });
+    const hostFor = (hosts: Parameters<typeof sceneOf>[1], hvparams = {}) => {
+      const guest = {
+        ...wantInstance(1, { kind: "vm", hvparams }),
+        nics: [],
+        diskTemplate: "diskless",
+      } as const;
+      const [found] = allocate(sceneOf(withHosts(hosts.length), hosts), [{ ...guest, nics: [] }]);
+      return found?.host === null ? found.reasons.join() : found?.host.peer;
+    };
+    expect([hostFor([slow, offers({ systems })]), hostFor([slow])]).toEqual(["peer-2", "peer-1"]);
+    expect(hostFor([slow], { kvm_flag: "enabled" })).toContain("has no KVM");
+  });
+});
+
+test("devices that stay keep their places on the bus, and a card that leads elsewhere is a new one", () => {
+  const wanted = { disks: [disk("c"), disk("b", 5)], cards: [card("n", "bridged br0")] };
+  expect(changesTo(build({}), wanted)).toEqual({
+    removed: { disks: [{ ...disk("a"), slot: 4 }], cards: [{ ...card("n"), slot: 3 }] },
+    added: { disks: [{ ...disk("c"), slot: 4 }], cards: [{ ...card("n", "bridged br0"), slot: 3 }] },
+    grown: [{ ...disk("b", 5), slot: 5 }],
+  });
+});
+
+test.each([
+  [{ cpu_typ: "host" }, "Unknown parameter 'cpu_typ'; did you mean cpu_type?"],
+  [{ kvm_extra: "-drive file=/etc/shadow" }, "Unknown parameter 'kvm_extra'"],
+  [{ constructor: "x" }, "Unknown parameter 'constructor'"],
+  [{ cpu_type: "host,+vmx" }, "must be a name"],
+  [{ cdrom_image_path: "/etc/shadow" }, "files of a host"],
+  [{ kernel_args: "a\nb" }, "one line"],
+])("hvparams %j are refused", (given, reason) => {
+  expect(parameterFault(given)).toContain(reason);
+  expect(parametersOf(given), "and count for nothing where they are in the registry").toEqual(parametersOf());
+});
+
+test("flags and choices are read in any letter case; names and arguments stay as they are", () => {
+  const said = { use_localtime: "True", nic_type: " E1000", cpu_type: "EPYC", kernel_args: "A=B" };
+  expect(Object.entries(said).map(([name, text]) => meantParameter(name, text))).toEqual([
+    "true",
+    "e1000",
+    "EPYC",
+    "A=B",
+  ]);
+});
+
+test("cloud-init is told fixed addresses where there is a bridge, and one way out", () => {
+  const network = { subnet: "192.0.2.0/24", gateway: "192.0.2.1" } as Network;
+  const on = (link: string, n: number) =>
+    ({ link, network, ip: `192.0.2.${n}`, mac: `m${n}` }) as ConnectedCard;
+  const params = { dns: "192.0.2.53, 192.0.2.54", ssh_key: "ssh-ed25519 A a: b\r\n\r\nssh-rsa B\r\n" };
+  const files = seedFiles({
+    uuid: "u",
+    name: "vm",
+    installed: 7,
+    params,
+    cards: [on("", 5), on("br0", 6), on("br1", 7)],
+  });
+  expect(JSON.parse(files["meta-data"] ?? "")).toEqual({
+    "instance-id": "u-7",
+    "local-hostname": "vm",
+    "public-keys": ["ssh-ed25519 A a: b", "ssh-rsa B"],
+  });
+  const nameservers = { addresses: ["192.0.2.53", "192.0.2.54"] };
+  expect(JSON.parse(files["network-config"] ?? "").ethernets).toEqual({
+    eth0: { match: { macaddress: "m5" }, dhcp4: true },
+    eth1: {
+      match: { macaddress: "m6" },
+      addresses: ["192.0.2.6/24"],
+      routes: [{ to: "0.0.0.0/0", via: "192.0.2.1" }],
+      nameservers,
+    },
+    eth2: { match: { macaddress: "m7" }, addresses: ["192.0.2.7/24"], nameservers },
+  });
+});

@@ -1,0 +1,81 @@
+import { expect, test } from "vitest";
+
+import { fateOf } from "#shared/instances/migration.ts";
+import { Prng } from "#shared/lib/prng.ts";
+import type { Command } from "#shared/registry/commands.ts";
+import { hostLoads } from "#shared/registry/queries/instances.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import { wantInstance, withHosts } from "#test/support/instances.ts";
+
+const uuid = "i-1";
+const [FROM, TO] = ["peer-1", "peer-2"];
+
+/** A machine is on its way. */
+function begin() {
+  const log = withHosts(3, { level: 3 });
+  log.must({ type: "instance.create", ...wantInstance(1, { kind: "vm" }), nics: [], host: FROM });
+  log.must({ type: "instance.migrate", uuid, to: TO });
+  const now = () => log.state.instances.get(uuid);
+  const { index } = log.state;
+  const { term } = now() as Instance;
+  /** As the two hosts see it that have the log so far. */
+  const fates = (instance = now(), applied = log.state.index) => [
+    fateOf({ side: "source", index, term }, instance, { self: FROM, applied }),
+    fateOf({ side: "destination", index, term }, instance, { self: TO, applied }),
+  ];
+  return { log, now, index, fates };
+}
+
+test("it counts for both hosts, and neither decides anything, until the log does", () => {
+  const { log, fates, index } = begin();
+  expect([FROM, TO].map((peer) => hostLoads(log.state).get(peer)?.memory)).toEqual([128, 128]);
+  expect(fates()).toEqual(["open", "open"]);
+  log.must({ type: "instance.migrated", uuid, migration: index });
+  expect(log.apply({ type: "instance.stays", uuid, migration: index }).result?.ok).toBe(false);
+  expect(fates()).toEqual(["ends", "runs"]);
+  expect(hostLoads(log.state).has(FROM)).toBe(false);
+});
+
+test("a host that has less of the log after a restart takes that for no end", () => {
+  const { now, fates, index } = begin();
+  const { migration: _, ...before } = now() as Instance;
+  expect(fates(before, index - 1)).toEqual(["open", "open"]);
+});
+
+test("whatever follows, and however late each host hears of it, at most one lets that memory run (seeds 1 to 300)", () => {
+  const ends = new Set<string>();
+  for (let seed = 1; seed <= 300; seed += 1) {
+    const prng = new Prng(seed);
+    const { log, now, index, fates } = begin();
+    const runners = new Set<number>();
+    for (let step = 0; step < 12; step += 1) {
+      const { term = 0, migration } = now() ?? {};
+      const peer = prng.pick([FROM, TO]);
+      log.apply(
+        prng.pick<Command>([
+          { type: "instance.migrated", uuid, migration: prng.pick([index, migration?.index ?? 0]) },
+          { type: "instance.stays", uuid, migration: index },
+          { type: "instance.migrate", uuid, to: peer },
+          { type: "instance.release", uuid, next: peer },
+          { type: "instance.released", uuid, term },
+          { type: prng.pick(["instance.stop", "instance.start", "instance.restart"] as const), uuid },
+        ]),
+      );
+      for (const [side, fate] of fates().entries()) if (fate === "runs") runners.add(side);
+    }
+    expect([seed, runners.size < 2]).toEqual([seed, true]);
+    ends.add([...runners].join());
+  }
+  expect([...ends].toSorted(), "each of them has, and none").toEqual(["", "0", "1"]);
+});
+
+test("before all members know machines there are none", () => {
+  const log = withHosts(1);
+  const create = {
+    type: "instance.create",
+    ...wantInstance(1, { kind: "vm" }),
+    nics: [],
+    host: FROM,
+  } satisfies Command;
+  expect(log.apply(create).result?.ok).toBe(false);
+});
