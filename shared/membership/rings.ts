@@ -18,19 +18,18 @@ export class Rings {
     const own = this.#placesOf(peer);
     const nearest: MemberId[] = [];
     const distances = Array.from({ length: 2 * RINGS }, () => Infinity);
+    const consider = (other: MemberId, at: number, distance: number): void => {
+      if (distance >= (distances[at] ?? 0)) return;
+      distances[at] = distance;
+      nearest[at] = other;
+    };
     for (const other of among) {
       if (other === peer) continue;
       const places = this.#placesOf(other);
       for (let ring = 0; ring < RINGS; ring += 1) {
         const ahead = ((places[ring] ?? 0) - (own[ring] ?? 0)) >>> 0;
-        for (const [at, distance] of [
-          [ring, ahead],
-          [RINGS + ring, -ahead >>> 0],
-        ] as const) {
-          if (distance >= (distances[at] ?? 0)) continue;
-          distances[at] = distance;
-          nearest[at] = other;
-        }
+        consider(other, ring, ahead);
+        consider(other, RINGS + ring, -ahead >>> 0);
       }
     }
     return nearest;

@@ -70,13 +70,8 @@ export function decodeCommand(data: string, level: number): Decoded {
   if (!validator.Check(command)) {
     return { kind: "bad_command", envelope, bad: firstError(validator, command, "command") };
   }
-  const [early] = laterValuesOf(command).filter(([, since]) => since > level);
-  if (early !== undefined) {
-    const bad = { field: "command", rule: `must not have ${early[0]} before level ${early[1]}` };
-    return { kind: "bad_command", envelope, bad };
-  }
-  const inner = badInner(command, level);
-  if (inner !== null) return { kind: "bad_command", envelope, bad: inner };
+  const bad = earlyValue(command, level, "command") ?? badInner(command, level);
+  if (bad !== null) return { kind: "bad_command", envelope, bad };
   if (command.type === "level.raise" && command.to > LEVEL_KNOWN) {
     return { kind: "unknown", envelope, name: `the step to level ${command.to}` };
   }
@@ -100,8 +95,15 @@ function badInner(job: Command, level: number): BadField | null {
       return { field: root, rule: "must be one that jobs may have" };
     const validator = validatorOf(command.type, rule);
     if (!validator.Check(command)) return firstError(validator, command, root);
+    const early = earlyValue(command, level, root);
+    if (early !== null) return early;
   }
   return null;
+}
+
+function earlyValue(command: Command, level: number, field: string): BadField | null {
+  const early = laterValuesOf(command).find(([, since]) => since > level);
+  return early === undefined ? null : { field, rule: `must not have ${early[0]} before level ${early[1]}` };
 }
 
 /** Fields that came later than the command and that this command has, with their levels. */

@@ -184,7 +184,7 @@ export function randomConfiguring(prng: Prng): Command {
     ...(prng.chance(0.3) && { off: prng.chance(0.5) }),
   };
   return prng.pick<() => Command>([
-    () => ({ type: "replicaset.create", uuid, nodes }),
+    () => ({ type: "replicaset.create", uuid, nodes: n === 1 ? [] : nodes }),
     () => ({ type: "replicaset.create", uuid, nodes: [{ uuid: node, master: true }] }),
     () => ({ type: "replicaset.update", uuid, nodes }),
     () => ({

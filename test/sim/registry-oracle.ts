@@ -850,6 +850,8 @@ export class RegistryOracle {
         const commands = command.ops.flatMap(({ steps }) =>
           steps.flatMap((step) => (step.do === "commands" ? (step.commands as Command[]) : [])),
         );
+        if (this.level < 3 && commands.some((one) => "kind" in one && one.kind === "vm"))
+          return no("bad_request");
         this.jobIds += 1;
         const id = this.jobIds;
         this.jobs = [...this.jobs, { id, error: this.#together(commands) }];
@@ -1182,7 +1184,8 @@ export class RegistryOracle {
       case "instance.delete": {
         const holder = known.host ?? (known.free ? null : known.former);
         if (command.force !== true && this.hosts.some(({ peer }) => peer === holder)) {
-          const stays = known.host === null && !known.leaves ? goesTo(holder ?? "") : {};
+          if (known.leaves) return say();
+          const stays = known.host === null ? goesTo(holder ?? "") : {};
           return becomes({ ...stays, wanted: "down", leaves: true });
         }
         this.guests = others;

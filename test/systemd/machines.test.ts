@@ -71,7 +71,9 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a virtual machine of the
     await hosts.run("h1", "muster instances migrate vm");
     const read =
       "cat /note; dd if=/dev/vdc iflag=direct count=1 2>&- | head -c 4; ping -c1 192.0.2.1 | grep -c seq=";
-    expect(await hosts.run("h1", inGuest(`ip neigh flush all; ${read}`))).toContain("said:kept kept1");
+    expect(await hosts.run("h1", inGuest(`ip neigh flush all >/dev/null; ${read}`))).toContain(
+      "said:kept kept1",
+    );
     await hosts.run(
       "h1",
       `for _ in $(seq 100); do { ${QEMU} || ip tuntap | grep .; } || exit 0; sleep 0.2; done; exit 1`,

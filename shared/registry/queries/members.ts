@@ -1,11 +1,22 @@
 import type { MemberId } from "#shared/lib/ids.ts";
-import { looksLike } from "#shared/lib/same-name.ts";
+import { isCalledLike } from "#shared/lib/same-name.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** All members, oldest first. */
 export function membersByUid(state: Readonly<RegistryState>): Member[] {
   return [...state.members.values()].toSorted((a, b) => a.uid - b.uid);
+}
+
+/** The oldest of those of which that is true. Each member asks this of each join: nothing is sorted. */
+export function oldestMember(
+  state: Readonly<RegistryState>,
+  is: (member: Member) => boolean,
+): Member | undefined {
+  let oldest: Member | undefined;
+  for (const member of state.members.values())
+    if (member.uid < (oldest?.uid ?? Infinity) && is(member)) oldest = member;
+  return oldest;
 }
 
 /** What people call a peer's host; its id where the registry does not know it (yet, or any more). */
@@ -18,7 +29,8 @@ export function namesake(
   state: Readonly<RegistryState>,
   { peer, name }: Pick<Member, "peer" | "name">,
 ): Member | undefined {
-  return membersByUid(state).find((other) => other.peer !== peer && looksLike(other.name, name));
+  const isSame = isCalledLike(name);
+  return oldestMember(state, (other) => other.peer !== peer && isSame(other));
 }
 
 /**

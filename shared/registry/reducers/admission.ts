@@ -1,10 +1,10 @@
 import { Type, type Static, type TObject } from "typebox";
 
-import { looksLike } from "#shared/lib/same-name.ts";
+import { isCalledLike } from "#shared/lib/same-name.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import { levelOfVersion, versionOfLevel } from "#shared/registry/level.ts";
 import { MEMBERS_MAX, REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";
-import { membersByUid } from "#shared/registry/queries/members.ts";
+import { membersByUid, oldestMember } from "#shared/registry/queries/members.ts";
 import { isSameRack, rackIds, spellingInUse } from "#shared/registry/queries/racks.ts";
 import { NewMember, type Member } from "#shared/registry/records/member.ts";
 import { refuse, type Refused } from "#shared/registry/reducers/outcome.ts";
@@ -82,9 +82,9 @@ function tooOld({ level }: Readonly<RegistryState>, { software_version }: NewMem
 
 /** Why a host cannot join as one more member. */
 function noRoom(state: Readonly<RegistryState>, member: NewMember): Refused | null {
-  const failed = membersByUid(state).filter(({ failedAt }) => failedAt !== null);
-  if (failed.length > 0 && state.cluster?.settings.repairPolicy !== "open") {
-    return repairRequired(failed, member);
+  const hasFailed = ({ failedAt }: Member): boolean => failedAt !== null;
+  if (state.cluster?.settings.repairPolicy !== "open" && oldestMember(state, hasFailed) !== undefined) {
+    return repairRequired(membersByUid(state).filter(hasFailed), member);
   }
   if (state.members.size < MEMBERS_MAX) return null;
   return refuse("limit_reached", { what: "members", limit: MEMBERS_MAX });
@@ -136,10 +136,10 @@ export function twinOf(
   { peer, name, uuid }: NewMember,
   replaced: Member | null,
 ): Member | undefined {
-  const isSame =
-    state.level < 2 ? (other: string): boolean => other === name : (other: string) => looksLike(other, name);
-  return membersByUid(state).find(
-    (other) => other.peer !== peer && other !== replaced && (isSame(other.name) || other.uuid === uuid),
+  const isSame = state.level < 2 ? (other: Member): boolean => other.name === name : isCalledLike(name);
+  return oldestMember(
+    state,
+    (other) => other.peer !== peer && other !== replaced && (isSame(other) || other.uuid === uuid),
   );
 }
 
@@ -151,15 +151,15 @@ export function sharedSettings(
   state: Readonly<RegistryState>,
   { peer, use_internal_ipv6: ipv6, socket_directory: folder }: NewMember,
 ): { readonly ok: true; readonly inherited: Pick<NewMember, "use_internal_ipv6"> } | Refused {
-  const others = membersByUid(state).filter((other) => other.peer !== peer);
-  const folders = others.flatMap(({ socket_directory }) => socket_directory ?? []);
-  const expected = folders[0] ?? folder;
+  const oldest = oldestMember(state, (other) => other.peer !== peer);
+  const telling = oldestMember(state, (other) => other.peer !== peer && other.socket_directory !== undefined);
+  const expected = telling?.socket_directory ?? folder;
   if (folder !== undefined && expected !== undefined && folder !== expected) {
     return refuse("socket_directory_mismatch", { expected, actual: folder });
   }
-  const shared = others[0]?.use_internal_ipv6 ?? false;
+  const shared = oldest?.use_internal_ipv6 ?? false;
   if (ipv6 === undefined) return { ok: true, inherited: shared ? { use_internal_ipv6: true } : {} };
-  if (others.length === 0 || ipv6 === shared) return { ok: true, inherited: {} };
+  if (oldest === undefined || ipv6 === shared) return { ok: true, inherited: {} };
   return refuse("node_config_mismatch", {
     setting: "use_internal_ipv6",
     expected: String(shared),

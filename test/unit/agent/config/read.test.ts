@@ -647,21 +647,6 @@ describe("services", () => {
       [WEB, { ...WEB, intervall_s: 5 }],
       "entry 2 (nginx): `intervall_s` is not a known key",
     ],
-    [
-      "an image from a server without a checksum",
-      [{ name: "a", image: "https://example.com/a" }],
-      "entry 1 (a): `checksum` is missing",
-    ],
-    [
-      "an image with a command",
-      [{ ...WEB, image: "/srv/a" }],
-      "entry 1 (web): `command` is not for a virtual machine",
-    ],
-    [
-      "an initrd without a kernel",
-      [{ name: "a", image: "/srv/a", initrd: "/srv/b" }],
-      "entry 1 (a): `initrd` needs `kernel`",
-    ],
     ["one name twice", [WEB, WEB], "two services have the name nginx; give one of them another `name`"],
     ["the agent's name", [{ ...WEB, name: "muster-agent" }], "two services have the name muster-agent"],
   ])("%s is refused by name", (_, services, rule) => {

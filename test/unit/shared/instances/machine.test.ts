@@ -43,9 +43,9 @@ describe("a new machine", () => {
       const guest = {
         ...wantInstance(1, { kind: "vm", hvparams }),
         nics: [],
-        diskTemplate: "diskless",
-      } as const;
-      const [found] = allocate(sceneOf(withHosts(hosts.length), hosts), [{ ...guest, nics: [] }]);
+        diskTemplate: "diskless" as const,
+      };
+      const [found] = allocate(sceneOf(withHosts(hosts.length), hosts), [guest], { ignorePolicy: true });
       return found?.host === null ? found.reasons.join() : found?.host.peer;
     };
     expect([hostFor([slow, offers({ systems })]), hostFor([slow])]).toEqual(["peer-2", "peer-1"]);
