@@ -1,7 +1,7 @@
 import type { HostWork } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { reviewMarks } from "#shared/registry/fingerprint.ts";
+import { reviewOf } from "#shared/registry/fingerprint.ts";
 
 /** Longest that this host takes to catch up. Milliseconds. */
 const CATCH_UP_MS_MAX = 30_000;
@@ -17,13 +17,14 @@ export function checkCopy({ registry }: { readonly registry: Registry }): HostWo
     name: "registry.check",
     carryOut: async ({ signal }) => {
       const index = await registry.readBarrier({ timeoutMs: CATCH_UP_MS_MAX, signal });
-      for (let from = 0, isFirst = true; isFirst || from > 0; isFirst = false) {
-        const { next, differs } = reviewMarks(registry.state, from, RECORDS_AT_ONCE);
+      let checked = 0;
+      for (const differs of reviewOf(registry.state)) {
         if (differs !== null) {
           const reason = `its record ${differs} is not what was written; it is fetched from the others`;
           throw new AppError("peer_refused", { peer: "this copy of the registry", reason });
         }
-        from = next;
+        checked += 1;
+        if (checked % RECORDS_AT_ONCE > 0) continue;
         await new Promise((resolve) => setImmediate(resolve));
         signal.throwIfAborted();
       }

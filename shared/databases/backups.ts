@@ -112,7 +112,7 @@ export function unfitFor(
 }
 
 /** As Redis writes it, too; null: not set, or something else. */
-function bytesIn(value: unknown): number | null {
+export function bytesIn(value: unknown): number | null {
   if (typeof value === "number") return value;
   const [, number, unit = ""] = (typeof value === "string" && /^(\d+)([a-z]*)$/i.exec(value)) || [];
   const factor = UNITS[unit.toLowerCase()];

@@ -14,6 +14,7 @@ import type { HostsStep } from "#shared/registry/records/job.ts";
 import { SealedLogin, type RegisteredNode } from "#shared/registry/records/node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { bytesIn } from "./backups.ts";
 import type { Place } from "./seats.ts";
 
 // How a replica set comes to be that somebody asked for by its name: which hosts get its databases, and what they are told.
@@ -150,7 +151,7 @@ export function scaleSteps(
   const [same = 0] = ports;
   const own = ports.size === 1 ? same : portFor(scene, OWN_PORTS);
   if (own === null) return refused(what, "no port is free");
-  const memory = Number(first?.node.cfg[ENGINES[engine].memory.option]) || null;
+  const memory = bytesIn(first?.node.cfg[ENGINES[engine].memory.option]) || null;
   const wish = { replicaset, name, engine, promise, memory, port: set.port ?? null };
   const found = hostsFor(scene, {
     ...wish,
@@ -272,7 +273,7 @@ export function whyOverbooked(scene: Scene, peer: MemberId, more: number): strin
 /** What a database with these options may take for its data. Bytes; null: no limit. */
 export function memoryOf(cfg: RegisteredNode["cfg"], engine: EngineKind): number | null {
   const { option, usual } = ENGINES[engine].memory;
-  return Number(cfg[option]) || usual;
+  return bytesIn(cfg[option]) || usual;
 }
 
 /** As far apart as can be: in other racks first, then where there are the fewest databases, then where most memory is free. */

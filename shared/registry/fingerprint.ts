@@ -66,23 +66,16 @@ export function* everyRecord(state: Readonly<RegistryState>): Generator<Touched>
 }
 
 /**
- * Looks again at up to `count` records, from place `from` on, whether they still are what their marks say; memory that was
- * changed behind the reducers' back shows here. Answers with the place to go on from and the first record that differs.
+ * Looks again at one record after the other, whether it still is what its mark says; memory that was changed behind the reducers' back shows here. Yields
+ * the key of one that differs, else null. The state may change between two steps; it ends after as many as there were records.
  */
-export function reviewMarks(
-  state: Readonly<RegistryState>,
-  from: number,
-  count: number,
-): { readonly next: number; readonly differs: string | null } {
-  const keys = state.fingerprint.marks.keys().drop(from).take(count);
-  let seen = 0;
-  for (const key of keys) {
-    seen += 1;
+export function* reviewOf(state: Readonly<RegistryState>): Generator<string | null, void> {
+  const { marks } = state.fingerprint;
+  for (const key of marks.keys().take(marks.size)) {
     const slash = key.indexOf("/");
     const mark = markOf(state, key.slice(0, slash) as Topic, key.slice(slash + 1));
-    if (mark !== state.fingerprint.marks.get(key)) return { next: from + seen, differs: key };
+    yield (mark ?? undefined) === state.fingerprint.marks.get(key) ? null : key;
   }
-  return { next: seen < count ? 0 : from + seen, differs: null };
 }
 
 /** Null when there is no such record. */

@@ -5,7 +5,8 @@ import type { Transport, Wire } from "#agent/ports/transport.ts";
 import { METHOD, admit, check, toWire, type StatePoint } from "#agent/registry/protocol/wire.ts";
 import type { StateMachine } from "#agent/registry/state/apply.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { reviewMarks } from "#shared/registry/fingerprint.ts";
+import { reviewOf } from "#shared/registry/fingerprint.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
 
 /** How often this agent compares its state with another member's, so that a difference is found within a minute. Milliseconds. */
 const COMPARE_MS = 20_000;
@@ -14,6 +15,8 @@ const RETRY_MS = 2000;
 /** How often a part of the own records is checked, and in how many parts all of them are. */
 const REVIEW_MS = 1000;
 const REVIEW_PARTS = 40;
+/** So many records take a millisecond or two. */
+const REVIEW_SLICE = 200;
 /** Indexes that one comparison offers. Under load the other member has seldom applied exactly the newest. */
 const POINTS_MAX = 8;
 /** Members that are asked when two differ. */
@@ -41,7 +44,10 @@ export class StateGuard {
   readonly #stopped = new AbortController();
   #compareAtMs: number;
   #reviewAtMs = 0;
-  #reviewed = 0;
+  #review: { readonly state: Readonly<RegistryState>; readonly steps: ReturnType<typeof reviewOf> } | null =
+    null;
+  /** Records that are still due in this part. */
+  #unreviewed = 0;
   #busy: Promise<void> | null = null;
 
   constructor(deps: Deps) {
@@ -56,7 +62,8 @@ export class StateGuard {
     if (this.#busy !== null || this.#stopped.signal.aborted) return;
     if (now >= this.#reviewAtMs) {
       this.#reviewAtMs = now + REVIEW_MS;
-      this.#review();
+      this.#unreviewed = Math.ceil((this.#deps.machine.state.fingerprint.marks.size + 1) / REVIEW_PARTS);
+      this.#reviewSome();
     }
     if (now < this.#compareAtMs) return;
     this.#compareAtMs = now + COMPARE_MS;
@@ -91,14 +98,20 @@ export class StateGuard {
     await this.#busy;
   }
 
-  #review(): void {
-    const { machine } = this.#deps;
-    if (machine.halted !== null) return;
-    const all = machine.state.fingerprint.marks.size;
-    const { next, differs } = reviewMarks(machine.state, this.#reviewed, Math.ceil(all / REVIEW_PARTS));
-    this.#reviewed = next;
-    if (differs === null) return;
-    this.#quarantine(`the record ${differs} is not what was written`);
+  /** A slice of the part that is due: requests are answered between two of them. */
+  #reviewSome(): void {
+    const { machine, clock } = this.#deps;
+    if (machine.halted !== null || this.#stopped.signal.aborted) return;
+    const { state } = machine;
+    if (this.#review?.state !== state) this.#review = { state, steps: reviewOf(state) };
+    const { steps } = this.#review;
+    for (let slice = REVIEW_SLICE; slice > 0 && this.#unreviewed > 0; slice -= 1) {
+      this.#unreviewed -= 1;
+      const { done, value: differs } = steps.next();
+      if (done === true) [this.#review, this.#unreviewed] = [null, 0];
+      else if (differs !== null) return this.#quarantine(`the record ${differs} is not what was written`);
+    }
+    if (this.#unreviewed > 0) void clock.sleep(1).then(() => this.#reviewSome());
   }
 
   #quarantine(why: string): void {

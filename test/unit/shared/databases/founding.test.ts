@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { foundSteps, HOST, type SetWish } from "#shared/databases/founding.ts";
+import { foundSteps, HOST, memoryOf, type SetWish } from "#shared/databases/founding.ts";
 import { jobCommand } from "#shared/jobs/wish.ts";
 import { databaseWish } from "#shared/databases/founding-orders.ts";
 import { offers, sceneOf, withHosts } from "#test/support/instances.ts";
@@ -105,4 +105,12 @@ test("those that are made at the same time are spread over the hosts", () => {
     return placesIn(plan);
   });
   expect(places).toEqual([["peer-1"], ["peer-2"]]);
+});
+
+test("a limit counts that is written as Redis writes it", () => {
+  expect(["24mb", "1G", 512].map((maxmemory) => memoryOf({ maxmemory }, "redis"))).toEqual([
+    24 * 2 ** 20,
+    1e9,
+    512,
+  ]);
 });

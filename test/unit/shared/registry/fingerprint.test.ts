@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 
 import { Prng } from "#shared/lib/prng.ts";
-import { markAll, reviewMarks, stateHash } from "#shared/registry/fingerprint.ts";
+import { markAll, reviewOf, stateHash } from "#shared/registry/fingerprint.ts";
 import type { ClusterInfo } from "#shared/registry/records/cluster.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
 import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
@@ -88,17 +88,14 @@ describe("the hash of a state", () => {
 });
 
 describe("a review of the records", () => {
-  test("goes round all of them, in pieces", () => {
-    const { state } = made();
-    let place = 0;
-    let pieces = 0;
-    do {
-      const { next, differs } = reviewMarks(state, place, 2);
-      expect(differs).toBeNull();
-      place = next;
-      pieces += 1;
-    } while (place !== 0);
-    expect(pieces).toBe(Math.floor(state.fingerprint.marks.size / 2) + 1);
+  test("goes round all of them once, while they change", () => {
+    const log = made();
+    const { size } = log.state.fingerprint.marks;
+    const found = reviewOf(log.state).map((differs, step) => {
+      log.must({ type: "zone.create", name: `meanwhile ${step}` });
+      return differs;
+    });
+    expect([...found]).toEqual(Array.from({ length: size }, () => null));
   });
 
   test.each<[string, string, (log: RegistryLog) => void]>([
@@ -115,6 +112,6 @@ describe("a review of the records", () => {
   ])("finds %s", (_what, key, damage) => {
     const log = made();
     damage(log);
-    expect(reviewMarks(log.state, 0, 1000).differs).toBe(key);
+    expect(reviewOf(log.state).find((differs) => differs !== null)).toBe(key);
   });
 });
