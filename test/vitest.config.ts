@@ -42,6 +42,8 @@ const inPairs = { maxWorkers: 2, sequence: { groupOrder: 1 } };
 const ALONE = ["disk", "engines", "install", "neighbours"].map((name) => `test/e2e/${name}.test.ts`);
 /** Files one after the other in a process, which loads the source once: half the time. What a test changes of the process, it puts back. */
 const shared = { isolate: false, hookTimeout: 60 * SECONDS };
+/** Emulated guests take a core each: they keep each other company. */
+const MACHINES = ["test/engines/machines.test.ts", "test/e2e/machines.test.ts"];
 const CLUSTER = "test/e2e/cluster.test.ts";
 
 /** `npm run test:all` runs all of these; `npm test`, a newcomer's, needs nothing but Node: it leaves out programs, mesh, engines and e2e, and simulates fewer seeds. */
@@ -91,6 +93,7 @@ export default defineConfig({
           ...inPairs,
           name: "engines",
           include: ["test/engines/**/*.test.ts"],
+          exclude: MACHINES,
           testTimeout: 60 * SECONDS,
           hookTimeout: 60 * SECONDS,
         },
@@ -113,10 +116,13 @@ export default defineConfig({
           ...inPairs,
           name: "e2e",
           include: ["test/e2e/**/*.test.ts"],
-          exclude: [CLUSTER, ...ALONE],
+          exclude: [CLUSTER, ...ALONE, ...MACHINES],
         },
       },
       { test: { ...agents, name: "e2e-alone", include: ALONE, fileParallelism: false } },
+      {
+        test: { ...agents, ...inPairs, name: "e2e-machines", include: MACHINES, sequence: { groupOrder: 2 } },
+      },
       ...(process.argv.includes("netns") ? [netns] : []),
       ...(process.argv.includes("systemd") ? [systemd] : []),
     ],

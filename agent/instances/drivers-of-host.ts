@@ -80,7 +80,8 @@ export async function openDrivers(deps: Deps, options: Options): Promise<Drivers
   const timed = <D extends Driver>(one: D): D =>
     timedCalls(one, clock, ({ call, ...how }) => timings?.called(one.kind, call, how));
   return {
-    drivers: { process: timed(runner), vm: timed(machines), fake: timed(new FakeDriver()) },
+    // Whoever asks all of them comes to machines first: their runner knows only half of them.
+    drivers: { vm: timed(machines), process: timed(runner), fake: timed(new FakeDriver()) },
     systems: systems.flatMap(({ name, kind }) => {
       if (!INSTANCE_KINDS[kind].isMachine) return { name, kind };
       if (typeof hypervisor === "string") return [];

@@ -26,8 +26,11 @@ import {
   INSTANCES_QUOTED_MAX,
   type HostInstances,
   type InstanceExport,
+  type InstanceKind,
 } from "#shared/model/instances.ts";
 import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
+import { KnownKind } from "#shared/registry/records/instance.ts";
+import { laterValues } from "#shared/registry/reducers/later-values.ts";
 import { MeshConsoles } from "./consoles.ts";
 import { DiskWatch, disksOf } from "./disk-watch.ts";
 import type { Drivers } from "./drivers/driver.ts";
@@ -200,6 +203,8 @@ export class Instances implements LocalInstances, AsyncDisposable {
         else for (const { id } of changes) this.#look(id);
       }),
     );
+    if (this.#offer.systems.length > 0)
+      this.#stack.use(registry.watch(["cluster"], () => this.#changes.add()));
     this.#leftovers = await this.#storage.arriving();
     const known = await Promise.all(
       [...Object.values(this.#drivers), this.#storage].map((one) => one.known()),
@@ -219,6 +224,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
     });
     return {
       ...this.#offer,
+      systems: this.#offer.systems.filter(({ kind }) => this.#mayOffer(kind)),
       used: this.#used,
       ...(this.#room === null ? {} : { room: this.#room }),
       output: this.#output,
@@ -271,6 +277,12 @@ export class Instances implements LocalInstances, AsyncDisposable {
     this.#changes[Symbol.dispose]();
     await Promise.all([...this.#keepers.values()].map((keeper) => keeper[Symbol.asyncDispose]()));
     await this.#stack.disposeAsync();
+  }
+
+  /** Agents that do not know a kind would drop all that this host says. */
+  #mayOffer(kind: InstanceKind): boolean {
+    const { cluster, level } = this.#deps.registry.state;
+    return cluster === null || laterValues(KnownKind, kind).every(([, since]) => since <= level);
   }
 
   async #remake({ params, signal, tell }: HostTask): Promise<null> {

@@ -73,6 +73,8 @@ export class InstanceKeeper implements AsyncDisposable {
   #retryMs: number | null = null;
   /** How it has ended last when nobody had asked it to. */
   #end: InstanceEnd | null = null;
+  /** An image may take hours to come. */
+  #installing: AbortController | null = null;
   /** What was begun last of rounds, and of what is done between them. */
   #turn: Promise<unknown> = Promise.resolve();
   /** Those for whom it stands still. */
@@ -99,6 +101,7 @@ export class InstanceKeeper implements AsyncDisposable {
   }
 
   wake(): void {
+    if (this.#instance?.deleting) this.#installing?.abort(new Error("it is being deleted"));
     this.#rounds.wake();
   }
 
@@ -342,7 +345,8 @@ export class InstanceKeeper implements AsyncDisposable {
       if (driver.install === undefined) return;
       // Why the last attempt has failed stays known.
       if (this.#report?.state !== "failed") this.#tell({ state: "making", settled: false, waitMs: 0 });
-      await driver.install(instance, place, signal);
+      this.#installing = new AbortController();
+      await driver.install(instance, place, AbortSignal.any([signal, this.#installing.signal]));
     });
   }
 

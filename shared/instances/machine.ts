@@ -9,10 +9,10 @@ import { PLAIN_UUID } from "#shared/registry/records/fields.ts";
 const SLOTS = { first: 3, last: 30 };
 const SEED_SLOT = 31;
 /** What QEMU needs beside the memory of its guest: for itself, and for each MiB of that. MiB. */
-const OWN_MIB = 256;
+const OWN_MIB = 192;
 const OWN_PART = 1 / 64;
-/** Of the former, for the code that an emulator has translated. MiB. */
-const TRANSLATED_MIB = 64;
+/** And for the code that an emulator has translated: with a quarter of this, Debian has it thrown away 30 times while it boots. MiB. */
+const TRANSLATED_MIB = 256;
 
 const Word = Type.String({ pattern: String.raw`^\w[\w.-]{0,63}$` });
 const Device = {
@@ -134,8 +134,9 @@ export function isUnchanged({ removed, added, grown }: Changes): boolean {
 }
 
 /** What its process may take. */
-export function processLimitsOf({ memory, vcpus }: Machine): Pick<Machine, "memory" | "vcpus"> {
-  return { memory: Math.ceil(memory * (1 + OWN_PART)) + OWN_MIB, vcpus: vcpus + 1 };
+export function processLimitsOf({ memory, vcpus, accelerator }: Machine): Pick<Machine, "memory" | "vcpus"> {
+  const own = OWN_MIB + (accelerator === "tcg" ? TRANSLATED_MIB : 0);
+  return { memory: Math.ceil(memory * (1 + OWN_PART)) + own, vcpus: vcpus + 1 };
 }
 
 /** By these names QEMU knows a device, and what is behind it on the host. */

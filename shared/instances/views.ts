@@ -60,16 +60,21 @@ class Reports {
     return this.#byInstance.get(uuid)?.find((one) => one.peer === peer)?.report ?? null;
   }
 
-  runsElsewhere(uuid: string, peer: MemberId | null): boolean {
-    return this.#byInstance.get(uuid)?.some((one) => one.peer !== peer && isRunning(one) === true) ?? false;
+  runsElsewhere(uuid: string, peers: readonly (MemberId | null)[]): boolean {
+    return (
+      this.#byInstance.get(uuid)?.some((one) => !peers.includes(one.peer) && isRunning(one) === true) ?? false
+    );
   }
 }
 
 function viewOf(scene: Scene, reports: Reports, instance: Instance): InstanceView {
   const peer = placeOf(instance);
   const host = (peer === null ? undefined : scene.registry.members.get(peer)) ?? null;
-  const report = reports.of(instance.uuid, peer);
-  const isElsewhere = reports.runsElsewhere(instance.uuid, peer);
+  const said = reports.of(instance.uuid, peer);
+  // The registry knows of a migration a moment before its two hosts say what has become of it.
+  const hasMigrated = instance.cameBy !== undefined;
+  const report = hasMigrated && said?.state === "starting" ? { ...said, state: "up" as const } : said;
+  const isElsewhere = reports.runsElsewhere(instance.uuid, hasMigrated ? [peer, instance.former] : [peer]);
   return { instance, host, report, status: statusOf(scene, { instance, host, report }, isElsewhere) };
 }
 

@@ -70,6 +70,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
 
     beforeAll(async () => {
       [guest.asked] = others();
+      await guest.allow(["file"]);
       await guest.create({ hypervisor: "kvm", disk_template: "file" });
     });
     afterAll(() => guest.delete());
@@ -155,6 +156,15 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
       for (const pid of await guest.qemus(from)) process.kill(pid, "SIGKILL");
       await staysOn(from, id);
       expect(await (await guest.shell()).run("ls /count")).toContain("No such file");
+    });
+
+    test("it takes its disks along when it ends on its host and begins anew on another one", async () => {
+      const { to } = await cast();
+      const begin = async () => (await guest.shell()).run("head -c 1048576 /dev/vda | md5sum");
+      const written = await begin();
+      await guest.does("failover", { target_node: to.name });
+      await guest.untilAlone(to);
+      expect(await begin()).toBe(written);
     });
 
     test("Ganeti's client finds its parameters and its console, migrates it, and empties its node", async () => {

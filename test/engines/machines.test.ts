@@ -34,7 +34,6 @@ import { driverSuite } from "#test/suites/instance-drivers.ts";
 // Real QEMU, emulated where the machine has no KVM, with a real Linux in it.
 
 const SLOW = { timeout: 120_000, interval: 50 };
-vi.setConfig({ testTimeout: 300_000 });
 
 let folder: string;
 let guest: Awaited<ReturnType<typeof makeGuest>>;
@@ -98,6 +97,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
     const DISK = { uuid: "d-1", name: null, size: 16 };
     const server = createServer((request, answer) => {
       fetched.push(request.url ?? "");
+      if (request.url === "/slow") return void answer.write("so far");
       readFile(join(folder, request.url?.split("?")[0] ?? "")).then(
         (bytes) => answer.end(bytes),
         () => answer.writeHead(404).end(),
@@ -121,14 +121,15 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
         systemOf("small", { image: `${url}/image.qcow2`, checksum: `SHA512:${sum.toUpperCase()}` }),
         systemOf("forged", { image: `${url}/image.raw?secret`, checksum: "0".repeat(64) }),
         systemOf("gone", { image: `${url}/none`, checksum: "1".repeat(64) }),
+        systemOf("slow", { image: `${url}/slow`, checksum: "2".repeat(64) }),
         systemOf("part", { image: join(folder, "part.qcow2") }),
         systemOf("packed", { image: join(folder, "image.raw.gz") }),
       ];
       host = await LoneHost.create({ systems, level: 3, patienceMs: SLOW.timeout });
     });
     afterAll(async () => {
-      server.close();
       await host[Symbol.asyncDispose]();
+      server.close().closeAllConnections();
     });
 
     const wish = (n: number, more: Partial<NewInstance> = {}): NewInstance =>
@@ -230,6 +231,28 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
       await succeeds(reinstallInstance(host.scene, vm()));
       expect(await begin()).toBe("as it was shipped");
       expect(fetched, "it was fetched once").toEqual(["/image.qcow2"]);
+    });
+
+    test("one whose image does not come keeps neither its agent from stopping, nor anybody from deleting it", async () => {
+      const id = await host.submit(
+        createInstance(host.scene, wish(2, { system: "slow" }), { ignorePolicy: true }),
+      );
+      const isAsked = (times: number) =>
+        vi.waitFor(() => expect(fetched.filter((url) => url === "/slow")).toHaveLength(times), SLOW);
+      await isAsked(1);
+      await host.stop();
+      await host.begin();
+      await isAsked(2);
+      expect(instanceView(host.scene, vm(2)).report?.state).toBe("making");
+      await host.registry.submit({ type: "job.cancel", id }, { by: "a" });
+      await succeeds(deleteInstance(host.scene, vm(2), { graceS: 0 }));
+    });
+
+    test("a cluster with older agents hears nothing of machines", async () => {
+      await using older = await LoneHost.create({
+        systems: [systemOf("small"), parseSystem({ name: "a", kind: "fake" }, 1) as SystemSetting],
+      });
+      expect(older.instances.reports().systems).toEqual([{ name: "a", kind: "fake" }]);
     });
 
     test.each<[Partial<NewInstance>, string]>([

@@ -2,7 +2,6 @@ import { readdir, readFile } from "node:fs/promises";
 
 import { expect } from "vitest";
 
-import { LEVEL_KNOWN } from "#shared/registry/level.ts";
 import { AUTH, type AgentProcess } from "#test/support/agents.ts";
 import { GUEST_MIB, GuestShell } from "#test/support/guest.ts";
 
@@ -34,7 +33,7 @@ export class ClusterGuest {
     this.asked = agents[0] as AgentProcess;
   }
 
-  /** The cluster takes these disk templates from now on. */
+  /** Comes first: the cluster takes guests from now on, with these disk templates. */
   async allow(templates: readonly string[]): Promise<void> {
     await untilOffered(this.#agents);
     await this.asked.call("/2/modify", {
@@ -46,7 +45,6 @@ export class ClusterGuest {
 
   /** Resolves once it has booted. */
   async create(more: object): Promise<void> {
-    await untilOffered(this.#agents);
     const wish = {
       __version__: 1,
       mode: "create",
@@ -162,16 +160,25 @@ export class ClusterGuest {
   }
 }
 
+/** Until each agent knows that each host can take a guest. */
 async function untilOffered(agents: readonly AgentProcess[]): Promise<void> {
+  const wish = {
+    __version__: 1,
+    mode: "create",
+    name: "tried",
+    os: "small",
+    disks: [],
+    nics: [],
+    ignore_ipolicy: true,
+  };
   for (const agent of agents)
-    await agent.until("all hosts are known, and there can be machines", async () => {
-      const { json } = await agent.get("/muster/v1/status");
-      const nodes = (await agent.get("/2/nodes?bulk=1")).json as readonly {
-        readonly mtotal: number | null;
-      }[];
-      return (
-        json?.cluster?.level === LEVEL_KNOWN &&
-        nodes.filter(({ mtotal }) => mtotal !== null).length === agents.length
-      );
-    });
+    for (const { name } of agents)
+      await agent.until(`${name} offers machines`, async () => {
+        const { status, json: id } = await agent.post("/2/instances?dry-run=1", {
+          ...wish,
+          hypervisor: "kvm",
+          pnode: name,
+        });
+        return status === 200 && (await agent.get(`/2/jobs/${id}`)).json.status === "success";
+      });
 }

@@ -225,8 +225,8 @@ export class MachineDriver implements Driver {
   }
 
   /** Presses its power button. */
-  ask(uuid: string): Promise<void> {
-    return this.#deps.runner.ask(uuid);
+  async ask(uuid: string): Promise<void> {
+    if ((await this.#notes.of(uuid)) !== null) await this.#deps.runner.ask(uuid);
   }
 
   async kill(uuid: string): Promise<void> {

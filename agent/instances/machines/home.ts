@@ -1,5 +1,5 @@
 import { once } from "node:events";
-import { constants, mkdir, open, rm, type FileHandle } from "node:fs/promises";
+import { constants, mkdir, open, readdir, rm, rmdir, type FileHandle } from "node:fs/promises";
 import { connect, type Socket } from "node:net";
 
 const { O_CREAT, O_DIRECTORY, O_EXCL, O_NOFOLLOW, O_RDONLY, O_WRONLY } = constants;
@@ -54,8 +54,12 @@ export class Home implements AsyncDisposable {
     await (process.getuid?.() === 0 ? file.chown(uid, gid) : file.chmod(0o666));
   }
 
+  /** A file, or a folder with files in it. Never by a path through that folder: it may be a link by then. */
   async remove(name: string): Promise<void> {
-    await rm(this.#path(name), { recursive: true, force: true });
+    await using inner = await Home.open(this.#path(name)).catch(() => null);
+    if (inner === null) return await rm(this.#path(name), { force: true });
+    for (const file of await readdir(inner.#path(""))) await rm(inner.#path(file), { force: true });
+    await rmdir(this.#path(name));
   }
 
   [Symbol.asyncDispose](): Promise<void> {

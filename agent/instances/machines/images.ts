@@ -1,4 +1,5 @@
 import { createHash } from "node:crypto";
+import { addAbortListener } from "node:events";
 import { createReadStream } from "node:fs";
 import { open, readdir, rename, rm, stat } from "node:fs/promises";
 import { join } from "node:path";
@@ -63,7 +64,7 @@ export class Images implements Disposable {
     signal: AbortSignal,
   ): Promise<void> {
     const { source } = image;
-    const path = await this.#find(image);
+    const path = await this.#find(image, signal);
     const format = await formatOf(path, source);
     const { stdout } = await qemuImg(["info", "--output=json", "-f", format, path], signal);
     const info = Value.Parse(Info, JSON.parse(stdout));
@@ -80,13 +81,13 @@ export class Images implements Disposable {
     this.#over.abort(new Error("the agent stops"));
   }
 
-  async #find(image: Image): Promise<string> {
+  async #find(image: Image, signal: AbortSignal): Promise<string> {
     const { source, checksum } = image;
     if (source.startsWith("/")) {
       await stat(source).catch((error: unknown) => {
         throw new Error(`the image ${source} cannot be read (${errorCode(error)})`);
       });
-      if (checksum !== null) demandSum(image, await sumOf(checksum, createReadStream(source)));
+      if (checksum !== null) demandSum(image, await sumOf(checksum, createReadStream(source, { signal })));
       return source;
     }
     const key = checksum ?? "";
@@ -98,7 +99,11 @@ export class Images implements Disposable {
       );
       void rested.then(() => this.#coming.delete(key));
     }
-    return coming;
+    // It goes on for others that need it.
+    const given = Promise.withResolvers<never>();
+    signal.throwIfAborted();
+    using _listening = addAbortListener(signal, () => given.reject(signal.reason as Error));
+    return await Promise.race([coming, given.promise]);
   }
 
   async #fetch(image: Image, path: string): Promise<string> {

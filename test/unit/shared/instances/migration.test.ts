@@ -1,11 +1,12 @@
 import { expect, test } from "vitest";
 
 import { fateOf } from "#shared/instances/migration.ts";
+import { instanceView } from "#shared/instances/views.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import { hostLoads } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { wantInstance, withHosts } from "#test/support/instances.ts";
+import { offers, sceneOf, wantInstance, withHosts } from "#test/support/instances.ts";
 
 const uuid = "i-1";
 const [FROM, TO] = ["peer-1", "peer-2"];
@@ -78,4 +79,14 @@ test("before all members know machines there are none", () => {
     host: FROM,
   } satisfies Command;
   expect(log.apply(create).result?.ok).toBe(false);
+});
+
+test("it is running for whoever asks between the log's word and that of its hosts", () => {
+  const { log, now, index } = begin();
+  const says = (state: "up" | "starting") =>
+    offers({ instances: [{ uuid, state, memory: 128, vcpus: 1, why: "" }] });
+  log.must({ type: "instance.migrated", uuid, migration: index });
+  expect(instanceView(sceneOf(log, [says("up"), says("starting")]), now() as Instance).status).toBe(
+    "running",
+  );
 });
