@@ -135,7 +135,15 @@ export const WALLS: Walls = {
   "agent/api/dialects/cinder": [...TRANSLATOR, "#agent/api/openstack/**"],
   "agent/api/dialects/identity": [...TRANSLATOR, "#agent/api/openstack/**"],
   "agent/api/dialects/senlin": [...TRANSLATOR, "#agent/api/openstack/**", "#agent/api/kept-answers.ts"],
-  "agent/cli": [OWN, "#shared/contract/**", "#shared/lib/**", "#agent/programs/qemu.ts", ...NODE, "commander", "cli-table3"],
+  "agent/cli": [
+    OWN,
+    "#shared/contract/**",
+    "#shared/lib/**",
+    "#agent/programs/qemu.ts",
+    ...NODE,
+    "commander",
+    "cli-table3",
+  ],
 };
 
 /**
