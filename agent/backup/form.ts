@@ -2,7 +2,7 @@ import { createHash } from "node:crypto";
 
 import type { ClusterIdentity } from "#agent/ports/store.ts";
 import { headLine, openBackup, sealedText, stateIn, type BackupHead } from "#shared/contract/backup.ts";
-import type { Pauses } from "#shared/lib/steps.ts";
+import { spread, updatedInSteps, type Pauses } from "#shared/lib/steps.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import { stateToBytes } from "#shared/registry/state-bytes.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -41,7 +41,8 @@ export async function packBackup(
     software_version: softwareVersion,
     bytes: body.length,
   } as const;
-  const head = { ...unsealed, sha256: sha256(sealedText(unsealed), body) };
+  const hash = await spread(updatedInSteps(createHash("sha256").update(sealedText(unsealed)), body), clock);
+  const head = { ...unsealed, sha256: hash.digest("hex") };
   return { head, bytes: Buffer.concat([Buffer.from(`${headLine(head)}\n`), body]) };
 }
 

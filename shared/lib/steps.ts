@@ -50,6 +50,18 @@ export function* piecesOf(bytes: Uint8Array): Generator<Uint8Array> {
   for (let at = 0; at < bytes.length; at += BYTES_AT_ONCE) yield bytes.subarray(at, at + BYTES_AT_ONCE);
 }
 
+/** The hash, once it has taken these bytes, too. Tens of megabytes at once would take it a tenth of a second. */
+export function* updatedInSteps<H extends { update(piece: Uint8Array): unknown }>(
+  hash: H,
+  bytes: Uint8Array,
+): Steps<H> {
+  for (const piece of piecesOf(bytes)) {
+    hash.update(piece);
+    yield;
+  }
+  return hash;
+}
+
 /** What long work needs to know of time; a Clock has it. */
 export interface Pauses {
   monotonicMs(): number;

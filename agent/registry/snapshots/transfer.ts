@@ -10,6 +10,7 @@ import type { SnapshotMeta } from "#shared/consensus/messages.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { SNAPSHOT_PIECE_BYTES } from "#shared/lib/limits.ts";
+import { spread, updatedInSteps } from "#shared/lib/steps.ts";
 import { TooNew } from "#shared/registry/snapshot.ts";
 import { stateFromBytes } from "#shared/registry/state-bytes.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -99,7 +100,7 @@ export class SnapshotServer {
     const known = this.#packed.find(({ head }) => head.meta.index === meta.index);
     if (known !== undefined) return known;
     const bytes = await packing.pack(body);
-    const head = { meta, bytes: body.length, sha256: sha256(body), packedBytes: bytes.length };
+    const head = { meta, bytes: body.length, sha256: await sha256(body, clock), packedBytes: bytes.length };
     const packed = { head, bytes, usedAtMs: clock.monotonicMs() };
     this.#packed = [...this.#packed, packed].slice(-KEPT_MAX);
     return packed;
@@ -158,7 +159,7 @@ async function unpack(
   let state: RegistryState;
   try {
     body = await packing.unpack(packed, Math.max(1, head.bytes));
-    if (sha256(body) !== head.sha256) throw new Error("it does not match its hash");
+    if ((await sha256(body, clock)) !== head.sha256) throw new Error("it does not match its hash");
     state = await stateFromBytes(body, clock);
   } catch (error) {
     if (error instanceof TooNew) throw error;
@@ -175,6 +176,6 @@ export function unsound(peer: MemberId, what: string): AppError {
   return new AppError("peer_refused", { peer, reason: `it sent ${what}` });
 }
 
-function sha256(body: Uint8Array): string {
-  return createHash("sha256").update(body).digest("hex");
+async function sha256(body: Uint8Array, clock: Clock): Promise<string> {
+  return (await spread(updatedInSteps(createHash("sha256"), body), clock)).digest("hex");
 }
