@@ -11,7 +11,7 @@ import type { Registry } from "#agent/ports/registry.ts";
 import type { SystemUser } from "#agent/supervision/users.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { exportOf } from "#shared/instances/exports.ts";
-import { EXPORTS_PER_HOST_MAX, InstanceExport } from "#shared/model/instances.ts";
+import { EXPORTS_PER_HOST_MAX, INSTANCE_KINDS, InstanceExport } from "#shared/model/instances.ts";
 import { Peer } from "#shared/registry/records/fields.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { adopt, ARRIVING, renameDisks } from "./storage.ts";
@@ -28,6 +28,7 @@ const Manifest = Type.Object({
   /** Uuids of its disks, by which their files are called. */
   files: Type.Array(PlainUuid),
   params: Type.Record(Type.String(), Type.String()),
+  hvparams: Type.Optional(Type.Record(Type.String(), Type.String())),
 });
 type Manifest = Static<typeof Manifest>;
 
@@ -102,12 +103,18 @@ export class Exports {
     const { disks, system } = this.#demand(uuid);
     const arrival = { into: unfinished, disks, owner: await ownerOf(system), signal };
     await transfers.bring({ kind: "export", of: name }, from, arrival);
-    const { files, params: told } = await readManifest(unfinished);
+    const { files, params: told, hvparams } = await readManifest(unfinished);
     const instance = this.#demand(uuid);
     await rm(join(unfinished, MANIFEST));
     await renameDisks(unfinished, instance.disks, files);
     await adopt(unfinished, folder, instance);
-    const change = { type: "instance.change", uuid, params: { ...told, ...instance.params } } as const;
+    const isBuilt = hvparams !== undefined && INSTANCE_KINDS[instance.kind].isMachine;
+    const change = {
+      type: "instance.change",
+      uuid,
+      params: { ...told, ...instance.params },
+      ...(isBuilt && { hvparams: { ...hvparams, ...instance.hvparams } }),
+    } as const;
     const { result } = await registry.submit(change, { by: "agent", timeoutMs: ANSWER_MS_MAX });
     if (!result.ok) throw AppError.of(result.refusal);
     return null;
@@ -133,5 +140,6 @@ async function readManifest(folder: string): Promise<Manifest> {
 
 function manifestOf(instance: Instance): Manifest {
   const files = instance.disks.map(({ uuid }) => uuid);
-  return { ...exportOf(instance), files, params: instance.params };
+  const { params, hvparams } = instance;
+  return { ...exportOf(instance), files, params, ...(hvparams && { hvparams }) };
 }

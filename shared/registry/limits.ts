@@ -61,6 +61,8 @@ export const INSTANCE_MIB_MAX = 1_073_741_824;
 export const INSTANCE_PARAMS_MAX = 64;
 export const INSTANCE_TEXT_CHARS_MAX = 255;
 export const INSTANCE_PARAM_CHARS_MAX = 1024;
+/** One parameter from level 3 on: a cloud-config, or many public keys. */
+export const INSTANCE_LONG_PARAM_CHARS_MAX = 16 * 1024;
 /** What an instance may be given to end by itself. Seconds. */
 export const INSTANCE_GRACE_S_MAX = 86_400;
 /** Tags of one object, and their length. */

@@ -186,6 +186,37 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
     });
   });
 
+  test("what is imported is built and told as what was exported, but for what is said anew", async () => {
+    const [first, copy] = [new ClusterGuest("first", agents), new ClusterGuest("copy", agents)];
+    const make = async (guest: ClusterGuest, wish: object) => {
+      const body = {
+        __version__: 1,
+        name: guest.name,
+        nics: [],
+        start: false,
+        ignore_ipolicy: true,
+        ...wish,
+      };
+      const { json: id } = await guest.asked.post("/2/instances", body);
+      const { status, text } = await guest.ended(id as number);
+      expect(status, text).toBe("success");
+    };
+    await first.allow(["file"]);
+    const osparams = { user_data: "#cloud-config\n".padEnd(16_384, "#") };
+    const hvparams = { kernel_args: "quiet", migration_downtime: 250 };
+    await make(first, { mode: "create", os: "small", disks: [{ size: 16 }], osparams, hvparams });
+    await first.does("export", { mode: "local", destination: copy.asked.name });
+    const wish = { mode: "import", src_path: "first", disks: [], hvparams: { migration_downtime: 50 } };
+    // Its host tells of the export with its next report.
+    await vi.waitFor(() => make(copy, wish), SLOW);
+    expect(await copy.now()).toMatchObject({
+      custom_osparams: osparams,
+      custom_hvparams: { kernel_args: "quiet", migration_downtime: 50 },
+    });
+    await first.delete();
+    await copy.delete();
+  });
+
   test("with disks that all share it moves while it writes, and begins anew elsewhere when its host is lost", async () => {
     const guest = new ClusterGuest("shared", agents);
     const [asked, to] = others();

@@ -151,9 +151,8 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
 
     test("a guest gets its image, its name and its keys", async () => {
       const hvparams = { kernel_args: "told=yes" };
-      expect(await create(1, { params: { ssh_key: "ssh-ed25519 AAAA me" }, hvparams })).toMatchObject({
-        status: "success",
-      });
+      const params = { ssh_key: "ssh-ed25519 AAAA me", user_data: "€".repeat(16_384) };
+      expect(await create(1, { params, hvparams })).toMatchObject({ status: "success" });
       const shell = await shellOf();
       expect(await shell.run("head -c 17 /dev/vda; echo")).toBe("as it was shipped");
       expect(await shell.run("cat /proc/cmdline")).toMatch(/ told=yes$/);
@@ -165,6 +164,8 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
         "local-hostname": "web1.example.com",
         "public-keys": ["ssh-ed25519 AAAA me"],
       });
+      const sum = createHash("md5").update(params.user_data).digest("hex");
+      expect(await shell.run("md5sum </seed/user-data")).toBe(`${sum}  -`);
     });
 
     test("it goes on through a restart of the agent, and gets and loses devices while it runs", async () => {

@@ -3,6 +3,7 @@ import { Type, type Static } from "typebox";
 import { DiskTemplate, InstanceKind } from "#shared/model/instances.ts";
 import {
   INSTANCE_DISKS_MAX,
+  INSTANCE_LONG_PARAM_CHARS_MAX,
   INSTANCE_MIB_MAX,
   INSTANCE_NICS_MAX,
   INSTANCE_PARAM_CHARS_MAX,
@@ -10,7 +11,7 @@ import {
   INSTANCE_TEXT_CHARS_MAX,
 } from "#shared/registry/limits.ts";
 import { At, Count, Id, Uuid } from "#shared/registry/records/fields.ts";
-import { valuesSince } from "#shared/registry/reducers/later-values.ts";
+import { longerSince, valuesSince } from "#shared/registry/reducers/later-values.ts";
 
 // All sizes in MiB, as in Ganeti's remote API.
 
@@ -34,12 +35,14 @@ export const InstanceNic = Type.Object({
 });
 export type InstanceNic = Readonly<Static<typeof InstanceNic>>;
 
-/** Short texts by their names. Everybody who may look at the cluster sees them: nothing secret. */
-export const InstanceTexts = Type.Record(
-  Type.String({ pattern: `^.{1,${INSTANCE_TEXT_CHARS_MAX}}$` }),
-  Type.String({ maxLength: INSTANCE_PARAM_CHARS_MAX }),
-  { maxProperties: INSTANCE_PARAMS_MAX, additionalProperties: false },
-);
+/** Texts by their names. Everybody who may look at the cluster sees them: nothing secret. */
+const textsOf = (text: Type.TString) =>
+  Type.Record(Type.String({ pattern: `^.{1,${INSTANCE_TEXT_CHARS_MAX}}$` }), text, {
+    maxProperties: INSTANCE_PARAMS_MAX,
+    additionalProperties: false,
+  });
+export const InstanceTexts = textsOf(Type.String({ maxLength: INSTANCE_PARAM_CHARS_MAX }));
+const LongText = Type.String({ maxLength: INSTANCE_LONG_PARAM_CHARS_MAX });
 
 /** What an instance is like; the commands that make and change one have the same fields. */
 export const INSTANCE_FIELDS = {
@@ -53,7 +56,7 @@ export const INSTANCE_FIELDS = {
   disks: Type.Array(InstanceDisk, { maxItems: INSTANCE_DISKS_MAX }),
   nics: Type.Array(InstanceNic, { maxItems: INSTANCE_NICS_MAX }),
   /** What its system is told when it is made and started. */
-  params: InstanceTexts,
+  params: textsOf(longerSince(3, INSTANCE_PARAM_CHARS_MAX, LongText)),
   /** What its owner, or another part of the cluster, notes down about it. */
   metadata: InstanceTexts,
 };

@@ -142,3 +142,22 @@ test("a recovered cluster starts nothing elsewhere before all leases of before a
   expect(known).toMatchObject({ host: null, former: "peer-1", next: "peer-1", released: false });
   expect(known?.term).toBeGreaterThan(web(log).term);
 });
+
+test.for([
+  [2, "x".repeat(1024), true],
+  [2, "😀".repeat(1024), true],
+  [2, "x".repeat(1025), false],
+  [3, "x".repeat(16_384), true],
+  [3, "x".repeat(16_385), false],
+] as const)("long parameters wait for level 3 (%#)", ([level, text, isTaken]) => {
+  const log = withHosts(1, { level });
+  const params = { user_data: text };
+  log.must(create({ wanted: "down" }));
+  const commands: readonly Command[] = [
+    create({ ...wantInstance(2), nics: [], params }),
+    { type: "instance.change", uuid: UUID, params },
+    { type: "instance.reinstall", uuid: UUID, params },
+  ];
+  expect(commands.map((one) => log.apply(one).result?.ok)).toEqual([isTaken, isTaken, isTaken]);
+  expect(decodeState(encodeState(log.state)).instances).toEqual(log.state.instances);
+});
