@@ -15,12 +15,12 @@ import { builtPackage } from "./packaged.ts";
 const deb = builtPackage();
 const HOSTS = ["h1", "h2"] as const;
 
-/** Has the guest's shell run that, as soon as it listens, and prints the line with the answer. */
+/** Has the guest's shell run that, as soon as it listens, and prints the line with the answer. The quotes keep the echo of what is typed from looking like one. */
 const inGuest = (command: string): string => `
   rm -f /tmp/said; touch /tmp/said
-  (for _ in $(seq 400); do grep -aq '^said:' /tmp/said && break; echo 'echo said:$(${command})'; sleep 0.3; done) |
+  (for _ in $(seq 400); do grep -aq 'said:.*:all' /tmp/said && break; echo 'echo sa""id:$(${command}):all'; sleep 0.3; done) |
     muster instances console vm >/tmp/said
-  grep -am1 '^said:' /tmp/said`;
+  grep -am1 'said:.*:all' /tmp/said`;
 const curl = (path: string, body: object): string =>
   `curl -sf --unix-socket /run/muster/muster.sock -X PUT -H 'Content-Type: application/json' -d '${JSON.stringify(body)}' http://localhost${path}`;
 const QEMU = "ps -o uid= -C qemu-system-x86";
