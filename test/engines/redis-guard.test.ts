@@ -14,7 +14,7 @@ import { GUARD_FILE, noteForSeal, tellGuard, untilArmed } from "#agent/databases
 import { ENGINE_LEASE_MS, ENGINE_SEAL_MS } from "#shared/lib/limits.ts";
 import { APPLICATION } from "#test/support/application.ts";
 import { OthersRedis } from "./others-redis.ts";
-import { RedisServer } from "./redis-server.ts";
+import { RedisServer, TESTER } from "./redis-server.ts";
 
 const clock = new SystemClock();
 const AT_ONCE = { after: null, timeoutMs: 0 };
@@ -126,6 +126,36 @@ test("writes wait while a command takes longer than a lease, and are done then",
   await redis.write("a", "2");
   await slow;
   await redis.write("a", "3");
+});
+
+test.each([350, 900])("scripts of %i ms each, one right after the other, are all done", async (ms) => {
+  await promote();
+  prolong();
+  const script = `
+    local function now() local time = redis.call("TIME") return time[1] * 1000 + time[2] / 1000 end
+    local ends = now() + ARGV[1]
+    repeat redis.call("SET", "a", ARGV[1]) for _ = 1, 100000 do end until now() > ends
+    return "done"`;
+  const endMs = uptimeMs() + 3 * ENGINE_LEASE_MS;
+  const run = async () => {
+    await using application = await redis.connect(APPLICATION);
+    while (uptimeMs() < endMs)
+      expect(await application.client.sendCommand(["EVAL", script, "0", String(ms)])).toBe("done");
+  };
+  await Promise.all([run(), run()]);
+});
+
+test("writes are done while slow commands that only read come one right after the other", async () => {
+  await promote();
+  prolong();
+  const read = async () => {
+    await using slow = await redis.connect(TESTER);
+    while (!over.signal.aborted) await slow.client.sendCommand(["DEBUG", "SLEEP", "0.35"]);
+  };
+  underWay.push(read());
+  await using application = await redis.connect(APPLICATION);
+  const endMs = uptimeMs() + 4 * ENGINE_LEASE_MS;
+  while (uptimeMs() < endMs) expect(await application.client.sendCommand(["SET", "a", "1"])).toBe("OK");
 });
 
 test("writes that come while a command takes longer than the last lease are refused then", async () => {

@@ -27,7 +27,7 @@ import { freezeIdle } from "#test/support/freeze.ts";
 const run = promisify(execFile);
 
 /** An administrator of the database that the agent does not know. */
-const TESTER: Login = { name: "tester", password: "kept-by-the-tester" };
+export const TESTER: Login = { name: "tester", password: "kept-by-the-tester" };
 /** How long a frozen database may keep its driver waiting. */
 const CALL_MS = 3000;
 

@@ -23,11 +23,14 @@ turn=0 asked=false   # the number of the last question to `control`, and whether
 held="" covers=""    # since when writes may be waiting, and the number of the connection on which they can be let go on: see `arm`
 away="" sent=0       # in how many seconds clients are sent away from a Redis whose lease has ended (none: they may stay), and how often they were
 limit="" more=0      # how many connections Redis is to take, while it takes more; how many more it last had to
+slow=0               # how many milliseconds longer than usual Redis has lately taken to answer, as its clients keep it busy
 declare -A to=() part=() id=() # of each connection: where to write to, what has come of a line, its number in Redis
 
 BR=$'\r\n'
 PAUSE_MS=600000 # Longer than anybody needs to let the writes go on, or to seal.
-HELD_MS=2000    # How long writes wait for that at most: then they are refused.
+HELD_MS=2000    # How long writes wait for that at most, and the time of TURNS slow answers: then they are refused.
+TURNS=12
+SLOW_MS_MAX=1200
 
 # Gives the next whole line from a connection in `line`. At its timeout `read` has taken what there was of one: that is kept.
 hear() { # CONNECTION [SECONDS]
@@ -37,6 +40,19 @@ hear() { # CONNECTION [SECONDS]
 	[ "$status" -le 128 ] || part[$1]=$line
 	line=${line%$'\r'}
 	return "$status"
+}
+
+# The same for an answer that Redis owes. When it does not come in time, the next ones are waited for longer.
+await() { # CONNECTION [MILLISECONDS]
+	local status=0 ms=$((${2:-300} + slow)) seconds
+	printf -v seconds '%d.%03d' $((ms / 1000)) $((ms % 1000))
+	hear "$1" "$seconds" || status=$?
+	[ "$status" -le 128 ] || slow_down
+	return "$status"
+}
+
+slow_down() {
+	slow=$((slow + 300 > SLOW_MS_MAX ? SLOW_MS_MAX : slow + 300))
 }
 
 # As one argument it goes out as one piece. In several, the last ones would be held back for 40 ms, as Redis answers nothing while it waits.
@@ -63,6 +79,10 @@ hear_agent() { # [SECONDS]
 	done
 }
 
+catch_up() { # with what the agent has said meanwhile
+	! read -r -t 0 -u 3 || hear_agent 0.05
+}
+
 look() { # how many milliseconds of the lease are left
 	read -r now _ </proc/uptime
 	now=$((10#${now/./} * 10))
@@ -79,7 +99,7 @@ know() {
 	local known="" name
 	own="" user=default password="" tls=""
 	AUTH=AUTH CLIENT=CLIENT CONFIG=CONFIG INFO=INFO XREAD=XREAD
-	patience=0.3
+	patience=300
 	[ -r "$memory" ] && read -r known <"$memory"
 	[[ $known =~ \"ownRunId\":\"([^\"]+)\" ]] && own=${BASH_REMATCH[1]}
 	[[ $known =~ \"password\":\"([^\"]+)\" ]] && password=${BASH_REMATCH[1]}
@@ -94,7 +114,7 @@ know() {
 				;;
 			esac
 		done <access
-		[ -z "$tls" ] || patience=1
+		[ -z "$tls" ] || patience=1000
 	fi
 }
 
@@ -132,7 +152,7 @@ log_in() { # on `new`. 2: Redis takes no more connections
 	local text=""
 	[ -z "$password" ] || text="*3$BR\$${#AUTH}$BR$AUTH$BR\$${#user}$BR$user$BR\$${#password}$BR$password$BR"
 	say "$new" "$text$CLIENT ID$BR"
-	while hear "$new" "$patience" && [ "$line" = +OK ]; do :; done
+	while await "$new" "$patience" && [ "$line" = +OK ]; do :; done
 	if [[ $line == :* ]]; then
 		id[$new]=${line#:}
 		return
@@ -145,7 +165,7 @@ log_in() { # on `new`. 2: Redis takes no more connections
 
 identify() { # who answers on `new`: `run`
 	say "$new" "$INFO server$BR"
-	while hear "$new" "$patience" && [[ $line != -* && -n $line ]]; do
+	while await "$new" "$patience" && [[ $line != -* && -n $line ]]; do
 		case $line in
 		run_id:*) run=${line#*:} ;;
 		# Before 6.2 writes cannot be made to wait.
@@ -178,7 +198,7 @@ reach() {
 answer() { # to the last question: `said`
 	local status
 	said=""
-	while hear "$control" 0.3 || ! status=$?; do
+	while await "$control" || ! status=$?; do
 		if [ "$line" = "turn:$turn" ]; then
 			asked=false
 			return
@@ -250,15 +270,15 @@ let_agent_in() {
 }
 
 # Gives up a connection that was prepared, unless it has ended the writes: then it has ended `control`, too, and takes its place.
-release() { # CONNECTION
+release() { # CONNECTION [ended]: `ended`, where Redis has ended it
 	local status=0
 	hear "$1" 0.1 || status=$?
-	if [ "$status" = 0 ]; then
+	if [ "$status" = 0 ] && [ -z "${2-}" ]; then
 		hang_up "$control"
 		control=$1 asked=false held=${held:-$now}
 	else
 		hang_up "$1"
-		[ "$status" -le 128 ] || held=${held:-$now} # Its end has not been seen, so it may have.
+		[ "$status" = 1 ] || held=${held:-$now} # Only where nothing came before its end, it surely has not.
 	fi
 }
 
@@ -270,36 +290,38 @@ notice() { # whether Redis has ended the writes by itself
 }
 
 # Prepares Redis for the end of the lease. Where writes are to wait then, it ends `control` first: a word there that they may go on, sent before and not read
-# yet, would come too late. The time runs from when Redis reads this: where that took too long, the writes would end late, so it counts for nothing.
+# yet, would come too late. The time runs from when Redis reads this: where that took too long, the writes would end late, so it counts for nothing. A
+# slow Redis is given a time that is shorter by as much as it may read it late.
 arm() {
-	local before former=$armed last
+	local before former=$armed last early=0
 	ask || return
-	new=$spare spare=""
-	[ -n "$new" ] || enter || return
+	[ -n "$spare" ] || { enter && spare=$new; } || return
+	catch_up
 	look
 	before=$left
-	if [ "$left" -le 0 ]; then
-		spare=$new
-		return 1
-	fi
+	[ "$left" -gt 0 ] && [ -n "$control" ] || return 1
+	new=$spare spare=""
 	word_seal
 	last=$SEAL
-	if $pauses; then last="$CLIENT KILL ID ${id[$control]-}$BR$CLIENT PAUSE $PAUSE_MS WRITE$BR"; fi
-	say "$new" "$CLIENT ID$BR$XREAD BLOCK $left STREAMS muster:$RANDOM$RANDOM$RANDOM \$$BR$last"
-	hear "$new" 0.3
+	if $pauses; then
+		last="$CLIENT KILL ID ${id[$control]}$BR$CLIENT PAUSE $PAUSE_MS WRITE$BR"
+		early=$((slow > left / 2 ? left / 2 : slow))
+	fi
+	say "$new" "$CLIENT ID$BR$XREAD BLOCK $((left - early)) STREAMS muster:$RANDOM$RANDOM$RANDOM \$$BR$last"
+	await "$new"
 	look
-	if [[ $line != :* ]] || [ $((before - left)) -gt 200 ]; then
+	if [[ $line != :* ]] || [ $((before - left)) -gt $((200 + early)) ]; then
 		hang_up "$new"
+		slow_down
 		held=${held:-$now}
 		return 1
 	fi
-	armed=$new told=$ends covers=${id[$control]-}
+	[ -n "$held" ] || [ $((before - left)) -gt 50 ] || slow=$((slow / 2))
+	armed=$new told=$ends covers=${id[$control]}
 	if [ -n "$former" ]; then
-		ask "$CLIENT KILL ID ${id[$former]}$BR"
-		release "$former"
+		if ask "$CLIENT KILL ID ${id[$former]}$BR"; then release "$former" ended; else release "$former"; fi
 	fi
 	tell_agent
-	[ -n "$spare" ] || { enter && spare=$new; }
 }
 
 # Lets writes go on that wait although there is a lease.
@@ -374,15 +396,17 @@ while :; do
 	notice
 	put_back
 	if [ -n "$older" ] && { $sealed || [ "$told" != 0 ]; }; then succeed; fi
+	catch_up
 	look
 	if $sealed; then
 		hear_agent $away
 		if $sealed && [ -n "$away" ]; then send_away; fi
-	elif [ "$left" -le 20 ] || [ $((now - ${held:-$now})) -gt "$HELD_MS" ]; then
+	elif [ "$left" -le 20 ] || [ $((now - ${held:-$now})) -gt $((HELD_MS + TURNS * slow)) ]; then
 		if seal; then away=1 sent=0; else hear_agent 0.05; fi
 	else
 		[ "$told" = "$ends" ] || arm
 		if [ -n "$held" ] && [ "$told" != 0 ]; then let_go; fi
+		[ -n "$spare" ] || [ "$told" = 0 ] || { enter && spare=$new; }
 		look
 		if [ "$told" = "$ends" ]; then most=200; elif $asked; then most=10; else most=50; fi
 		left=$((left - 20 > most ? most : left - 20))
