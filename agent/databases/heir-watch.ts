@@ -9,7 +9,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineReport } from "#shared/model/engines.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import { mastershipOf, type Mastership } from "#shared/databases/assignment.ts";
-import { hasAll, Heirs } from "#shared/databases/heirs.ts";
+import { beginningOf, hasAll, Heirs } from "#shared/databases/heirs.ts";
 import { placesOf, seatsOf } from "#shared/databases/seats.ts";
 import type { Seat } from "#shared/databases/set-view.ts";
 
@@ -112,7 +112,7 @@ export class HeirWatch implements AsyncDisposable {
       this.#deps.refuses(own.refuses ?? null);
       if (registry.state.level < LEVEL) return LOOK_EVERY_MS;
       const { term, replicaset } = held;
-      const { synced: before, among } = registry.state.masters.get(replicaset) ?? {};
+      const { synced: before, among, began: noted } = registry.state.masters.get(replicaset) ?? {};
       const others = this.#others(replicaset);
       const nodes = others.map(({ node }) => node);
       // While nobody was told yet, anybody may take its place: each has the time to show that it has all data.
@@ -127,9 +127,18 @@ export class HeirWatch implements AsyncDisposable {
       );
       const synced = known.among(nodes, clock.monotonicMs());
       for (const node of nodes) this.#heirs.told.add(node);
-      if (!(isDeepStrictEqual(synced, before) && isDeepStrictEqual(nodes, among)) && !signal.aborted) {
+      const began = others[0] && beginningOf(others[0].engine, own, noted?.at);
+      const isKnown = isDeepStrictEqual([synced, nodes, began], [before, among, undefined]);
+      if (!isKnown && !signal.aborted) {
         await registry.submit(
-          { type: "master.synced", replicaset, term, nodes: [...synced], among: nodes },
+          {
+            type: "master.synced",
+            replicaset,
+            term,
+            nodes: [...synced],
+            among: nodes,
+            ...(began && { began }),
+          },
           { by: "agent", timeoutMs: SUBMIT_MS, signal },
         );
       }

@@ -2,6 +2,7 @@ import { firstMaster } from "./first-master.ts";
 import type { EngineReport, Position } from "#shared/model/engines.ts";
 import type { Master } from "#shared/registry/records/master.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
+import { isInLine, UNWRITTEN_BYTES } from "#shared/model/positions.ts";
 import { isEnough, majorityOf } from "./quorum.ts";
 import {
   compareRanks,
@@ -27,6 +28,8 @@ export const RETURN_MS_MAX = 15_000;
 const SAME_TIME_MS = 5000;
 /** Where writes are confirmed, the questions about that count in positions, but are in no file: at most so many times as much as the writes. */
 const CONFIRMED_TIMES_MAX = 8;
+/** What a file may have more than was sent to replicas: which database is meant. Bytes. */
+const UNSENT_BYTES = 128;
 
 /** What becomes of a set in which nobody takes writes. */
 export function successor(view: SetView): MasterStep {
@@ -86,7 +89,7 @@ function isOutdated(last: Candidate, answers: readonly Candidate[]): boolean {
   const { position, atMost } = last.report;
   const beyond = atMost === undefined ? Infinity : progress(atMost) - progress(position);
   const end = progress(position) + CONFIRMED_TIMES_MAX * beyond;
-  return isOlder(last, answers) || answers.some(({ report }) => progress(report.position) > end);
+  return isOlder(last, answers) || answers.some((one) => one.progress > end);
 }
 
 /** Whether its data is from a clearly earlier time than that of another one. It may not have served for long enough to know. */
@@ -181,26 +184,36 @@ interface Candidate extends Seat {
   readonly report: EngineReport;
   /** Whether it has all that the former master has told that it had. */
   readonly isWhole: boolean;
+  /** Whether it has writes of the last master; null: its position does not tell. */
+  readonly hasFollowed: boolean | null;
+  /** How much it has that counts: not what a master has written after it was deposed. */
+  readonly progress: number;
 }
 
 /** All databases that have data, but for those that have given up following the set. */
 function answersOf(view: SetView, master: Master): readonly Candidate[] {
-  const wanted = master.position;
+  const { position: wanted, began } = master;
   return view.seats.flatMap((seat): Candidate[] => {
     const report = view.reportOf(seat.node);
     if (report === null || (report.diverged === true && !isNamed(view, master, seat.node))) return [];
-    const isWhole = wanted !== null && ENGINES[seat.engine].measure.reaches(report.position, wanted);
-    return [{ ...seat, report, isWhole }];
+    const { measure } = ENGINES[seat.engine];
+    const isWhole = wanted !== null && measure.reaches(report.position, wanted);
+    const own = { ...seat, report, isWhole, hasFollowed: null, progress: measure.progress(report.position) };
+    if (began === undefined) return [own];
+    if (isInLine(measure, report.position, began.at)) return [{ ...own, hasFollowed: true }];
+    // What one has noted before it restarted may be older than the last master.
+    if (!hasGoneOn(own) && (seat.node !== began.after || seat.node === master.former)) return [own];
+    return [{ ...own, hasFollowed: false, progress: Math.min(own.progress, measure.progress(began.at)) }];
   });
 }
 
 /** How far its data goes: who has written last counts more than how much. */
-function dataRankOf({ engine, report, isWhole }: Candidate): readonly number[] {
+function dataRankOf({ engine, report, isWhole, hasFollowed }: Candidate): readonly number[] {
   return [
     // A registry that was recovered may not know of the last restore.
     report.generation?.index ?? 0,
     Number(isWhole),
-    report.turn ?? 0,
+    report.turn ?? Number(hasFollowed),
     ENGINES[engine].measure.progress(report.position),
   ];
 }
@@ -226,7 +239,7 @@ function mostAdvanced(
   const able = heirsAmong(view, master, { holders, isComplete });
   if (holders.length === 0 && isComplete) return answers.find(({ node }) => node === former);
   // With a quorum nothing is guessed: see withAllAnswered.
-  const heirs = view.quorum === null ? withLastMoment(able) : able;
+  const heirs = view.quorum === null ? withLastMoment(able, former) : able;
   const last = view.quorum === null ? lastWriter(heirs, former) : undefined;
   if (last !== undefined) return last;
   const rankOf = (one: Candidate): readonly number[] => [
@@ -258,12 +271,24 @@ function heirsAmong(
 }
 
 /** Who has lost its power may lack the last moment, which a replica has that had not: unless it is known to have all of that one's data. */
-function withLastMoment(heirs: readonly Candidate[]): readonly Candidate[] {
+function withLastMoment(all: readonly Candidate[], former: string | null): readonly Candidate[] {
+  const heirs = all.filter((one) => !hasGoneOn(one) || !all.some((other) => outdoes(other, one, former)));
   const others = heirs.filter(hasGoneOn);
   if (others.length === 0) return heirs;
   const hasAll = ({ engine, report }: Candidate): boolean =>
     others.every((one) => ENGINES[engine].measure.reaches(report.position, one.report.position));
   return heirs.filter((one) => others.includes(one) || hasAll(one));
+}
+
+/** Whether one that has restarted surely has writes on its disk that the other one has never got: that one lagged, or was deposed. */
+function outdoes(one: Candidate, other: Candidate, former: string | null): boolean {
+  const { measure } = ENGINES[one.engine];
+  if (measure.outlastsCrash || one.report.restored !== true || one.hasFollowed === false) return false;
+  const isComparable =
+    one.node === former ||
+    other.hasFollowed === false ||
+    isInLine(measure, one.report.position, other.report.position);
+  return isComparable && Math.max(one.progress, endOf(one) - UNWRITTEN_BYTES - UNSENT_BYTES) > other.progress;
 }
 
 /** Whether it has not restarted since it got its last data. One that knows nothing of its data after a restart tells that it has none. */
@@ -295,7 +320,9 @@ function endsLater({ engine, report: { atMost } }: Candidate, { report: other }:
 function lastWriter(heirs: readonly Candidate[], former: string | null): Candidate | undefined {
   const last = heirs.find(({ node }) => node === former);
   if (last === undefined || heirs.some(hasGoneOn)) return undefined;
-  const [best] = heirs.toSorted((a, b) => endOf(b) - endOf(a));
+  const [best] = heirs
+    .filter(({ hasFollowed }) => hasFollowed !== false)
+    .toSorted((a, b) => endOf(b) - endOf(a));
   if (best !== undefined && endsLater(best, last)) return best;
   return isOlder(last, heirs) ? undefined : last;
 }

@@ -20,6 +20,14 @@ export const CLOCKS: Measure = {
   outlastsCrash: true,
 };
 
+/** What a master of Redis may have sent to its replicas since its last note, and does not write to its file: a PING every 10 s. Bytes. */
+export const UNWRITTEN_BYTES = 1024;
+
+/** Whether one of the two goes on from the other. */
+export function isInLine({ reaches }: Measure, one: Position, other: Position): boolean {
+  return reaches(one, other) || reaches(other, one);
+}
+
 /** Of Redis: `HISTORY:OFFSET`. Offsets count bytes; a promoted instance begins a new history, and counts on. */
 export const OFFSETS: Measure = {
   reaches: (position, wanted) =>

@@ -36,6 +36,8 @@ export const Master = Type.Object({
   synced: Type.Optional(Type.Array(Id, { maxItems: REPLICA_SET_NODES_MAX })),
   /** All that replicated in the set with it then: until it has said that it ends, nobody else may take its place. */
   among: Type.Optional(Type.Array(Id, { maxItems: REPLICA_SET_NODES_MAX })),
+  /** Where its engine does not tell whose writes a copy has: its position soon after it began, and the master before it. */
+  began: Type.Optional(Type.Object({ at: Type.String(), after: Node })),
   /** While there is none: the configuration version that was applied when the one before ended. What an operator wants since then is in newer ones. */
   endedIn: Type.Optional(Count),
   /** The last backup that was restored to the set. Whoever has data from before it has none that counts: see shared/databases/generations.ts. */

@@ -53,7 +53,7 @@ const released = ruleSince(2, { ...Of, position: Position }, (state, command, { 
     const ended = known.node === null ? {} : endedIn(state);
     return done([put(state, { ...free, ...ended, node: null, released: true })]);
   }
-  const { endedIn: _over, ...serving } = free;
+  const { endedIn: _over, began: _former, ...serving } = free;
   const staged = state.level < 3 ? [] : stageInstead(state, replicaset, former, next);
   return done([put(state, { ...serving, node: next, released: false }), ...staged]);
 });
@@ -111,12 +111,17 @@ const writes = ruleSince(3, Of, (state, { replicaset, term }) => {
 /** Said by the master's own agent, whenever others have got all its data, or have fallen behind. */
 const synced = ruleSince(
   3,
-  { ...Of, nodes: Nodes, among: Nodes },
-  (state, { replicaset, term, nodes, among }) => {
+  { ...Of, nodes: Nodes, among: Nodes, began: Type.Optional(Type.String({ maxLength: POSITION_CHARS_MAX })) },
+  (state, { replicaset, term, nodes, among, began }) => {
     const known = state.masters.get(replicaset);
     if (known?.term !== term || known.node === null) return outdated(replicaset);
     const others = (named: readonly string[]) => [...new Set(named)].filter((node) => node !== known.node);
-    return done([put(state, { ...known, synced: others(nodes), among: others(among) })]);
+    const told = {
+      synced: others(nodes),
+      among: others(among),
+      ...(began === undefined ? {} : { began: { at: began, after: known.former } }),
+    };
+    return done([put(state, { ...known, ...told })]);
   },
 );
 

@@ -1,6 +1,7 @@
 import { join } from "node:path";
 
 import type { Clock } from "#agent/ports/clock.ts";
+import { UNWRITTEN_BYTES } from "#shared/model/positions.ts";
 import { isAppending } from "./dump.ts";
 import { positionInDump } from "./dump-head.ts";
 import {
@@ -23,8 +24,6 @@ export const NOTED_BY = ["dir", "dbfilename", "appendfsync"];
  * there within the next second; without it, Linux does that after 35 s. Milliseconds.
  */
 const ON_DISK_MS: Readonly<Record<string, number>> = { always: 0, everysec: 5000, no: 60_000 };
-/** What a master may have sent to its replicas since its last note, and does not write to its file: a PING every 10 s. */
-const UNWRITTEN_BYTES = 1024;
 /** How often a position is remembered until it is on the disk. Milliseconds. */
 const SAMPLE_EVERY_MS = 900;
 const SAMPLES_MAX = 100;

@@ -2,7 +2,7 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { HeirWatch } from "#agent/databases/heir-watch.ts";
 import type { EngineReport } from "#shared/model/engines.ts";
-import { BEHIND_MS_MAX } from "#shared/databases/heirs.ts";
+import { beginningOf, BEHIND_MS_MAX } from "#shared/databases/heirs.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { LocalRegistry } from "#test/support/local-registry.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
@@ -77,6 +77,17 @@ test("nor is one that does not answer", async () => {
   has = { a: { changes: 5 }, c: { changes: 5 } };
   await clock.advance(BEHIND_MS_MAX + 3000);
   expect(synced()).toEqual(["c"]);
+});
+
+test("where a Redis began is told once for each history in which it counts", () => {
+  const told = (position: string, known?: string) =>
+    beginningOf("redis", { position } as EngineReport, known);
+  expect([told("h:0"), told("h:5"), told("h:9", "h:5"), told("i:9", "h:5")]).toEqual([
+    undefined,
+    "h:5",
+    undefined,
+    "i:9",
+  ]);
 });
 
 test("nothing is written while nothing changes", async () => {

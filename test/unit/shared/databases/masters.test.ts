@@ -397,6 +397,51 @@ describe("one that is not meant to lead (replica-priority)", () => {
   ])("%s", (_what, its, step) => expect(decide(its)).toEqual(step));
 });
 
+describe("where a Redis that has kept its power has not got the last writes", () => {
+  const running = (position: string) => ({ position, history: ["h"] });
+  const restarted = (position: string, atMost: string) => ({ ...running(position), restored: true, atMost });
+  const writer = restarted("old:900", "old:9000");
+  const began = { at: "new:5000", after: "b" };
+  test.each<[string, Readonly<Record<string, object>>, string, object?]>([
+    ["the last master goes on, not the one before it", { a: writer, b: running("old:5000") }, "a"],
+    ["though that one has written more after it was deposed", { a: writer, b: running("old:90000") }, "a"],
+    [
+      "or before the last one has told where it began",
+      { a: writer, b: running("old:5000") },
+      "a",
+      { began: undefined },
+    ],
+    ["nor a replica that lagged", { a: restarted("new:5500", "new:9000"), b: running("new:6000") }, "a"],
+    ["but a replica that may have all does", { a: writer, b: running("new:7950") }, "b"],
+    [
+      "and the one before, where the last one has lost what it began with",
+      { a: restarted("old:900", "old:5500"), b: running("old:5000") },
+      "b",
+    ],
+    ["a replica of the last one comes first", { b: running("old:90000"), c: running("new:5100") }, "c"],
+    ["after a power cut of all, too", { a: writer, b: restarted("old:900", "old:90000") }, "a"],
+    ["also one that has restarted", { b: running("old:90000"), c: writer }, "c"],
+    [
+      "a deposed master that has restarted does not",
+      { b: restarted("old:900", "old:90000"), c: running("new:5100") },
+      "c",
+    ],
+  ])("%s", (_, reports, node, more = {}) => {
+    const master = { ...FREE, began, ...more };
+    const reportOf = (one: string) => (reports[one] ?? null) as EngineReport | null;
+    expect(decide({ master, engine: "redis", reportOf, freeMs: 1e9 })).toMatchObject({ node });
+  });
+
+  test("no write is lost that a quorum had", () => {
+    const reports: Record<string, object> = { b: running("old:90000"), c: running("new:5100") };
+    const reportOf = (one: string) => (reports[one] ?? null) as EngineReport | null;
+    const master = { ...FREE, began };
+    expect(decide({ master, engine: "redis", reportOf, quorum: 2, freeMs: 1e9 })).toMatchObject({
+      node: "c",
+    });
+  });
+});
+
 describe("where all have restarted, as after a power cut", () => {
   /** What each had when its agent looked last, and when that was. */
   const after = (notes: Readonly<Record<string, readonly [changes: number, at: number]>>): Case => ({

@@ -11,8 +11,8 @@ import { kindOf, makeMember, type RegistryLog } from "#test/support/registry-log
 import { SET, withReplicaSet } from "#test/support/replica-set.ts";
 
 /** The applied set has the databases a, b and c on three hosts; a is the master. */
-function serving(): RegistryLog {
-  const log = withReplicaSet(["a", "b", "c"]);
+function serving(rules: { readonly level?: number } = {}): RegistryLog {
+  const log = withReplicaSet(["a", "b", "c"], rules);
   log.must({ type: "master.grant", replicaset: SET, term: 0, node: "a", position: null, version: 1 });
   return log;
 }
@@ -33,6 +33,22 @@ test("a switch passes through a moment in which nobody may write", () => {
   log.must({ type: "master.released", ...now(log), position: "9" });
   expect(master(log)).toMatchObject({ node: "b", former: "a", next: null, position: "9", version: 2 });
   expect(breaches(log.state)).toEqual([]);
+});
+
+test("where a master began is known until the next one is named", () => {
+  const log = serving({ level: 3 });
+  const tell = (more: object) =>
+    log.must({ type: "master.synced", ...now(log), nodes: [], among: [], ...more });
+  tell({ began: "h:1" });
+  log.must({ type: "master.release", ...now(log), next: "b", version: 2 });
+  log.must({ type: "master.released", ...now(log), position: "h:9" });
+  expect(master(log).began).toBeUndefined();
+  tell({ began: "i:9" });
+  tell({});
+  log.must({ type: "master.released", ...now(log), position: null });
+  expect(master(log).began).toEqual({ at: "i:9", after: "a" });
+  log.must({ type: "master.grant", ...now(log), node: "c", position: null, version: 2 });
+  expect(master(log).began).toBeUndefined();
 });
 
 test("whoever gives up unasked is followed by nobody until one is chosen", () => {
