@@ -126,7 +126,7 @@ export class Swim {
         self: options.self,
         send: (to, body) => this.#send(to, body),
         own: () => this.#own(),
-        apply: (rumour) => this.#apply(rumour),
+        apply: (rumour) => this.#apply(rumour, this.#isOld(rumour)),
       },
       this.#members,
     );
@@ -319,8 +319,13 @@ export class Swim {
     this.#apply({ peer, status: "suspect", incarnation: held.incarnation, by: this.#self });
   }
 
+  /** Of an exchange: who is new learns of all that live, which is no news to the others. */
+  #isOld({ peer, status }: Rumour): boolean {
+    return status === "alive" && this.#members.get(peer)?.incarnation === 0;
+  }
+
   /** Takes news in, whoever it is from, and passes on what was new. */
-  #apply(rumour: Rumour): void {
+  #apply(rumour: Rumour, isOld = false): void {
     if (rumour.peer === this.#self) {
       this.#answerForSelf(rumour);
       return;
@@ -333,7 +338,7 @@ export class Swim {
       return;
     }
     this.#members.put(rumour, this.#nowMs);
-    this.#rumours.add(rumour);
+    if (!isOld) this.#rumours.add(rumour);
     if (rumour.status === "alive") this.#prober.acquit(rumour.peer);
     else if (rumour.status === "suspect" && rumour.by !== this.#self) this.#verify(rumour.peer);
     this.#effects.push({ type: "changed", peer: rumour.peer });

@@ -25,6 +25,7 @@ async function tell(what: string, part: () => Promise<Cost>): Promise<void> {
 
 using world = new CrowdWorld(Number(values.seed));
 await tell(`${size} form a cluster`, () => world.form(size));
+await tell("the news of that dies down", () => world.idle(IDLE_MS));
 await tell("idle", () => world.idle(IDLE_MS));
 await tell("a write reaches all", () => world.write("before"));
 await tell("back after a power cut", () => world.losePower());

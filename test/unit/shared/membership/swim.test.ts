@@ -509,6 +509,16 @@ describe("comparing tables", () => {
     bench.hear("a", { type: "sync", buckets: [], members });
     expect(bench.take("sync")).toEqual([]);
   });
+
+  test("who learns by it of members for the first time passes on only what is wrong with them", () => {
+    const fresh = new Bench(["a", "b", "c"]);
+    fresh.hear("a", { type: "sync", buckets: [], members: [alive("b", 10), suspect("c", "a")] });
+    fresh.pass(1000);
+    const told = fresh.take("gossip").flatMap(({ message }) => message.rumours ?? []);
+    expect(fresh.swim.view("b")).toMatchObject({ incarnation: 10 });
+    expect(told.some(({ peer }) => peer === "c")).toBe(true);
+    expect(told).not.toContainEqual(alive("b", 10));
+  });
 });
 
 describe("verifying a suspicion of others", () => {
