@@ -36,8 +36,8 @@ const agents = {
   testTimeout: 300 * SECONDS,
   hookTimeout: 300 * SECONDS,
 };
-/** Whole agents and databases mostly wait, so two files share the machine, after all that need its cores. */
-const inPairs = { maxWorkers: 2, sequence: { groupOrder: 1 } };
+/** Whole agents and databases mostly wait, so three files share the machine, after all that need its cores. */
+const together = { maxWorkers: 3, sequence: { groupOrder: 1 } };
 /** These need it for themselves: file systems that are unmounted, databases whose leases run out when agents start slowly, npm, and nineteen agents. */
 const ALONE = ["disk", "engines", "install", "neighbours"].map((name) => `test/e2e/${name}.test.ts`);
 /** Files one after the other in a process, which loads the source once: half the time. What a test changes of the process, it puts back. */
@@ -90,7 +90,7 @@ export default defineConfig({
       },
       {
         test: {
-          ...inPairs,
+          ...together,
           name: "engines",
           include: ["test/engines/**/*.test.ts"],
           exclude: MACHINES,
@@ -101,7 +101,7 @@ export default defineConfig({
       // The driver of Redis once more, with each other version that is there.
       ...OTHER_REDISES.map(({ name, folder }) => ({
         test: {
-          ...inPairs,
+          ...together,
           name: `engines-${name}`,
           include: ["test/engines/redis.test.ts"],
           env: { PATH: `${folder}:${process.env["PATH"]}` },
@@ -113,7 +113,7 @@ export default defineConfig({
       {
         test: {
           ...agents,
-          ...inPairs,
+          ...together,
           name: "e2e",
           include: ["test/e2e/**/*.test.ts"],
           exclude: [CLUSTER, ...ALONE, ...MACHINES],
@@ -121,7 +121,13 @@ export default defineConfig({
       },
       { test: { ...agents, name: "e2e-alone", include: ALONE, fileParallelism: false } },
       {
-        test: { ...agents, ...inPairs, name: "e2e-machines", include: MACHINES, sequence: { groupOrder: 2 } },
+        test: {
+          ...agents,
+          name: "e2e-machines",
+          include: MACHINES,
+          maxWorkers: 2,
+          sequence: { groupOrder: 2 },
+        },
       },
       ...(process.argv.includes("netns") ? [netns] : []),
       ...(process.argv.includes("systemd") ? [systemd] : []),
