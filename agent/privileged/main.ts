@@ -1,5 +1,6 @@
 import { execFile } from "node:child_process";
 import { lstatSync, rmSync, writeFileSync } from "node:fs";
+import { readFile } from "node:fs/promises";
 import { constants } from "node:os";
 import { promisify } from "node:util";
 
@@ -17,6 +18,7 @@ import {
   variablesFile,
   variablesText,
   weighArguments,
+  type MachineHost,
 } from "./orders.ts";
 import { tapCommands } from "./taps.ts";
 
@@ -60,7 +62,10 @@ async function carryOut(order: PrivilegedOrder): Promise<PrivilegedAnswer> {
         });
       try {
         writeFileSync(variablesFile(order.unit), variablesText(order.variables), { mode: 0o600 });
-        await run("systemd-run", startArguments(order, order.isMachine === true ? await kvmGroup() : null));
+        await run(
+          "systemd-run",
+          startArguments(order, order.isMachine === true ? await machineHost() : undefined),
+        );
       } finally {
         rmSync(variablesFile(order.unit), { force: true });
       }
@@ -112,9 +117,10 @@ async function limitRoom({ folders }: StartOrder, user: number, room: number): P
   for (const disk of disks) await run("systemd-run", toolArguments(quotaArguments(user, room, disk)));
 }
 
-async function kvmGroup(): Promise<number | null> {
+async function machineHost(): Promise<MachineHost> {
   const { stdout } = await run("getent", ["group", "kvm"]).catch(() => ({ stdout: "" }));
-  return Number(stdout.split(":")[2]) || null;
+  const resolver = await readFile("/etc/resolv.conf", "utf8").catch(() => "");
+  return { kvmGroup: Number(stdout.split(":")[2]) || null, resolver };
 }
 
 type State = Readonly<Record<string, string>>;

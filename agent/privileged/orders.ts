@@ -1,4 +1,5 @@
 import { createHash } from "node:crypto";
+import { isIP } from "node:net";
 import { basename } from "node:path";
 import { fileURLToPath } from "node:url";
 
@@ -127,6 +128,23 @@ const PROPERTIES = [
 /** Beside those that do no harm, such as /dev/null. */
 const MACHINE_DEVICES = ["DevicePolicy=closed", "DeviceAllow=/dev/kvm rw", "DeviceAllow=/dev/net/tun rw"];
 
+/** What a machine has to know of its host. */
+export interface MachineHost {
+  /** Who may open /dev/kvm. */
+  readonly kvmGroup: number | null;
+  /** The text of /etc/resolv.conf. */
+  readonly resolver: string;
+}
+
+/** QEMU connects for a guest on a network of its own: not to what only its host is meant to reach, but for name servers. */
+function guestReach({ resolver }: MachineHost): readonly string[] {
+  const servers = [...resolver.matchAll(/^nameserver\s+([^\s%]+)/gm)].map(([, address = ""]) => address);
+  return [
+    "IPAddressDeny=localhost link-local",
+    ...servers.filter((one) => isIP(one) !== 0).map((one) => `IPAddressAllow=${one}`),
+  ];
+}
+
 /** To become its user; gone from then on. */
 const RIGHTS = "CAP_SETUID CAP_SETGID CAP_SETPCAP";
 
@@ -145,16 +163,16 @@ export function variablesText(variables: StartOrder["variables"]): string {
   return lines.join("");
 }
 
-/** The arguments of systemd-run(1) for it. No shell reads them. @param kvmGroup who may open /dev/kvm */
+/** The arguments of systemd-run(1) for it. No shell reads them. */
 export function startArguments(
   { unit, command, workDir, folders, limits, lowPorts = false, isMachine = false }: StartOrder,
-  kvmGroup: number | null = null,
+  host: MachineHost = { kvmGroup: null, resolver: "" },
 ): readonly string[] {
   const user = userOf(unit);
   const [program = ""] = command;
   const properties = [
     ...PROPERTIES,
-    ...(isMachine ? MACHINE_DEVICES : ["PrivateDevices=yes"]),
+    ...(isMachine ? [...MACHINE_DEVICES, ...guestReach(host)] : ["PrivateDevices=yes"]),
     `WorkingDirectory=${workDir}`,
     `BindPaths=${folders.map(({ path }) => path).join(" ")}`,
     `SyslogIdentifier=${basename(program)}`,
@@ -168,7 +186,7 @@ export function startArguments(
     "setpriv",
     `--reuid=${user}`,
     `--regid=${user}`,
-    isMachine && kvmGroup !== null ? `--groups=${kvmGroup}` : "--clear-groups",
+    isMachine && host.kvmGroup !== null ? `--groups=${host.kvmGroup}` : "--clear-groups",
     `--inh-caps=${kept}`,
     `--ambient-caps=${kept}`,
     "--",

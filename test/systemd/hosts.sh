@@ -64,7 +64,7 @@ boot() {
 	while [ "$code" -eq 133 ]; do # That is how a reboot ends.
 		code=0
 		SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1 systemd-nspawn --quiet --boot --directory="$root" --machine="$name" \
-			--register=no --keep-unit --network-bridge=lan --resolv-conf=off --timezone=off --link-journal=no \
+			--register=no --keep-unit --system-call-filter=bpf --network-bridge=lan --resolv-conf=off --timezone=off --link-journal=no \
 			</dev/null >>"$dir/$name.console" 2>&1 || code=$?
 	done
 }

@@ -16,10 +16,10 @@ const deb = builtPackage();
 const HOSTS = ["h1", "h2"] as const;
 
 /** Has the guest's shell run that, as soon as it listens, and prints the line with the answer. The quotes keep the echo of what is typed from looking like one. */
-const inGuest = (command: string): string => `
+const inGuest = (command: string, name = "vm"): string => `
   rm -f /tmp/said; touch /tmp/said
   (for _ in $(seq 400); do grep -aq 'said:.*:all' /tmp/said && break; echo 'echo sa""id:$(${command}):all'; sleep 0.3; done) |
-    muster instances console vm >/tmp/said
+    muster instances console ${name} >/tmp/said
   grep -am1 'said:.*:all' /tmp/said`;
 const curl = (path: string, body: object): string =>
   `curl -sf --unix-socket /run/muster/muster.sock -X PUT -H 'Content-Type: application/json' -d '${JSON.stringify(body)}' http://localhost${path}`;
@@ -94,6 +94,22 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a virtual machine of the
        muster instances start other`,
     );
     expect(Number(await hosts.run("h1", QEMU))).toBeGreaterThanOrEqual(0x70_00_00_00);
+  });
+
+  test("reaches its host's address from a network of its own, and not that host's loopback", async () => {
+    await hosts.run(
+      "h1",
+      "systemd-run --quiet python3 -m http.server --directory /srv 8000; until curl -so /dev/null localhost:8000; do sleep 0.2; done",
+    );
+    const card =
+      "ip address add 10.0.2.15/24 dev eth0; ip link set eth0 up; ip route add default via 10.0.2.2";
+    // QEMU leads the first of the two to its host's loopback.
+    const fetch =
+      "for at in 10.0.2.2 10.88.0.1; do timeout 4 wget -qO- $at:8000 2>&- | grep -cm1 kernel; done";
+    expect(await hosts.run("h1", inGuest(`{ ${card}; } 2>&-; ${fetch}`, "other"))).toContain("said:0 1:all");
+  });
+
+  test("leaves nothing in the shared folder", async () => {
     await hosts.run(
       "h1",
       `muster jobs wait $(${curl("/2/instances/other/shutdown", { timeout: 0 })}); muster instances delete other`,

@@ -106,13 +106,25 @@ test("a user is held to what the program may keep, in KiB, whoever's folder it i
 });
 
 test("only a virtual machine gets devices, and the group that may open KVM", () => {
-  const rights = (order: StartOrder) => startArguments(order, 104).filter((one) => /Device|groups/.test(one));
+  const rights = (order: StartOrder) =>
+    startArguments(order, { kvmGroup: 104, resolver: "" }).filter((one) => /Device|groups/.test(one));
   expect(rights(START)).toEqual(["--property=PrivateDevices=yes", "--clear-groups"]);
   expect(rights({ ...START, isMachine: true })).toEqual([
     "--property=DevicePolicy=closed",
     "--property=DeviceAllow=/dev/kvm rw",
     "--property=DeviceAllow=/dev/net/tun rw",
     "--groups=104",
+  ]);
+});
+
+test("a guest reaches nothing that is for its host alone, but name servers", () => {
+  const resolver =
+    "# nameserver 127.0.0.1\nnameserver 127.0.0.53\r\nnameserver\tfe80::1%eth0\nnameserver any\n";
+  const given = startArguments({ ...START, isMachine: true }, { kvmGroup: null, resolver });
+  expect(given.filter((one) => one.includes("IPAddress"))).toEqual([
+    "--property=IPAddressDeny=localhost link-local",
+    "--property=IPAddressAllow=127.0.0.53",
+    "--property=IPAddressAllow=fe80::1",
   ]);
 });
 
