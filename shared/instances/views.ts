@@ -1,5 +1,5 @@
 import type { MemberId } from "#shared/lib/ids.ts";
-import type { InstanceReport } from "#shared/model/instances.ts";
+import { INSTANCE_KINDS, type InstanceReport } from "#shared/model/instances.ts";
 import { instancesByName, placeOf } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
@@ -40,6 +40,12 @@ export function instanceView(scene: Scene, instance: Instance): InstanceView {
 /** Whether it runs now, as far as anybody knows; null: nobody does. */
 export function isRunning({ report }: Pick<InstanceView, "report">): boolean | null {
   return report === null ? null : report.state === "up" || report.state === "stopping";
+}
+
+/** What everybody may see of what it is told. What sets up a guest mostly has secrets. */
+export function shownParamsOf({ kind, params }: Instance): Instance["params"] {
+  const { user_data: _hidden, ...shown } = params;
+  return INSTANCE_KINDS[kind].isMachine ? shown : params;
 }
 
 /** What all hosts say of instances. */

@@ -3,7 +3,7 @@ import { JOB_PARAMS_CHARS_MAX } from "#shared/registry/limits.ts";
 
 /** Parts of names whose values nobody is shown: `osparams_secret`, `rapi-password`, `privateKey`, `DB_PASS`, `dbPwd`. */
 const SECRET =
-  /secret|passw|passphrase|(?:^|_|db|user|root|admin)pass(?:_|$)|pwd|private|token|credential|verifier|authorization|cookie|api_?key/;
+  /secret|passw|passphrase|(?:^|_|db|user|root|admin)pass(?:_|$)|pwd|private|token|credential|verifier|authorization|cookie|api_?key|^user_data$/;
 const MASK = "[secret]";
 /** How much of a value is shown: characters, items, levels. The tighter one is for operations with very many values. */
 const ROOMY = { chars: 1024, items: 128, depth: 8 };

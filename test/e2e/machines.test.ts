@@ -202,15 +202,19 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
       expect(status, text).toBe("success");
     };
     await first.allow(["file"]);
-    const osparams = { user_data: "#cloud-config\n".padEnd(16_384, "#") };
+    const shown = { ssh_key: "ssh-ed25519 ".padEnd(16_384, "A") };
+    const osparams = { ...shown, user_data: "#cloud-config\npassword: hunter2\n" };
     const hvparams = { kernel_args: "quiet", migration_downtime: 250 };
     await make(first, { mode: "create", os: "small", disks: [{ size: 16 }], osparams, hvparams });
     await first.does("export", { mode: "local", destination: copy.asked.name });
     const wish = { mode: "import", src_path: "first", disks: [], hvparams: { migration_downtime: 50 } };
-    // Its host tells of the export with its next report.
-    await vi.waitFor(() => make(copy, wish), SLOW);
+    await make(copy, wish);
+    for (const path of ["instances?bulk=1", "jobs?bulk=1", "query/instance?fields=osparams"]) {
+      const { status, text } = await copy.asked.get(`/2/${path}`);
+      expect([status, text.includes("hunter2")], path).toEqual([200, false]);
+    }
     expect(await copy.now()).toMatchObject({
-      custom_osparams: osparams,
+      custom_osparams: shown,
       custom_hvparams: { kernel_args: "quiet", migration_downtime: 50 },
     });
     await first.delete();

@@ -3,6 +3,7 @@ import { findExport } from "#shared/instances/exports.ts";
 import type { StepWish } from "#shared/jobs/wish.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { InstanceExport } from "#shared/model/instances.ts";
+import type { JobOp } from "#shared/registry/records/job.ts";
 
 import { HYPERVISORS } from "./hypervisors.ts";
 import { diskSizeIn } from "./instance-wish.ts";
@@ -16,10 +17,39 @@ interface Source {
   readonly params: Parameters;
 }
 
+/** Longest that the report of a host may take to come here. Milliseconds. */
+const REPORT_MS_MAX = 5000;
+
+/** The job of an export may end before its host's report of it is here: an import that comes right after it waits for that. */
+export async function untilReported(
+  queries: Pick<Queries, "registry" | "membership">,
+  params: Parameters,
+): Promise<void> {
+  if (params["mode"] !== "import") return;
+  const name = nameIn(params).toLowerCase();
+  const isReported = (): boolean => findExport(queries, name) !== null;
+  const hasMade = ({ name: opcode, status, params: of }: JobOp): boolean =>
+    opcode === "OP_BACKUP_EXPORT" &&
+    status === "success" &&
+    `${name}.`.startsWith(`${String(of["instance_name"]).toLowerCase()}.`);
+  if (isReported() || !queries.registry.jobs.values().some(({ ops }) => ops.some(hasMade))) return;
+  const { promise, resolve } = Promise.withResolvers<void>();
+  const late = setTimeout(resolve, REPORT_MS_MAX);
+  using _news = queries.membership.onChange(() => {
+    if (isReported()) resolve();
+  });
+  await promise;
+  clearTimeout(late);
+}
+
+function nameIn(params: Parameters): string {
+  const path = params["src_path"] as string | undefined;
+  return path?.split("/").findLast((part) => part !== "") ?? String(params["instance_name"]);
+}
+
 /** The export that is meant: by its path or its name, else by the name of the new instance; on a node, or on any. */
 export function sourceOf(queries: Queries, params: Parameters): Source | { readonly fails: StepWish } {
-  const path = params["src_path"] as string | undefined;
-  const name = path?.split("/").findLast((part) => part !== "") ?? String(params["instance_name"]);
+  const name = nameIn(params);
   const asked = params["src_node"] as string | undefined;
   const node = asked === undefined ? undefined : findNode(queries, asked);
   if (asked !== undefined && node === undefined)

@@ -1,6 +1,6 @@
 import type { Queries } from "#agent/api/ports.ts";
 import { connected } from "#shared/instances/cards.ts";
-import { instanceView, isRunning, type InstanceView } from "#shared/instances/views.ts";
+import { instanceView, isRunning, shownParamsOf, type InstanceView } from "#shared/instances/views.ts";
 import { typedParameters } from "#shared/model/hypervisor-parameters.ts";
 import { groupOf } from "#shared/registry/queries/groups.ts";
 import type { Instance, InstanceNic } from "#shared/registry/records/instance.ts";
@@ -68,7 +68,7 @@ export function toInstance(queries: Known, view: InstanceView) {
     custom_hvparams: typedParameters(instance.hvparams ?? {}),
     custom_beparams: { minmem: instance.memory.min, maxmem: instance.memory.max, vcpus: instance.vcpus },
     custom_nicparams: nics.map(ownOf),
-    custom_osparams: instance.params,
+    custom_osparams: shownParamsOf(instance),
     ctime: toSeconds(instance.createdAt),
     mtime: toSeconds(instance.changedAt),
     uuid,
@@ -128,8 +128,8 @@ export function toInstanceInfo(queries: Known, instance: Instance, isStatic: boo
     hv_actual: full.hvparams,
     be_instance: full.custom_beparams,
     be_actual: beparams,
-    os_instance: instance.params,
-    os_actual: instance.params,
+    os_instance: full.custom_osparams,
+    os_actual: full.custom_osparams,
     serial_no: full.serial_no,
     mtime: full.mtime,
     ctime: full.ctime,

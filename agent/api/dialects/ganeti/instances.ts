@@ -15,7 +15,7 @@ import { consoleOf } from "./console.ts";
 import { badRequest } from "./errors.ts";
 import { ASK, READ, READ_INSTANCES, WRITE } from "./gates.ts";
 import { systemsNow } from "./hypervisors.ts";
-import { sourceOf } from "./instance-import.ts";
+import { sourceOf, untilReported } from "./instance-import.ts";
 import { InstanceTexts } from "./instance-texts.ts";
 import { oneInstance, toInstanceInfo } from "./instance-view.ts";
 import { wishOf } from "./instance-wish.ts";
@@ -83,9 +83,10 @@ export const instanceRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
     return submit(jobs, request, { name, params, result });
   });
 
-  serve(app, { method: "POST", url: "/2/instances", config: WRITE }, (request) => {
+  serve(app, { method: "POST", url: "/2/instances", config: WRITE }, async (request) => {
     const name = "OP_INSTANCE_CREATE";
     const params = parametersOf(name, bodyOfVersion1(request.body), {});
+    await untilReported(queries, params);
     const order = orderFor(queries, params, flagIn(request, "dry-run"));
     if ("fails" in order) return submit(jobs, request, { name, params, steps: [order.fails] });
     return submit(jobs, request, { name, params, ...ordered(order) });

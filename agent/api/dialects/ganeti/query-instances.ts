@@ -146,7 +146,7 @@ export function instanceRows(queries: Queries, wanted: ReadonlySet<string>): rea
       disks_active: instance.wanted === "up",
       forthcoming: false,
       hypervisor: HYPERVISORS[instance.kind],
-      osparams: instance.params,
+      osparams: full["custom_osparams"],
       "pnode.group": group?.name ?? null,
       "pnode.group.uuid": group?.uuid ?? null,
       "snodes.group": [],

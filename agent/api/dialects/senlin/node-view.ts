@@ -1,5 +1,5 @@
 import type { Queries } from "#agent/api/ports.ts";
-import { instanceView, type InstanceView } from "#shared/instances/views.ts";
+import { instanceView, shownParamsOf, type InstanceView } from "#shared/instances/views.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 
 import { timeOf } from "./views.ts";
@@ -25,7 +25,7 @@ export function toDetails({ registry, membership }: Queries, { instance, port }:
     host: host?.name ?? null,
     id: known.uuid,
     image: known.system,
-    metadata: known.params,
+    metadata: shownParamsOf(known),
     name: known.name,
     status: STATUSES[status] ?? "ERROR",
     updated_at: timeOf(known.changedAt),
