@@ -70,6 +70,7 @@ export class InstanceHosts implements Duty {
       )
         continue;
       const step = nextStep(instance, {
+        registry: state,
         isMember: (peer) => state.members.has(peer),
         // It has asked for no lease for so long that it has none: an agent that only restarts is back sooner.
         isLost: (peer) => judges && !alive.has(peer) && view.askedMs(peer) + INSTANCE_RELEASE_MS_MAX <= nowMs,

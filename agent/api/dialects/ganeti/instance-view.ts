@@ -1,5 +1,6 @@
 import type { Queries } from "#agent/api/ports.ts";
 import { connected } from "#shared/instances/cards.ts";
+import { whyItWaits } from "#shared/instances/failover.ts";
 import { instanceView, isRunning, shownParamsOf, type InstanceView } from "#shared/instances/views.ts";
 import { typedParameters } from "#shared/model/hypervisor-parameters.ts";
 import { groupOf } from "#shared/registry/queries/groups.ts";
@@ -14,7 +15,9 @@ type Known = Pick<Queries, "registry" | "membership">;
 /** With how its program has ended if nobody had asked it to, what is wrong, and where it answers: the original has no such fields. */
 export function oneInstance(queries: Known, instance: Instance) {
   const view = instanceView(queries, instance);
-  const { end, why = "", port } = view.report ?? {};
+  const isLost = view.status === "ERROR_nodedown" && instance.wanted === "up" && instance.host !== null;
+  const waits = isLost ? whyItWaits(queries.registry, instance) : null;
+  const { end, why = waits === null ? "" : `it waits for its host, as ${waits}`, port } = view.report ?? {};
   const told = end && {
     reason: end.why,
     exit_code: end.code ?? null,

@@ -2,7 +2,9 @@ import { beforeEach, expect, test } from "vitest";
 
 import { INSTANCE_RELEASE_MS_MAX, InstanceHosts } from "#agent/duties/instances.ts";
 import type { Submitted } from "#agent/ports/registry.ts";
+import { whyItWaits } from "#shared/instances/failover.ts";
 import type { Command } from "#shared/registry/commands.ts";
+import { groupOf } from "#shared/registry/queries/groups.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { offers, wantInstance, withHosts } from "#test/support/instances.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
@@ -118,6 +120,29 @@ test("what cannot run elsewhere, or is not to, waits for its host", async () => 
   await run(3 * LEASE_MS);
   expect([1, 2, 3].map((n) => at(n).host)).toEqual(["peer-1", "peer-1", "peer-1"]);
 });
+
+test.each<[own: string[], group: string[], cluster: string[], why: string | null]>([
+  [[], ["suspend"], [], "the group default has the tag ganeti:watcher:autorepair:suspend"],
+  [[], ["migrate", "failover"], [], "the group default has the tag ganeti:watcher:autorepair:migrate"],
+  [[], [], ["suspend:1800000000"], "the cluster has the tag ganeti:watcher:autorepair:suspend:1800000000"],
+  [[], ["failover"], ["suspend"], null],
+  [["reinstall"], ["suspend"], [], null],
+  [["fix-storage"], ["failover"], [], "it has the tag ganeti:watcher:autorepair:fix-storage"],
+  [["result:failover"], [], [], null],
+])(
+  "the nearest tags say whether it waits: %j, of its group %j, of the cluster %j",
+  async (own, group, cluster, why) => {
+    const tags = (repairs: string[]) => repairs.map((repair) => `ganeti:watcher:autorepair:${repair}`);
+    create(1, "peer-1", { tags: tags(own) });
+    const id = groupOf(log.state, {})?.uuid ?? "";
+    if (group.length > 0) log.must({ type: "tags.add", of: "group", id, tags: tags(group) });
+    if (cluster.length > 0) log.must({ type: "tags.add", of: "cluster", id: "", tags: tags(cluster) });
+    expect(whyItWaits(log.state, at())).toBe(why);
+    dies("peer-1");
+    await run(2 * LEASE_MS);
+    expect(at().host).toBe(why === null ? "peer-2" : "peer-1");
+  },
+);
 
 test("an instance without a host gets one as soon as there is room, and all of a host do not go to the same one", async () => {
   offer = offers({}, { memory: 100 });
