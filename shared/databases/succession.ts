@@ -33,6 +33,13 @@ const UNSENT_BYTES = 128;
 
 /** What becomes of a set in which nobody takes writes. */
 export function successor(view: SetView): MasterStep {
+  const { master, reportOf } = view;
+  // What only one has that is stuck was never answered, and will reach nobody.
+  const isStuck = master !== null && master.former !== null && reportOf(master.former)?.stuck === true;
+  return successorIn(isStuck ? { ...view, master: { ...master, position: null } } : view);
+}
+
+function successorIn(view: SetView): MasterStep {
   const { master, seats } = view;
   const silent = seats.filter((seat) => isSilent(view, seat));
   const askAll: MasterStep = { type: "ask", nodes: seats.map(({ node }) => node) };
@@ -190,12 +197,13 @@ interface Candidate extends Seat {
   readonly progress: number;
 }
 
-/** All databases that have data, but for those that have given up following the set. */
+/** All databases that have data, but for those that have given up following the set, or cannot lead it. */
 function answersOf(view: SetView, master: Master): readonly Candidate[] {
   const { position: wanted, began } = master;
   return view.seats.flatMap((seat): Candidate[] => {
     const report = view.reportOf(seat.node);
-    if (report === null || (report.diverged === true && !isNamed(view, master, seat.node))) return [];
+    if (report === null || report.stuck === true) return [];
+    if (report.diverged === true && !isNamed(view, master, seat.node)) return [];
     const { measure } = ENGINES[seat.engine];
     const isWhole = wanted !== null && measure.reaches(report.position, wanted);
     const own = { ...seat, report, isWhole, hasFollowed: null, progress: measure.progress(report.position) };

@@ -49,6 +49,8 @@ const EngineReport = Type.Object({
   turn: Type.Optional(Type.Number()),
   /** It has writes that its master lacks, or cannot take those of its master: it follows nobody. */
   diverged: Type.Optional(Type.Literal(true)),
+  /** It can take no writes before another one has: it ended while some waited for replicas. */
+  stuck: Type.Optional(Type.Literal(true)),
   /** Absent: its data has never been that of a backup. */
   generation: Type.Optional(Generation),
   /** Why it refuses writes although it may take them: its memory is full, or its disk. */

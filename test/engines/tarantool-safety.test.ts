@@ -52,12 +52,14 @@ describe("synchronous spaces", () => {
     while (!over.signal.aborted) prolonged.push(await a.engine.prolong(lease));
     await expect(itself).rejects.toMatchObject({ name: "Behind" });
     expect(new Set(prolonged)).toEqual(new Set([false]));
+    expect(await a.engine.report()).toMatchObject({ stuck: true });
     await b.engine.promote({ after: null, timeoutMs: LONG_MS });
     for (const each of [a, c]) await each.engine.configure(inSet(each, [b, a, c]));
     expect(await b.process.look(PAY, 3)).toBe(true);
     await b.write("also", "yes");
     await arrives(a, "also", "yes");
     expect(await paidAt(a)).toEqual([[1], [2], [3]]);
+    expect(await a.engine.report()).not.toHaveProperty("stuck");
     await a.engine.promote({ after: await b.engine.seal(), timeoutMs: LONG_MS });
     for (const each of [b, c]) await each.engine.configure(inSet(each, [a, b, c]));
     expect(await a.process.look(PAY, 4)).toBe(true);

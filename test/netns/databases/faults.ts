@@ -266,9 +266,16 @@ export async function suffer(world: World, steps: readonly Step[]): Promise<void
     const name = `${fault} (${host.agent.name}, ${kind})`;
     world.tell(`>>> ${name}, for ${lastsMs} ms`);
     const happens = async (): Promise<void> => {
-      const heal = await FAULTS[fault].begin({ world, kind, hosts });
-      await wait(lastsMs);
-      await heal();
+      // A full memory lasts until the set has dealt with it.
+      const counts = Number(fault !== "full memory");
+      world.faults += counts;
+      try {
+        const heal = await FAULTS[fault].begin({ world, kind, hosts });
+        await wait(lastsMs);
+        await heal();
+      } finally {
+        world.faults -= counts;
+      }
       world.tell(`<<< ${name}`);
     };
     const done = happens();

@@ -21,7 +21,7 @@ const PORTS = { tarantool: 3301, redis: 6379 };
 /** Where each host leads to the Redis that takes writes. */
 const SET_PORT = 10_000;
 const SIZE = 3;
-/** Other faults may last meanwhile. Milliseconds. */
+/** After the last other fault. Milliseconds. */
 const SAID_MS_MAX = 60_000;
 /** So many writes more than before. */
 const GOES_ON = 10;
@@ -45,6 +45,8 @@ export interface WorldOptions {
 export class World implements AsyncDisposable {
   readonly hosts: DatabaseHost[] = [];
   readonly sets = new Map<Kind, UsedSet>();
+  /** How many last now that end by themselves. */
+  faults = 0;
   readonly #bed: Bed;
   readonly #stack: AsyncDisposableStack;
   readonly #startedMs = Date.now();
@@ -166,12 +168,13 @@ export class World implements AsyncDisposable {
   /** Somebody takes the writes of this set, or the status of it says why nobody does. */
   async goesOnOrSaysWhy(set: UsedSet, why: string): Promise<void> {
     const before = set.acknowledged.length;
-    const lateMs = performance.now() + SAID_MS_MAX;
+    let lateMs = performance.now() + SAID_MS_MAX;
     while (set.acknowledged.length < before + GOES_ON) {
       for (const agent of this.agents) {
         const status = await agent.call("/api/v1/replicaset/status", { auth: AUTH }).catch(() => null);
         if (status?.text.includes(why) === true) return this.tell(`the status says: ${why}`);
       }
+      if (this.faults > 0) lateMs = performance.now() + SAID_MS_MAX;
       if (performance.now() > lateMs)
         throw new Error(`nobody takes writes, and the status does not say that ${why}`);
       await pause(200);

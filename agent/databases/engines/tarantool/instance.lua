@@ -197,6 +197,7 @@ function calls.look()
     result.read_only = info.ro
     result.position = position()
     result.turn = turn_number(turns_in(box.space._schema))
+    result.is_stuck = is_queue_stuck() or nil
     result.full = what_is_full()
     result.is_safe = kept.is_safe == true
     result.keeps_promise = is_promise_kept()

@@ -112,6 +112,11 @@ local function set_option(name, value)
     kept.quorum = quorum
 end
 
+-- Whether it was to take writes, and still cannot.
+local function is_queue_stuck()
+    return kept.probe ~= nil and kept.probe:is_empty() and kept.has_probed == true
+end
+
 local function release_queue()
     if kept.quorum == nil then return end
     if kept.probe == nil then
@@ -119,10 +124,11 @@ local function release_queue()
         fiber.create(function() kept.probe:put((pass_barrier())) end)
     end
     if kept.probe:get(QUEUE_S) == nil then
+        kept.has_probed = true
         error('it ended while writes waited for replicas, and another one has to take them over', 0)
     end
     box.cfg({replication_synchro_quorum = kept.quorum})
-    kept.quorum, kept.probe = nil, nil
+    kept.quorum, kept.probe, kept.has_probed = nil, nil, nil
 end
 
 -- Before 2.6.2, one more replica that has a write while the engine notes that enough have it makes it note that again; then it wakes whoever comes next

@@ -33,6 +33,7 @@ export function reportOf(look: Look): EngineReport {
     takesWrites: !look.read_only,
     position: writePosition(look.position),
     turn: look.turn,
+    ...(look.is_stuck && { stuck: true }),
     ...(look.has_data ? { history: [look.set_uuid] } : {}),
     ...(look.full === undefined ? {} : { refuses: FULL[look.full] }),
     dataBytes: look.data_bytes,

@@ -621,6 +621,15 @@ describe("a set that answers a write once several have it", () => {
       from({ b: {}, c: { diverged: true, position: '{"1":20}' } }),
       ask("a", "b", "c"),
     ],
+    [
+      "goes on without a last master that cannot, and without what only that has",
+      {
+        ...from({ a: { stuck: true, turn: 7, position: '{"1":20}' }, b: {}, c: {} }),
+        master: { ...FREE, position: '{"1":20}' },
+      },
+      grant("b"),
+    ],
+    ["but not with too few", from({ a: { stuck: true }, b: {} }), ask("a", "b", "c")],
     ["counts nobody without data", { answers: { b: 9, c: 0 } }, ask("a", "b", "c")],
     [
       "gives the data of one that is not to lead to the next master",
