@@ -140,7 +140,8 @@ export interface MachineHost {
 function guestReach({ resolver }: MachineHost): readonly string[] {
   const servers = [...resolver.matchAll(/^nameserver\s+([^\s%]+)/gm)].map(([, address = ""]) => address);
   return [
-    "IPAddressDeny=localhost link-local",
+    "IPAddressDeny=localhost",
+    "IPAddressDeny=link-local",
     ...servers.filter((one) => isIP(one) !== 0).map((one) => `IPAddressAllow=${one}`),
   ];
 }

@@ -122,7 +122,8 @@ test("a guest reaches nothing that is for its host alone, but name servers", () 
     "# nameserver 127.0.0.1\nnameserver 127.0.0.53\r\nnameserver\tfe80::1%eth0\nnameserver any\n";
   const given = startArguments({ ...START, isMachine: true }, { kvmGroup: null, resolver });
   expect(given.filter((one) => one.includes("IPAddress"))).toEqual([
-    "--property=IPAddressDeny=localhost link-local",
+    "--property=IPAddressDeny=localhost",
+    "--property=IPAddressDeny=link-local",
     "--property=IPAddressAllow=127.0.0.53",
     "--property=IPAddressAllow=fe80::1",
   ]);
