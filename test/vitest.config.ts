@@ -38,8 +38,8 @@ const agents = {
 };
 /** Whole agents and databases mostly wait, so three files share the machine, after all that need its cores. */
 const together = { maxWorkers: 3, sequence: { groupOrder: 1 } };
-/** These need it for themselves: file systems that are unmounted, databases whose leases run out when agents start slowly, npm, and nineteen agents. */
-const ALONE = ["disk", "engines", "install", "neighbours"].map((name) => `test/e2e/${name}.test.ts`);
+/** These need it for themselves: file systems that are unmounted, databases whose leases run out when agents start slowly, and nineteen agents. */
+const ALONE = ["disk", "engines", "neighbours"].map((name) => `test/e2e/${name}.test.ts`);
 /** Files one after the other in a process, which loads the source once: half the time. What a test changes of the process, it puts back. */
 const shared = { isolate: false, hookTimeout: 60 * SECONDS };
 /** Emulated guests take a core each: they keep each other company. */

@@ -133,7 +133,13 @@ export class TarantoolProcess {
 
   async run(): Promise<void> {
     const [program, ...args] = [...this.#elsewhere, "tarantool", INIT_FILE];
-    this.#child = spawn(program, args, { cwd: this.folder, stdio: "ignore" });
+    this.#child = spawn(program, args, { cwd: this.folder, stdio: ["ignore", "ignore", "pipe"] });
+    let said = "";
+    this.#child.stderr?.on("data", (bytes: Buffer) => (said = `${said}${String(bytes)}`.slice(-3000)));
+    this.#child.once("exit", (code, signal) => {
+      if (code !== 0 && signal !== "SIGKILL")
+        process.stderr.write(`a Tarantool has ended (${code ?? signal}):\n${said}`);
+    });
     await once(this.#child, "spawn");
     const lateMs = performance.now() + LONG_MS;
     const isReady = () => this.look(this.#first ?? "return true").catch(() => performance.now() > lateMs);

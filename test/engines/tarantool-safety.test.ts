@@ -7,6 +7,7 @@ import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
 import { SystemClock } from "#agent/clock/system-clock.ts";
 import { openDump } from "#agent/databases/backups/opening.ts";
+import { EngineUnreachable } from "#agent/databases/engines/engine.ts";
 import { uptimeMs } from "#agent/supervision/uptime.ts";
 import { TarantoolHarness, type TestTarantool } from "./tarantool-process.ts";
 import { ALONE, arrives, form, inSet, LONG_MS } from "./tarantool-sets.ts";
@@ -389,7 +390,14 @@ describe("the promise that a write is answered once others have it", () => {
       expect((await a.engine.report()).warning).toContain("--promise fast");
     }, LONG_MS);
     for (const each of [b, c]) await each.loseData();
-    await Promise.all([b, c].map((each) => safe(each, [a, b, c])));
+    // A join that meets a write that fails ends the process, which an agent starts again.
+    const joins = (one: TestTarantool): Promise<unknown> =>
+      safe(one, [a, b, c]).catch(async (error: unknown) => {
+        if (!(error instanceof EngineUnreachable)) throw error;
+        await one.restart();
+        return safe(one, [a, b, c]);
+      });
+    await Promise.all([b, c].map(joins));
     for (const each of [b, c]) await arrives(each, "some", "yes");
     await vi.waitFor(() => a.write("last", "yes"), LONG_MS);
     for (const each of [b, c]) await arrives(each, "last", "yes");

@@ -1,6 +1,6 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
-import { mkdir, mkdtemp, readdir, readlink, rm, writeFile } from "node:fs/promises";
+import { copyFile, mkdir, mkdtemp, readdir, readlink, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
@@ -13,6 +13,9 @@ import { OwnNet } from "#test/support/own-net.ts";
 /** What is started where a fleet names no other program: the installed agent, if the tests have made it (installed.ts). */
 export const MAIN =
   process.env["MUSTER_TEST_MAIN"] ?? new URL("../../agent/main.ts", import.meta.url).pathname;
+
+/** The slow facts of this machine: each new agent would spend a third of its start on finding the same. */
+const HARDWARE = process.env["MUSTER_TEST_HARDWARE"];
 
 export const ADMIN = { username: "admin@example.com", password: "correct horse battery" } as const;
 export const AUTH = `${ADMIN.username}:${ADMIN.password}`;
@@ -142,6 +145,8 @@ export class AgentProcess {
     const config = join(this.dir, "muster.json");
     await mkdir(this.dir, { recursive: true });
     await writeFile(config, "{}");
+    if (HARDWARE !== undefined && this.main === MAIN && this.#child === null)
+      await copyFile(HARDWARE, join(this.dir, "hardware.json"));
     flags[1] = config;
     const [program, ...args] = [...(this.#elsewhere ?? []), process.execPath, this.main, ...flags] as [
       string,

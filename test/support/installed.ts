@@ -1,3 +1,11 @@
+import { join } from "node:path";
+
+import { SystemClock } from "#agent/clock/system-clock.ts";
+import { oncePerBoot } from "#agent/inventory/kept-facts.ts";
+import { LinuxMachine } from "#agent/inventory/machine.ts";
+import { readSlowFacts } from "#agent/inventory/slow-facts.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+
 import { Bundle } from "./bundle.ts";
 
 /** Makes the agent as it is installed, once for all projects that start whole agents: from its sources each takes twice as long to start. */
@@ -6,5 +14,9 @@ export default async function makeInstalled(): Promise<(() => Promise<void>) | u
   const bundle = await Bundle.make();
   process.env["MUSTER_TEST_MAIN"] = bundle.main;
   process.env["MUSTER_TEST_COMPILED"] = bundle.compiled;
+  const file = join(bundle.dir, "hardware.json");
+  const read = () => readSlowFacts(new SystemClock(), 60_000);
+  await oncePerBoot(read, { file, machine: new LinuxMachine(), software: SOFTWARE_VERSION });
+  process.env["MUSTER_TEST_HARDWARE"] = file;
   return () => bundle[Symbol.asyncDispose]();
 }
