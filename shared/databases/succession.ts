@@ -34,9 +34,10 @@ const UNSENT_BYTES = 128;
 /** What becomes of a set in which nobody takes writes. */
 export function successor(view: SetView): MasterStep {
   const { master, reportOf } = view;
-  // What only one has that is stuck was never answered, and will reach nobody.
-  const isStuck = master !== null && master.former !== null && reportOf(master.former)?.stuck === true;
-  return successorIn(isStuck ? { ...view, master: { ...master, position: null } } : view);
+  if (master === null || reportOf(master.former ?? "")?.stuck !== true) return successorIn(view);
+  // What nobody has but one that is stuck was never answered, and may never reach anybody.
+  const isShared = answersOf(view, master).some(({ isWhole }) => isWhole);
+  return successorIn(isShared ? view : { ...view, master: { ...master, position: null } });
 }
 
 function successorIn(view: SetView): MasterStep {

@@ -629,6 +629,11 @@ describe("a set that answers a write once several have it", () => {
       },
       grant("b"),
     ],
+    [
+      "or with one alone that has all of that",
+      { ...from({ a: { stuck: true }, b: {} }), master: { ...FREE, position: '{"1":9}' } },
+      grant("b"),
+    ],
     ["but not with too few", from({ a: { stuck: true }, b: {} }), ask("a", "b", "c")],
     ["counts nobody without data", { answers: { b: 9, c: 0 } }, ask("a", "b", "c")],
     [
