@@ -209,11 +209,13 @@ export class Follower implements AsyncDisposable {
     const wanted = master === null ? null : assignment.following(master);
     if (master === null || wanted === null || wanted.replicaSet === null) {
       this.error = "its replica set has no master that takes writes yet";
-      if (assignment.master !== null) return MASTER_EVERY_MS;
-      // Who has data begins the set: so it has to tell.
+      // Who has data begins the set, or goes on with it: so it has to tell. It may have been made anew a moment before its power failed.
+      const isAsked =
+        memory.known.applied !== null && this.#deps.registry.state.masters.get(replicaset)?.node === null;
+      if (assignment.master !== null && !isAsked) return MASTER_EVERY_MS;
       const own = assignment.following(memory.known.uuid);
       if (own !== null) await engine.load(own);
-      const rivals = await this.#deps.rivals();
+      const rivals = assignment.master === null ? await this.#deps.rivals() : null;
       if (rivals === null) return MASTER_EVERY_MS;
       this.error = rivals;
       return RIVALS_EVERY_MS;

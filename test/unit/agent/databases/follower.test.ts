@@ -119,6 +119,17 @@ test("while its set cannot begin, it tells why", async () => {
   expect(told).toEqual([]);
 });
 
+test("one that was made anew, and follows nobody yet, tells what it has once its set has no master", async () => {
+  await grant("a");
+  await memory.change({ applied: 1 });
+  loaded = 0;
+  await clock.advance(2000);
+  expect(loaded).toBe(0);
+  await submit({ type: "master.released", replicaset: SET, term: term(), position: null });
+  await clock.advance(2000);
+  expect([loaded > 0, told]).toEqual([true, []]);
+});
+
 test("a replica begins once its master takes writes", async () => {
   await clock.advance(60_000);
   await grant("a");
