@@ -17,6 +17,7 @@ import { farewells } from "#agent/jobs/farewells.ts";
 import { HostTasks } from "#agent/jobs/host-tasks.ts";
 import { lvmWorks } from "#agent/jobs/lvm.ts";
 import { forwardingMetrics } from "#agent/metrics/forwarding-metrics.ts";
+import { instanceMetrics } from "#agent/metrics/instance-metrics.ts";
 import { WorkMetrics } from "#agent/metrics/work-metrics.ts";
 import { comeBack, speakForItself } from "#agent/member.ts";
 import type { Clock } from "#agent/ports/clock.ts";
@@ -229,7 +230,7 @@ function openBalancers(
 }
 
 /** The instances that the cluster runs on this host. None is started or touched yet. */
-function openInstances(
+async function openInstances(
   { config, clock, part, work: timings }: Base,
   { replica, office, mesh }: Group,
   balancers: Balancers | null,
@@ -237,7 +238,14 @@ function openInstances(
   const deps = { registry: replica, office, clock, log: part("instances"), transport: mesh, timings };
   const { dataDir, instances, ganeti } = config;
   const balancer = balancers === null ? {} : { balancer: balancers.listen };
-  return Instances.open(deps, { dataDir, ...instances, secretPath: ganeti.domainSecret, ...balancer });
+  const opened = await Instances.open(deps, {
+    dataDir,
+    ...instances,
+    secretPath: ganeti.domainSecret,
+    ...balancer,
+  });
+  timings.add(instanceMetrics(() => opened.usage));
+  return opened;
 }
 
 /** What tells clients of Redis who takes writes. Nothing listens yet. */

@@ -44,6 +44,7 @@ import { RemoteReceiver } from "./remote/receiver.ts";
 import { RemoteSender } from "./remote/sender.ts";
 import { Storage } from "./storage.ts";
 import { Transfers } from "./transfers.ts";
+import { usageOnHost, type NamedUsage } from "./usage.ts";
 
 /** What jobs say of an instance here. */
 const Subject = Type.Object({ uuid: PlainUuid });
@@ -113,7 +114,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
   readonly #stack = new AsyncDisposableStack();
   readonly #stopped = new AbortController();
   #measuring: Beat | null = null;
-  #used = 0;
+  #usage: readonly NamedUsage[] = [];
   #room: number | null = null;
   #exported: readonly InstanceExport[] = [];
   readonly #changes: Gathering;
@@ -225,12 +226,17 @@ export class Instances implements LocalInstances, AsyncDisposable {
     return {
       ...this.#offer,
       systems: this.#offer.systems.filter(({ kind }) => this.#mayOffer(kind)),
-      used: this.#used,
+      used: Math.round(this.#usage.reduce((sum, { memory = 0 }) => sum + memory, 0) / 2 ** 20),
       ...(this.#room === null ? {} : { room: this.#room }),
       output: this.#output,
       exports: [...this.#exported],
       instances: reports.slice(0, INSTANCES_PER_HOST_MAX),
     };
+  }
+
+  /** As it was measured last. */
+  get usage(): readonly NamedUsage[] {
+    return this.#usage;
   }
 
   onChange(listener: () => void): Disposable {
@@ -399,8 +405,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
       const hasChanged = room !== null && Math.abs(room - (this.#room ?? 0)) > room * ROOM_STEP;
       if (hasChanged) this.#room = room;
       if (isNews || hasChanged) this.#changes.add();
-      const used = await Promise.all(Object.values(this.#drivers).map((driver) => driver.used()));
-      this.#used = used.reduce((sum, one) => sum + one, 0);
+      this.#usage = await usageOnHost(this.#drivers, this.#storage, this.#deps.registry.state);
     } catch (err) {
       this.#deps.log.warn({ err }, "how much instances use could not be found out");
     }

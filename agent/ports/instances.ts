@@ -44,6 +44,18 @@ export interface Consoles {
   close(host: MemberId, session: string): Promise<void>;
 }
 
+/** What an instance uses that runs. Bytes; the processor in seconds. All but `memory` and `stored` are sums since its start. Left out: nobody can tell. */
+export interface InstanceUsage {
+  readonly uuid: string;
+  readonly memory?: number;
+  readonly processor?: number;
+  readonly stored?: number;
+  readonly read?: number;
+  readonly written?: number;
+  readonly received?: number;
+  readonly sent?: number;
+}
+
 /** The instances on this host. */
 export interface LocalInstances {
   /** What others are told. */

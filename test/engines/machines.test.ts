@@ -13,6 +13,7 @@ import { SystemClock } from "#agent/clock/system-clock.ts";
 import { parseSystem } from "#agent/config/systems.ts";
 import { openDrivers } from "#agent/instances/drivers-of-host.ts";
 import type { SystemSetting } from "#agent/ports/instances.ts";
+import { instanceMetrics } from "#agent/metrics/instance-metrics.ts";
 import { instanceView } from "#shared/instances/views.ts";
 import {
   changeInstance,
@@ -166,6 +167,26 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
       });
       const sum = createHash("md5").update(params.user_data).digest("hex");
       expect(await shell.run("md5sum </seed/user-data")).toBe(`${sum}  -`);
+    });
+
+    test("what it uses is in the metrics of its host", async () => {
+      await (await shellOf()).run("dd if=/dev/zero of=/dev/vda bs=1M seek=4 count=3 conv=fsync");
+      const metrics = instanceMetrics(() => host.instances.usage);
+      const least = {
+        memory_bytes: 2 ** 25,
+        cpu_seconds_total: 0.5,
+        disk_used_bytes: 3 * 2 ** 20,
+        disk_written_bytes_total: 3 * 2 ** 20,
+        disk_read_bytes_total: 1,
+      };
+      await vi.waitFor(async () => {
+        const told = await Promise.all(metrics.map((metric) => metric.get()));
+        for (const [figure, value] of Object.entries(least)) {
+          const [first] = told.find(({ name }) => name === `muster_instance_${figure}`)?.values ?? [];
+          expect(first?.labels).toEqual({ name: "web1.example.com" });
+          expect(first?.value, figure).toBeGreaterThanOrEqual(value);
+        }
+      }, SLOW);
     });
 
     test("it goes on through a restart of the agent, and gets and loses devices while it runs", async () => {

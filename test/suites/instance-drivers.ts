@@ -30,7 +30,10 @@ export function driverSuite(build: () => Promise<DriverHarness>, long = { timeou
     const next = harness.reopen();
     expect(await next.known()).toEqual([launch.uuid]);
     expect(await next.see(launch.uuid)).toEqual(up);
-    expect(await next.used()).toBeGreaterThanOrEqual(0);
+    for (const { uuid, memory: bytes } of await next.usage()) {
+      expect(uuid).toBe(launch.uuid);
+      expect(bytes).toBeLessThan(2 * memory * 2 ** 20);
+    }
   });
 
   test("what is asked to end ends, and that was not its own success", async () => {

@@ -58,6 +58,11 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a virtual machine of the
     const ping =
       "ip address add 192.0.2.2/24 dev eth0; ip link set eth0 up; ping -c1 192.0.2.1 | grep received";
     expect(await hosts.run("h2", inGuest(ping))).toContain("1 packets received");
+    const counted = "^muster_instance_(network_(sent|received)_bytes|cpu_seconds)_total.* [0.]*[1-9]";
+    await hosts.run(
+      "h1",
+      `timeout 60 sh -c 'until [ $(curl -s --unix-socket /run/muster/muster.sock http://localhost/muster/v1/metrics | grep -cE "${counted}") = 3 ]; do sleep 1; done'`,
+    );
   });
 
   test("gets a disk, and moves with it while it runs", async () => {

@@ -7,22 +7,20 @@ import { Type, type Static } from "typebox";
 import { Value } from "typebox/value";
 
 import { writeWhole } from "#agent/files/whole-file.ts";
-import type { SystemSetting } from "#agent/ports/instances.ts";
+import type { InstanceUsage, SystemSetting } from "#agent/ports/instances.ts";
 import { currentBoot, identify, isAlive, isThisBoot } from "#agent/supervision/identity.ts";
 import { endOfOutput, outputIn } from "#agent/supervision/output.ts";
 import type { Privileged } from "#agent/supervision/privileged.ts";
 import { canBeShared, howEnded } from "#agent/supervision/running.ts";
 import { isUnder } from "#shared/lib/paths.ts";
-import { memoryIn } from "./control-groups.ts";
 import type { Ended, Launch, Limits, Runner, Seen, Up } from "./driver.ts";
 import { mark } from "./mark.ts";
-import { memoryOf } from "./memory.ts";
 import type { Ports } from "./ports.ts";
 import { offeredFor, variablesOf, wishedPort } from "./program.ts";
+import { usageOf, type Measured } from "./usage.ts";
 
 const BEGIN_FILE = fileURLToPath(new URL("./begin.sh", import.meta.url));
 const GROUPS = "/sys/fs/cgroup";
-const MIB = 1024 * 1024;
 /** How often it is looked whether one still runs. Milliseconds. */
 const LOOK_EVERY_MS = 250;
 /** Longest that one may take to be gone after it was killed, and how often it is looked. Milliseconds. */
@@ -197,18 +195,15 @@ export class ApartDriver implements Runner {
     return true;
   }
 
-  async used(): Promise<number> {
-    let bytes = 0;
-    const sessions = new Set<number>();
-    for (const started of this.#known.values()) {
+  async usage(): Promise<readonly InstanceUsage[]> {
+    const running: Measured[] = [];
+    for (const [uuid, started] of this.#known) {
       if (!isAlive(started)) continue;
       const told = await readFile(`/proc/${started.pid}/cgroup`, "utf8").catch(() => "");
       const [, group = ""] = /^0::(\/.+)$/m.exec(told) ?? [];
-      const inGroup = group === "" ? null : await memoryIn([join(GROUPS, group)]);
-      if (inGroup === null) sessions.add(started.pid);
-      else bytes += inGroup;
+      running.push({ uuid, pid: started.pid, groups: group === "" ? [] : [join(GROUPS, group)] });
     }
-    return Math.round((bytes + (await memoryOf(sessions))) / MIB) + (await this.#deps.beside.used());
+    return [...(await usageOf(running)), ...(await this.#deps.beside.usage())];
   }
 
   async forget(uuid: string): Promise<void> {

@@ -86,6 +86,16 @@ export async function memoryIn(folders: readonly string[]): Promise<number | nul
   return null;
 }
 
+/** Seconds; null: none of them counts that. */
+export async function processorTimeIn(folders: readonly string[]): Promise<number | null> {
+  for (const folder of folders) {
+    const [, us] =
+      /^usage_usec (\d+)$/m.exec(await readFile(join(folder, "cpu.stat"), "utf8").catch(() => "")) ?? [];
+    if (us !== undefined) return Number(us) / 1e6;
+  }
+  return null;
+}
+
 export async function joinGroups(folders: readonly string[], pid: number): Promise<void> {
   for (const folder of folders) await writeFile(join(folder, "cgroup.procs"), String(pid));
 }

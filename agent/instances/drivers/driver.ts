@@ -1,3 +1,4 @@
+import type { InstanceUsage } from "#agent/ports/instances.ts";
 import type { ConnectedCard } from "#shared/instances/cards.ts";
 import type { MigrationPart } from "#shared/instances/migration.ts";
 import type { InstanceKind } from "#shared/model/instances.ts";
@@ -94,8 +95,8 @@ export interface Driver extends AsyncDisposable {
   taken(uuid: string, folder: string): Promise<number>;
   /** False: what runs keeps the limits that it has until its next start. */
   limit(uuid: string, limits: Limits): Promise<boolean>;
-  /** What all of them use of the host's memory. MiB. */
-  used(): Promise<number>;
+  /** What it knows of those that run. */
+  usage(): Promise<readonly InstanceUsage[]>;
   /** Removes what it has noted down of one that does not run. */
   forget(uuid: string): Promise<void>;
   /** The same for good, with what it has printed. */

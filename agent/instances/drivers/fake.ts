@@ -59,8 +59,8 @@ export class FakeDriver implements Driver {
     return true;
   }
 
-  async used(): Promise<number> {
-    return 0;
+  async usage(): Promise<readonly []> {
+    return [];
   }
 
   async forget(uuid: string): Promise<void> {

@@ -2,17 +2,15 @@ import { readdir, readFile } from "node:fs/promises";
 
 /** Of memory, in /proc/PID/stat; the same on all machines that Node runs on but for some ARM kernels, where too little is told. */
 const PAGE_BYTES = 4096;
+const TICKS_PER_S = 100;
 
 interface Resident {
   readonly pid: number;
   /** By its first process. */
   readonly session: number;
   readonly bytes: number;
-}
-
-/** What all processes in these sessions have in memory. Bytes. */
-export async function memoryOf(sessions: ReadonlySet<number>): Promise<number> {
-  return (await processesOf(sessions)).reduce((sum, { bytes }) => sum + bytes, 0);
+  /** Of a processor, with those that it has waited for. */
+  readonly seconds: number;
 }
 
 /** Processes that have more memory of their own than those of their session may. What is only reserved, as for the stacks of threads, is none. */
@@ -25,7 +23,7 @@ export async function greedyIn(
   return greedy;
 }
 
-async function processesOf(
+export async function processesOf(
   sessions: Pick<ReadonlySet<number>, "size" | "has">,
 ): Promise<readonly Resident[]> {
   if (sessions.size === 0) return [];
@@ -35,8 +33,9 @@ async function processesOf(
     const stat = await readFile(`/proc/${entry}/stat`, "utf8").catch(() => "");
     const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
     const session = Number(fields[3]);
-    if (sessions.has(session))
-      found.push({ pid: Number(entry), session, bytes: Number(fields[21]) * PAGE_BYTES });
+    if (!sessions.has(session)) continue;
+    const seconds = fields.slice(11, 15).reduce((sum, ticks) => sum + Number(ticks), 0) / TICKS_PER_S;
+    found.push({ pid: Number(entry), session, bytes: Number(fields[21]) * PAGE_BYTES, seconds });
   }
   return found;
 }

@@ -12,7 +12,7 @@ import { Type, type Static } from "typebox";
 import { Value } from "typebox/value";
 
 import type { Log } from "#agent/ports/log.ts";
-import type { SystemSetting } from "#agent/ports/instances.ts";
+import type { InstanceUsage, SystemSetting } from "#agent/ports/instances.ts";
 import { OUTPUT_BYTES_MAX } from "#agent/programs/surroundings.ts";
 import { runTool } from "#agent/programs/tool.ts";
 import {
@@ -26,13 +26,14 @@ import { boundOutput, endOfOutput, openOutput } from "#agent/supervision/output.
 import { readPidFile, writePidFile } from "#agent/supervision/pid-file.ts";
 import { asUser, userOf, type SystemUser } from "#agent/supervision/users.ts";
 import { fnv1a52 } from "#shared/registry/digest.ts";
-import { joinGroups, memoryIn, removeGroups, type ControlGroups } from "./control-groups.ts";
+import { joinGroups, removeGroups, type ControlGroups } from "./control-groups.ts";
 import type { Ended, Launch, Limits, Runner, Seen, Up } from "./driver.ts";
 import { mark } from "./mark.ts";
-import { greedyIn, memoryOf } from "./memory.ts";
+import { greedyIn } from "./memory.ts";
 import { Ports } from "./ports.ts";
 import { offeredFor, variablesOf, wishedPort } from "./program.ts";
 import { bytesUnder } from "./taken.ts";
+import { usageOf } from "./usage.ts";
 
 const LAUNCH_FILE = fileURLToPath(new URL("./launch.sh", import.meta.url));
 const KEEP_FILE = "keep-output.sh";
@@ -220,20 +221,16 @@ export class ProcessDriver implements Runner {
     return true;
   }
 
-  async used(): Promise<number> {
-    let bytes = 0;
-    const sessions = new Set<number>();
-    for (const [uuid, { identity, started }] of this.#known) {
-      if (!isAlive(identity)) continue;
-      // Those that an agent before 0.3.0 has started write to the file themselves.
+  async usage(): Promise<readonly InstanceUsage[]> {
+    const running = [...this.#known].filter(([, { identity }]) => isAlive(identity));
+    // Those that an agent before 0.3.0 has started write to the file themselves.
+    for (const [uuid] of running)
       await boundOutput(join(this.#options.folder, uuid)).catch((err: unknown) =>
         this.#deps.log.warn({ err, instance: uuid }, "the output of an instance cannot be bounded"),
       );
-      const inGroup = await memoryIn(started.groups);
-      if (inGroup === null) sessions.add(identity.pid);
-      else bytes += inGroup;
-    }
-    return Math.round((bytes + (await memoryOf(sessions))) / MIB);
+    return usageOf(
+      running.map(([uuid, { identity, started }]) => ({ uuid, pid: identity.pid, groups: started.groups })),
+    );
   }
 
   async forget(uuid: string): Promise<void> {

@@ -14,7 +14,7 @@ import type {
   Wanted,
 } from "#agent/instances/drivers/driver.ts";
 import type { Ports } from "#agent/instances/drivers/ports.ts";
-import type { SystemSetting } from "#agent/ports/instances.ts";
+import type { InstanceUsage, SystemSetting } from "#agent/ports/instances.ts";
 import { QEMU } from "#agent/programs/qemu.ts";
 import type { ConnectedCard } from "#shared/instances/cards.ts";
 import { seedFiles } from "#shared/instances/cloud-init.ts";
@@ -52,6 +52,7 @@ import { Monitor } from "./monitor.ts";
 import { Notes, type Note } from "./notes.ts";
 import { seedDisk } from "./seed.ts";
 import type { Taps } from "./taps.ts";
+import { diskTrafficOf } from "./traffic.ts";
 
 const MACHINE_FILE = fileURLToPath(new URL("./machine.sh", import.meta.url));
 /** Longest that QEMU may take until it answers, and how often it is called. Milliseconds. */
@@ -91,6 +92,7 @@ export class MachineDriver implements Driver {
   readonly #options: Options;
   readonly #notes: Notes;
   readonly #files: Readonly<Record<"monitor" | "serial" | "vnc" | "seed" | "key", string>>;
+  readonly #traffic = new Map<string, InstanceUsage>();
   /** The last conversation with each. */
   readonly #turns = new Map<string, Promise<unknown>>();
 
@@ -146,6 +148,8 @@ export class MachineDriver implements Driver {
     const devices = { disks: sizesOf(disks), cards: cardsOf(wanted) };
     await this.#talk(uuid, async (monitor, home) => {
       await this.#keepGoing(uuid, monitor);
+      const cards = await this.#deps.taps.trafficOf(note.machine.cards.filter(({ link }) => link !== ""));
+      this.#traffic.set(uuid, { uuid, ...(await diskTrafficOf(monitor)), ...cards });
       await changeDevices(monitor, note.machine, devices, {
         makeDisks: make,
         share: (path) => home.share(path),
@@ -231,6 +235,7 @@ export class MachineDriver implements Driver {
 
   async kill(uuid: string): Promise<void> {
     await this.#deps.runner.kill(uuid);
+    this.#traffic.delete(uuid);
     const note = await this.#notes.of(uuid);
     if (note === null) return;
     for (const card of note.machine.cards) await this.#deps.taps.remove(card);
@@ -251,9 +256,9 @@ export class MachineDriver implements Driver {
     return false;
   }
 
-  /** Its runner counts them with all its programs. */
-  async used(): Promise<number> {
-    return 0;
+  /** Their runner counts memory and processors, as of all its programs. Each tells its own when it is adjusted. */
+  async usage(): Promise<readonly InstanceUsage[]> {
+    return [...this.#traffic.values()];
   }
 
   async forget(uuid: string): Promise<void> {

@@ -1,6 +1,7 @@
 import { createHash } from "node:crypto";
 import { readFile } from "node:fs/promises";
 
+import type { InstanceUsage } from "#agent/ports/instances.ts";
 import type { TapOrder } from "#agent/ports/privileged.ts";
 import { tapCommands } from "#agent/privileged/taps.ts";
 import { runTool } from "#agent/programs/tool.ts";
@@ -49,6 +50,17 @@ export class Taps {
     if (await hasDevice(name)) await this.#order({ name, to: null }, { uid: 0 });
   }
 
+  /** Of these cards together; nothing without any. What the host receives on a tap device, its guest has sent. */
+  async trafficOf(
+    cards: readonly { readonly uuid: string }[],
+  ): Promise<Pick<InstanceUsage, "received" | "sent">> {
+    if (cards.length === 0) return {};
+    const all = await devices();
+    const sum = (column: number): number =>
+      cards.reduce((bytes, card) => bytes + (all.get(this.nameOf(card))?.[column] ?? 0), 0);
+    return { sent: sum(0), received: sum(8) };
+  }
+
   async #order(tap: Pick<TapOrder, "name" | "to">, owner: TapOwner): Promise<void> {
     if (this.#privileged !== null) {
       await this.#privileged({ do: "tap", ...tap, ...("unit" in owner && owner) });
@@ -61,8 +73,12 @@ export class Taps {
   }
 }
 
-/** In the agent's own network, which /sys may not show. */
+/** Those of the agent's own network, which /sys may not show, with their columns of proc_net(5). */
+async function devices(): Promise<ReadonlyMap<string, readonly number[]>> {
+  const lines = (await readFile("/proc/self/net/dev", "utf8")).matchAll(/^ *([^\s:]+): *(.*)$/gm);
+  return new Map(lines.map(([, name = "", columns = ""]) => [name, columns.split(/ +/).map(Number)]));
+}
+
 async function hasDevice(name: string): Promise<boolean> {
-  const lines = (await readFile("/proc/self/net/dev", "utf8")).split("\n");
-  return lines.some((line) => line.trimStart().startsWith(`${name}:`));
+  return (await devices()).has(name);
 }

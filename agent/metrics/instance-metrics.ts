@@ -1,0 +1,31 @@
+import { Counter, Gauge, type Metric } from "prom-client";
+
+import type { InstanceUsage } from "#agent/ports/instances.ts";
+
+type Figure = Exclude<keyof InstanceUsage, "uuid">;
+
+const METRICS: Readonly<Record<Figure, readonly [name: string, help: string]>> = {
+  memory: ["muster_instance_memory_bytes", "What an instance of this host has in memory."],
+  processor: ["muster_instance_cpu_seconds_total", "Processor time that it has taken since its start."],
+  stored: ["muster_instance_disk_used_bytes", "What its disks take."],
+  read: ["muster_instance_disk_read_bytes_total", "What a guest has read from its disks."],
+  written: ["muster_instance_disk_written_bytes_total", "What a guest has written to its disks."],
+  received: ["muster_instance_network_received_bytes_total", "What a guest has received on bridges."],
+  sent: ["muster_instance_network_sent_bytes_total", "What a guest has sent on bridges."],
+};
+
+/** What the instances use that run on this host, as it was measured last. Prometheus has the label `instance` for itself. */
+export function instanceMetrics(
+  usage: () => readonly (InstanceUsage & { readonly name: string })[],
+): readonly Metric[] {
+  return Object.entries(METRICS).map(([figure, [name, help]]) => {
+    const own = { name, help, labelNames: ["name"], registers: [], collect };
+    const metric = name.endsWith("_total") ? new Counter(own) : new Gauge(own);
+    function collect(): void {
+      metric.reset();
+      for (const { name: instance, [figure as Figure]: value } of usage())
+        if (value !== undefined) metric.inc({ name: instance }, value);
+    }
+    return metric;
+  });
+}
