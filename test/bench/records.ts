@@ -57,7 +57,8 @@ function stateOf(count: number): RegistryState {
     const tags = [`hall-${i % 40}`, `rack-${i % 900}`, "x".repeat(100)];
     state.groups.set(uuid, {
       uuid,
-      name: `group-${i}`,
+      // Whoever is shown a group looks for that one first, among all.
+      name: i === 0 ? "default" : `group-${i}`,
       allocPolicy: "preferred",
       tags,
       createdAt: at,
