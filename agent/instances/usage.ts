@@ -1,4 +1,5 @@
 import type { InstanceUsage } from "#agent/ports/instances.ts";
+import { isPinned } from "#shared/registry/queries/instances.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { Drivers } from "./drivers/driver.ts";
 import type { Storage } from "./storage.ts";
@@ -18,7 +19,8 @@ export async function usageOnHost(
       const instance = instances.get(told.uuid);
       const known = all.get(told.uuid) ?? {
         name: instance?.name ?? told.uuid,
-        ...(instance && { stored: await storage.onDisksOf(instance) }),
+        // A shared folder may hang, and each look would take another thread with it.
+        ...(instance && isPinned(instance) && { stored: await storage.onDisksOf(instance) }),
       };
       all.set(told.uuid, { ...known, ...told });
     }

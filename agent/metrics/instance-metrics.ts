@@ -7,7 +7,7 @@ type Figure = Exclude<keyof InstanceUsage, "uuid">;
 const METRICS: Readonly<Record<Figure, readonly [name: string, help: string]>> = {
   memory: ["muster_instance_memory_bytes", "What an instance of this host has in memory."],
   processor: ["muster_instance_cpu_seconds_total", "Processor time that it has taken since its start."],
-  stored: ["muster_instance_disk_used_bytes", "What its disks take."],
+  stored: ["muster_instance_disk_used_bytes", "What its disks take, unless hosts share them."],
   read: ["muster_instance_disk_read_bytes_total", "What a guest has read from its disks."],
   written: ["muster_instance_disk_written_bytes_total", "What a guest has written to its disks."],
   received: ["muster_instance_network_received_bytes_total", "What a guest has received on bridges."],
