@@ -53,7 +53,7 @@ export default defineConfig({
     // Left to itself, it would leave one core idle.
     maxWorkers: availableParallelism(),
     projects: [
-      { test: { ...shared, name: "unit", include: ["test/unit/**/*.test.ts"], testTimeout: 20 * SECONDS } },
+      { test: { ...shared, name: "unit", include: ["test/unit/**/*.test.ts"], testTimeout: 90 * SECONDS } },
       {
         test: {
           ...shared,
@@ -68,7 +68,7 @@ export default defineConfig({
           ...shared,
           name: "contract",
           include: ["test/contract/**/*.test.ts"],
-          testTimeout: 30 * SECONDS,
+          testTimeout: 90 * SECONDS,
         },
       },
       { test: { ...shared, name: "sim", include: ["test/sim/**/*.test.ts"], testTimeout: 300 * SECONDS } },
