@@ -55,8 +55,9 @@ function warningOf(look: Running): Pick<EngineReport, "warning"> {
   return look.is_safe && !look.writes_through ? { warning: NOT_ON_DISK } : {};
 }
 
-/** What the engine says when a change of the master does not fit the data here. */
-const CONFLICT = /^(Duplicate key|Space '.*' does not exist|Tuple field|Can't (create|modify|drop) )/;
+/** What the engine says when a change of the master does not fit the data here, or the queue that it has had since its restart. */
+const CONFLICT =
+  /^(Duplicate key|Space '.*' does not exist|Tuple field|Can't (create|modify|drop) |CONFIRM message arrived for an unknown master)/;
 
 /** Why this database cannot take a change of its master, so that its data must be another one; null: it can, as far as anybody knows. */
 export function conflictOf({ replication }: Running): string | null {

@@ -151,6 +151,8 @@ describe("a change", () => {
       as(inSet(B, [B]), { replication: [{ uuid: "b", upstream: { status: "stopped", message } }] });
     expect(changes(given("Failed to write to disk"), inSet(B, [B])).names).toEqual(["replication"]);
     expect(changes(given("Duplicate key exists in unique index"), inSet(B, [B])).names).toEqual([]);
+    const unknown = "CONFIRM message arrived for an unknown master id 2, expected 0";
+    expect(changes(given(unknown), inSet(B, [B])).names).toEqual([]);
   });
 
   test("is none of a database that is another one", () => {
