@@ -4,25 +4,16 @@ import { cp, readdir, rm, stat, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
 
-import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "vitest";
+import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { AUTH, TestFleet, untilVoters, type AgentProcess } from "#test/support/agents.ts";
-import { Bundle } from "#test/support/bundle.ts";
+import { AUTH, COMPILED, MUSTER, TestFleet, untilVoters, type AgentProcess } from "#test/support/agents.ts";
 
 // A cluster's life by the command line alone, as docs/OPERATIONS.md tells it: made, joined by token and by password, backed up, lost,
 // recovered, completed again, and raised from a file. Agents and command are those that are installed: the bundle.
 
-let bundle: Bundle;
-beforeAll(async () => {
-  bundle = await Bundle.make();
-});
-afterAll(async () => {
-  await bundle[Symbol.asyncDispose]();
-});
-
 let fleet: TestFleet;
 beforeEach(async () => {
-  fleet = await TestFleet.create({ main: bundle.main });
+  fleet = await TestFleet.create();
 });
 afterEach(async () => {
   await fleet[Symbol.asyncDispose]();
@@ -37,8 +28,9 @@ interface Said {
 /** Runs the command on this agent's host. */
 async function muster(agent: AgentProcess | null, ...argv: string[]): Promise<Said> {
   const at = agent === null ? [] : ["--url", `unix:${agent.socketPath}`];
-  const child = spawn(process.execPath, [bundle.muster, ...argv, ...at], {
+  const child = spawn(process.execPath, [MUSTER, ...argv, ...at], {
     stdio: ["ignore", "pipe", "pipe"],
+    env: { ...process.env, ...COMPILED },
   });
   const [out, err, [code]] = await Promise.all([
     text(child.stdout),

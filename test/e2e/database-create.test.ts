@@ -12,7 +12,7 @@ import { AUTH, formCluster, TestFleet, untilDone, type AgentProcess } from "#tes
 
 // A replicated database in one request, on hosts whose settings know of none.
 
-const LONG = { timeout: 60_000, interval: 50 };
+const LONG = { timeout: 60_000, interval: 200 };
 
 const stack = new AsyncDisposableStack();
 let agents: AgentProcess[];

@@ -16,7 +16,7 @@ import { MusterCommand } from "#test/support/muster-command.ts";
 
 // What an operator does with a database, by its name and with the command line alone.
 
-const LONG = { timeout: 60_000, interval: 50 };
+const LONG = { timeout: 60_000, interval: 200 };
 const run = promisify(execFile);
 
 const stack = new AsyncDisposableStack();

@@ -1,11 +1,11 @@
 import { execFile } from "node:child_process";
-import { dirname, join } from "node:path";
+import { join } from "node:path";
 import { promisify } from "node:util";
 
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
 import { RedisClient, TarantoolClient, type TestClient } from "#test/engines/clients.ts";
-import { formCluster, MAIN, TestFleet, type AgentProcess } from "#test/support/agents.ts";
+import { formCluster, MAIN, MUSTER, TestFleet, type AgentProcess } from "#test/support/agents.ts";
 import { APPLICATION } from "#test/support/application.ts";
 import {
   addDatabaseHost,
@@ -25,7 +25,7 @@ import { expectAgreement, expectNoTrouble } from "./upgrades.ts";
 
 // Hosts of 0.2.0 with databases in replica sets, whose agents are replaced one by one while applications write.
 
-const LONG = { timeout: 60_000, interval: 50 };
+const LONG = { timeout: 60_000, interval: 200 };
 const run = promisify(execFile);
 
 let released: Released;
@@ -170,7 +170,7 @@ async function replace(agent: AgentProcess, main: string, cluster: Cluster): Pro
 
 async function untilNewestRules({ agents }: Cluster): Promise<void> {
   const { socketPath } = agents[0] as AgentProcess;
-  const status = [join(dirname(MAIN), "muster.js"), "status", "--url", `unix:${socketPath}`];
+  const status = [MUSTER, "status", "--url", `unix:${socketPath}`];
   await vi.waitFor(
     async () => expect((await run(process.execPath, status)).stdout).toMatch(/^level +3$/m),
     LONG,

@@ -252,7 +252,7 @@ describe.skipIf(reason !== null)(
         return (await frozen.get("/muster/v1/status")).json.registry.role !== "leader";
       });
       expect((await (rest[0] as AgentProcess).post("/api/v1/zone", { name: "without it" })).status).toBe(200);
-      expect(frozen.output).toContain("the disk hangs; this agent leads no more");
+      await frozen.untilSaid("the disk hangs; this agent leads no more");
       ice.thaw();
       await frozen.until("follows", async () => (await zones(frozen)).includes("without it"));
       expect(await halted(frozen)).toBeNull();

@@ -1,4 +1,5 @@
 import { join } from "node:path";
+import { setTimeout as pause } from "node:timers/promises";
 
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
@@ -89,14 +90,23 @@ test("they follow the applied version: what is written at the master is read at 
 const changes = () =>
   agents.map(({ output }) => output.split("a database follows its configuration").length - 1);
 
+const untilSecondHasChanged = (before: readonly number[]) =>
+  vi.waitFor(() => expect(changes()).toEqual(before.map((n, at) => (at === 1 ? n + 1 : n))), LONG);
+
 test("a version that changes one option touches one database", async () => {
+  // They have done what the first version asks, and their lines about it have come.
+  for (const { uuid } of KINDS.flatMap((kind) => sets[kind])) {
+    const node = async () => (await api(`/api/v1/registry/node/${uuid}`, undefined, "GET"))[uuid];
+    await vi.waitFor(async () => expect(await node()).toMatchObject({ applied_version: 1 }), LONG);
+  }
+  await pause(1000);
   const before = changes();
   const { uuid } = sets.tarantool[1] as Database;
   await api(`/api/v1/registry/node/${uuid}`, { cfg: { readahead: 32_640 } }, "PUT");
   await api("/api/v1/version", undefined);
-  await vi.waitFor(() => expect(changes()).toEqual(before.map((n, at) => (at === 1 ? n + 1 : n))), LONG);
-  await new Promise((resolve) => setTimeout(resolve, 1000));
-  expect(changes()).toEqual(before.map((n, at) => (at === 1 ? n + 1 : n)));
+  await untilSecondHasChanged(before);
+  await pause(1000);
+  await untilSecondHasChanged(before);
 });
 
 test("a version with what an engine refuses changes nothing; an older version is brought back live", async () => {
@@ -117,12 +127,14 @@ test("a version with what an engine refuses changes nothing; an older version is
   expect(await node()).toMatchObject({ applied_version: 2, error: null });
   expect(await readahead()).toEqual([32_640]);
   await stage({ readahead: 32_640 });
+  const before = changes();
   expect(await api("/api/v1/version/1/rollback", undefined)).toEqual({ version: 3 });
   await vi.waitFor(
     async () => expect(await node()).toMatchObject({ applied_version: 3, error: null, cfg: {} }),
     LONG,
   );
   expect(await readahead()).toEqual([16_320]);
+  await untilSecondHasChanged(before);
   expect(await pidIn(workDir)).toBe(pid);
 });
 
@@ -247,8 +259,6 @@ function writeOn(kind: Kind): () => Promise<readonly string[]> {
     return acknowledged;
   };
 }
-
-const pause = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms));
 
 test.each(KINDS)(
   "a version names another master of a %s set: nothing that was written is lost",

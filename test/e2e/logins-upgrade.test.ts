@@ -60,6 +60,7 @@ test("they are the same at every agent before, meanwhile and afterwards; then no
   for (const agent of [first, second, third]) {
     await agent.until("has no login in clear text left", async () => (await filesWith(agent)).length === 0);
   }
+  await second.untilSaid("no login in clear text is left");
   // A restart finds nothing left to do.
   await second.stop();
   await second.start();

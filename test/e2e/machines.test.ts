@@ -8,14 +8,13 @@ import { promisify } from "node:util";
 
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 
-import { ADMIN, AUTH, formCluster, TestFleet, type AgentProcess } from "#test/support/agents.ts";
+import { ADMIN, AUTH, formCluster, MUSTER, TestFleet, type AgentProcess } from "#test/support/agents.ts";
 import { makeGuest, WITHOUT_GUESTS } from "#test/support/guest.ts";
 import { ClusterGuest } from "#test/support/machine-cluster.ts";
 
 // Real guests in a cluster of three agents. What a network does to a migration is in test/netns/machines.test.ts.
 
-const MUSTER = new URL("../../agent/muster.js", import.meta.url).pathname;
-const SLOW = { timeout: 120_000, interval: 50 };
+const SLOW = { timeout: 120_000, interval: 200 };
 
 let fleet: TestFleet;
 const agents: AgentProcess[] = [];

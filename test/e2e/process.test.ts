@@ -111,7 +111,7 @@ test("a second signal ends at once what cannot stop in order", async () => {
     return !agent.running;
   });
   expect(await code).toBe(1);
-  expect(agent.output).toContain("second signal, ending at once");
+  await agent.untilSaid("second signal, ending at once");
 });
 
 test("callers that say nothing do not keep it from stopping in order", async () => {
@@ -129,7 +129,7 @@ test("callers that say nothing do not keep it from stopping in order", async () 
     ),
   );
   expect(await agent.stop()).toBe(0);
-  expect(agent.output).toContain("agent has stopped");
+  await agent.untilSaid("agent has stopped");
   for (const caller of callers) caller.destroy();
 });
 
@@ -155,6 +155,7 @@ test("in a terminal it stops in order when that is closed", async () => {
   const elsewhere = ["python3", "-c", "import pty, sys; pty.spawn(sys.argv[1:])"];
   const agent = new AgentProcess({ name, address, dir, apiPort, meshPort, elsewhere });
   await agent.start();
+  await agent.untilSaid('"pid":');
   const pid = Number(/"pid":(\d+)/.exec(agent.output)?.[1]);
   await agent.stop("SIGKILL"); // Ends the terminal.
   try {

@@ -16,7 +16,7 @@ const WRITERS = 8;
 const AT_ONCE = 10;
 /** For so long the replicas stand still before the master's host ends: Redis goes on answering. Milliseconds. */
 const BEHIND_MS = 300;
-const LONG = { timeout: 90_000, interval: 50 };
+const LONG = { timeout: 90_000, interval: 200 };
 
 const stack = new AsyncDisposableStack();
 const agents: AgentProcess[] = [];

@@ -27,7 +27,7 @@ import { Application, installedClients } from "#test/support/redis-clients/clien
 const FAILOVERS = Number(process.env["FAILOVERS"] ?? 20);
 /** As `.ci/setup` installs it. */
 const EXPORTER = "/opt/muster-tests/redis-exporter/usr/bin/prometheus-redis-exporter";
-const LONG = { timeout: 90_000, interval: 20 };
+const LONG = { timeout: 90_000, interval: 100 };
 
 const stack = new AsyncDisposableStack();
 const databases: Database[] = [];

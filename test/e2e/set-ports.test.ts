@@ -11,7 +11,7 @@ import type { Answer } from "#test/support/http.ts";
 
 // One address that stays: every host has the port of a replica set, and leads there to whoever takes the writes.
 
-const LONG = { timeout: 60_000, interval: 50 };
+const LONG = { timeout: 60_000, interval: 200 };
 /** No client waits longer for an answer while the master changes. Milliseconds. */
 const PAUSE_MS_MAX = 15_000;
 

@@ -121,8 +121,8 @@ test("name: the certificate of an agent is for its name and its address", async 
   socket.destroy();
 });
 
-test("log.level: what weighs less is not logged", () => {
-  expect(second.output).toContain('"level":"info"');
+test("log.level: what weighs less is not logged", async () => {
+  await second.untilSaid('"level":"info"');
   expect(founder.output).not.toContain('"level":"info"');
 });
 

@@ -2,7 +2,7 @@ import { spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import { copyFile, mkdir, mkdtemp, readdir, readlink, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { createInterface } from "node:readline";
 
 import { errorCode } from "#shared/lib/error-code.ts";
@@ -13,6 +13,9 @@ import { OwnNet } from "#test/support/own-net.ts";
 /** What is started where a fleet names no other program: the installed agent, if the tests have made it (installed.ts). */
 export const MAIN =
   process.env["MUSTER_TEST_MAIN"] ?? new URL("../../agent/main.ts", import.meta.url).pathname;
+
+/** The `muster` command that goes with it. */
+export const MUSTER = join(dirname(MAIN), "muster.js");
 
 /** The slow facts of this machine: each new agent would spend a third of its start on finding the same. */
 const HARDWARE = process.env["MUSTER_TEST_HARDWARE"];
@@ -39,6 +42,9 @@ const OUTPUT_CHUNKS_MAX = 20_000;
 
 /** How long a test waits for something that must come; generous, for a loaded machine. Reaching it is a failure. */
 const WAIT_MS = 60_000;
+
+/** Between two looks: the longer it has waited the longer, as looks take the cores from what is waited for. */
+const pauseMsAfter = (waitedMs: number): number => Math.min(20 + waitedMs / 8, 250);
 
 /** One agent as an operator runs it: its own process, data directory and address. */
 export class AgentProcess {
@@ -108,7 +114,7 @@ export class AgentProcess {
     return this.#child?.exitCode ?? null;
   }
 
-  /** Everything it has printed so far, of all its lives. */
+  /** Everything it has printed so far, of all its lives. A line comes later than the answer that it tells of: see `untilSaid`. */
   get output(): string {
     return this.#output.join("");
   }
@@ -197,20 +203,24 @@ export class AgentProcess {
 
   /** Polls until the check holds. A refused connection counts as "not yet". */
   async until(what: string, check: () => Promise<boolean>): Promise<void> {
-    const deadline = Date.now() + WAIT_MS;
+    const sinceMs = Date.now();
     let last: unknown = null;
-    while (Date.now() < deadline) {
+    while (Date.now() < sinceMs + WAIT_MS) {
       try {
         if (await check()) return;
       } catch (error) {
         if (!(error instanceof Error && "code" in error) && !String(error).includes("no answer")) throw error;
         last = error;
       }
-      await new Promise((resolve) => setTimeout(resolve, 20));
+      await new Promise((resolve) => setTimeout(resolve, pauseMsAfter(Date.now() - sinceMs)));
     }
     throw new Error(
       `${this.name}: ${what}: not within ${WAIT_MS} ms (${String(last)})\n${this.output.slice(-6000)}`,
     );
+  }
+
+  untilSaid(text: string): Promise<void> {
+    return this.until(`says ${text}`, async () => this.output.includes(text));
   }
 
   async bootstrapState(): Promise<string> {

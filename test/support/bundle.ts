@@ -30,11 +30,6 @@ export class Bundle implements AsyncDisposable {
     return join(this.dir, "compiled");
   }
 
-  /** The command. */
-  get muster(): string {
-    return join(this.dir, "muster.js");
-  }
-
   async [Symbol.asyncDispose](): Promise<void> {
     await rm(this.dir, { recursive: true, force: true, maxRetries: 3 });
   }

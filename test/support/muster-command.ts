@@ -5,11 +5,9 @@ import { text } from "node:stream/consumers";
 import { expect } from "vitest";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
-import { COMPILED, type AgentProcess } from "#test/support/agents.ts";
+import { COMPILED, MUSTER, type AgentProcess } from "#test/support/agents.ts";
 
-const COMMAND = new URL("../../agent/muster.js", import.meta.url).pathname;
-
-/** The `muster` command of the sources, as on an agent's host. */
+/** The `muster` command, as on an agent's host. */
 export class MusterCommand {
   readonly #agent: AgentProcess;
 
@@ -19,7 +17,7 @@ export class MusterCommand {
 
   async run(...argv: readonly string[]) {
     const at = ["--url", `unix:${this.#agent.socketPath}`];
-    const child = spawn(process.execPath, [COMMAND, ...argv, ...at], {
+    const child = spawn(process.execPath, [MUSTER, ...argv, ...at], {
       stdio: ["ignore", "pipe", "pipe"],
       env: { ...process.env, ...COMPILED },
     });
