@@ -155,8 +155,7 @@ test("in a terminal it stops in order when that is closed", async () => {
   const elsewhere = ["python3", "-c", "import pty, sys; pty.spawn(sys.argv[1:])"];
   const agent = new AgentProcess({ name, address, dir, apiPort, meshPort, elsewhere });
   await agent.start();
-  await agent.untilSaid('"pid":');
-  const pid = Number(/"pid":(\d+)/.exec(agent.output)?.[1]);
+  const pid = Number(readFileSync(`/proc/${agent.pid}/task/${agent.pid}/children`, "utf8"));
   await agent.stop("SIGKILL"); // Ends the terminal.
   try {
     await agent.until("has removed its socket", async () => !existsSync(agent.socketPath));

@@ -14,8 +14,10 @@ const outcome = readConfig(process.argv.slice(2), process.env);
 if (outcome.type !== "run") throw new Error("the agent has nothing to run");
 const { config } = outcome;
 
-const works: BuildWorks = ({ registry }) => {
-  process.on("SIGUSR2", () => {
+// The API answers before the parts that work are built, and a signal that nobody listens to would end the process.
+const built = Promise.withResolvers<Parameters<BuildWorks>[0]>();
+process.on("SIGUSR2", () => {
+  void built.promise.then(({ registry }) => {
     const { members, nextZoneId, nextJobId } = registry.state;
     const commands = (name: string): StepWish => ({
       do: "commands",
@@ -37,6 +39,10 @@ const works: BuildWorks = ({ registry }) => {
     const command = jobCommand({ ops: [{ name: "TEST", params: {}, steps }] }, { name: "agent" });
     void registry.submit(command, { by: "agent", timeoutMs: 60_000 });
   });
+});
+
+const works: BuildWorks = (parts) => {
+  built.resolve(parts);
   return [{ name: "make", carryOut: async ({ params }) => make(String(params["thing"])) }];
 };
 
