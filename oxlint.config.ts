@@ -56,6 +56,7 @@ export const WALLS: Walls = {
   "agent/ports": PORTS,
   "agent/files": NODE,
   "agent/programs": [OWN, ...NODE],
+  "agent/programs/containers.ts": ["#agent/ports/privileged.ts", "#agent/privileged/containers.ts", ...NODE],
   "agent/store": [...PART, ...TYPEBOX, "level", "classic-level"],
   "agent/mesh": [
     ...PART,
@@ -81,9 +82,12 @@ export const WALLS: Walls = {
   "agent/duties": PART,
   "agent/supervision": [...PART, ...TYPEBOX],
   ...inOrder("agent/services", ["checks", "commands"], [...PART, ...TYPEBOX, SUPERVISION]),
-  ...inOrder("agent/instances", ["machines", "drivers"], [...PART, ...TYPEBOX, SUPERVISION]),
-  // An agent that is root makes them itself, in the same way.
-  "agent/instances/machines/taps.ts": [...PART, SUPERVISION, "#agent/privileged/taps.ts"],
+  ...inOrder(
+    "agent/instances",
+    ["machines", "containers", "guests", "drivers"],
+    // An agent that is root makes these itself, in the same way.
+    [...PART, ...TYPEBOX, SUPERVISION, "#agent/privileged/taps.ts", "#agent/privileged/containers.ts"],
+  ),
   "agent/masters": PART,
   "agent/balancers": [...PART, ...TYPEBOX, SUPERVISION],
   "agent/forwarding": [...PART, ...TYPEBOX, SUPERVISION, "redis"],
@@ -140,6 +144,7 @@ export const WALLS: Walls = {
     "#shared/contract/**",
     "#shared/lib/**",
     "#agent/programs/qemu.ts",
+    "#agent/programs/containers.ts",
     ...NODE,
     "commander",
     "cli-table3",

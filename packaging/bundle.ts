@@ -192,9 +192,11 @@ export async function bundle(
     "drivers/keep-output.sh",
     "drivers/begin.sh",
     "machines/machine.sh",
+    "containers/unpack.sh",
   ])
     await copyFile(join(ROOT, "agent/instances", name), join(out, basename(name)));
-  await copyFile(join(ROOT, "agent/privileged/fence-units.sh"), join(out, "fence-units.sh"));
+  for (const name of ["fence-units.sh", "container.sh"])
+    await copyFile(join(ROOT, "agent/privileged", name), join(out, name));
   // Else Node reads each file twice, to find that out.
   await writeFile(join(out, "package.json"), '{"type": "module"}\n');
   await cp(join(ROOT, "LICENSE"), join(out, "LICENSE"));

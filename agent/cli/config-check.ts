@@ -11,7 +11,7 @@ import { REDIS_FILES } from "#shared/lib/redis-files.ts";
 
 import { NoAnswer } from "./client.ts";
 import { brokenBucketKey, brokenEngineFiles, type EngineFiles } from "./engine-files.ts";
-import { lackedByMachines, type SystemFiles } from "./machine-needs.ts";
+import { lackedByGuests, type SystemFiles } from "./guest-needs.ts";
 import { say } from "./terminal.ts";
 import { foldersElsewhere, missingLines, type UnitRights, type UnitWishes } from "./unit-needs.ts";
 import { rightsOf } from "./unit-rights.ts";
@@ -72,7 +72,7 @@ export function configCommands(program: Command): void {
       const advice = [
         ...(await brokenEngineFiles(settings.engines ?? [], CREDENTIALS)),
         ...(await brokenBucketKey(settings.database?.backup_s3_key_file, CREDENTIALS)),
-        ...(await lackedByMachines(settings.systems ?? [], existsSync(PRIVILEGED))),
+        ...(await lackedByGuests(settings.systems ?? [], existsSync(PRIVILEGED))),
         ...(rights === null ? [] : adviceFor(wishesOf(settings), rights)),
       ];
       if (advice.length > 0) throw new NoAnswer(advice.join("; "));

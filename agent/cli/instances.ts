@@ -68,16 +68,10 @@ export function instanceCommands(program: Command): void {
     .addOption(new Option("--disk-template <template>", "where they are").choices(DISK_TEMPLATE_NAMES))
     .option("--on <host>", "where it is put; the host with most room when left out")
     .option("--network <name>", "a network of which it gets an address")
-    .option(
-      "--bridge <name>",
-      "of a virtual machine: a bridge of its host; without it or a network it has one of its own",
-    )
+    .option("--bridge <name>", "of a virtual machine or a container: a bridge of its host")
     .option("--param <name=value>", "what its program is told; may be given again", readParam)
     .option("--ssh-key <file>", "of a virtual machine: public keys that may log in")
-    .option(
-      "--user-data <file>",
-      "of a virtual machine: what cloud-init is told; all who may look at the cluster see it",
-    )
+    .option("--user-data <file>", "of a virtual machine: what cloud-init is told")
     .option("--hvparam <name=value>", "of a virtual machine: how it is built; may be given again", readParam)
     .addOption(listOption("--tag <tags>", "its tags"))
     .option("--stopped", "do not start it")

@@ -157,7 +157,7 @@ const TABLE = {
     kind: "json",
     schema: Type.Array(Type.Unknown(), { maxItems: SYSTEMS_PER_HOST_MAX }),
     about:
-      "programs and images of virtual machines that instances may run on this host, as a list in JSON: docs/OPERATIONS.md",
+      "programs, and images of virtual machines and containers, that instances may run on this host, as a list in JSON: docs/OPERATIONS.md",
     fallback: [],
   },
   instances_path: path("folder for the disks of instances", "instances in the persistent path"),

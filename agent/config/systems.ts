@@ -6,7 +6,7 @@ import { InstanceKind } from "#shared/model/instances.ts";
 
 const FILE = { schema: Type.String({ pattern: "^/", maxLength: 4096 }), rule: "is no absolute path" };
 
-/** Those of a virtual machine. */
+/** Those of a guest. */
 const BOOT_FIELDS: Fields = {
   image: {
     schema: Type.String({ pattern: "^(?:/|[Hh][Tt][Tt][Pp][Ss]?://[^/@\\s]+/)", maxLength: 4096 }),
@@ -51,6 +51,11 @@ const KINDS: Readonly<
 > = {
   process: { needs: ["name", "command"], lacks: Object.keys(BOOT_FIELDS), called: "a program" },
   vm: { needs: ["name"], lacks: ["command"], called: "a virtual machine" },
+  container: {
+    needs: ["name", "image", "command"],
+    lacks: ["user", "kernel", "initrd", "kernel_args"],
+    called: "a container",
+  },
   fake: {
     needs: ["name"],
     lacks: ["command", ...Object.keys(BOOT_FIELDS)],
@@ -68,13 +73,18 @@ export function parseSystem(item: unknown, number: number): SystemSetting | read
     return [`entry ${number} is no object like {"name": "web", "command": ["/usr/bin/nginx"]}`];
   const given = meantFields(item as Readonly<Record<string, unknown>>, FIELDS);
   const name = typeof given["name"] === "string" ? ` (${given["name"]})` : "";
-  const isMachine = ["image", "kernel"].some((key) => Object.hasOwn(given, key));
-  const said = InstanceKind.enum.find((one) => one === given["kind"]);
-  const kind = said ?? (isMachine ? "vm" : "process");
+  const kind = InstanceKind.enum.find((one) => one === given["kind"]) ?? impliedKind(given);
   const broken = [...brokenFields(given, FIELDS, KINDS[kind].needs), ...misplacedIn(given, kind)];
   if (broken.length > 0) return broken.map((rule) => `entry ${number}${name}: ${rule}`);
   const { command = null, user = null, ...written } = given as unknown as Written;
-  return { name: written.name, kind, command, user, ...(kind === "vm" && { boot: bootOf(written) }) };
+  const isGuest = !KINDS[kind].lacks.includes("image");
+  return { name: written.name, kind, command, user, ...(isGuest && { boot: bootOf(written) }) };
+}
+
+function impliedKind(given: object): InstanceKind {
+  const has = (key: string): boolean => Object.hasOwn(given, key);
+  if (has("image") && has("command")) return "container";
+  return has("image") || has("kernel") ? "vm" : "process";
 }
 
 function* misplacedIn(given: Readonly<Record<string, unknown>>, kind: InstanceKind): Generator<string> {
@@ -86,7 +96,7 @@ function* misplacedIn(given: Readonly<Record<string, unknown>>, kind: InstanceKi
     yield "`checksum` is missing: an image from a server needs one";
   if (has("checksum") && !has("image")) yield "`checksum` is of no `image`";
   for (const key of ["initrd", "kernel_args"].filter(has))
-    if (!has("kernel")) yield `\`${key}\` needs \`kernel\``;
+    if (!has("kernel") && !lacks.includes(key)) yield `\`${key}\` needs \`kernel\``;
 }
 
 function bootOf({ image, checksum, kernel, initrd, kernel_args: args = "" }: Written): Boot {

@@ -5,6 +5,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { SystemSetting } from "#agent/ports/instances.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Timings } from "#agent/ports/metrics.ts";
+import { findRuntimes } from "#agent/programs/containers.ts";
 import { findQemu, whyEmulated } from "#agent/programs/qemu.ts";
 import { runTool } from "#agent/programs/tool.ts";
 import { findPrivileged } from "#agent/supervision/privileged.ts";
@@ -12,16 +13,18 @@ import { timedCalls } from "#agent/supervision/timed-calls.ts";
 import { uptimeMs } from "#agent/supervision/uptime.ts";
 import type { Hypervisor } from "#shared/instances/machine.ts";
 import { INSTANCE_KINDS, type HostInstances } from "#shared/model/instances.ts";
+import { ContainerDriver } from "./containers/driver.ts";
+import { workingRuntime } from "./containers/probe.ts";
 import { ApartDriver } from "./drivers/apart.ts";
 import { ControlGroups } from "./drivers/control-groups.ts";
 import type { Driver, Drivers } from "./drivers/driver.ts";
 import { FakeDriver } from "./drivers/fake.ts";
 import { Ports } from "./drivers/ports.ts";
 import { ProcessDriver } from "./drivers/process.ts";
+import { Images } from "./guests/images.ts";
+import { Taps } from "./guests/taps.ts";
 import { FENCE_FILE } from "./leases.ts";
 import { MachineDriver } from "./machines/driver.ts";
-import { Images } from "./machines/images.ts";
-import { Taps } from "./machines/taps.ts";
 
 /** Longest that the processes of an instance may take to be gone after they were killed. Milliseconds. */
 const KILL_MS_MAX = 10_000;
@@ -49,7 +52,7 @@ export interface DriversOfHost extends Pick<HostInstances, "systems" | "limits">
   readonly drivers: Drivers & { readonly vm: MachineDriver };
 }
 
-/** Finds out what this host can do of what its settings offer. Nothing is started or touched. */
+/** Finds out what this host can do of what its settings offer. No instance is started or touched. */
 export async function openDrivers(deps: Deps, options: Options): Promise<DriversOfHost> {
   const { clock, log, timings, onEnd } = deps;
   const { self, dataDir, systems } = options;
@@ -76,13 +79,29 @@ export async function openDrivers(deps: Deps, options: Options): Promise<Drivers
   const tag = createHash("sha256").update(self).digest("hex").slice(0, 8);
   const taps = new Taps({ privileged }, { host: self });
   const machines = new MachineDriver({ runner, images, taps, ports }, { folder, systems, hypervisor, tag });
+  const probe = { uuid: `probe-${tag}`, local: options.local, memo: join(dataDir, "container-runtime") };
+  const runtime = systems.some(({ kind }) => kind === "container")
+    ? await findRuntimes(privileged !== null)
+        .then((found) => workingRuntime(runner, found, probe))
+        .catch((error: unknown) => {
+          log.warn({ reason: (error as Error).message }, "no container comes to this host");
+          return error as Error;
+        })
+    : new Error("this host offers no containers");
+  const containers = new ContainerDriver({ runner, images, taps }, { folder, systems, runtime });
 
   const timed = <D extends Driver>(one: D): D =>
     timedCalls(one, clock, ({ call, ...how }) => timings?.called(one.kind, call, how));
   return {
-    // Whoever asks all of them comes to machines first: their runner knows only half of them.
-    drivers: { vm: timed(machines), process: timed(runner), fake: timed(new FakeDriver()) },
+    // Whoever asks all of them comes to guests first: their runner knows only half of them.
+    drivers: {
+      vm: timed(machines),
+      container: timed(containers),
+      process: timed(runner),
+      fake: timed(new FakeDriver()),
+    },
     systems: systems.flatMap(({ name, kind }) => {
+      if (kind === "container" && runtime instanceof Error) return [];
       if (!INSTANCE_KINDS[kind].isMachine) return { name, kind };
       if (typeof hypervisor === "string") return [];
       return { name, kind, ...(hypervisor.whyEmulated !== null && { emulated: true as const }) };

@@ -1,7 +1,7 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { HostInstances, InstanceKind } from "#shared/model/instances.ts";
 
-/** What the first disk of a new virtual machine gets: raw, or qcow2. */
+/** What the first disk of a new guest gets: raw or qcow2 for a virtual machine, an archive of files for a container. */
 export interface Image {
   /** A path, or a URL. */
   readonly source: string;
@@ -25,7 +25,7 @@ export interface SystemSetting {
   readonly command: readonly [string, ...string[]] | null;
   /** Who it runs as; null: the agent's own user. */
   readonly user: string | null;
-  /** Of virtual machines alone. */
+  /** Of virtual machines and containers alone. */
   readonly boot?: Boot;
 }
 

@@ -11,6 +11,35 @@ export interface UnitLimits {
   readonly vcpus: number;
 }
 
+/** Where a card leads on its host. */
+export interface BridgePort {
+  readonly bridge: string;
+  readonly vlan: number | null;
+}
+
+export interface ContainerCard extends BridgePort {
+  /** Of its end on the host, as of a tap device. */
+  readonly name: string;
+  readonly mac: string;
+  /** With the length of its network's prefix. Null: it sees to that itself. */
+  readonly address: string | null;
+  readonly gateway: string | null;
+}
+
+/** What a program is shut into. */
+export interface Container {
+  readonly runtime: "runc" | "crun";
+  readonly hostname: string;
+  /** Files with ext4 in them; the first is its root. */
+  readonly disks: readonly string[];
+  /** Without any it is on its host's network. */
+  readonly cards: readonly ContainerCard[];
+  /** Without any it has those of its host. */
+  readonly nameServers: readonly string[];
+  /** When it must not begin any more: seconds since the machine has started. */
+  readonly untilS: number | null;
+}
+
 /** A program that runs apart from the agent: as a unit of systemd, with a user of its own. */
 export interface StartOrder {
   readonly do: "start";
@@ -33,9 +62,11 @@ export interface StartOrder {
   readonly lowPorts?: boolean;
   /** Whether it may use KVM, and tap devices that are its own. */
   readonly isMachine?: boolean;
+  /** Command and variables count in there. */
+  readonly container?: Container;
 }
 
-/** To all processes of a unit. */
+/** To all processes of a unit; a container is asked to end by its first one. */
 interface SignalOrder {
   readonly do: "signal";
   readonly unit: string;
@@ -92,7 +123,7 @@ export interface TapOrder {
   /** Only a few are taken: see agent/privileged/taps.ts. */
   readonly name: string;
   /** Null: it is removed. */
-  readonly to: { readonly bridge: string; readonly vlan: number | null } | null;
+  readonly to: BridgePort | null;
   /** Whose user may open it; left out: the agent's. */
   readonly unit?: string;
 }

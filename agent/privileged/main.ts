@@ -5,12 +5,14 @@ import { constants } from "node:os";
 import { promisify } from "node:util";
 
 import type { PrivilegedAnswer, PrivilegedOrder, StartOrder } from "#agent/ports/privileged.ts";
+import { CONSENT } from "./containers.ts";
 import { give, take } from "./folders.ts";
 import {
   fenceArguments,
   limitsOf,
   quotaArguments,
   readOrder,
+  runOf,
   serviceOf,
   startArguments,
   toolArguments,
@@ -52,6 +54,8 @@ async function carryOut(order: PrivilegedOrder): Promise<PrivilegedAnswer> {
   const runs = !["inactive", "failed"].includes(state["ActiveState"] ?? "");
   switch (order.do) {
     case "start": {
+      if (order.container !== undefined && lstatSync(CONSENT, { throwIfNoEntry: false })?.uid !== 0)
+        throw new Error(`root has not allowed containers by ${CONSENT}`);
       await run("systemctl", ["reset-failed", service]).catch(() => undefined);
       for (const folder of order.folders) give(folder, agent, program);
       const { room } = order;
@@ -61,7 +65,7 @@ async function carryOut(order: PrivilegedOrder): Promise<PrivilegedAnswer> {
           if (room > 0) throw error;
         });
       try {
-        writeFileSync(variablesFile(order.unit), variablesText(order.variables), { mode: 0o600 });
+        writeFileSync(variablesFile(order.unit), variablesText(runOf(order).variables), { mode: 0o600 });
         await run(
           "systemd-run",
           startArguments(order, order.isMachine === true ? await machineHost() : undefined),
@@ -77,9 +81,11 @@ async function carryOut(order: PrivilegedOrder): Promise<PrivilegedAnswer> {
     case "fence":
       if (!runs) await run("systemd-run", fenceArguments(order.folder));
       return {};
-    case "signal":
-      if (runs) await run("systemctl", ["kill", `--signal=${order.signal}`, service]);
+    case "signal": {
+      const who = order.signal === "SIGTERM" && state["KillMode"] === "mixed" ? "main" : "all";
+      if (runs) await run("systemctl", ["kill", `--signal=${order.signal}`, `--kill-who=${who}`, service]);
       return {};
+    }
     case "take":
       // The agent may have died before it had noted down the start.
       if (runs) return { pid: Number(state["MainPID"]) };
@@ -128,6 +134,7 @@ type State = Readonly<Record<string, string>>;
 async function stateOf(service: string): Promise<State> {
   const properties = [
     "ActiveState",
+    "KillMode",
     "MainPID",
     "ExecMainCode",
     "ExecMainStatus",

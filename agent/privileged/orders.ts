@@ -1,15 +1,25 @@
 import { createHash } from "node:crypto";
 import { isIP } from "node:net";
-import { basename } from "node:path";
+import { basename, dirname } from "node:path";
 import { fileURLToPath } from "node:url";
 
-import type { LvmOrder, PrivilegedOrder, StartOrder, TapOrder, UnitLimits } from "#agent/ports/privileged.ts";
+import type {
+  BridgePort,
+  LvmOrder,
+  PrivilegedOrder,
+  StartOrder,
+  TapOrder,
+  UnitLimits,
+} from "#agent/ports/privileged.ts";
+import { launcherOf, RUNTIMES } from "./containers.ts";
 import { BRIDGE, TAP } from "./taps.ts";
 
 const KINDS = ["start", "signal", "take", "tell", "weigh", "limit", "fence", "lvm", "tap"];
 const SIGNALS = ["SIGTERM", "SIGKILL"];
 const UNIT = /^[a-z]+-[A-Za-z0-9][A-Za-z0-9._-]{0,99}$/;
 const VARIABLE = /^[A-Za-z_][A-Za-z0-9_]*$/;
+/** What starts a program is root for a moment, and would load what these name: ld.so(8), "Secure-execution mode". */
+const LOADS = /^(?:LD_|GLIBC_|MALLOC_|GCONV_PATH$|LOCPATH$|NLSPATH$)/;
 /** Neither `..` nor what separates paths in a unit's settings. */
 const PATH = /^(?:\/(?!\.\.?(?:\/|$))[^/\s:"'\\%\p{Cc}]+)+$/u;
 
@@ -21,9 +31,11 @@ const LVM = [
   /^vgreduce --removemissing -- [\w+.][\w+.-]*$/,
 ];
 
+type Said = Readonly<Record<string, unknown>>;
+
 /** What the agent has asked for. Throws with what is wrong with it. */
 export function readOrder(text: string): PrivilegedOrder {
-  const order = JSON.parse(text) as Readonly<Record<string, unknown>>;
+  const order = JSON.parse(text) as Said;
   const { do: kind, unit, folders = [], signal = "SIGTERM", limits = { memory: 1, vcpus: 1 } } = order;
   demand(KINDS.includes(kind as string), "no such order");
   if (kind === "lvm") {
@@ -56,28 +68,57 @@ export function readOrder(text: string): PrivilegedOrder {
     );
     demand(isTexts(Object.values(variables as object)), "no variables");
     demand(
-      Object.keys(variables as object).every((name) => VARIABLE.test(name)),
+      Object.keys(variables as object).every((name) => VARIABLE.test(name) && !LOADS.test(name)),
       "no name of a variable",
     );
+    if (order["container"] !== undefined)
+      checkContainer(order["container"] as Said, folders as StartOrder["folders"]);
   }
   return order as unknown as PrivilegedOrder;
 }
 
-function readTap({ name, to, unit }: Readonly<Record<string, unknown>>): TapOrder {
+function readTap({ name, to, unit }: Said): TapOrder {
   demand(typeof name === "string" && TAP.test(name), "no name of a tap device");
   demand(unit === undefined || (typeof unit === "string" && UNIT.test(unit)), "no name of a unit");
   const whose = unit === undefined ? {} : { unit };
   if (to === null) return { do: "tap", name, to, ...whose };
-  const { bridge, vlan } = (to ?? {}) as Readonly<Record<string, unknown>>;
+  return { do: "tap", name, to: readPort((to ?? {}) as Said), ...whose };
+}
+
+function readPort({ bridge, vlan }: Said): BridgePort {
   demand(typeof bridge === "string" && BRIDGE.test(bridge), "no name of a bridge");
   demand(
     vlan === null || (typeof vlan === "number" && Number.isInteger(vlan) && vlan > 0 && vlan < 4095),
     "no VLAN",
   );
-  return { do: "tap", name, to: { bridge, vlan }, ...whose };
+  return { bridge, vlan };
 }
 
-function isShared({ path, names = [] }: Readonly<Record<string, unknown>>): boolean {
+function checkContainer(said: Said, folders: StartOrder["folders"]): void {
+  const { runtime, hostname, disks, cards, nameServers, untilS } = said;
+  const fits = (text: unknown, form: RegExp): text is string => typeof text === "string" && form.test(text);
+  const isAddress = (text: unknown): boolean => fits(text, /^[\da-f.:]+$/i) && isIP(text) !== 0;
+  const isOwn = (disk: string): boolean =>
+    PATH.test(disk) && folders.some(({ path }) => path === dirname(disk));
+  demand(
+    RUNTIMES.some((one) => one === runtime),
+    "no runtime",
+  );
+  demand(fits(hostname, /^[\w.-]{1,64}$/), "no name of a host");
+  demand(isTexts(disks) && disks.length > 0 && disks.every(isOwn), "no disks in its folders");
+  demand(isTexts(nameServers) && nameServers.every(isAddress), "no name servers");
+  demand(untilS === null || Number.isSafeInteger(untilS), "no time");
+  demand(Array.isArray(cards), "no cards");
+  for (const card of cards as readonly Said[]) {
+    const { name, mac, address, gateway } = card;
+    readPort(card);
+    demand(fits(name, TAP) && fits(mac, /^[\da-f:]{17}$/), "no card");
+    demand(address === null || fits(address, /^[\da-f.:]+\/\d+$/i), "no address");
+    demand(gateway === null || isAddress(gateway), "no gateway");
+  }
+}
+
+function isShared({ path, names = [] }: Said): boolean {
   return typeof path === "string" && PATH.test(path) && isTexts(names);
 }
 
@@ -97,7 +138,7 @@ export function userOf(unit: string): number {
   return 0x70_00_00_00 + (hash & 0x0f_ff_ff_ff);
 }
 
-/** What every program that runs apart has to do without: systemd.exec(5). */
+/** What everything that runs apart has to do without: systemd.exec(5). */
 const PROPERTIES = [
   "NoNewPrivileges=yes",
   "ProtectSystem=strict",
@@ -106,23 +147,36 @@ const PROPERTIES = [
   "InaccessiblePaths=-/etc/muster",
   "BindReadOnlyPaths=-/run/systemd/resolve -/run/resolvconf -/run/NetworkManager", // /etc/resolv.conf may be a link to there.
   "PrivateTmp=yes",
-  "ProtectClock=yes",
   "ProtectControlGroups=yes",
-  "ProtectKernelLogs=yes",
   "ProtectKernelModules=yes",
+  "RestrictRealtime=yes",
+  "LockPersonality=yes",
+  "SystemCallArchitectures=native",
+  "LimitNOFILE=65536",
+  // When the host goes down the agent stops first, and hands over what takes writes.
+  "Before=muster.service",
+];
+
+/** Beside that a program. */
+const OF_PROGRAMS = [
+  "ProtectClock=yes",
+  "ProtectKernelLogs=yes",
   "ProtectKernelTunables=yes",
   "ProtectProc=invisible",
   "RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK",
   "RestrictNamespaces=yes",
-  "RestrictRealtime=yes",
   "RestrictSUIDSGID=yes",
-  "LockPersonality=yes",
-  "SystemCallArchitectures=native",
-  "LimitNOFILE=65536",
   // The agent reads what is in its folders, which are closed to everybody else.
   "UMask=0000",
-  // When the host goes down the agent stops first, and hands over what takes writes.
-  "Before=muster.service",
+];
+
+/** And what makes a container, which stays root. */
+const OF_CONTAINERS = [
+  "KillMode=mixed", // It passes on that it is asked to end.
+  "DevicePolicy=closed",
+  "DeviceAllow=/dev/loop-control rw",
+  "DeviceAllow=block-loop rw",
+  "RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK AF_PACKET",
 ];
 
 /** Beside those that do no harm, such as /dev/null. */
@@ -164,33 +218,29 @@ export function variablesText(variables: StartOrder["variables"]): string {
   return lines.join("");
 }
 
+/** What its unit runs, and is told. */
+export function runOf(order: StartOrder): Pick<StartOrder, "command" | "variables"> {
+  const { container, unit } = order;
+  return container === undefined ? order : launcherOf(container, order, userOf(unit));
+}
+
 /** The arguments of systemd-run(1) for it. No shell reads them. */
 export function startArguments(
-  { unit, command, workDir, folders, limits, lowPorts = false, isMachine = false }: StartOrder,
+  order: StartOrder,
   host: MachineHost = { kvmGroup: null, resolver: "" },
 ): readonly string[] {
-  const user = userOf(unit);
+  const { unit, command, workDir, folders, limits, container } = order;
   const [program = ""] = command;
+  const shut = container === undefined ? asItsUser(order, host) : { properties: OF_CONTAINERS, before: [] };
   const properties = [
     ...PROPERTIES,
-    ...(isMachine ? [...MACHINE_DEVICES, ...guestReach(host)] : ["PrivateDevices=yes"]),
+    ...shut.properties,
     `WorkingDirectory=${workDir}`,
     `BindPaths=${folders.map(({ path }) => path).join(" ")}`,
     `SyslogIdentifier=${basename(program)}`,
     // Not as an argument: others see those, and variables may be secret.
     `EnvironmentFile=${variablesFile(unit)}`,
     ...(limits === undefined ? [] : limitsOf(limits)),
-    `CapabilityBoundingSet=${RIGHTS}${lowPorts ? " CAP_NET_BIND_SERVICE" : ""}`,
-  ];
-  const kept = lowPorts ? "-all,+net_bind_service" : "-all";
-  const asItsUser = [
-    "setpriv",
-    `--reuid=${user}`,
-    `--regid=${user}`,
-    isMachine && host.kvmGroup !== null ? `--groups=${host.kvmGroup}` : "--clear-groups",
-    `--inh-caps=${kept}`,
-    `--ambient-caps=${kept}`,
-    "--",
   ];
   return [
     "--quiet",
@@ -199,9 +249,29 @@ export function startArguments(
     `--description=${unit.replace("-", " ")}, run by muster`,
     ...properties.map((property) => `--property=${property}`),
     "--",
-    ...asItsUser,
-    ...command,
+    ...shut.before,
+    ...runOf(order).command,
   ];
+}
+
+function asItsUser({ unit, lowPorts = false, isMachine = false }: StartOrder, host: MachineHost) {
+  const user = userOf(unit);
+  const properties = [
+    ...OF_PROGRAMS,
+    ...(isMachine ? [...MACHINE_DEVICES, ...guestReach(host)] : ["PrivateDevices=yes"]),
+    `CapabilityBoundingSet=${RIGHTS}${lowPorts ? " CAP_NET_BIND_SERVICE" : ""}`,
+  ];
+  const kept = lowPorts ? "-all,+net_bind_service" : "-all";
+  const before = [
+    "setpriv",
+    `--reuid=${user}`,
+    `--regid=${user}`,
+    isMachine && host.kvmGroup !== null ? `--groups=${host.kvmGroup}` : "--clear-groups",
+    `--inh-caps=${kept}`,
+    `--ambient-caps=${kept}`,
+    "--",
+  ];
+  return { properties, before };
 }
 
 /** The same for a program of the system, which needs devices or sees all files, and is waited for. */

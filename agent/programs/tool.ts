@@ -22,3 +22,9 @@ export function runTool(
     maxBuffer: OUTPUT_BYTES_MAX.tool,
   });
 }
+
+/** What a program has printed says it best. */
+export function whyFailed(error: unknown): string {
+  const { stderr = "", message } = error as { readonly stderr?: string; readonly message: string };
+  return stderr.trim() || message;
+}

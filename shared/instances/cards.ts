@@ -1,6 +1,6 @@
 import { groupOf } from "#shared/registry/queries/groups.ts";
 import { freeAddress } from "#shared/registry/queries/networks.ts";
-import type { InstanceNic } from "#shared/registry/records/instance.ts";
+import type { Instance, InstanceNic } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { Network } from "#shared/registry/records/network.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -37,6 +37,21 @@ export function connected(
     link: nic.link ?? link?.link ?? "",
     vlan: nic.vlan ?? link?.vlan ?? "",
   };
+}
+
+/** What a guest's card is given; null: it finds one itself. Only the first of `all` that has a gateway gets that. */
+export function fixedAddressOf(
+  card: ConnectedCard,
+  all: readonly ConnectedCard[],
+): { readonly address: string; readonly gateway: string | null } | null {
+  const { ip, network, link } = card;
+  if (link === "" || ip === null || network === undefined) return null;
+  const isWayOut = all.find((one) => one.link !== "" && one.ip !== null && one.network?.gateway) === card;
+  return { address: `${ip}/${network.subnet.split("/")[1]}`, gateway: isWayOut ? network.gateway : null };
+}
+
+export function nameServersOf(params: Instance["params"]): readonly string[] {
+  return (params["dns"] ?? "").split(/[\s,]+/).filter((one) => one !== "");
 }
 
 /** With an address for each, made of the card's uuid; no other instance has it. */

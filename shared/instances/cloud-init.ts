@@ -1,5 +1,5 @@
 import type { Instance } from "#shared/registry/records/instance.ts";
-import type { ConnectedCard } from "./cards.ts";
+import { fixedAddressOf, nameServersOf, type ConnectedCard } from "./cards.ts";
 
 // What cloud-init finds on a disk with the label CIDATA (its documentation: "NoCloud"). JSON is YAML, and keeps users' text text.
 
@@ -15,10 +15,10 @@ export function seedFiles({
   params,
   cards,
 }: Seeded): Readonly<Record<string, string>> {
-  const keys = listIn(params["ssh_key"], /[\r\n]+/);
+  const keys = (params["ssh_key"] ?? "").split(/[\r\n]+/).flatMap((one) => one.trim() || []);
   // Another id makes cloud-init begin anew.
   const meta = { "instance-id": `${uuid}-${installed}`, "local-hostname": name, "public-keys": keys };
-  const dns = listIn(params["dns"], /[\s,]+/);
+  const dns = nameServersOf(params);
   const ethernets = cards.map((card, place) => [`eth${place}`, ethernetOf(card, dns, cards)] as const);
   return {
     "meta-data": `${JSON.stringify(meta)}\n`,
@@ -28,19 +28,13 @@ export function seedFiles({
 }
 
 function ethernetOf(card: ConnectedCard, dns: readonly string[], all: readonly ConnectedCard[]): object {
-  const { mac, ip, network, link } = card;
-  const match = { macaddress: mac };
-  // Without a link it is on a network of its own, which gives it an address.
-  if (link === "" || ip === null || network === undefined) return { match, dhcp4: true };
-  const isWayOut = all.find((one) => one.link !== "" && one.ip !== null && one.network?.gateway) === card;
+  const match = { macaddress: card.mac };
+  const fixed = fixedAddressOf(card, all);
+  if (fixed === null) return { match, dhcp4: true };
   return {
     match,
-    addresses: [`${ip}/${network.subnet.split("/")[1]}`],
-    ...(isWayOut && { routes: [{ to: "0.0.0.0/0", via: network.gateway }] }),
+    addresses: [fixed.address],
+    ...(fixed.gateway !== null && { routes: [{ to: "0.0.0.0/0", via: fixed.gateway }] }),
     ...(dns.length > 0 && { nameservers: { addresses: dns } }),
   };
-}
-
-function listIn(text: string | undefined, between: RegExp): readonly string[] {
-  return (text ?? "").split(between).flatMap((one) => one.trim() || []);
 }

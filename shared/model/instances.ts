@@ -14,8 +14,8 @@ export const INSTANCE_SAID_CHARS_MAX = 400;
 /** Instances of one host of which it tells what they said last: those that are down at once are few, or all say the same. */
 export const INSTANCES_QUOTED_MAX = 64;
 
-/** What runs an instance: a program of the host, QEMU, or nothing at all, for trying things out. */
-export const InstanceKind = Type.Enum(["process", "vm", "fake"]);
+/** What runs an instance: a program of the host, QEMU, a runtime for containers, or nothing at all, for trying things out. */
+export const InstanceKind = Type.Enum(["process", "vm", "container", "fake"]);
 export type InstanceKind = Static<typeof InstanceKind>;
 
 /** Where its disks are: nowhere, on its host, or in a folder that several hosts share (Ganeti remote API: `disk_template`). */
@@ -32,6 +32,7 @@ interface InstanceKindTraits {
 export const INSTANCE_KINDS: Readonly<Record<InstanceKind, InstanceKindTraits>> = {
   process: { prints: true, isMachine: false },
   vm: { prints: true, isMachine: true },
+  container: { prints: true, isMachine: false },
   fake: { prints: false, isMachine: false },
 };
 

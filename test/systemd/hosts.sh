@@ -13,7 +13,7 @@
 set -euo pipefail
 
 verb=$1 dir=$2
-programs=systemd,systemd-sysv,dbus,iproute2,curl,procps,python3,redis-server,tarantool,lvm2,e2fsprogs,qemu-system-x86,qemu-utils
+programs=systemd,systemd-sysv,dbus,iproute2,curl,procps,python3,redis-server,tarantool,lvm2,e2fsprogs,qemu-system-x86,qemu-utils,runc,crun,catatonit,fakeroot
 
 # What booting needs of the kernel, tried out in a few milliseconds.
 probe() {
@@ -32,12 +32,11 @@ tree() {
 	local tree=$dir/system-$(cksum <<<"$programs" | cut -d ' ' -f 1)
 	if [ ! -d "$tree" ]; then
 		rm -rf "$dir"/system*
-		mmdebstrap --quiet --variant=apt --include="$programs" \
+		mmdebstrap --quiet --variant=apt --dpkgopt=force-unsafe-io --include="$programs" \
 			"$(. /etc/os-release && echo "$VERSION_CODENAME")" "$dir/system.part"
 		: >"$dir/system.part/etc/machine-id"
 		chroot "$dir/system.part" systemctl --quiet enable systemd-networkd.service
 		chroot "$dir/system.part" systemctl --quiet disable redis-server.service # The agent starts one.
-		echo force-unsafe-io >"$dir/system.part/etc/dpkg/dpkg.cfg.d/fast"
 		mv "$dir/system.part" "$tree"
 	fi
 	echo "$tree"

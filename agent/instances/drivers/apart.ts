@@ -13,7 +13,7 @@ import { endOfOutput, outputIn } from "#agent/supervision/output.ts";
 import type { Privileged } from "#agent/supervision/privileged.ts";
 import { canBeShared, howEnded } from "#agent/supervision/running.ts";
 import { isUnder } from "#shared/lib/paths.ts";
-import type { Ended, Launch, Limits, Runner, Seen, Up } from "./driver.ts";
+import type { Ended, Launch, Limits, Owner, Runner, Seen, Up } from "./driver.ts";
 import { mark } from "./mark.ts";
 import type { Ports } from "./ports.ts";
 import { offeredFor, variablesOf, wishedPort } from "./program.ts";
@@ -108,15 +108,17 @@ export class ApartDriver implements Runner {
     const isLocal = isUnder(own, local);
     if (untilMs !== null) await privileged({ do: "fence", unit: "fence-instances", folder });
     const until = untilMs === null ? "-" : String(Math.floor(untilMs / 1000));
+    const { isMachine, container } = launch.program ?? {};
     const { pid = 0 } = await privileged({
       do: "start",
       unit: unitOf(uuid),
-      command: ["/bin/sh", BEGIN_FILE, until, ...command(port)],
+      command: [...(container ? [] : ["/bin/sh", BEGIN_FILE, until]), ...command(port)],
       workDir: home,
       folders,
       variables: variablesOf(launch, { folder: join(folder, uuid), port }),
       limits: { memory, vcpus },
-      ...(launch.program?.isMachine && { isMachine: true }),
+      ...(isMachine && { isMachine }),
+      ...(container && { container }),
       room: homeMb === 0 || !isLocal ? 0 : disks.reduce((sum, { size }) => sum + size, homeMb),
     });
     // It may have ended already.
@@ -129,19 +131,17 @@ export class ApartDriver implements Runner {
     return { state: "up", run, memory, vcpus, port };
   }
 
-  async ownerOf(of: Pick<Launch, "uuid" | "home">, user: string | null): ReturnType<Runner["ownerOf"]> {
+  async ownerOf(of: Pick<Launch, "uuid" | "home">, user: string | null): Promise<Owner> {
     return (await this.#runsApart(of.home, user, true))
       ? { unit: unitOf(of.uuid) }
       : this.#deps.beside.ownerOf(of, user);
   }
 
-  /** In a folder that hosts share, programs have always run as the agent's user; machines never have. */
-  async #runsApart(home: string, user: string | null, isMachine: boolean): Promise<boolean> {
+  /** In a folder that hosts share, programs have always run as the agent's user; guests never have. */
+  async #runsApart(home: string, user: string | null, isGuest: boolean): Promise<boolean> {
     const own = dirname(home);
     return (
-      user === null &&
-      (isMachine || isUnder(own, this.#options.local)) &&
-      (await canBeShared([{ path: own }]))
+      user === null && (isGuest || isUnder(own, this.#options.local)) && (await canBeShared([{ path: own }]))
     );
   }
 

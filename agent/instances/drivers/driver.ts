@@ -1,4 +1,5 @@
 import type { InstanceUsage } from "#agent/ports/instances.ts";
+import type { Container } from "#agent/ports/privileged.ts";
 import type { ConnectedCard } from "#shared/instances/cards.ts";
 import type { MigrationPart } from "#shared/instances/migration.ts";
 import type { InstanceKind } from "#shared/model/instances.ts";
@@ -33,7 +34,9 @@ interface Program {
   /** See SystemSetting. */
   readonly user: string | null;
   /** It needs the devices for virtual machines. */
-  readonly isMachine: true;
+  readonly isMachine?: true;
+  /** It runs in there. */
+  readonly container?: Container;
 }
 
 /** An instance that is to start. */
@@ -113,13 +116,13 @@ export interface Driver extends AsyncDisposable {
   conclude?(uuid: string): Promise<void>;
 }
 
+/** As whom a program runs: the user of a unit, or one by his number. */
+export type Owner = { readonly unit: string } | { readonly uid: number };
+
 /** One that runs programs, also those of other drivers. */
 export interface Runner extends Driver {
-  /** As whom it runs that: the user of a unit, or one by his number. @param user see SystemSetting */
-  ownerOf(
-    of: Pick<Launch, "uuid" | "home">,
-    user: string | null,
-  ): Promise<{ readonly unit: string } | { readonly uid: number }>;
+  /** @param user see SystemSetting */
+  ownerOf(of: Pick<Launch, "uuid" | "home">, user: string | null): Promise<Owner>;
 }
 
 /** No kind is without one. */

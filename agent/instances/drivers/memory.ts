@@ -23,21 +23,29 @@ export async function greedyIn(
   return greedy;
 }
 
+/** With their descendants that have made sessions of their own. */
 export async function processesOf(
   sessions: Pick<ReadonlySet<number>, "size" | "has">,
 ): Promise<readonly Resident[]> {
   if (sessions.size === 0) return [];
-  const found = [];
+  const all = new Map<number, Resident & { readonly parent: number }>();
   for (const entry of await readdir("/proc")) {
     if (!/^\d+$/.test(entry)) continue;
     const stat = await readFile(`/proc/${entry}/stat`, "utf8").catch(() => "");
     const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
-    const session = Number(fields[3]);
-    if (!sessions.has(session)) continue;
+    const [pid, parent, session] = [Number(entry), Number(fields[1]), Number(fields[3])];
     const seconds = fields.slice(11, 15).reduce((sum, ticks) => sum + Number(ticks), 0) / TICKS_PER_S;
-    found.push({ pid: Number(entry), session, bytes: Number(fields[21]) * PAGE_BYTES, seconds });
+    all.set(pid, { pid, parent, session, bytes: Number(fields[21]) * PAGE_BYTES, seconds });
   }
-  return found;
+  return [...all.values()].flatMap((one) => {
+    let above = all.get(one.pid);
+    // Parents were read at other moments: they may seem to go round.
+    for (let left = all.size; above !== undefined && left > 0; left -= 1) {
+      if (sessions.has(above.session)) return { ...one, session: above.session };
+      above = all.get(above.parent);
+    }
+    return [];
+  });
 }
 
 /** proc(5), `/proc/PID/status`: without files and what others have, too, and with what is swapped out. Bytes. */

@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { access, chown, mkdir, open, readdir, readFile, rm, stat } from "node:fs/promises";
 import { constants as system } from "node:os";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import type { Writable } from "node:stream";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
@@ -13,7 +13,8 @@ import { Value } from "typebox/value";
 
 import type { Log } from "#agent/ports/log.ts";
 import type { InstanceUsage, SystemSetting } from "#agent/ports/instances.ts";
-import { OUTPUT_BYTES_MAX } from "#agent/programs/surroundings.ts";
+import { launcherOf } from "#agent/privileged/containers.ts";
+import { OUTPUT_BYTES_MAX, variablesFor } from "#agent/programs/surroundings.ts";
 import { runTool } from "#agent/programs/tool.ts";
 import {
   currentBoot,
@@ -146,12 +147,16 @@ export class ProcessDriver implements Runner {
     const until = untilMs === null ? "-" : String(Math.floor(untilMs / 1000));
     const perProcess = groups === null ? String(memory * 1024 + RESERVE_KIB) : "-";
     const launcher = [LAUNCH_FILE, until, perProcess, join(folder, uuid), String(OUTPUT_BYTES_MAX.hosted)];
-    const program = [...(user === null ? [] : asUser(user)), ...offered.command(port)];
+    const told = variablesOf(launch, { folder: join(folder, uuid), port });
+    const own = { command: offered.command(port), variables: told };
+    const container = launch.program?.container;
+    const { command, variables } = container === undefined ? own : launcherOf(container, own, null);
+    const program = [...(user === null ? [] : asUser(user)), ...command];
     const child = spawn("bash", [...launcher, ...program], {
       cwd: home,
       detached: true,
       stdio: ["ignore", output.fd, output.fd, exit.fd, "pipe"],
-      env: variablesOf(launch, { folder: join(folder, uuid), port }),
+      env: variablesFor("hosted", { ...variables, MUSTER_INSTANCE: join(folder, uuid) }),
     });
     const go = child.stdio[4] as Writable;
     go.on("error", () => undefined); // It has ended already: that is seen.
@@ -213,8 +218,9 @@ export class ProcessDriver implements Runner {
   async limit(uuid: string, { memory, vcpus }: Limits): Promise<boolean> {
     const known = await this.#find(uuid);
     const { groups } = this.#options;
-    if (known === null || groups === null || known.started.groups.length === 0) return false;
-    await groups.make(uuid, { memory, vcpus });
+    const [group] = known?.started.groups ?? [];
+    if (known === null || groups === null || group === undefined) return false;
+    await groups.make(basename(group), { memory, vcpus });
     const started = { ...known.started, memory, vcpus };
     writeFileSync(this.#path(uuid, "started.json"), JSON.stringify(started), { mode: 0o600 });
     this.#known.set(uuid, { ...known, started });

@@ -1,4 +1,5 @@
 import type { SystemSetting } from "#agent/ports/instances.ts";
+import { mountPointOf } from "#agent/privileged/containers.ts";
 import { variablesFor } from "#agent/programs/surroundings.ts";
 import { hasProgram } from "#agent/supervision/programs.ts";
 import type { Launch } from "./driver.ts";
@@ -27,7 +28,7 @@ export function wishedPort({ params }: Launch): number | null {
 
 /** What a program is told of its instance, by the names that Ganeti has for its OS scripts. */
 export function variablesOf(
-  { uuid, name, system: os, home, disks, nics, params }: Launch,
+  { uuid, name, system: os, home, disks, nics, params, program }: Launch,
   { folder, port }: { readonly folder: string; readonly port: number },
 ): Record<string, string> {
   const told = Object.entries(params).map(([key, value]) => [
@@ -36,7 +37,7 @@ export function variablesOf(
   ]);
   const devices = [
     ...disks.flatMap(({ path, size }, i) => [
-      [`DISK_${i}_PATH`, path],
+      [`DISK_${i}_PATH`, program?.container === undefined ? path : mountPointOf(i)],
       [`DISK_${i}_SIZE`, String(size)],
     ]),
     ...nics.flatMap(({ mac, ip }, i) => [

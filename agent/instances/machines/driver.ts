@@ -3,6 +3,8 @@ import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 
+import { Type, type Static } from "typebox";
+
 import type {
   Driver,
   Launch,
@@ -14,6 +16,9 @@ import type {
   Wanted,
 } from "#agent/instances/drivers/driver.ts";
 import type { Ports } from "#agent/instances/drivers/ports.ts";
+import type { Images } from "#agent/instances/guests/images.ts";
+import { Notes } from "#agent/instances/guests/notes.ts";
+import type { Taps } from "#agent/instances/guests/taps.ts";
 import type { InstanceUsage, SystemSetting } from "#agent/ports/instances.ts";
 import { QEMU } from "#agent/programs/qemu.ts";
 import type { ConnectedCard } from "#shared/instances/cards.ts";
@@ -24,19 +29,19 @@ import {
   changesTo,
   demandFit,
   isUnchanged,
+  Machine,
   newMachine,
   processLimitsOf,
   type Connection,
   type Devices,
   type Hypervisor,
-  type Machine,
   type MachineCard,
 } from "#shared/instances/machine.ts";
-import type { MigrationPart } from "#shared/instances/migration.ts";
+import { MigrationPart } from "#shared/instances/migration.ts";
 import { parametersOf } from "#shared/model/hypervisor-parameters.ts";
+import { copyImage } from "./disk-image.ts";
 import { Home } from "./home.ts";
 import { changeDevices, fileOf } from "./hot-plug.ts";
-import type { Images } from "./images.ts";
 import {
   beginReceiving,
   KEY_USER,
@@ -49,9 +54,7 @@ import {
   type Sending,
 } from "./migration.ts";
 import { Monitor } from "./monitor.ts";
-import { Notes, type Note } from "./notes.ts";
 import { seedDisk } from "./seed.ts";
-import type { Taps } from "./taps.ts";
 import { diskTrafficOf } from "./traffic.ts";
 
 const MACHINE_FILE = fileURLToPath(new URL("./machine.sh", import.meta.url));
@@ -59,10 +62,18 @@ const MACHINE_FILE = fileURLToPath(new URL("./machine.sh", import.meta.url));
 const BEGIN_MS_MAX = 30_000;
 const BEGIN_EVERY_MS = 20;
 
+const Note = Type.Object({
+  machine: Machine,
+  /** Where its QEMU works. */
+  home: Type.String(),
+  migration: Type.Optional(MigrationPart),
+});
+type Note = Readonly<Static<typeof Note>>;
+
 interface Deps {
   /** Runs QEMU as it does any program: finds it again, limits it, and ends it with its lease. */
   readonly runner: Runner;
-  readonly images: Pick<Images, "copy">;
+  readonly images: Pick<Images, "find">;
   readonly taps: Taps;
   readonly ports: Ports;
 }
@@ -90,7 +101,7 @@ export class MachineDriver implements Driver {
   readonly kind = "vm";
   readonly #deps: Deps;
   readonly #options: Options;
-  readonly #notes: Notes;
+  readonly #notes: Notes<typeof Note>;
   readonly #files: Readonly<Record<"monitor" | "serial" | "vnc" | "seed" | "key", string>>;
   readonly #traffic = new Map<string, InstanceUsage>();
   /** The last conversation with each. */
@@ -100,15 +111,13 @@ export class MachineDriver implements Driver {
     const { tag } = options;
     this.#deps = deps;
     this.#options = options;
-    this.#notes = new Notes(options.folder);
+    this.#notes = new Notes(options.folder, "machine.json", Note);
     const [monitor, serial, vnc] = [`monitor-${tag}`, `serial-${tag}`, `vnc-${tag}`];
     this.#files = { monitor, serial, vnc, seed: `seed-${tag}`, key: `key-${tag}` };
   }
 
   async known(): Promise<readonly string[]> {
-    const all = await this.#deps.runner.known();
-    const notes = await Promise.all(all.map((uuid) => this.#notes.of(uuid)));
-    return all.filter((_, i) => notes[i] !== null);
+    return (await this.#notes.among(await this.#deps.runner.known())).map(([uuid]) => uuid);
   }
 
   async see(uuid: string): Promise<Seen> {
@@ -127,7 +136,7 @@ export class MachineDriver implements Driver {
     const { image } = this.#systemOf(system);
     if (image === null) return;
     if (first === undefined) throw new Error(`${system} needs a disk`);
-    await this.#deps.images.copy(image, first, signal);
+    await copyImage({ ...image, path: await this.#deps.images.find(image, signal) }, first, signal);
   }
 
   async start(launch: Launch): Promise<Up> {
@@ -282,7 +291,8 @@ export class MachineDriver implements Driver {
   }
 
   #systemOf(name: string): Pick<SystemSetting, "user"> & NonNullable<SystemSetting["boot"]> {
-    const { boot, user = null } = this.#options.systems.find((one) => one.name === name) ?? {};
+    const { boot, user = null } =
+      this.#options.systems.find((one) => one.name === name && one.kind === this.kind) ?? {};
     if (boot === undefined) throw new Error(`this host does not offer ${name}`);
     return { ...boot, user };
   }

@@ -1,7 +1,7 @@
 import { mkdir, readFile, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 
-import { qemuImg } from "./images.ts";
+import { qemuImg } from "./disk-image.ts";
 
 /** A small disk with these files, as cloud-init looks for one. @param folder is made for that, and gone afterwards */
 export async function seedDisk(files: Readonly<Record<string, string>>, folder: string): Promise<Buffer> {

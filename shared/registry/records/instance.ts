@@ -35,7 +35,7 @@ export const InstanceNic = Type.Object({
 });
 export type InstanceNic = Readonly<Static<typeof InstanceNic>>;
 
-/** Texts by their names. Everybody who may look at the cluster sees them: nothing secret. */
+/** Texts by their names. Everybody who may look at the cluster sees them, but for what `shownParamsOf` leaves out. */
 const textsOf = (text: Type.TString) =>
   Type.Record(Type.String({ pattern: `^.{1,${INSTANCE_TEXT_CHARS_MAX}}$` }), text, {
     maxProperties: INSTANCE_PARAMS_MAX,
@@ -62,7 +62,7 @@ export const INSTANCE_FIELDS = {
 };
 
 /** As commands say it. */
-export const KnownKind = valuesSince({ vm: 3 }, Type.Enum([...InstanceKind.enum]));
+export const KnownKind = valuesSince({ vm: 3, container: 3 }, Type.Enum([...InstanceKind.enum]));
 
 const Host = OrNull(Id);
 

@@ -10,10 +10,12 @@ import { INSTANCE_KINDS, type InstanceKind } from "#shared/model/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
 /** What Ganeti would call that which runs an instance: readers accept only names that they know. */
-export const HYPERVISORS = { process: "chroot", vm: "kvm", fake: "fake" } as const satisfies Record<
-  InstanceKind,
-  string
->;
+export const HYPERVISORS = {
+  process: "chroot",
+  vm: "kvm",
+  container: "lxc",
+  fake: "fake",
+} as const satisfies Record<InstanceKind, string>;
 
 /** What hosts in the cluster can run, by its name. */
 export function systemsNow(

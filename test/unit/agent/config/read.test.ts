@@ -685,9 +685,19 @@ describe("systems", () => {
       "entry 1 (a): `checksum` is missing",
     ],
     [
-      "an image with a command",
-      [{ ...WEB, image: "/srv/a" }],
+      "a machine with a command",
+      [{ ...WEB, kind: "vm", image: "/srv/a" }],
       "entry 1 (web): `command` is not for a virtual machine",
+    ],
+    [
+      "a container without a command",
+      [{ name: "a", kind: "container", image: "/a" }],
+      "entry 1 (a): `command` is missing",
+    ],
+    [
+      "a container with a kernel",
+      [{ ...WEB, image: "/a", kernel: "/b" }],
+      "entry 1 (web): `kernel` is not for a container",
     ],
     [
       "an initrd without a kernel",

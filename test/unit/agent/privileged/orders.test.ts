@@ -3,6 +3,7 @@ import { expect, test } from "vitest";
 import {
   quotaArguments,
   readOrder,
+  runOf,
   startArguments,
   toolArguments,
   userOf,
@@ -36,6 +37,7 @@ test.each([
   ["a line more", { folders: [{ path: "/srv\nUser=root" }], workDir: "/srv\nUser=root" }],
   ["a folder that it may not write", { workDir: "/etc" }],
   ["a variable that is none", { variables: { "A=B": "c" } }],
+  ["a library for what is root at first", { variables: { LD_PRELOAD: "/srv/cache/a.so" } }],
   ["a variable that is no text", { variables: { A: 1 } }],
   ["limits that are none", { limits: { memory: "1\nUser=root", vcpus: 1 } }],
   ["room that is no size", { room: "1 0 0 /" }],
@@ -139,4 +141,49 @@ test.each([
 ])("no tap device is made or removed of %s", (_what, change) => {
   expect(readOrder(JSON.stringify(TAP))).toEqual(TAP);
   expect(() => readOrder(JSON.stringify({ ...TAP, ...change }))).toThrow("not understood");
+});
+
+const CARD = {
+  ...TAP.to,
+  name: TAP.name,
+  mac: "aa:00:00:00:00:01",
+  address: "10.0.0.2/24",
+  gateway: "10.0.0.1",
+};
+const CONTAINER = {
+  runtime: "runc",
+  hostname: "a",
+  disks: ["/srv/cache/disk-1"],
+  cards: [CARD],
+  nameServers: ["10.0.0.1"],
+  untilS: 7,
+} as const;
+
+test.each([
+  ["another program as its runtime", { runtime: "/srv/cache/runc" }],
+  ["a disk of the host", { disks: ["/dev/sda"] }],
+  ["a disk above its folder", { disks: ["/srv/cache/.."] }],
+  ["no disk", { disks: [] }],
+  ["a line more in its hosts", { hostname: "a\nb" }],
+  ["a time that is a sum", { untilS: "a[$(id)]" }],
+  ["a card that is the host's", { cards: [{ ...CARD, name: "eth0" }] }],
+  ["more words for ip", { cards: [{ ...CARD, address: "10.0.0.2/24 dev lo" }] }],
+  ["more words after its gateway", { cards: [{ ...CARD, gateway: "fe80::1%a b" }] }],
+])("no container is started with %s", (_what, change) => {
+  const order = { ...START, container: CONTAINER };
+  expect(readOrder(JSON.stringify(order))).toEqual(order);
+  const other = { ...order, container: { ...CONTAINER, ...change } };
+  expect(() => readOrder(JSON.stringify(other))).toThrow("not understood");
+});
+
+test("what makes a container is root, and gets neither the agent's command nor its variables", () => {
+  const order = { ...START, variables: { BASH_ENV: "/srv/cache/mine" }, container: CONTAINER };
+  const said = startArguments(order);
+  expect(said.slice(said.indexOf("--"))).not.toContain("redis-server");
+  const { BASH_ENV, MUSTER_CONTAINER = "" } = runOf(order).variables;
+  expect(BASH_ENV).toBeUndefined();
+  expect(JSON.parse(MUSTER_CONTAINER).process).toMatchObject({
+    args: ["/dev/init", "--", ...START.command],
+    env: expect.arrayContaining(["BASH_ENV=/srv/cache/mine"]),
+  });
 });

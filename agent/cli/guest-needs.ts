@@ -1,5 +1,6 @@
 import { access, constants } from "node:fs/promises";
 
+import { findRuntimes } from "#agent/programs/containers.ts";
 import { findQemu, whyEmulated } from "#agent/programs/qemu.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import { isUnder } from "#shared/lib/paths.ts";
@@ -10,6 +11,7 @@ import { say } from "./terminal.ts";
 export interface SystemFiles {
   readonly name?: string;
   readonly kind?: string;
+  readonly command?: unknown;
   readonly image?: string;
   readonly kernel?: string;
   readonly initrd?: string;
@@ -19,22 +21,23 @@ export interface SystemFiles {
 const HIDDEN = ["/home", "/root", "/tmp", "/var/tmp"];
 const HIDDEN_FROM_MACHINES = [...HIDDEN, "/etc/muster", "/var/lib/muster", "/run"];
 
-/** What this host lacks for the virtual machines that it offers, each with its remedy. That they would be slow is only said. */
-export async function lackedByMachines(
+/** What this host lacks for the virtual machines and containers that it offers, each with its remedy. That they would be slow is only said. */
+export async function lackedByGuests(
   systems: readonly SystemFiles[],
   isService: boolean,
 ): Promise<readonly string[]> {
-  const machines = systems.filter(
+  const guests = systems.filter(
     ({ kind, image, kernel }) => kind === "vm" || (image ?? kernel) !== undefined,
   );
-  if (machines.length === 0) return [];
-  const lacked = await findQemu().then(
-    (): string[] => [],
-    (error: unknown) => [(error as Error).message],
-  );
-  const slow = await whyEmulated(isService);
-  if (slow !== null) say(`virtual machines are emulated, and many times slower: ${slow}`);
-  for (const system of machines)
+  const lacked: string[] = [];
+  const note = (error: unknown): void => void lacked.push((error as Error).message);
+  if (guests.some(({ command }) => Array.isArray(command))) await findRuntimes(isService).catch(note);
+  if (guests.some(({ command }) => !Array.isArray(command))) {
+    await findQemu().catch(note);
+    const slow = await whyEmulated(isService);
+    if (slow !== null) say(`virtual machines are emulated, and many times slower: ${slow}`);
+  }
+  for (const system of guests)
     for (const key of ["image", "kernel", "initrd"] as const) {
       const path = system[key];
       if (path?.startsWith("/") !== true) continue;

@@ -4,38 +4,16 @@ import { createReadStream } from "node:fs";
 import { open, readdir, rename, rm, stat } from "node:fs/promises";
 import { join } from "node:path";
 
-import { Type } from "typebox";
-import { Value } from "typebox/value";
-
 import { makeFolder } from "#agent/files/make-folder.ts";
 import { syncFolder } from "#agent/files/whole-file.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Image } from "#agent/ports/instances.ts";
-import { runTool } from "#agent/programs/tool.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 
-const MIB = 1024 * 1024;
 /** Longest that a server may send nothing. Milliseconds. */
 const SILENT_MS_MAX = 60_000;
 /** Until an image that could not be had is asked for again. Milliseconds. */
 const RETRY_MS = 10_000;
-/** How files begin that have an image in them, or another kind of one. */
-const OTHERS = {
-  "1f8b": "gzip",
-  fd377a585a00: "xz",
-  "28b52ffd": "zstd",
-  "504b0304": "zip",
-  "425a68": "bzip2",
-};
-
-const Info = Type.Object({
-  format: Type.String(),
-  "virtual-size": Type.Integer(),
-  "backing-filename": Type.Optional(Type.String()),
-  "format-specific": Type.Optional(
-    Type.Object({ data: Type.Object({ "data-file": Type.Optional(Type.String()) }) }),
-  ),
-});
 
 /** The images that this host's settings name. One from a server is fetched when it is first needed, and kept for as long as they name it. */
 export class Images implements Disposable {
@@ -54,34 +32,20 @@ export class Images implements Disposable {
   async keep(images: readonly Image[]): Promise<void> {
     const wanted = new Set(images.map(({ checksum }) => checksum));
     for (const name of await readdir(this.#folder).catch(() => []))
-      if (!wanted.has(name)) await rm(join(this.#folder, name), { force: true });
+      if (!wanted.has(name)) await rm(join(this.#folder, name), { force: true, recursive: true });
   }
 
-  /** Resolves once an empty disk has it, and would after a power cut. Rejects with the reason. */
-  async copy(
-    image: Image,
-    disk: { readonly path: string; readonly size: number },
-    signal: AbortSignal,
-  ): Promise<void> {
-    const { source } = image;
-    const path = await this.#find(image, signal);
-    const format = await formatOf(path, source);
-    const { stdout } = await qemuImg(["info", "--output=json", "-f", format, path], signal);
-    const info = Value.Parse(Info, JSON.parse(stdout));
-    if ((info["backing-filename"] ?? info["format-specific"]?.data["data-file"]) !== undefined)
-      throw new Error(`${source} needs another file; make it whole with qemu-img convert`);
-    const needed = Math.ceil(info["virtual-size"] / MIB);
-    if (needed > disk.size) throw new Error(`its image needs a first disk of ${needed} MiB or more`);
-    await qemuImg(["convert", "-n", "--target-is-zero", "-f", format, "-O", "raw", path, disk.path], signal);
-    await using file = await open(disk.path);
-    await file.sync();
+  /** A path for what is made of an image on its way to that disk. What is left there goes at the next start. */
+  scratchFor(disk: string): string {
+    return join(this.#folder, `${disk}.coming`);
   }
 
   [Symbol.dispose](): void {
     this.#over.abort(new Error("the agent stops"));
   }
 
-  async #find(image: Image, signal: AbortSignal): Promise<string> {
+  /** Its file, once that is here and has its checksum. Rejects with the reason. */
+  async find(image: Image, signal: AbortSignal): Promise<string> {
     const { source, checksum } = image;
     if (source.startsWith("/")) {
       await stat(source).catch((error: unknown) => {
@@ -146,7 +110,7 @@ export class Images implements Disposable {
 }
 
 /** Without what may be a password. */
-function shown(source: string): string {
+export function shown(source: string): string {
   return source.replace(/\?.*/, "");
 }
 
@@ -160,24 +124,4 @@ async function sumOf(like: string, pieces: AsyncIterable<Uint8Array>): Promise<s
 function demandSum({ source, checksum }: Image, found: string): void {
   if (found !== checksum)
     throw new Error(`${shown(source)} does not have its checksum, but ${found.slice(0, 16)}…`);
-}
-
-async function formatOf(path: string, source: string): Promise<"qcow2" | "raw"> {
-  await using file = await open(path);
-  const head = (await file.read(Buffer.alloc(8), 0, 8, 0)).buffer.toString("hex");
-  const [, packed] = Object.entries(OTHERS).find(([begin]) => head.startsWith(begin)) ?? [];
-  if (packed !== undefined)
-    throw new Error(`${shown(source)} is packed by ${packed}; an image is raw or qcow2`);
-  return head.startsWith("514649fb") ? "qcow2" : "raw";
-}
-
-/** Rejects with what it says. */
-export async function qemuImg(
-  args: readonly string[],
-  signal?: AbortSignal,
-): Promise<{ readonly stdout: string }> {
-  return runTool(["qemu-img", ...args], signal && { signal }).catch((error: unknown) => {
-    const { stderr = "", message } = error as { readonly stderr?: string; readonly message: string };
-    throw new Error(stderr.trim() || message, { cause: error });
-  });
 }

@@ -1,17 +1,15 @@
 import { createHash } from "node:crypto";
 import { readFile } from "node:fs/promises";
 
+import type { Owner } from "#agent/instances/drivers/driver.ts";
 import type { InstanceUsage } from "#agent/ports/instances.ts";
-import type { TapOrder } from "#agent/ports/privileged.ts";
+import type { BridgePort, TapOrder } from "#agent/ports/privileged.ts";
 import { tapCommands } from "#agent/privileged/taps.ts";
-import { runTool } from "#agent/programs/tool.ts";
+import { runTool, whyFailed } from "#agent/programs/tool.ts";
 import type { Privileged } from "#agent/supervision/privileged.ts";
 import type { ConnectedCard } from "#shared/instances/cards.ts";
 
 const ANSWER_MS_MAX = 20_000;
-
-/** Who is to open a tap device: the user of a unit, or one by his number. */
-export type TapOwner = { readonly unit: string } | { readonly uid: number };
 
 /** Connects cards of guests to the bridges of this host. */
 export class Taps {
@@ -28,18 +26,21 @@ export class Taps {
     return `muster${createHash("sha256").update(`${this.#host} ${card.uuid}`).digest("hex").slice(0, 9)}`;
   }
 
-  /** In place of one that is left. Rejects with the reason. */
-  async make(card: ConnectedCard, owner: TapOwner): Promise<void> {
-    const { mode, link: bridge, vlan } = card;
-    if (mode !== "bridged") throw new Error(`its card is ${mode}; those of virtual machines are bridged`);
+  /** Where a card leads on this host. Rejects with the reason why it cannot. */
+  async bridgeOf({ mode, link: bridge, vlan }: ConnectedCard): Promise<BridgePort> {
+    if (mode !== "bridged") throw new Error(`its card is ${mode}; those of guests are bridged`);
     if (!/^(?:\.?\d{1,4})?$/.test(vlan)) throw new Error(`its card has the VLANs ${vlan}; it can have one`);
     if (!(await hasDevice(bridge))) throw new Error(`this host has no bridge ${bridge}`);
+    return { bridge, vlan: vlan === "" ? null : Number(vlan.replace(".", "")) };
+  }
+
+  /** In place of one that is left. Rejects with the reason. */
+  async make(card: ConnectedCard, owner: Owner): Promise<void> {
+    const to = await this.bridgeOf(card);
     await this.remove(card);
-    const to = { bridge, vlan: vlan === "" ? null : Number(vlan.replace(".", "")) };
     await this.#order({ name: this.nameOf(card), to }, owner).catch(async (error: unknown) => {
       await this.remove(card).catch(() => undefined);
-      const { stderr = "", message } = error as { readonly stderr?: string; readonly message: string };
-      throw new Error(`its card cannot be connected to ${bridge}: ${stderr.trim() || message}`, {
+      throw new Error(`its card cannot be connected to ${to.bridge}: ${whyFailed(error)}`, {
         cause: error,
       });
     });
@@ -47,7 +48,11 @@ export class Taps {
 
   async remove(card: { readonly uuid: string }): Promise<void> {
     const name = this.nameOf(card);
-    if (await hasDevice(name)) await this.#order({ name, to: null }, { uid: 0 });
+    if (!(await hasDevice(name))) return;
+    await this.#order({ name, to: null }, { uid: 0 }).catch(async (error: unknown) => {
+      // That of a container goes by itself.
+      if (await hasDevice(name)) throw error;
+    });
   }
 
   /** Of these cards together; nothing without any. What the host receives on a tap device, its guest has sent. */
@@ -61,7 +66,7 @@ export class Taps {
     return { sent: sum(0), received: sum(8) };
   }
 
-  async #order(tap: Pick<TapOrder, "name" | "to">, owner: TapOwner): Promise<void> {
+  async #order(tap: Pick<TapOrder, "name" | "to">, owner: Owner): Promise<void> {
     if (this.#privileged !== null) {
       await this.#privileged({ do: "tap", ...tap, ...("unit" in owner && owner) });
       return;

@@ -4,41 +4,62 @@ import { basename, join } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
+import { CONTAINER_COMMAND, makeRootArchive, WITHOUT_CONTAINERS } from "#test/support/container.ts";
 import { makeGuest, WITHOUT_GUESTS } from "#test/support/guest.ts";
 
 import { SystemdHosts } from "./hosts.ts";
 import { untilAlive } from "./members.ts";
 import { builtPackage } from "./packaged.ts";
 
-// A virtual machine as the package runs it: a unit of systemd with a user of its own, on a bridge that root connects it to. Tests run in order.
+// Virtual machines and containers as the package runs them: units of systemd, on a bridge that root connects them to. Tests run in order.
 
 const deb = builtPackage();
 const HOSTS = ["h1", "h2"] as const;
 
-/** Has the guest's shell run that, as soon as it listens, and prints the line with the answer. The quotes keep the echo of what is typed from looking like one. */
-const inGuest = (command: string, name = "vm"): string => `
-  rm -f /tmp/said; touch /tmp/said
-  (for _ in $(seq 400); do grep -aq 'said:.*:all' /tmp/said && break; echo 'echo sa""id:$(${command}):all'; sleep 0.3; done) |
-    muster instances console ${name} >/tmp/said
-  grep -am1 'said:.*:all' /tmp/said`;
-const curl = (path: string, body: object): string =>
-  `curl -sf --unix-socket /run/muster/muster.sock -X PUT -H 'Content-Type: application/json' -d '${JSON.stringify(body)}' http://localhost${path}`;
+let asked = 0;
+
+/**
+ * Has the guest's shell run that, as soon as it listens, and prints the line with the answer. The quotes keep the echo of what is typed from looking like one,
+ * and the number does that for late answers to what was asked before.
+ */
+function inGuest(command: string, name = "vm"): string {
+  asked += 1;
+  const answer = `'said:.*:all-${asked}:' /tmp/said`;
+  return `
+    rm -f /tmp/said; touch /tmp/said
+    (for n in $(seq 0 599); do
+      grep -aq ${answer} && break
+      [ $((n % 10)) != 0 ] || echo 'echo sa""id:$(${command}):all-${asked}:'
+      sleep 0.2
+    done) | muster instances console ${name} >/tmp/said
+    grep -am1 ${answer}`;
+}
+const curl = (path: string, body: object, method = "PUT"): string =>
+  `curl -sf --unix-socket /run/muster/muster.sock -X ${method} -H 'Content-Type: application/json' -d '${JSON.stringify(body)}' http://localhost${path}`;
+const CONSENT = "/etc/muster/allow-containers";
 const QEMU = "ps -o uid= -C qemu-system-x86";
 
-describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a virtual machine of the package", () => {
+describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package", () => {
   let hosts: SystemdHosts;
   beforeAll(async () => {
     const folder = await mkdtemp(join(tmpdir(), "muster-guest-"));
     const { kernel, initrd, kernel_args } = await makeGuest(folder);
-    const systems = [{ name: "small", kernel: "/srv/kernel", initrd: "/srv/initrd", kernel_args }];
+    const systems = [
+      { name: "small", kernel: "/srv/kernel", initrd: "/srv/initrd", kernel_args },
+      { name: "box", image: "/srv/root.tar.gz", command: CONTAINER_COMMAND },
+    ];
+    const archive = makeRootArchive(folder);
     hosts = await SystemdHosts.boot(HOSTS.length);
     await Promise.all(
       HOSTS.map(async (host) => {
-        for (const file of [deb, kernel, initrd]) await hosts.put(host, file, "/srv");
+        for (const file of [deb, kernel, initrd, archive]) await hosts.put(host, file, "/srv");
         await hosts.run(
           host,
           `mkdir -p /etc/muster; echo '${JSON.stringify({ systems })}' >/etc/muster/muster.json
-           chmod 666 /dev/net/tun # As udev has it on a host that is no container.
+           touch ${CONSENT}
+           # As udev has them on a host that is no container.
+           chmod 666 /dev/net/tun; mknod /dev/loop-control c 10 237; for n in $(seq 0 63); do mknod /dev/loop$n b 7 $n; done
+           ${host === "h2" ? "dpkg --remove runc" : ""}
            ip link add br0 up type bridge; ip address add 192.0.2.1/24 dev br0
            apt-get install -y -o Dpkg::Options::=--force-confold /srv/${basename(deb)}`,
         );
@@ -48,10 +69,10 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a virtual machine of the
     const [, joining = ""] = /^sudo (muster join .*)$/m.exec(await hosts.run("h1", "muster up")) ?? [];
     await hosts.run("h2", joining);
     await untilAlive(hosts, HOSTS.length);
-  }, 240_000);
+  });
   afterAll(() => hosts?.[Symbol.asyncDispose]());
 
-  test("runs with a user of its own, on a bridge of its host", async () => {
+  test("that is a machine runs with a user of its own, on a bridge of its host", async () => {
     expect(await hosts.run("h1", "muster config check")).toContain("the settings can be used");
     await hosts.run("h1", "muster instances create vm --system small --disk 1G --bridge br0 --on h1");
     expect(Number(await hosts.run("h1", QEMU))).toBeGreaterThanOrEqual(0x70_00_00_00);
@@ -122,7 +143,41 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a virtual machine of the
     expect(await hosts.run("h1", "ls /var/lib/muster/shared")).toBe("");
   });
 
-  test("is shut down by its power button when its unit is stopped, as by a host that goes down", async () => {
+  describe.skipIf(WITHOUT_CONTAINERS !== null)("that is a container", () => {
+    const page = (host: string): Promise<string> =>
+      hosts.run(host, "curl -s --retry 30 --retry-all-errors --retry-delay 1 --fail 192.0.2.3/told");
+
+    test("has an address of its network, and a root who is nobody on the host", async () => {
+      const script = `echo $(stat -c %u /etc/note; ip route | head -n 1) >>/etc/told; exec httpd -f -h /etc`;
+      await hosts.run(
+        "h1",
+        `muster jobs wait $(${curl("/2/networks", { network_name: "lan", network: "192.0.2.0/24", gateway: "192.0.2.1", add_reserved_ips: ["192.0.2.2"] }, "POST")})
+         muster jobs wait $(${curl("/2/networks/lan/connect", { group_name: "default", network_mode: "bridged", network_link: "br0" })})
+         muster instances create box --system box --disk 1G --network lan --on h1 --param 'do=${script}'`,
+      );
+      expect(await page("h1")).toMatch(/^33 default via 192.0.2.1 dev eth0[^\n]*\n$/);
+      expect(await hosts.run("h1", "ps -o uid= -C httpd")).toBe("1878982656\n");
+      expect(
+        await hosts.run("h1", "curl -s --unix-socket /run/muster/muster.sock http://localhost/2/info"),
+      ).toContain('"enabled_hypervisors":["kvm","lxc"]');
+    });
+
+    test("goes to another host with its disk, and runs with crun there", async () => {
+      await hosts.run("h1", "muster instances move box --to h2");
+      expect(await page("h2")).toMatch(/^(?:33 default.*\n){2}$/);
+      expect(await hosts.run("h2", "ps -o comm= -C crun,runc")).toBe("crun\n");
+      await hosts.run("h1", "if pgrep httpd || ip link show master br0 | grep .; then exit 1; fi");
+    });
+
+    test("does not start where root has not allowed that", async () => {
+      await hosts.run("h2", `rm ${CONSENT}; muster instances stop box`);
+      await expect(hosts.run("h2", "muster instances start box")).rejects.toThrow("root has not allowed");
+      await expect(hosts.run("h2", "muster config check")).rejects.toThrow(`touch ${CONSENT}`);
+      await hosts.run("h2", "muster instances delete box");
+    });
+  });
+
+  test("that is a machine is shut down by its power button when its unit is stopped, as by a host that goes down", async () => {
     await hosts.run("h2", "systemctl stop muster 'muster-instance-*'; journalctl --sync");
     const said = await hosts.run("h2", "journalctl --output=cat --all --identifier=sh");
     expect(said).toContain("the button was pressed");

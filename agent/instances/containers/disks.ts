@@ -1,0 +1,101 @@
+import { constants, mkdir, open, readdir, readFile, rm } from "node:fs/promises";
+import { basename, dirname, join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { fileURLToPath } from "node:url";
+
+import { IDS } from "#agent/privileged/containers.ts";
+import { runTool, whyFailed } from "#agent/programs/tool.ts";
+
+// Each disk of a container is a file with ext4 in it: so it has its size, and is moved and exported as any other one.
+
+const UNPACK_FILE = fileURLToPath(new URL("./unpack.sh", import.meta.url));
+/** So much of a disk is read to see whether anything is on it. Bytes. */
+const HEAD_BYTES = 64 * 1024;
+/** Less at the end of a disk may be of no use to a file system. Bytes. */
+const UNUSED_BYTES_MIN = 8 * 1024 * 1024;
+/** An exit code of e2fsck(8). */
+const MENDED = 1;
+/** Longest that the kernel may take to write what a container has left, and how often it is looked. Milliseconds. */
+const RELEASE_MS_MAX = 60_000;
+const RELEASE_EVERY_MS = 20;
+
+/** Gives an empty disk the files of an archive. @param scratch a folder that it makes and removes */
+export async function unpack(
+  archive: string,
+  disk: string,
+  { scratch, signal }: { readonly scratch: string; readonly signal: AbortSignal },
+): Promise<void> {
+  const tree = join(scratch, "tree");
+  await rm(scratch, { recursive: true, force: true });
+  await mkdir(dirname(scratch), { recursive: true, mode: 0o700 });
+  await mkdir(scratch, { mode: 0o700 });
+  try {
+    await mkdir(tree);
+    const args = [archive, tree, disk, String(IDS.first), String(IDS.count)];
+    await runTool(["fakeroot", "bash", UNPACK_FILE, ...args], { signal, env: { FAKEROOTDONTTRYCHOWN: "1" } });
+  } catch (error) {
+    const why = whyFailed(error);
+    const isSmall = /Could not allocate|Not enough space/.test(why);
+    const said = isSmall ? "needs a larger first disk" : `cannot be unpacked: ${why.split("\n")[0]}`;
+    throw new Error(`its image ${said}`, { cause: error });
+  } finally {
+    await rm(scratch, { recursive: true, force: true, maxRetries: 3 });
+  }
+}
+
+/** Makes a file system on one that has nothing on it, and lets one grow with its disk. Whatever else is there stays, also what is damaged. */
+export async function prepare(disk: string): Promise<void> {
+  const { head, bytes } = await headOf(disk);
+  try {
+    if (head.every((byte) => byte === 0)) {
+      await runTool([
+        "/sbin/mke2fs",
+        "-q",
+        "-F",
+        "-t",
+        "ext4",
+        "-E",
+        `root_owner=${IDS.first}:${IDS.first}`,
+        disk,
+      ]);
+    } else if (bytes - (sizeIn(head) ?? bytes) >= UNUSED_BYTES_MIN) {
+      await runTool(["/sbin/e2fsck", "-f", "-p", disk]).catch((error: unknown) => {
+        if ((error as { readonly code?: unknown }).code !== MENDED) throw error;
+      });
+      await runTool(["/sbin/resize2fs", disk]);
+    }
+  } catch (error) {
+    throw new Error(`a disk of it cannot be used: ${whyFailed(error)}`, { cause: error });
+  }
+}
+
+async function headOf(disk: string): Promise<{ readonly head: Buffer; readonly bytes: number }> {
+  await using file = await open(disk, constants.O_RDONLY | constants.O_NOFOLLOW);
+  const { buffer } = await file.read(Buffer.alloc(HEAD_BYTES), 0, HEAD_BYTES, 0);
+  return { head: buffer, bytes: (await file.stat()).size };
+}
+
+/** Of the file system that begins so, in bytes; null: it is no ext4. Kernel documentation: filesystems/ext4/super. */
+function sizeIn(head: Buffer): number | null {
+  const block = head.subarray(1024);
+  if (block.readUInt16LE(0x38) !== 0xef_53) return null;
+  const count = block.readUInt32LE(0x4) + block.readUInt32LE(0x1_50) * 2 ** 32;
+  return count * 2 ** (10 + block.readUInt32LE(0x18));
+}
+
+/** Resolves once the kernel has let go of these: only then do they hold all that was written. */
+export async function untilReleased(disks: readonly string[]): Promise<void> {
+  const names = disks.map((disk) => basename(disk));
+  const lateMs = performance.now() + RELEASE_MS_MAX;
+  while ((await loopedFiles()).some((file) => names.some((name) => file.includes(name)))) {
+    if (performance.now() > lateMs) throw new Error("its disks are still mounted");
+    await sleep(RELEASE_EVERY_MS);
+  }
+}
+
+async function loopedFiles(): Promise<readonly string[]> {
+  const devices = (await readdir("/sys/block")).filter((name) => name.startsWith("loop"));
+  return Promise.all(
+    devices.map((name) => readFile(`/sys/block/${name}/loop/backing_file`, "utf8").catch(() => "")),
+  );
+}

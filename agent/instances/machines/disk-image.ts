@@ -1,0 +1,63 @@
+import { open } from "node:fs/promises";
+
+import { Type } from "typebox";
+import { Value } from "typebox/value";
+
+import { shown } from "#agent/instances/guests/images.ts";
+import { runTool, whyFailed } from "#agent/programs/tool.ts";
+
+const MIB = 1024 * 1024;
+/** How files begin that have an image in them, or another kind of one. */
+const OTHERS = {
+  "1f8b": "gzip",
+  fd377a585a00: "xz",
+  "28b52ffd": "zstd",
+  "504b0304": "zip",
+  "425a68": "bzip2",
+};
+
+const Info = Type.Object({
+  format: Type.String(),
+  "virtual-size": Type.Integer(),
+  "backing-filename": Type.Optional(Type.String()),
+  "format-specific": Type.Optional(
+    Type.Object({ data: Type.Object({ "data-file": Type.Optional(Type.String()) }) }),
+  ),
+});
+
+/** Resolves once an empty disk has the image in that file, and would after a power cut. Rejects with the reason. */
+export async function copyImage(
+  { path, source }: { readonly path: string; readonly source: string },
+  disk: { readonly path: string; readonly size: number },
+  signal: AbortSignal,
+): Promise<void> {
+  const format = await formatOf(path, source);
+  const { stdout } = await qemuImg(["info", "--output=json", "-f", format, path], signal);
+  const info = Value.Parse(Info, JSON.parse(stdout));
+  if ((info["backing-filename"] ?? info["format-specific"]?.data["data-file"]) !== undefined)
+    throw new Error(`${shown(source)} needs another file; make it whole with qemu-img convert`);
+  const needed = Math.ceil(info["virtual-size"] / MIB);
+  if (needed > disk.size) throw new Error(`its image needs a first disk of ${needed} MiB or more`);
+  await qemuImg(["convert", "-n", "--target-is-zero", "-f", format, "-O", "raw", path, disk.path], signal);
+  await using file = await open(disk.path);
+  await file.sync();
+}
+
+async function formatOf(path: string, source: string): Promise<"qcow2" | "raw"> {
+  await using file = await open(path);
+  const head = (await file.read(Buffer.alloc(8), 0, 8, 0)).buffer.toString("hex");
+  const [, packed] = Object.entries(OTHERS).find(([begin]) => head.startsWith(begin)) ?? [];
+  if (packed !== undefined)
+    throw new Error(`${shown(source)} is packed by ${packed}; an image is raw or qcow2`);
+  return head.startsWith("514649fb") ? "qcow2" : "raw";
+}
+
+/** Rejects with what it says. */
+export async function qemuImg(
+  args: readonly string[],
+  signal?: AbortSignal,
+): Promise<{ readonly stdout: string }> {
+  return runTool(["qemu-img", ...args], signal && { signal }).catch((error: unknown) => {
+    throw new Error(whyFailed(error), { cause: error });
+  });
+}

@@ -1,0 +1,131 @@
+import { fileURLToPath } from "node:url";
+
+import type { Container, ContainerCard, StartOrder } from "#agent/ports/privileged.ts";
+import { portCommands } from "./taps.ts";
+
+// A container in the words of the OCI Runtime Specification 1.0. Root writes these itself: nothing that the agent says runs outside of it.
+
+const LAUNCHER = fileURLToPath(new URL("./container.sh", import.meta.url));
+export const RUNTIMES = ["runc", "crun"] as const;
+/** Where the host has the first process of each: it passes signals on, and waits for orphans. */
+export const INIT = "/usr/bin/catatonit";
+/** Root says by this file that containers may run: its kernel mounts disks that the agent's user has written. */
+export const CONSENT = "/etc/muster/allow-containers";
+/** The host's numbers for the users of containers, their root first. The same on all hosts, as disks move. systemd: docs/UIDS-GIDS. */
+export const IDS = { first: 0x6f_ff_00_00, count: 0x1_00_00 } as const;
+const PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+/** Over its own files, users and processes. */
+const RIGHTS =
+  "CHOWN DAC_OVERRIDE FOWNER FSETID KILL SETGID SETUID SETPCAP SETFCAP SYS_CHROOT NET_BIND_SERVICE";
+const RIGHTS_ON_CARDS = "NET_ADMIN NET_RAW";
+/** Parts of the kernel that are open to every user, and that programs can do without. */
+const BARRED =
+  "add_key bpf clone3 io_uring_enter io_uring_register io_uring_setup keyctl perf_event_open request_key userfaultfd";
+const [EPERM, ENOSYS] = [1, 38];
+const CLONE_NEWUSER = 0x10_00_00_00;
+
+/** Where it finds a disk. */
+export const mountPointOf = (place: number): string => (place === 0 ? "/" : `/mnt/disk${place}`);
+
+type Run = Pick<StartOrder, "command" | "variables">;
+
+/**
+ * What root runs so that a command runs in a container.
+ *
+ * @param owner the user whose disks these have to be; null: the agent is root itself
+ */
+export function launcherOf(container: Container, inside: Run, owner: number | null): Run {
+  const { runtime, untilS, disks, hostname, nameServers } = container;
+  return {
+    command: ["bash", LAUNCHER, String(untilS ?? "-"), runtime, String(owner ?? "-"), ...disks],
+    variables: {
+      PATH,
+      MUSTER_CONTAINER: JSON.stringify(configOf(container, inside)),
+      MUSTER_HOSTS: `127.0.0.1 localhost ${hostname}\n::1 localhost`,
+      MUSTER_RESOLVER: nameServers.map((address) => `nameserver ${address}`).join("\n"),
+    },
+  };
+}
+
+function configOf(container: Container, { command, variables }: Run): object {
+  const { hostname, cards } = container;
+  const hasCards = cards.length > 0;
+  const rights = (hasCards ? `${RIGHTS} ${RIGHTS_ON_CARDS}` : RIGHTS).split(" ").map((one) => `CAP_${one}`);
+  const ids = [{ containerID: 0, hostID: IDS.first, size: IDS.count }];
+  const spaces = ["user", "pid", "mount", "ipc", "uts", "cgroup", ...(hasCards ? ["network"] : [])];
+  const told = { ...variables, PATH, HOME: "/root", container: "muster" };
+  const hooks = cards.flatMap(commandsOf).map((args) => ({ path: "/usr/bin/env", args: ["env", ...args] }));
+  return {
+    ociVersion: "1.0.2",
+    hostname,
+    root: { path: "disk0" },
+    process: {
+      args: ["/dev/init", "--", ...command],
+      env: Object.entries(told).map(([name, value]) => `${name}=${value}`),
+      cwd: "/",
+      user: { uid: 0, gid: 0, umask: 0o022 },
+      capabilities: { bounding: rights, effective: rights, permitted: rights },
+      noNewPrivileges: true,
+    },
+    mounts: mountsOf(container),
+    hooks: { createRuntime: hooks.map((hook) => ({ ...hook, env: [`PATH=${PATH}`] })) },
+    linux: {
+      namespaces: spaces.map((type) => ({ type })),
+      uidMappings: ids,
+      gidMappings: ids,
+      maskedPaths: ["/proc/keys", "/proc/timer_list", "/proc/sched_debug", "/sys/firmware", "/sys/fs"],
+      seccomp: { defaultAction: "SCMP_ACT_ALLOW", syscalls: refusedCalls() },
+    },
+  };
+}
+
+function mountsOf({ disks, cards }: Container): readonly object[] {
+  const fresh = (type: string, destination: string, ...options: string[]): object => {
+    return { type, source: type, destination, options: ["nosuid", ...options] };
+  };
+  const bound = (source: string, destination: string, ...options: string[]): object => {
+    return { type: "bind", source, destination, options: ["rbind", "nosuid", "nodev", ...options] };
+  };
+  return [
+    fresh("proc", "/proc", "nodev", "noexec"),
+    fresh("tmpfs", "/dev", "mode=755", "size=64m"),
+    fresh("devpts", "/dev/pts", "noexec", "newinstance", "ptmxmode=0666", "mode=0620"),
+    fresh("tmpfs", "/dev/shm", "nodev", "mode=1777"),
+    fresh("tmpfs", "/run", "nodev", "mode=755"),
+    // Only who has a network of his own may have one of his own.
+    cards.length > 0
+      ? fresh("sysfs", "/sys", "nodev", "noexec", "ro")
+      : bound("/sys", "/sys", "noexec", "ro"),
+    bound(INIT, "/dev/init", "ro"),
+    bound("/run/hosts", "/etc/hosts"),
+    bound("/run/resolv.conf", "/etc/resolv.conf"),
+    ...disks.map((_, place) => bound(`/run/disk${place}`, mountPointOf(place))).slice(1),
+  ];
+}
+
+/** With a user namespace of its own making it would have all rights over that, and much more of the kernel to try. */
+function refusedCalls(): readonly object[] {
+  const args = [{ index: 0, value: CLONE_NEWUSER, valueTwo: CLONE_NEWUSER, op: "SCMP_CMP_MASKED_EQ" }];
+  return [
+    { names: BARRED.split(" "), action: "SCMP_ACT_ERRNO", errnoRet: ENOSYS },
+    { names: ["clone", "unshare"], action: "SCMP_ACT_ERRNO", errnoRet: EPERM, args },
+  ];
+}
+
+/** A hook reads the state of the container, with its first process. */
+const IN_ITS_NETWORK = String.raw`exec nsenter --net --target "$(sed -n 's/.*"pid": *\([0-9]*\).*/\1/p')" "$@"`;
+
+/** A pair of devices, of which one goes to the network of the launcher, which is the host's. */
+function commandsOf(card: ContainerCard, place: number): readonly (readonly string[])[] {
+  const { name, mac, address, gateway } = card;
+  const inside = (line: string): string[] => ["sh", "-c", IN_ITS_NETWORK, "sh", "ip", ...line.split(" ")];
+  const own = `eth${place}`;
+  return [
+    inside(`link add ${own} address ${mac} type veth peer name ${name} netns 1`),
+    ...portCommands(name, card),
+    inside(`link set ${own} up`),
+    ...(address === null ? [] : [inside(`address add ${address} dev ${own}`)]),
+    ...(gateway === null ? [] : [inside(`route add default via ${gateway} dev ${own} onlink`)]),
+  ];
+}

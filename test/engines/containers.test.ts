@@ -1,0 +1,211 @@
+import { execFileSync } from "node:child_process";
+import { mkdir, mkdtemp, readFile, rm, truncate, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+
+import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
+
+import { SystemClock } from "#agent/clock/system-clock.ts";
+import { parseSystem } from "#agent/config/systems.ts";
+import { openDrivers } from "#agent/instances/drivers-of-host.ts";
+import type { SystemSetting } from "#agent/ports/instances.ts";
+import { instanceView } from "#shared/instances/views.ts";
+import {
+  changeInstance,
+  createInstance,
+  deleteInstance,
+  growDisk,
+  reinstallInstance,
+  startInstance,
+  stopInstance,
+  type NewInstance,
+} from "#shared/instances/work.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import { driverSuite } from "#test/suites/instance-drivers.ts";
+import { CONTAINER_COMMAND, makeRootArchive, WITHOUT_CONTAINERS } from "#test/support/container.ts";
+import { wantInstance } from "#test/support/instances.ts";
+import { LONG, LoneHost, SELF } from "#test/support/lone-host.ts";
+import { RecordingLog } from "#test/support/recording-log.ts";
+
+// Real runc. Cards on bridges, and crun, are in test/systemd/guests.test.ts.
+
+let folder: string;
+let image: string;
+
+const systemOf = (name: string, more: object = {}): SystemSetting =>
+  parseSystem({ name, image, command: CONTAINER_COMMAND, ...more }, 1) as SystemSetting;
+
+describe.skipIf(WITHOUT_CONTAINERS !== null)(WITHOUT_CONTAINERS ?? "containers", () => {
+  beforeAll(async () => {
+    folder = await mkdtemp(join(tmpdir(), "muster-containers-"));
+    image = makeRootArchive(folder);
+  });
+  afterAll(() => rm(folder, { recursive: true }));
+
+  describe("their driver", () => {
+    driverSuite(async () => {
+      const dataDir = await mkdtemp(join(folder, "host-"));
+      await mkdir(join(dataDir, "instances"));
+      const deps = { clock: new SystemClock(), log: new RecordingLog(), onEnd: () => undefined };
+      const options = { self: SELF, dataDir, systems: [systemOf("small")], local: dataDir, homeMb: 0 };
+      const driver = (await openDrivers(deps, options)).drivers.container;
+      const next = (await openDrivers(deps, options)).drivers.container;
+      return {
+        driver,
+        reopen: () => next,
+        launch: async (n) => {
+          const uuid = `box-${process.pid}-${n}`;
+          const [home, path] = [join(dataDir, `home-${n}`), join(dataDir, `disk-${uuid}`)];
+          await mkdir(home);
+          await writeFile(path, "");
+          await truncate(path, 16 * 2 ** 20);
+          const place = { home, disks: [{ uuid, path, size: 16 }] };
+          await driver.install?.({ system: "small" }, place, new AbortController().signal);
+          const same = { run: 7, installed: 1, memory: 128, vcpus: 1, nics: [], cards: [], params: {} };
+          return { uuid, name: `box${n}`, system: "small", untilMs: null, ...place, ...same };
+        },
+        [Symbol.asyncDispose]: async () => {
+          for (const uuid of await driver.known()) {
+            await driver.kill(uuid);
+            await driver.remove(uuid);
+          }
+        },
+      };
+    });
+  });
+
+  describe("on a host", () => {
+    const diskOf = (n: number, size = 32) => ({ uuid: `box-disk-${n}`, name: null, size });
+    let host: LoneHost;
+
+    beforeAll(async () => {
+      await writeFile(join(folder, "text"), "no archive".repeat(100));
+      await writeFile(join(folder, "oci-layout"), "{}");
+      execFileSync("tar", ["-cf", "layers.tar", "oci-layout"], { cwd: folder });
+      const systems = [
+        systemOf("small"),
+        systemOf("text", { image: join(folder, "text") }),
+        systemOf("layers", { image: join(folder, "layers.tar") }),
+      ];
+      host = await LoneHost.create({ systems, level: 3 });
+    });
+    afterAll(() => host[Symbol.asyncDispose]());
+
+    const create = (n: number, more?: Partial<NewInstance>) => {
+      const same = { kind: "container", system: "small", disk_template: "file" } as const;
+      const wish = wantInstance(n, { ...same, disks: [diskOf(n)], ...more });
+      return host.order(createInstance(host.scene, wish, { ignorePolicy: true }));
+    };
+    const box = (n = 1): Instance => host.registry.state.instances.get(`i-${n}`) as Instance;
+    const report = () => instanceView(host.scene, box()).report;
+    const succeeds = async (work: Parameters<LoneHost["order"]>[0]) =>
+      expect((await host.order(work)).ops).toMatchObject([{ status: "success" }]);
+    const printed = () => readFile(join(host.root, "instances", "i-1", "output.log"), "utf8");
+    let runs = 0;
+
+    /** Starts it anew with that script, after which it goes on. Answers with what the script has printed. */
+    async function told(script: string): Promise<string> {
+      runs += 1;
+      const params = { do: `echo "<${runs}"; { ${script}; } 2>&1; echo "${runs}>"; sleep 100000 & wait` };
+      await succeeds(stopInstance(host.scene, box()));
+      await succeeds(changeInstance(host.scene, box(), { params }));
+      await succeeds(startInstance(host.scene, box()));
+      return vi.waitFor(async () => {
+        const [, said] = new RegExp(`<${runs}\n(.*)${runs}>\n`, "s").exec(await printed()) ?? [];
+        return said?.trim() ?? Promise.reject(new Error(await printed()));
+      }, LONG);
+    }
+
+    test("one has the files of its image, with their owners, and its name", async () => {
+      expect(await create(1)).toMatchObject({ status: "success" });
+      expect(
+        await told("cat /etc/note; stat -c '%u %g %a' /etc/note; id -u; hostname; echo $DISK_0_PATH"),
+      ).toBe("shipped\n33 34 4640\n0\nweb1.example.com\n/");
+    });
+
+    test("its root is nobody on its host, and sees nothing of that", async () => {
+      const tries = [
+        `ls ${host.root}`,
+        "ls /dev/disk",
+        "mknod /disk b 8 0",
+        "mount -t tmpfs none /mnt",
+        "unshare -U true",
+        "ip link set lo mtu $(cat /sys/class/net/lo/mtu)",
+        "echo 1 >/proc/sys/kernel/sysrq",
+        `kill -0 ${process.pid}`,
+      ];
+      const script = tries.map((one) => `(${one}) >/dev/null 2>&1 && echo 'could ${one}'`).join("; ");
+      expect(await told(`mkdir -p /mnt; ${script}; echo $(cat /proc/self/uid_map)`)).toBe(
+        "0 1878982656 65536",
+      );
+    });
+
+    test("without a card on a bridge it answers at its port of the host, also while the agent restarts", async () => {
+      await told("httpd -p 127.0.0.1:$PORT -h /etc");
+      const url = `http://127.0.0.1:${report()?.port}/note`;
+      await host.stop();
+      await host.begin();
+      expect(await (await fetch(url)).text()).toBe("shipped\n");
+    });
+
+    test("it has no more room than its disks, which grow and come from its next start on", async () => {
+      expect(await told("dd if=/dev/zero of=/big bs=1M count=40; rm /big")).toContain("No space left");
+      await succeeds(growDisk(host.scene, box(), 0, 64));
+      await succeeds(changeInstance(host.scene, box(), { disks: [...box().disks, diskOf(9)] }));
+      const script = "dd if=/dev/zero of=/big bs=1M count=40 2>/dev/null && echo fits >$DISK_1_PATH/note";
+      expect(await told(`${script}; rm /big; cat /mnt/disk1/note`)).toBe("fits");
+    });
+
+    test("it is asked to end, and what it writes then is there at its next start", async () => {
+      await told("trap 'echo asked >/etc/last; exit' TERM");
+      expect(await told("cat /etc/last")).toBe("asked");
+    });
+
+    test("one that is ended by force leaves nothing that runs or is mounted, and a whole disk", async () => {
+      // It does not tell whose it is.
+      await told("echo kept >/etc/note; trap '' TERM; (env -i setsid sleep 100077 &)");
+      await succeeds(stopInstance(host.scene, box(), { graceS: 0 }));
+      expect(execFileSync("ps", ["-eo", "args"], { encoding: "utf8" })).not.toContain("sleep 100077");
+      expect(execFileSync("losetup", { encoding: "utf8" })).not.toContain("box-disk-");
+      const disk = join(host.root, "disks", "i-1", `disk-${diskOf(1).uuid}`);
+      expect(execFileSync("/sbin/debugfs", ["-R", "cat /etc/note", disk], { stdio: "pipe" }).toString()).toBe(
+        "kept\n",
+      );
+    });
+
+    test("the end of its program is told, and it gets its image anew when it is reinstalled", async () => {
+      await succeeds(changeInstance(host.scene, box(), { params: { do: "cat /etc/note; exit 7" } }));
+      await succeeds(reinstallInstance(host.scene, box()));
+      await host.order(startInstance(host.scene, box()));
+      const end = { code: 7, said: expect.stringMatching(/shipped$/) };
+      await vi.waitFor(() => expect(report()).toMatchObject({ end }), LONG);
+    });
+
+    test("what it uses is counted, though it has a session of its own", async () => {
+      await told(
+        "x=$(head -c 40m /dev/zero | tr '\\0' x); until [ $(cut -d' ' -f14 /proc/$$/stat) -gt 100 ]; do i=0; while [ $((i+=1)) -lt 9999 ]; do :; done; done",
+      );
+      await host.stop();
+      await host.begin();
+      const [used] = host.instances.usage;
+      expect(used?.memory).toBeGreaterThan(40 * 2 ** 20);
+      expect(used?.processor).toBeGreaterThan(1);
+    });
+
+    test("a cluster with older agents hears nothing of containers", async () => {
+      await using older = await LoneHost.create({ systems: [systemOf("small")] });
+      expect(older.instances.reports().systems).toEqual([]);
+    });
+
+    test.each<[Partial<NewInstance>, string]>([
+      [{ system: "text" }, "its image cannot be unpacked: tar: This does not look like a tar archive"],
+      [{ system: "layers" }, "docker export"],
+      [{ disks: [diskOf(2, 1)] }, "its image needs a larger first disk"],
+      [{ disks: [], disk_template: "diskless" }, "small needs a disk"],
+    ])("%j is refused: %s", async (more, reason) => {
+      const { status, ops } = await create(2, more);
+      expect([status, JSON.stringify(ops)]).toEqual(["error", expect.stringContaining(reason)]);
+      await succeeds(deleteInstance(host.scene, box(2), { graceS: 0 }));
+    });
+  });
+});

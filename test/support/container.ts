@@ -1,0 +1,23 @@
+import { execFileSync } from "node:child_process";
+import { existsSync } from "node:fs";
+import { join } from "node:path";
+
+/** Why no container can run here; null: one can. */
+export const WITHOUT_CONTAINERS =
+  process.getuid?.() === 0 && ["/usr/bin/catatonit", "/dev/loop-control"].every((path) => existsSync(path))
+    ? null
+    : "containers need root, loop devices and what .ci/setup installs";
+
+/** It runs its parameter `do`. */
+export const CONTAINER_COMMAND = ["sh", "-c", 'eval "${OSP_DO:-exec sleep 100000}"'];
+
+/** Makes an archive of a small Linux in that folder, with a file of another user's. Answers with its path. */
+export function makeRootArchive(folder: string): string {
+  const script = `
+    mkdir -p root/bin root/etc root/dev; cd root
+    cp /bin/busybox bin/; for name in $(bin/busybox --list); do [ -e bin/$name ] || ln -s busybox bin/$name; done
+    echo shipped >etc/note; chown 33:34 etc/note; chmod 4640 etc/note; mknod dev/disk b 8 0
+    tar -czf ../root.tar.gz .; cd ..; rm -r root`;
+  execFileSync("sh", ["-ec", script], { cwd: folder });
+  return join(folder, "root.tar.gz");
+}
