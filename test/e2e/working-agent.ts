@@ -16,30 +16,31 @@ const { config } = outcome;
 
 // The API answers before the parts that work are built, and a signal that nobody listens to would end the process.
 const built = Promise.withResolvers<Parameters<BuildWorks>[0]>();
-process.on("SIGUSR2", () => {
-  void built.promise.then(({ registry }) => {
-    const { members, nextZoneId, nextJobId } = registry.state;
-    const commands = (name: string): StepWish => ({
-      do: "commands",
-      commands: [{ type: "zone.create", name: `${name} ${nextJobId}` }],
-    });
-    /** Until the test has made the zone of that name, as the next one. */
-    const until = (name: string, place: number): StepWish => {
-      const is = { field: "name", in: [`${name} ${nextJobId}`] };
-      return {
-        do: "until",
-        timeout_ms: 60_000,
-        conditions: [{ topic: "zones", id: `${nextZoneId + place}`, is }],
-      };
-    };
-    const params = { thing: `thing ${nextJobId}` };
-    const tasks = [...members.keys()].map((peer) => ({ peer, params }));
-    const hosts: StepWish = { do: "hosts", work: "make", timeout_ms: 60_000, tasks };
-    const steps = [commands("begun"), until("go", 1), hosts, until("end", 2), commands("done")];
-    const command = jobCommand({ ops: [{ name: "TEST", params: {}, steps }] }, { name: "agent" });
-    void registry.submit(command, { by: "agent", timeoutMs: 60_000 });
+process.on("SIGUSR2", () => void submit());
+
+async function submit(): Promise<void> {
+  const { registry } = await built.promise;
+  const { members, nextZoneId, nextJobId } = registry.state;
+  const commands = (name: string): StepWish => ({
+    do: "commands",
+    commands: [{ type: "zone.create", name: `${name} ${nextJobId}` }],
   });
-});
+  /** Until the test has made the zone of that name, as the next one. */
+  const until = (name: string, place: number): StepWish => {
+    const is = { field: "name", in: [`${name} ${nextJobId}`] };
+    return {
+      do: "until",
+      timeout_ms: 60_000,
+      conditions: [{ topic: "zones", id: `${nextZoneId + place}`, is }],
+    };
+  };
+  const params = { thing: `thing ${nextJobId}` };
+  const tasks = [...members.keys()].map((peer) => ({ peer, params }));
+  const hosts: StepWish = { do: "hosts", work: "make", timeout_ms: 60_000, tasks };
+  const steps = [commands("begun"), until("go", 1), hosts, until("end", 2), commands("done")];
+  const command = jobCommand({ ops: [{ name: "TEST", params: {}, steps }] }, { name: "agent" });
+  await registry.submit(command, { by: "agent", timeoutMs: 60_000 });
+}
 
 const works: BuildWorks = (parts) => {
   built.resolve(parts);

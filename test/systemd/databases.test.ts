@@ -79,7 +79,7 @@ describe.skipIf(deb === "")("a database of the package", () => {
        until write 1 || write 2; do sleep 0.2; done
        ${inTarantool("true")}`,
     );
-  }, 240_000);
+  });
   afterAll(() => hosts?.[Symbol.asyncDispose]());
 
   test("goes on while its agent is killed, restarted and installed anew", async () => {

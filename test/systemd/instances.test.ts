@@ -59,7 +59,7 @@ describe.skipIf(deb === "")("an instance of the package", () => {
        muster instances create web1 --system web --memory 256M --vcpus 1
        ( ${until("web1", "running")} )`,
     );
-  }, 240_000);
+  });
   afterAll(() => hosts?.[Symbol.asyncDispose]());
 
   test("goes on while its agent is killed, restarted and installed anew", async () => {

@@ -31,7 +31,7 @@ describe.skipIf(deb === "")("a database of one command", () => {
         await hosts.run(name, `apt-get install -y /srv/${basename(deb)}`);
       }),
     );
-  }, 240_000);
+  });
   afterAll(() => hosts?.[Symbol.asyncDispose]());
 
   test("takes the writes of an application while a host is lost", async () => {
@@ -70,5 +70,5 @@ describe.skipIf(deb === "")("a database of one command", () => {
     );
     expect(left).toContain("there is no database");
     expect(left).toMatch(/ redis 7\S* /);
-  }, 300_000);
+  });
 });

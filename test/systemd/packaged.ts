@@ -1,21 +1,26 @@
-import { execFileSync } from "node:child_process";
+import { execFile } from "node:child_process";
 import { basename, join } from "node:path";
+import { promisify } from "node:util";
 
-import { whyNoHosts } from "./hosts.ts";
+import { baseSystem, whyNoHosts } from "./hosts.ts";
 
 export const ROOT = new URL("../..", import.meta.url).pathname;
 
 /** Builds the package once for all tests, unless MUSTER_TEST_DEB names one; or tells them that they cannot run here. */
-export default function makePackage(): void {
+export default async function makePackage(): Promise<void> {
   const reason = whyNoHosts();
   if (reason !== null) {
     process.stderr.write(`tests of the package are skipped: ${reason}\n`);
     delete process.env["MUSTER_TEST_DEB"];
     return;
   }
-  if (builtPackage() !== "") return;
-  const said = execFileSync("npm", ["run", "--silent", "package"], { cwd: ROOT, encoding: "utf8" });
-  process.env["MUSTER_TEST_DEB"] = join(ROOT, said.slice(0, said.indexOf(":")));
+  // The first time the system of the hosts takes minutes, which no test has.
+  [process.env["MUSTER_TEST_DEB"]] = await Promise.all([builtPackage() || build(), baseSystem()]);
+}
+
+async function build(): Promise<string> {
+  const { stdout } = await promisify(execFile)("npm", ["run", "--silent", "package"], { cwd: ROOT });
+  return join(ROOT, stdout.slice(0, stdout.indexOf(":")));
 }
 
 /** The package; empty where no hosts can be booted to install it on. */
