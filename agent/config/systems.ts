@@ -2,7 +2,7 @@ import { Type } from "typebox";
 
 import type { Boot, SystemSetting } from "#agent/ports/instances.ts";
 import { brokenFields, meantFields, type Fields } from "#shared/model/fields.ts";
-import { InstanceKind } from "#shared/model/instances.ts";
+import { INSTANCE_KINDS, InstanceKind } from "#shared/model/instances.ts";
 
 const FILE = { schema: Type.String({ pattern: "^/", maxLength: 4096 }), rule: "is no absolute path" };
 
@@ -77,7 +77,7 @@ export function parseSystem(item: unknown, number: number): SystemSetting | read
   const broken = [...brokenFields(given, FIELDS, KINDS[kind].needs), ...misplacedIn(given, kind)];
   if (broken.length > 0) return broken.map((rule) => `entry ${number}${name}: ${rule}`);
   const { command = null, user = null, ...written } = given as unknown as Written;
-  const isGuest = !KINDS[kind].lacks.includes("image");
+  const { isGuest } = INSTANCE_KINDS[kind];
   return { name: written.name, kind, command, user, ...(isGuest && { boot: bootOf(written) }) };
 }
 

@@ -1,5 +1,5 @@
 import { heardFrom, type Scene } from "#shared/instances/scene.ts";
-import type { InstanceKind } from "#shared/model/instances.ts";
+import { INSTANCE_KINDS, type InstanceKind } from "#shared/model/instances.ts";
 import {
   INSTANCE_PARAM_CHARS_MAX,
   INSTANCE_PARAMS_MAX,
@@ -15,23 +15,26 @@ import { profileType, propertiesOf } from "./specs.ts";
 import type { ProfileType } from "./types/profile-types.ts";
 
 /** Flavors that Nova came with, by name; they are known by their places from 1 as well. VCPUs, MiB, GiB of disk. */
-const FLAVORS: Readonly<Record<string, readonly [vcpus: number, memory: number]>> = {
-  "m1.tiny": [1, 512],
-  "m1.small": [1, 2048],
-  "m1.medium": [2, 4096],
-  "m1.large": [4, 8192],
-  "m1.xlarge": [8, 16_384],
-  "m1.nano": [1, 64],
-  "m1.micro": [1, 128],
+const FLAVORS: Readonly<Record<string, readonly [vcpus: number, memory: number, disk: number]>> = {
+  "m1.tiny": [1, 512, 1],
+  "m1.small": [1, 2048, 20],
+  "m1.medium": [2, 4096, 40],
+  "m1.large": [4, 8192, 80],
+  "m1.xlarge": [8, 16_384, 160],
+  "m1.nano": [1, 64, 1],
+  "m1.micro": [1, 128, 1],
 };
+/** For the image of a guest whose profile names no size. MiB. */
+const ROOT_DISK = 10 * 1024;
 
 /** `2x4096`: processors and MiB. Null: no such flavor. */
-function flavorOf(text: string): { readonly vcpus: number; readonly memory: number } | null {
+function flavorOf(text: string): Pick<Wanted, "vcpus" | "memory" | "rootDisk"> | null {
   const [, cpus, mib] = /^([1-9]\d{0,3})x([1-9]\d{0,8})$/.exec(text) ?? [];
-  if (cpus !== undefined && mib !== undefined) return { vcpus: Number(cpus), memory: Number(mib) };
+  if (cpus !== undefined && mib !== undefined)
+    return { vcpus: Number(cpus), memory: Number(mib), rootDisk: ROOT_DISK };
   const name = /^[1-5]$/.test(text) ? Object.keys(FLAVORS)[Number(text) - 1] : text;
   const known = name !== undefined && Object.hasOwn(FLAVORS, name) ? FLAVORS[name] : undefined;
-  return known === undefined ? null : { vcpus: known[0], memory: known[1] };
+  return known === undefined ? null : { vcpus: known[0], memory: known[1], rootDisk: known[2] * 1024 };
 }
 
 type Values = Readonly<Record<string, unknown>>;
@@ -108,10 +111,12 @@ interface Wanted extends Pick<NodeTemplate, "system" | "vcpus" | "params"> {
   /** MiB, and so are the disks. */
   readonly memory: number;
   readonly disks: readonly number[];
+  /** What a guest gets where the profile cannot name disks. */
+  readonly rootDisk?: number;
 }
 
 /** What an instance has whose profile cannot say. */
-const PLAIN = { memory: 128, vcpus: 1, disks: [] } as const;
+const PLAIN = { memory: 128, vcpus: 1, disks: [], rootDisk: ROOT_DISK } as const;
 
 /** By the type's name: what the properties of a profile want, or a sentence that says why they cannot have it. */
 const WANTED = new Map<string, (said: Values) => Wanted | string>([
@@ -152,7 +157,9 @@ export function zoneOfProfile({ spec }: Pick<Profile, "spec">): string | null {
   return typeof zone === "string" && zone !== "" ? zone : null;
 }
 
-function template({ memory, disks, ...own }: Wanted & Pick<NodeTemplate, "kind">): NodeTemplate {
+function template(wanted: Wanted & Pick<NodeTemplate, "kind">): NodeTemplate {
+  const { memory, disks: named, rootDisk, ...own } = wanted;
+  const disks = rootDisk !== undefined && INSTANCE_KINDS[own.kind].isGuest ? [rootDisk] : named;
   const disk_template = disks.length === 0 ? "diskless" : "file";
   const long = longOf(own.params);
   const params = Object.fromEntries(Object.entries(own.params).filter(([name]) => !(name in long)));

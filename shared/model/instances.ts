@@ -24,16 +24,18 @@ export type DiskTemplate = Static<typeof DiskTemplate>;
 
 interface InstanceKindTraits {
   readonly prints: boolean;
+  /** Its first disk gets an image. */
+  readonly isGuest: boolean;
   /** It has consoles and `hvparams`, gets and loses devices while it runs, and can take its memory to another host. */
   readonly isMachine: boolean;
 }
 
 /** What differs between them. How each kind is run is in agent/instances/drivers-of-host.ts. */
 export const INSTANCE_KINDS: Readonly<Record<InstanceKind, InstanceKindTraits>> = {
-  process: { prints: true, isMachine: false },
-  vm: { prints: true, isMachine: true },
-  container: { prints: true, isMachine: false },
-  fake: { prints: false, isMachine: false },
+  process: { prints: true, isGuest: false, isMachine: false },
+  vm: { prints: true, isGuest: true, isMachine: true },
+  container: { prints: true, isGuest: true, isMachine: false },
+  fake: { prints: false, isGuest: false, isMachine: false },
 };
 
 /** `isShared`: in the folder that several hosts have, where others are on the instance's own host. */

@@ -18,6 +18,7 @@ import { idle } from "#test/bench/idle.ts";
 import { asTheUnit, largeCluster } from "#test/bench/fleets.ts";
 import { inProcess } from "#test/bench/in-process.ts";
 import { jobs } from "#test/bench/jobs.ts";
+import { manyInstances } from "#test/bench/instances.ts";
 import { largeClusters } from "#test/bench/large-clusters.ts";
 import { machines } from "#test/bench/machines.ts";
 import { reads } from "#test/bench/reads.ts";
@@ -62,6 +63,7 @@ const CHAPTERS: Readonly<Record<string, () => Promise<void>>> = {
   commit: () => withFleet((fleet) => commits(report, fleet, runs, seconds)),
   jobs: () => withFleet((fleet) => jobs(report, fleet, runs, seconds)),
   ganeti: () => withFleet((fleet) => ganeti(report, fleet, runs, Math.ceil(seconds / 2))),
+  instances: () => withFleet((fleet) => manyInstances(report, fleet)),
   machines: () => withFleet((fleet) => machines(report, fleet)),
   senlin: () => withFleet((fleet) => senlin(report, fleet, runs, Math.ceil(seconds / 2))),
   reads: () => withFleet((fleet) => reads(report, fleet, runs, seconds)),

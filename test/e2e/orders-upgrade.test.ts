@@ -72,8 +72,12 @@ test("every version carries out what any of them was ordered", async () => {
 
   await replace(second, older.main);
   await replace(third, MAIN);
-  const early = await order(third, "early");
-  expect([early.status, early.text]).toEqual([503, expect.stringContaining(first.name)]);
+  // At first it may not have found the others.
+  await third.until("names who is too old", async () => {
+    const { status, text } = await order(third, "early");
+    expect(status, text).toBe(503);
+    return text.includes(first.name);
+  });
 
   await replace(first, older.main);
   await untilLevel(agents, 2);

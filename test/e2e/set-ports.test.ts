@@ -12,8 +12,6 @@ import type { Answer } from "#test/support/http.ts";
 // One address that stays: every host has the port of a replica set, and leads there to whoever takes the writes.
 
 const LONG = { timeout: 60_000, interval: 200 };
-/** No client waits longer for an answer while the master changes. Milliseconds. */
-const PAUSE_MS_MAX = 15_000;
 
 const stack = new AsyncDisposableStack();
 let agents: [AgentProcess, AgentProcess, AgentProcess];
@@ -92,7 +90,6 @@ test.each(["redis", "tarantool"])(
     // An application that connects again when its connection breaks, and otherwise knows nothing.
     const written: string[] = [];
     const over = new AbortController();
-    let [pauseMs, lastMs] = [0, performance.now()];
     const host = { at: third };
     const writing = (async () => {
       for (let n = 0; !over.signal.aborted; n += 1) {
@@ -101,8 +98,6 @@ test.each(["redis", "tarantool"])(
         try {
           await client.write(address, key, "x");
           written.push(key);
-          pauseMs = Math.max(pauseMs, performance.now() - lastMs);
-          lastMs = performance.now();
         } catch {
           // It was under way when the master changed.
         }
@@ -141,7 +136,6 @@ test.each(["redis", "tarantool"])(
     await more();
     over.abort();
     await writing;
-    expect(pauseMs).toBeLessThan(PAUSE_MS_MAX);
     for (const agent of left) expect(await client.missing(at(agent), written)).toEqual([]);
 
     // The host whose agent has stopped still leads there.

@@ -9,8 +9,8 @@ import { runTool, whyFailed } from "#agent/programs/tool.ts";
 // Each disk of a container is a file with ext4 in it: so it has its size, and is moved and exported as any other one.
 
 const UNPACK_FILE = fileURLToPath(new URL("./unpack.sh", import.meta.url));
-/** So much of a disk is read to see whether anything is on it. Bytes. */
-const HEAD_BYTES = 64 * 1024;
+/** So much of a disk is read to see whether anything is on it: Btrfs begins at 64 KiB. Bytes. */
+const HEAD_BYTES = 68 * 1024;
 /** Less at the end of a disk may be of no use to a file system. Bytes. */
 const UNUSED_BYTES_MIN = 8 * 1024 * 1024;
 /** An exit code of e2fsck(8). */

@@ -1,0 +1,61 @@
+import { readdirSync, readFileSync } from "node:fs";
+import { setTimeout as pause } from "node:timers/promises";
+
+import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { residentMegabytes } from "#test/bench/processes.ts";
+import type { Report } from "#test/bench/report.ts";
+import { AUTH, formCluster, type AgentProcess, type TestFleet } from "#test/support/agents.ts";
+
+const COUNT = 100;
+/** An agent with little to do looks every 30 s whether it can give memory back. Milliseconds. */
+const CALM_MS = 65_000;
+
+/** The memory that it takes to keep programs running, beside their own. */
+export async function manyInstances(report: Report, fleet: TestFleet): Promise<void> {
+  const agent = await fleet.add({
+    MUSTER_SYSTEMS: JSON.stringify([{ name: "idle", command: ["sleep", "100000"] }]),
+  });
+  await agent.start();
+  await formCluster([agent]);
+  await agent.until("goes by the newest rules", async () => {
+    return (await agent.get("/muster/v1/status")).json.cluster.level === LEVEL_KNOWN;
+  });
+  await agent.call("/2/modify", { method: "PUT", auth: AUTH, body: { ipolicy: { "vcpu-ratio": COUNT } } });
+  report.chapter("An agent with programs that do nothing, a minute after the last one has started");
+  for (const made of [0, COUNT]) {
+    for (let n = 0; n < made; n += 1) await create(agent, `idle${n}`);
+    await pause(CALM_MS);
+    report.row(`${made} instances, the agent`, residentMegabytes(agent.pid), "MB");
+    report.row(`${made} instances, their processes`, sharesOf(agent), "MB");
+  }
+}
+
+async function create(agent: AgentProcess, name: string): Promise<void> {
+  const wish = { __version__: 1, mode: "create", name, os: "idle", disk_template: "diskless", disks: [] };
+  const more = {
+    nics: [],
+    beparams: { memory: 16, spindle_use: 0 },
+    ignore_ipolicy: true,
+    pnode: agent.name,
+  };
+  const { json: id } = await agent.post("/2/instances", { ...wish, ...more });
+  await agent.until(`${name} runs`, async () => {
+    const { json, text } = await agent.get(`/2/jobs/${String(id)}`);
+    if (json.status === "error") throw new Error(text);
+    return json.status === "success";
+  });
+}
+
+/** Of all that runs for its instances: what several of them have counts once (proc(5), `Pss`). */
+function sharesOf({ dir }: AgentProcess): number {
+  let kib = 0;
+  for (const pid of readdirSync("/proc").filter((name) => /^\d+$/.test(name))) {
+    try {
+      if (!readFileSync(`/proc/${pid}/environ`, "utf8").includes(`MUSTER_INSTANCE=${dir}/`)) continue;
+      kib += Number(/^Pss: +(\d+)/m.exec(readFileSync(`/proc/${pid}/smaps_rollup`, "utf8"))?.[1] ?? 0);
+    } catch {
+      // It has ended.
+    }
+  }
+  return kib / 1024;
+}
