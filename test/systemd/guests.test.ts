@@ -157,9 +157,8 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
       );
       expect(await page("h1")).toMatch(/^33 default via 192.0.2.1 dev eth0[^\n]*\n$/);
       expect(await hosts.run("h1", "ps -o uid= -C httpd")).toBe("1878982656\n");
-      expect(
-        await hosts.run("h1", "curl -s --unix-socket /run/muster/muster.sock http://localhost/2/info"),
-      ).toContain('"enabled_hypervisors":["kvm","lxc"]');
+      const info = await hosts.run("h1", "curl -s --unix-socket /run/muster/muster.sock localhost/2/info");
+      expect(JSON.parse(info)).toMatchObject({ enabled_hypervisors: ["kvm", "lxc"] });
     });
 
     test("goes to another host with its disk, and runs with crun there", async () => {
