@@ -3,7 +3,7 @@ import { readdir } from "node:fs/promises";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { findPrivileged, type Privileged } from "#agent/supervision/privileged.ts";
-import { hasProgram } from "#agent/supervision/programs.ts";
+import { hasProgram } from "#agent/programs/find.ts";
 import { Supervisor } from "#agent/supervision/supervisor.ts";
 import { balancerOn } from "#shared/elastic/backends.ts";
 import { PLAIN_UUID } from "#shared/registry/records/fields.ts";

@@ -3,7 +3,7 @@ import { stat } from "node:fs/promises";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { runTool } from "#agent/programs/tool.ts";
-import { firstProgram } from "#agent/supervision/programs.ts";
+import { firstProgram } from "#agent/programs/find.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import { DRIVERS } from "./engines/kinds.ts";

@@ -2,23 +2,17 @@ import { lstat } from "node:fs/promises";
 
 import type { Container } from "#agent/ports/privileged.ts";
 import { CONSENT, INIT, RUNTIMES } from "#agent/privileged/containers.ts";
-import { runTool } from "./tool.ts";
+import { hasProgram } from "./find.ts";
 
-const ANSWER_MS_MAX = 20_000;
 /** The programs by their packages. */
 const NEEDED = { catatonit: INIT, fakeroot: "fakeroot", e2fsprogs: "/sbin/mke2fs" };
 
 /** The runtimes that this host has. Rejects with what it lacks for containers, and how to get that. @param isService the agent has the part with root's rights */
 export async function findRuntimes(isService: boolean): Promise<readonly Container["runtime"][]> {
-  const has = (program: string): Promise<boolean> =>
-    runTool(["sh", "-c", 'command -v "$0"', program], { timeout: ANSWER_MS_MAX }).then(
-      () => true,
-      () => false,
-    );
   const runtimes: Container["runtime"][] = [];
-  for (const name of RUNTIMES) if (await has(name)) runtimes.push(name);
+  for (const name of RUNTIMES) if (await hasProgram(name)) runtimes.push(name);
   const lacked = runtimes.length === 0 ? ["runc"] : [];
-  for (const [name, program] of Object.entries(NEEDED)) if (!(await has(program))) lacked.push(name);
+  for (const [name, program] of Object.entries(NEEDED)) if (!(await hasProgram(program))) lacked.push(name);
   if (lacked.length > 0)
     throw new Error(`containers need more programs: apt-get install ${lacked.join(" ")}`);
   if (isService && (await lstat(CONSENT).catch(() => null))?.uid !== 0)

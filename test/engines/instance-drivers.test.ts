@@ -17,7 +17,7 @@ import { Ports } from "#agent/instances/drivers/ports.ts";
 import { ProcessDriver } from "#agent/instances/drivers/process.ts";
 import { FENCE_FILE } from "#agent/instances/leases.ts";
 import { OUTPUT_BYTES_MAX } from "#agent/programs/surroundings.ts";
-import { hasProgram } from "#agent/supervision/programs.ts";
+import { hasProgram } from "#agent/programs/find.ts";
 import { uptimeMs } from "#agent/supervision/uptime.ts";
 import { asUser } from "#agent/supervision/users.ts";
 import { driverSuite, type DriverHarness } from "#test/suites/instance-drivers.ts";

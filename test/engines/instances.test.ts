@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
 import { identify } from "#agent/supervision/identity.ts";
-import { hasProgram } from "#agent/supervision/programs.ts";
+import { hasProgram } from "#agent/programs/find.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { instanceView } from "#shared/instances/views.ts";
 import type { InstanceWork } from "#shared/instances/steps.ts";

@@ -64,7 +64,7 @@ const BREACHES: readonly (readonly [file: string, imported: string])[] = [
   ["agent/masters/a.ts", "#agent/databases/databases.ts"],
   ["agent/balancers/a.ts", "#agent/instances/instances.ts"],
   ["agent/forwarding/a.ts", "#agent/masters/door.ts"],
-  ["agent/privileged/a.ts", "#agent/supervision/programs.ts"],
+  ["agent/privileged/a.ts", "#agent/supervision/users.ts"],
   ["agent/instances/a.ts", "#agent/databases/databases.ts"],
   ["agent/instances/drivers/a.ts", "#agent/instances/keeper.ts"],
   ["agent/instances/machines/a.ts", "#agent/instances/keeper.ts"],

@@ -1,7 +1,7 @@
 import type { SystemSetting } from "#agent/ports/instances.ts";
 import { mountPointOf } from "#agent/privileged/containers.ts";
 import { variablesFor } from "#agent/programs/surroundings.ts";
-import { hasProgram } from "#agent/supervision/programs.ts";
+import { hasProgram } from "#agent/programs/find.ts";
 import type { Launch } from "./driver.ts";
 
 type Offered = Pick<NonNullable<Launch["program"]>, "command" | "user">;

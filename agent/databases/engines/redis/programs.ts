@@ -1,4 +1,4 @@
-import { firstProgram } from "#agent/supervision/programs.ts";
+import { firstProgram } from "#agent/programs/find.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 
 /** What a host has of Redis, or of Valkey, which went on from Redis 7.2 with other names for the same programs. */
