@@ -204,7 +204,7 @@ export class Database implements AsyncDisposable {
     });
     // Of a process that others start, nobody else tells.
     const restarted = managed ? () => {} : started;
-    const hangs = new HangWatch({ ...deps, engine, restarted }, setting);
+    const hangs = new HangWatch({ ...deps, engine, restarted, diverged: () => follower.wake() }, setting);
     const heirs = new HeirWatch({ ...deps, engine, refuses: (reason) => keeper.refuses(reason) }, { uuid });
     const consent = new Consent(deps.memory.known.consented === null ? undefined : uptimeMs() + CONSENT_MS);
     const told = () => heirs.told;

@@ -19,6 +19,8 @@ interface Deps {
   readonly supervisor: Pick<Supervisor, "activityOf" | "kill">;
   /** Its process is another one than at the last look. */
   readonly restarted: () => void;
+  /** It has found out since the last look that its data differs from that of its master. */
+  readonly diverged: () => void;
 }
 
 /**
@@ -32,6 +34,7 @@ export class HangWatch implements AsyncDisposable {
   /** Since when it does nothing, and how much processor time it had used by then. */
   #idle: { readonly sinceMs: number; readonly ticks: number } | null = null;
   #uptimeS = 0;
+  #hasDiverged = false;
 
   constructor(deps: Deps, { workDir }: Pick<EngineSetting, "workDir">) {
     this.#deps = deps;
@@ -53,11 +56,13 @@ export class HangWatch implements AsyncDisposable {
   }
 
   async #look(): Promise<void> {
-    const { clock, engine, log, supervisor, restarted } = this.#deps;
+    const { clock, engine, log, supervisor, restarted, diverged } = this.#deps;
     const answers = await engine.report().then(
-      ({ uptimeS }) => {
+      ({ uptimeS, diverged: hasDiverged = false }) => {
         if (uptimeS < this.#uptimeS) restarted();
+        if (hasDiverged && !this.#hasDiverged) diverged();
         this.#uptimeS = uptimeS;
+        this.#hasDiverged = hasDiverged;
         return true;
       },
       (error: unknown) => !(error instanceof EngineUnreachable) || error.isLasting,

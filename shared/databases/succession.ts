@@ -24,6 +24,8 @@ export const REPORTS_MS_MAX = 2000;
 export const WHOLE_MS_MAX = 30_000;
 /** How long it waits for those that do not answer where all others have restarted, as after a power cut: they may have what these have lost. Milliseconds. */
 export const RETURN_MS_MAX = 15_000;
+/** A replica that has restarted has got back what it had lost after so long. Seconds. */
+const CAUGHT_UP_S = 60;
 /** Two notes of what hosts had are of one time when they differ by less: clocks do, too. Milliseconds. */
 const SAME_TIME_MS = 5000;
 /** Where writes are confirmed, the questions about that count in positions, but are in no file: at most so many times as much as the writes. */
@@ -55,7 +57,7 @@ function successorIn(view: SetView): MasterStep {
   const chosen = mostAdvanced(view, master, { answers, isComplete: silent.length === 0 });
   if (chosen === undefined) return askAll;
   // Since its power failed, it may lack what the former master has on its disk, or a replica that had power and cannot be reached now.
-  const mayBeOutdone = chosen.report.restored === true && silent.some((seat) => isHeir(view, master, seat));
+  const mayBeOutdone = mayLackItsEnd(view, chosen) && silent.some((seat) => isHeir(view, master, seat));
   if (mayBeOutdone && view.freeMs < RETURN_MS_MAX && !isAsked(view, master)) return askAll;
   // What the former one had may still be on its way.
   if (!chosen.isWhole && master.position !== null && view.freeMs < WHOLE_MS_MAX) return askAll;
@@ -65,6 +67,13 @@ function successorIn(view: SetView): MasterStep {
   );
   const otherwise = named === undefined ? askAll : grant(view, named.node, named.report.position);
   return withAllAnswered(view, master, { chosen, answers }) ?? otherwise;
+}
+
+function mayLackItsEnd({ master, quorum }: SetView, { node, report }: Candidate): boolean {
+  if (report.restored === true) return true;
+  // With a quorum, a write is on the disk before anybody hears of it.
+  if (report.reloaded !== true || quorum !== null) return false;
+  return node === master?.former || report.uptimeS < CAUGHT_UP_S;
 }
 
 /** Where a write was answered once a quorum had it: none of these may be missing, whoever has it. Null: nobody can tell yet. */

@@ -45,6 +45,8 @@ const EngineReport = Type.Object({
   atMost: Type.Optional(Text),
   /** With `restored`: it has got no write after its position. */
   isAll: Type.Optional(Type.Literal(true)),
+  /** It knows its position, and has got nothing since it restarted: it may have had more, which was not on its disk yet. */
+  reloaded: Type.Optional(Type.Literal(true)),
   /** Grows with each master whose writes its data has. Absent: its engine does not tell. */
   turn: Type.Optional(Type.Number()),
   /** It has writes that its master lacks, or cannot take those of its master: it follows nobody. */

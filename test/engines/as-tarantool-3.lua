@@ -30,6 +30,7 @@ function schema.replace(_, tuple)
     end
     return beneath.space._schema:replace(tuple)
 end
+function schema.on_replace(_, trigger) return beneath.space._schema:on_replace(trigger) end
 function schema.delete(_, key) return beneath.space._schema:delete(key) end
 
 local function copy(of)

@@ -1,5 +1,5 @@
 import { execFile } from "node:child_process";
-import { cp, mkdir, rename, rm } from "node:fs/promises";
+import { cp, mkdir, rename, rm, truncate } from "node:fs/promises";
 import { join } from "node:path";
 import { promisify } from "node:util";
 
@@ -178,6 +178,50 @@ describe("writes that nobody else has", () => {
     await a.kill();
     await b.engine.promote({ after: null, timeoutMs: LONG_MS });
     await expect(follows(c, b)).rejects.toMatchObject({ name: "Diverged" });
+  });
+
+  /** The master comes back with its journal as it was before `lost` was written, which the others have. */
+  async function loseLastWrites(): Promise<void> {
+    const [name, size] = (await journal(a)) as [string, number];
+    for (let n = 0; n < 6; n += 1) await a.write("lost", String(n));
+    for (const each of [b, c]) await arrives(each, "lost", "5");
+    await a.kill();
+    await truncate(join(a.process.folder, name), size);
+  }
+  async function takeWritesAgain(key: string): Promise<void> {
+    await a.engine.promote({ after: null, timeoutMs: LONG_MS });
+    for (let n = 0; n < 10; n += 1) await a.write(key, String(n));
+  }
+  const findsOut = (one: TestTarantool) =>
+    vi.waitFor(async () => expect(await one.engine.report()).toMatchObject({ diverged: true }), LONG_MS);
+
+  test("are found by a replica whose master has lost them, and goes on while nobody looks", async () => {
+    await loseLastWrites();
+    await a.restart();
+    await follows(a, a);
+    expect(await a.engine.report()).toMatchObject({ reloaded: true });
+    await takeWritesAgain("new");
+    expect(await a.engine.report()).not.toHaveProperty("reloaded");
+    await findsOut(b);
+    await expect(follows(b, a)).rejects.toMatchObject({ name: "Diverged", message: /that its master lacks/ });
+    await b.loseData();
+    await follows(b, a);
+    await arrives(b, "new", "9");
+    expect(await b.read("lost")).toBeNull();
+  });
+
+  test("are found although the master has begun twice by then, also after a restart", async () => {
+    await loseLastWrites();
+    // Its engine connects again, and nothing else of it gets through.
+    await b.process.look("require('net.box').connect = function() require('fiber').sleep(1e6) end");
+    await a.restart();
+    await follows(a, a);
+    await takeWritesAgain("new");
+    await a.engine.seal();
+    await takeWritesAgain("newer");
+    await findsOut(b);
+    await b.restart();
+    await expect(follows(b, a)).rejects.toMatchObject({ name: "Diverged" });
   });
 
   test("are not suspected where a replica is late, nor after many switches in order", async () => {

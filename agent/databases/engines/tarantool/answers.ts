@@ -49,6 +49,8 @@ const Running = Type.Object({
   position: Vclock,
   /** Grows with each master whose writes its data has. */
   turn: Type.Integer({ minimum: 0 }),
+  /** It has got nothing since it loaded its data from the disk. */
+  is_as_loaded: Type.Optional(Type.Literal(true)),
   /** It can take no writes before another one has taken over its queue. */
   is_stuck: Type.Optional(Type.Literal(true)),
   /** What is full. */

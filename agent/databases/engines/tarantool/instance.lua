@@ -165,6 +165,7 @@ function calls.look()
     if not is_loaded() then return result end
     keep_journal()
     watch_clients()
+    watch_master()
     keep_queue_moving()
     if kept.is_safe and box.space._schema:get(PROMISE) == nil then pcall(keep_promise) end
 
@@ -197,6 +198,7 @@ function calls.look()
     result.read_only = info.ro
     result.position = position()
     result.turn = turn_number(turns_in(box.space._schema))
+    result.is_as_loaded = kept.loaded ~= nil and reaches(position(), kept.loaded) or nil
     result.is_stuck = is_queue_stuck() or nil
     result.full = what_is_full()
     result.is_safe = kept.is_safe == true
@@ -238,6 +240,7 @@ function calls.start(start)
     local ok, err = pcall(is_new and box.cfg or load_data, cfg)
     if not ok then return {refused = {reason = reason(err)}} end
     kept.options = start.options
+    if not is_new then kept.loaded = position() end
 
     if start.set ~= nil and start.founds and source == nil then
         local is_own = set_uuid() == start.set.uuid

@@ -64,8 +64,9 @@ local function position()
     return result
 end
 
-local function reaches(after)
-    local own = position()
+-- Whether the data goes that far; or that other position does.
+local function reaches(after, own)
+    own = own or position()
     for id, lsn in pairs(after) do
         if (own[id] or 0) < lsn then return false end
     end

@@ -33,6 +33,8 @@ export function reportOf(look: Look): EngineReport {
     takesWrites: !look.read_only,
     position: writePosition(look.position),
     turn: look.turn,
+    ...(look.is_as_loaded && { reloaded: true }),
+    ...(look.diverged === undefined ? {} : { diverged: true }),
     ...(look.is_stuck && { stuck: true }),
     ...(look.has_data ? { history: [look.set_uuid] } : {}),
     ...(look.full === undefined ? {} : { refuses: FULL[look.full] }),

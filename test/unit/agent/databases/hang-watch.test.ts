@@ -5,22 +5,28 @@ import type { EngineReport } from "#shared/model/engines.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
-test("a process that runs for less time than at the last look is another one", async () => {
+test("a process that runs for less time than at the last look is another one, and data that differs is told once", async () => {
   const clock = new FakeClock();
   const uptimesS = [100, 101, 0.5, 1.5];
   let looks = 0;
   const restarts: number[] = [];
+  const findings: number[] = [];
   await using watch = new HangWatch(
     {
       clock,
       log: new RecordingLog(),
-      engine: { report: async () => ({ uptimeS: uptimesS[looks++] ?? 2 }) as EngineReport },
+      engine: {
+        report: async () =>
+          ({ uptimeS: uptimesS[looks++] ?? 2, ...(looks > 1 && { diverged: true }) }) as EngineReport,
+      },
       supervisor: { activityOf: async () => null, kill: async () => {} },
       restarted: () => void restarts.push(looks),
+      diverged: () => void findings.push(looks),
     },
     { workDir: "/nowhere" },
   );
   watch.start();
   await expect.poll(() => clock.advance(1000).then(() => looks)).toBeGreaterThan(uptimesS.length);
   expect(restarts).toEqual([3]);
+  expect(findings).toEqual([2]);
 });

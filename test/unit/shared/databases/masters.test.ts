@@ -547,6 +547,24 @@ describe("where all have restarted, as after a power cut", () => {
   ])("%s", (_what, its, step) => expect(decide(its)).toEqual(step));
 });
 
+describe("a set of Tarantools, of which some have restarted, while c is silent", () => {
+  const after = (uptimes: Readonly<Record<string, number>>): Case => ({
+    master: { ...FREE, position: '{"1":9}' },
+    freeMs: REPORTS_MS_MAX,
+    reportOf: (node) => {
+      const uptimeS = uptimes[node];
+      return uptimeS === undefined ? null : { ...reportWith(LINK), reloaded: true, uptimeS };
+    },
+  });
+  test.each<[string, Case, object]>([
+    ["waits: c may have what the master has lost", after({ a: 600 }), ask("a", "b", "c")],
+    ["or what a replica has lost", after({ b: 1 }), ask("a", "b", "c")],
+    ["not for ever", { ...after({ a: 1 }), freeMs: RETURN_MS_MAX }, grant("a")],
+    ["not where the replica has restarted long ago", after({ b: 600 }), grant("b")],
+    ["not where each write was on the disk first", { ...after({ a: 1 }), quorum: 2 }, grant("a")],
+  ])("%s", (_what, its, step) => expect(decide(its)).toEqual(step));
+});
+
 describe("a set to which a backup is restored", () => {
   const awaiting = (node: string, more: Partial<Master> = {}) => ({
     ...FREE,
