@@ -18,9 +18,10 @@ import { Supervisor } from "#agent/supervision/supervisor.ts";
 import { uptimeMs } from "#agent/supervision/uptime.ts";
 import { userOf } from "#agent/supervision/users.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { MIGRATE } from "#shared/instances/moves.ts";
 import { PREPARE, RECEIVE, SEND } from "#shared/instances/remote.ts";
-import { SETTLE } from "#shared/instances/steps.ts";
-import { EXPORT, IMPORT, MIGRATE, REMAKE } from "#shared/instances/work.ts";
+import { CATCH_UP, SETTLE } from "#shared/instances/steps.ts";
+import { EXPORT, IMPORT, REMAKE } from "#shared/instances/work.ts";
 import {
   INSTANCES_PER_HOST_MAX,
   INSTANCES_QUOTED_MAX,
@@ -33,7 +34,6 @@ import { KnownKind } from "#shared/registry/records/instance.ts";
 import { laterValues } from "#shared/registry/reducers/later-values.ts";
 import { MeshConsoles } from "./consoles.ts";
 import { DiskWatch, disksOf } from "./disk-watch.ts";
-import type { Drivers } from "./drivers/driver.ts";
 import { openDrivers, type DriversOfHost } from "./drivers-of-host.ts";
 import { Exports } from "./exports.ts";
 import { InstanceKeeper } from "./keeper.ts";
@@ -42,6 +42,9 @@ import { Migrations } from "./migrations.ts";
 import { formed, isPlainUuid, PlainUuid } from "./names.ts";
 import { RemoteReceiver } from "./remote/receiver.ts";
 import { RemoteSender } from "./remote/sender.ts";
+import { Primary } from "./replicas/primary.ts";
+import { Secondary } from "./replicas/secondary.ts";
+import { holdToReplace, untilCaughtUp } from "./replicas/tasks.ts";
 import { Storage } from "./storage.ts";
 import { Transfers } from "./transfers.ts";
 import { usageOnHost, type NamedUsage } from "./usage.ts";
@@ -100,7 +103,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
   readonly consoles: Consoles;
   readonly #deps: Deps;
   readonly #migrations: Migrations;
-  readonly #drivers: Drivers;
+  readonly #drivers: DriversOfHost["drivers"];
   readonly #leases: InstanceLeases;
   readonly #storage: Storage;
   readonly #transfers: Transfers;
@@ -144,14 +147,15 @@ export class Instances implements LocalInstances, AsyncDisposable {
         return userOf(user).catch(() => null);
       },
     };
+    const replacing = { hold: (uuid: string, signal: AbortSignal) => this.#holdToReplace(uuid, signal) };
     const exportOf = (name: string): string => this.#exports.folderOf(name);
     this.#transfers = this.#stack.use(new Transfers({ ...deps, ...disks, exportOf }));
     this.#exports = new Exports(
-      { registry, transfers: this.#transfers, ...disks },
+      { registry, transfers: this.#transfers, ...disks, ...replacing },
       { folder: options.exports },
     );
     const { self } = deps.transport;
-    const reception = { registry, clock, self, storage: this.#storage, ...disks };
+    const reception = { registry, clock, self, storage: this.#storage, ...disks, ...replacing };
     this.#sender = new RemoteSender({ ...deps, ...disks }, options);
     this.#receiver = this.#stack.use(new RemoteReceiver(reception, options));
     const supervisor = this.#stack.use(new Supervisor({ clock, log }));
@@ -159,6 +163,8 @@ export class Instances implements LocalInstances, AsyncDisposable {
     const { vm: driver } = found.drivers;
     const keeperOf = (uuid: string): InstanceKeeper => this.#keep(uuid);
     this.#migrations = new Migrations({ ...deps, uptimeMs, driver, storage: this.#storage, keeperOf });
+    const alone = <T>(uuid: string, work: () => Promise<T>): Promise<T> => this.#keep(uuid).alone(work);
+    new Secondary({ ...deps, driver, storage: this.#storage, alone }).serve();
     this.consoles = this.#stack.use(
       new MeshConsoles({ ...deps, connect: (uuid, kind) => driver.console(uuid, kind) }),
     );
@@ -260,6 +266,10 @@ export class Instances implements LocalInstances, AsyncDisposable {
           return { state };
         },
       },
+      {
+        name: CATCH_UP,
+        carryOut: (task) => untilCaughtUp(this.#deps, this.#keep(formed(Subject, task.params).uuid), task),
+      },
       { name: MIGRATE, carryOut: (task) => this.#migrations.send(task) },
       { name: REMAKE, carryOut: (task) => this.#remake(task) },
       {
@@ -293,13 +303,17 @@ export class Instances implements LocalInstances, AsyncDisposable {
 
   async #remake({ params, signal, tell }: HostTask): Promise<null> {
     const { uuid, disks } = formed(Remaking, params);
-    using _held = await this.#keep(uuid).hold(signal);
+    using _held = await this.#holdToReplace(uuid, signal);
     const instance = this.#deps.registry.state.instances.get(uuid);
     if (instance === undefined) throw new AppError("instance_not_found", { instance: uuid });
     const made = await this.#storage.remake(instance, disks);
     const places = instance.disks.flatMap((disk, place) => (made.includes(disk.uuid) ? [place] : []));
     tell(places.length === 0 ? "no disk was lost" : `made anew, empty: disk ${places.join(", ")}`);
     return null;
+  }
+
+  #holdToReplace(uuid: string, signal: AbortSignal): Promise<Disposable> {
+    return holdToReplace(this.#deps, this.#keep(uuid), { uuid, signal });
   }
 
   /** Wherever programs may write that the agent needs, too. */
@@ -324,10 +338,10 @@ export class Instances implements LocalInstances, AsyncDisposable {
     const { registry, transport } = this.#deps;
     const { self } = transport;
     const known = this.#keepers.get(uuid);
-    const { host, former } = registry.state.instances.get(uuid) ?? {};
+    const { host, former, replica } = registry.state.instances.get(uuid) ?? {};
     if (known !== undefined) known.wake();
     // A member may have written anything into the registry. What has no plain name gets no folder here.
-    else if ((host === self || former === self) && isPlainUuid(uuid)) this.#keep(uuid);
+    else if ([host, former, replica?.host].includes(self) && isPlainUuid(uuid)) this.#keep(uuid);
   }
 
   #keep(uuid: string): InstanceKeeper {
@@ -341,6 +355,9 @@ export class Instances implements LocalInstances, AsyncDisposable {
         drivers: this.#drivers,
         leases: this.#leases,
         storage: this.#storage,
+        primary: new Primary({ ...this.#deps, driver: this.#drivers.vm, storage: this.#storage }, uuid, () =>
+          keeper.wake(),
+        ),
         onChange: () => this.#changes.add(),
         onGone: () => {
           if (this.#keepers.get(uuid) === keeper) this.#keepers.delete(uuid);

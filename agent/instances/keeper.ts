@@ -14,7 +14,7 @@ import {
 } from "#shared/model/instances.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import { fateOf, isMigrationAsked } from "#shared/instances/migration.ts";
-import { isPinned } from "#shared/registry/queries/instances.ts";
+import { hasOwnDisks, isPinned } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Driver, Drivers, Ended, Place, Up } from "./drivers/driver.ts";
 import type { InstanceLeases } from "./leases.ts";
@@ -27,9 +27,12 @@ import {
   reasonOf,
   RETRY_MS,
   runs,
+  STANDING_BY,
   STOPPING,
   type Outcome,
 } from "./outcome.ts";
+import { claim, readHistory } from "./replicas/history.ts";
+import type { Primary } from "./replicas/primary.ts";
 import { StartTimes } from "./start-times.ts";
 import { DisksLost, type Storage } from "./storage.ts";
 import type { Transfers } from "./transfers.ts";
@@ -45,7 +48,9 @@ interface Deps {
   readonly self: MemberId;
   readonly drivers: Drivers;
   readonly leases: Pick<InstanceLeases, "take" | "drop" | "has">;
-  readonly storage: Pick<Storage, "make" | "remove">;
+  readonly storage: Pick<Storage, "make" | "remove" | "folderOf">;
+  /** Sees to its replica, if it has one. */
+  readonly primary: Pick<Primary, keyof Primary>;
   readonly transfers: Pick<Transfers, "fetch">;
   /** Its report is another one. */
   readonly onChange: () => void;
@@ -89,6 +94,10 @@ export class InstanceKeeper implements AsyncDisposable {
   /** Of its last start here; another one for each. */
   get startTimes(): StartTimes | null {
     return this.#times;
+  }
+
+  get primary(): Deps["primary"] {
+    return this.#deps.primary;
   }
 
   /** Null while there is nothing to tell. */
@@ -163,6 +172,7 @@ export class InstanceKeeper implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#rounds[Symbol.asyncDispose]();
+    await this.primary[Symbol.asyncDispose]();
   }
 
   get #instance(): Instance | undefined {
@@ -194,7 +204,7 @@ export class InstanceKeeper implements AsyncDisposable {
     });
     this.#tell(outcome);
     // Who has come meanwhile waits for the next round.
-    if (outcome.state === null && this.#waiting.size === 0) this.#deps.onGone();
+    if (outcome.state === null && !outcome.standsBy && this.#waiting.size === 0) this.#deps.onGone();
     for (const told of waiting) told(outcome);
     return outcome.waitMs;
   }
@@ -214,8 +224,8 @@ export class InstanceKeeper implements AsyncDisposable {
   }
 
   async #step(signal: AbortSignal): Promise<Outcome> {
-    const migrating = await this.#migrate();
-    if (migrating !== null) return migrating;
+    const early = (await this.#mirror()) ?? (await this.#migrate());
+    if (early !== null) return early;
     const instance = this.#instance;
     if (instance === undefined) return this.#abandon();
     if (instance.host !== this.#deps.self) return this.#leave(instance);
@@ -223,6 +233,28 @@ export class InstanceKeeper implements AsyncDisposable {
     if (instance.source !== null) return this.#bring(instance, signal);
     if (this.#holders.size > 0) return this.#standStill(instance);
     return instance.wanted === "up" ? this.#run(instance, signal) : this.#rest(instance, signal);
+  }
+
+  /** Sees to either side of its replica. Null: the round goes on. */
+  async #mirror(): Promise<Outcome | null> {
+    const { registry, self, drivers } = this.#deps;
+    const known = this.#instance;
+    if (known === undefined || !DISK_TEMPLATES[known.diskTemplate].isMirrored) return null;
+    await this.#guard(known);
+    const seen = await drivers.vm.see(this.#uuid);
+    if (seen.state !== "up" || seen.replicaEpoch === undefined) return null;
+    const { host, epoch, state } = this.#instance?.replica ?? {};
+    const isNeeded = host === self && epoch === seen.replicaEpoch && state !== "equal";
+    // After a restart this host may know less than it did.
+    if (isNeeded || registry.state.index < seen.replicaEpoch) return STANDING_BY;
+    await drivers.vm.kill(this.#uuid);
+    await drivers.vm.forget(this.#uuid);
+    return null;
+  }
+
+  /** Nothing keeps it from being ended. One that is to go on is told the reason by `#goOn`. */
+  async #guard(instance: Instance): Promise<void> {
+    await this.primary.guard(instance).catch(() => undefined);
   }
 
   /** Sees to the part that this host has in a migration, or had. Null: it has none, and the round goes on. */
@@ -272,6 +304,8 @@ export class InstanceKeeper implements AsyncDisposable {
       if (this.#retryMs === null) this.#end = this.#endOf(seen);
       if (seen.well) {
         this.#retryMs ??= nowMs;
+        await this.#guard(instance);
+        if (instance.replica?.state === "behind") await this.#follow(instance, signal);
         return this.#settle("ended");
       }
       if (this.#retryMs === null) {
@@ -287,9 +321,10 @@ export class InstanceKeeper implements AsyncDisposable {
   }
 
   async #start(instance: Instance, driver: Driver, signal: AbortSignal): Promise<Outcome> {
-    const { registry, clock, log, leases, self } = this.#deps;
+    const { registry, clock, log, leases, storage, self } = this.#deps;
     const times = new StartTimes(clock);
     await driver.kill(this.#uuid);
+    await this.primary.letGo();
     const place = await this.#make(instance, signal);
     times.done("disks");
     let untilMs: number | null = null;
@@ -304,7 +339,9 @@ export class InstanceKeeper implements AsyncDisposable {
       now.migration !== undefined
     )
       return AGAIN;
-    const { name, system } = now;
+    const { name, system, kind, diskTemplate } = now;
+    if (INSTANCE_KINDS[kind].isGuest && DISK_TEMPLATES[diskTemplate].isShared)
+      await claim(storage.folderOf(now), now, registry.state);
     const run = Math.max(instance.started, instance.restarted);
     const up = await driver.start({ ...wantedOf(registry.state, self, now), run, ...place, untilMs });
     times.done("program");
@@ -314,7 +351,7 @@ export class InstanceKeeper implements AsyncDisposable {
     // Whoever was asked to end before has ended: this one was not asked yet.
     this.#endsSinceMs = null;
     log.info({ name, system, ms: times.parts }, "started an instance");
-    return runs(up);
+    return DISK_TEMPLATES[diskTemplate].isMirrored ? this.#goOn(now, driver, up) : runs(up);
   }
 
   async #goOn(instance: Instance, driver: Driver, seen: Up): Promise<Outcome> {
@@ -326,11 +363,15 @@ export class InstanceKeeper implements AsyncDisposable {
     const isSame = seen.memory === limits.memory && seen.vcpus === limits.vcpus;
     const going =
       isSame || (await driver.limit(this.#uuid, limits)) ? runs(seen) : { ...runs(seen), limits: seen };
-    if (instance.migration !== undefined) return going;
     try {
-      await driver.adjust?.(wantedOf(registry.state, self, instance), instance.disks, () =>
-        storage.make(instance),
-      );
+      await this.primary.guard(instance);
+      try {
+        if (instance.migration !== undefined) return going;
+        const wanted = wantedOf(registry.state, self, instance);
+        await driver.adjust?.(wanted, instance.disks, () => storage.make(instance));
+      } finally {
+        this.primary.follow(instance);
+      }
       return going;
     } catch (error) {
       // Of one that has just ended the next round tells.
@@ -339,9 +380,21 @@ export class InstanceKeeper implements AsyncDisposable {
     }
   }
 
-  #make(instance: Instance, signal: AbortSignal): Promise<Place> {
+  /** Makes the disks of one that does not run what they are to be, and then its replica. */
+  async #follow(instance: Instance, signal: AbortSignal): Promise<void> {
+    await this.#make(instance, signal);
+    this.primary.follow(instance);
+  }
+
+  async #make(instance: Instance, signal: AbortSignal): Promise<Place> {
+    const { storage } = this.#deps;
+    const { uuid, diskTemplate } = instance;
     const driver = this.#driverOf(instance);
-    return this.#deps.storage.make(instance, async (place) => {
+    const folder = DISK_TEMPLATES[diskTemplate].isMirrored ? storage.folderOf(instance) : null;
+    // A replica that has never been whole is of no use.
+    if (folder !== null && (await readHistory(folder, uuid))?.unfinished !== undefined)
+      await storage.remove(uuid, diskTemplate);
+    return storage.make(instance, async (place) => {
       if (driver.install === undefined) return;
       // Why the last attempt has failed stays known.
       if (this.#report?.state !== "failed") this.#tell({ state: "making", settled: false, waitMs: 0 });
@@ -355,7 +408,7 @@ export class InstanceKeeper implements AsyncDisposable {
     const driver = this.#driverOf(instance);
     if (!(await this.#hasEnded(instance, driver))) return STOPPING;
     await driver.forget(this.#uuid);
-    await this.#make(instance, signal);
+    await this.#follow(instance, signal);
     this.#ends = 0;
     this.#retryMs = null;
     this.#end = null;
@@ -367,6 +420,7 @@ export class InstanceKeeper implements AsyncDisposable {
     const driver = this.#driverOf(instance);
     const isEnding = this.#endsSinceMs !== null || (await driver.see(this.#uuid)).state === "up";
     if (!(await this.#hasEnded(instance, driver))) return STOPPING;
+    await this.primary.letGo();
     // It begins anew afterwards; one that had ended by itself stays down.
     if (isEnding) await driver.forget(this.#uuid);
     return { state: "down", settled: true, waitMs: IDLE_MS };
@@ -377,7 +431,7 @@ export class InstanceKeeper implements AsyncDisposable {
     const { registry, self, storage } = this.#deps;
     const driver = this.#driverOf(instance);
     // After a restart this host may not know yet that it has come here: what it has of it would be all there is.
-    if (instance.host !== null && isPinned(instance)) {
+    if (instance.host !== null && hasOwnDisks(instance)) {
       await registry.readBarrier({ timeoutMs: BARRIER_MS });
       if (this.#instance !== instance) return AGAIN;
     }
@@ -385,10 +439,12 @@ export class InstanceKeeper implements AsyncDisposable {
     await driver.forget(this.#uuid);
     this.#deps.leases.drop(this.#uuid);
     const { host, former, released, source, term, diskTemplate } = instance;
+    await this.primary.letGo();
     if (host === null && former === self && !released) {
       await this.#say({ type: "instance.released", uuid: this.#uuid, term });
       return { state: "stopping", settled: false, waitMs: 0 };
     }
+    if (instance.replica?.host === self) return STANDING_BY;
     // Its disks have arrived elsewhere, if it has any.
     if (host !== null && source !== self) {
       if (!DISK_TEMPLATES[diskTemplate].isShared) await storage.remove(this.#uuid, diskTemplate);
@@ -400,6 +456,7 @@ export class InstanceKeeper implements AsyncDisposable {
   async #delete(instance: Instance): Promise<Outcome> {
     const driver = this.#driverOf(instance);
     if (!(await this.#hasEnded(instance, driver))) return STOPPING;
+    await this.primary.letGo();
     await driver.remove(this.#uuid);
     this.#deps.leases.drop(this.#uuid);
     await this.#deps.storage.remove(this.#uuid, instance.diskTemplate);
@@ -426,8 +483,9 @@ export class InstanceKeeper implements AsyncDisposable {
   }
 
   /** Ends it, if it runs: by force once its time is over. */
-  async #hasEnded({ graceS }: Instance, driver: Driver): Promise<boolean> {
+  async #hasEnded(instance: Instance, driver: Driver): Promise<boolean> {
     const { clock } = this.#deps;
+    const { graceS } = instance;
     if ((await driver.see(this.#uuid)).state === "up") {
       const nowMs = clock.monotonicMs();
       if (this.#endsSinceMs === null) {
@@ -438,6 +496,7 @@ export class InstanceKeeper implements AsyncDisposable {
     }
     // With what it may have left behind.
     await driver.kill(this.#uuid);
+    await this.#guard(instance);
     this.#endsSinceMs = null;
     return true;
   }

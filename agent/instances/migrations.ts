@@ -49,7 +49,7 @@ interface Deps {
   readonly uptimeMs: () => number;
   readonly driver: Pick<MachineDriver, "machineOf" | "send" | "receive" | "untilArrived" | "kill" | "see">;
   readonly storage: Pick<Storage, "await">;
-  readonly keeperOf: (uuid: string) => Pick<InstanceKeeper, "settled" | "wake" | "alone">;
+  readonly keeperOf: (uuid: string) => Pick<InstanceKeeper, "settled" | "wake" | "alone" | "primary">;
 }
 
 /** Sends virtual machines to other hosts while they run, and awaits them here. Which of the two goes on is for the registry to say, and for its keeper to do. */
@@ -87,7 +87,7 @@ export class Migrations {
   }
 
   async #send(instance: Migrating, isLive: boolean, task: Pick<HostTask, "signal" | "tell">): Promise<void> {
-    const { registry, transport, clock, driver } = this.#deps;
+    const { registry, transport, clock, driver, keeperOf } = this.#deps;
     const { uuid, term, migration, disks } = instance;
     const { to, index } = migration;
     const { signal, tell } = task;
@@ -103,6 +103,9 @@ export class Migrations {
       const key = randomBytes(32).toString("hex");
       const coming = { uuid, index, machine, key } as Wire;
       const answer = await transport.request(to, "bulk", AWAIT, coming, { timeoutMs: AWAIT_MS_MAX, signal });
+      // What awaits it takes the writes to its replica from now on.
+      if (instance.replica !== undefined)
+        await keeperOf(uuid).primary.untilCaughtUp(signal, (done) => watch("disks", done));
       const { migration_downtime: downtime, migration_bandwidth: bandwidth } = parametersOf(
         instance.hvparams,
       );

@@ -29,6 +29,8 @@ export interface Outcome {
   readonly hasRun?: boolean;
   /** Where what runs is told to answer. */
   readonly port?: number;
+  /** This host has its replica: there is nothing to tell, but something to keep. */
+  readonly standsBy?: true;
 }
 
 /** Whole lines, as many as are told of it. */
@@ -56,3 +58,4 @@ export const AGAIN: Outcome = { state: "starting", settled: false, waitMs: 0 };
 /** The registry will tell. */
 export const AWAITING: Outcome = { state: "starting", settled: false, waitMs: RETRY_MS };
 export const GONE: Outcome = { state: null, settled: true, waitMs: IDLE_MS };
+export const STANDING_BY: Outcome = { ...GONE, standsBy: true };

@@ -40,8 +40,7 @@ export class DisksLost extends Error {
 }
 
 /**
- * The folders and disks of instances. A disk is a file, which takes room as it fills. Copies of disks that follow each write, for instances that survive their host,
- * would be another way to keep what a template names.
+ * The folders and disks of instances. A disk is a file, which takes room as it fills.
  */
 export class Storage {
   /** Where this host keeps what no other one has. */
@@ -78,20 +77,21 @@ export class Storage {
       // One that goes just now is lost, too: nobody gets an empty one in its place unasked.
       if (!(await grow(path, size * MIB, !known.has(uuid)))) throw new DisksLost(folder, [uuid]);
     }
-    const place = this.#placeOf(instance);
+    const place = this.placeOf(instance);
     if (isNew) await install?.(place);
     await writeMark(folder, instance, mark);
     return place;
   }
 
-  /** For one that comes while it runs: empty disks to copy its own to; or those that it is using, which are left alone. */
+  /** For one that comes while it runs: empty disks to copy its own to; or those that it is writing to, which are left alone. */
   async await(instance: Stored): Promise<Place> {
-    if (DISK_TEMPLATES[instance.diskTemplate].isShared) return this.#placeOf(instance);
+    const { isShared, isMirrored } = DISK_TEMPLATES[instance.diskTemplate];
+    if (isShared || isMirrored) return this.placeOf(instance);
     await this.remove(instance.uuid, instance.diskTemplate);
     return this.make({ ...instance, made: false });
   }
 
-  #placeOf(instance: Stored): Place {
+  placeOf(instance: Stored): Place {
     const folder = this.folderOf(instance);
     const disks = instance.disks.map(({ uuid, size }) => ({ uuid, path: join(folder, fileOf(uuid)), size }));
     return { home: join(folder, HOME), disks };

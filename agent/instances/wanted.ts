@@ -1,6 +1,7 @@
 import { paramsOf } from "#shared/elastic/template.ts";
 import { connected } from "#shared/instances/cards.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import { DISK_TEMPLATES } from "#shared/model/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { Wanted } from "./drivers/driver.ts";
@@ -20,6 +21,7 @@ export function wantedOf(state: Readonly<RegistryState>, self: MemberId, instanc
     cards: nics.map((nic) => connected(state, host, nic)),
     params: paramsOf(state, instance),
     installed,
+    ...(DISK_TEMPLATES[instance.diskTemplate].isMirrored && { isMirrored: true }),
     ...(hvparams && { hvparams }),
   };
 }

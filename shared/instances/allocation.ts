@@ -5,10 +5,11 @@ import { groupOf } from "#shared/registry/queries/groups.ts";
 import { policyOf } from "#shared/registry/queries/instance-policy.ts";
 import {
   hostLoads,
-  isPinned,
+  hasOwnDisks,
   loadOf,
   NO_LOAD,
   placeOf,
+  whyWithoutDisks,
   type HostLoad,
 } from "#shared/registry/queries/instances.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
@@ -34,11 +35,19 @@ export interface Wishes {
   readonly apartFrom?: readonly MemberId[];
   /** Its size may break the instance policy, which is only an opinion then. */
   readonly ignorePolicy?: boolean;
+  /** Who is to have the replica of a new one. */
+  readonly secondary?: MemberId;
+  /** A host may take it whose replica is behind. */
+  readonly evenIfBehind?: boolean;
+  /** Or one that has none: its disks are made anew. */
+  readonly isEmptied?: boolean;
 }
 
 /** Where an instance fits. */
 export interface Allocation {
   readonly host: Member;
+  /** Of a new one with mirrored disks. */
+  readonly secondary?: Member;
   /** What all instances of the host may take of its memory together. MiB. */
   readonly memoryRoom: number;
   /** How it was chosen, for the log of a job. */
@@ -71,7 +80,17 @@ export function allocate(
   const loads = new Map(hostLoads(scene.registry));
   const near = [...(wishes.apartFrom ?? [])];
   return guests.map((guest) => {
-    const found = choose(scene, guest, { ...wishes, apartFrom: near }, loads);
+    const known = scene.registry.instances.get(guest.uuid);
+    const whyNot = (peer: MemberId): string | null =>
+      known === undefined ||
+      wishes.isEmptied === true ||
+      (wishes.evenIfBehind === true && known.replica?.host === peer)
+        ? null
+        : whyWithoutDisks(known, peer);
+    const without = new Set([...(wishes.without ?? []), wishes.secondary ?? ""]);
+    const first = choose(scene, guest, { ...wishes, without, apartFrom: near, whyNot }, loads);
+    const isPair = known === undefined && DISK_TEMPLATES[guest.diskTemplate].isMirrored;
+    const found = isPair && first.host !== null ? paired(scene, guest, { first, wishes, loads }) : first;
     if (found.host === null) return found;
     const { peer } = found.host;
     loads.set(peer, withGuest(loads.get(peer) ?? NO_LOAD, guest));
@@ -80,10 +99,45 @@ export function allocate(
   });
 }
 
+/** Finds another host for the replica of an instance: one on which it could run now, of the same group unless others are wished for. */
+export function allocateReplica(
+  scene: Scene,
+  instance: Instance,
+  host: Member,
+  wishes: Wishes,
+): Allocation | NoRoom {
+  const beside = besideOf(scene, host, wishes);
+  const without = new Set([...beside.without, instance.replica?.host ?? ""]);
+  return choose(scene, instance, { ...beside, without, ignorePolicy: true }, hostLoads(scene.registry));
+}
+
+function paired(
+  scene: Scene,
+  guest: Guest,
+  made: { readonly first: Allocation; readonly wishes: Wishes; readonly loads: Map<MemberId, HostLoad> },
+): Allocation | NoRoom {
+  const { first, wishes, loads } = made;
+  const { secondary, ignorePolicy = false } = wishes;
+  const wished = { ignorePolicy, ...(secondary !== undefined && { among: new Set([secondary]) }) };
+  const second = choose(scene, guest, besideOf(scene, first.host, wished), loads);
+  if (second.host === null)
+    return { host: null, reasons: ["a second host has to take its replica", ...second.reasons] };
+  const load = loads.get(second.host.peer) ?? NO_LOAD;
+  loads.set(second.host.peer, { ...load, disk: load.disk + sizeOf(guest) });
+  return { ...first, secondary: second.host, log: [...first.log, `${second.host.name} takes its replica`] };
+}
+
+function besideOf({ registry }: Scene, host: Member, wishes: Wishes) {
+  const group = groupOf(registry, host);
+  const fellows = membersByUid(registry).filter((one) => groupOf(registry, one)?.uuid === group?.uuid);
+  const among = wishes.among ?? new Set(fellows.map(({ peer }) => peer));
+  return { ...wishes, among, without: new Set([host.peer]), apartFrom: [host.peer] };
+}
+
 function choose(
   scene: Scene,
   guest: Guest,
-  wishes: Wishes,
+  wishes: Wishes & { readonly whyNot?: (peer: MemberId) => string | null },
   loads: ReadonlyMap<MemberId, HostLoad>,
 ): Allocation | NoRoom {
   const fit: Candidate[] = [];
@@ -91,7 +145,7 @@ function choose(
   for (const host of membersByUid(scene.registry)) {
     if (wishes.among?.has(host.peer) === false) continue;
     const load = loads.get(host.peer) ?? NO_LOAD;
-    const judged = judge(scene, guest, { host, load, wishes });
+    const judged = wishes.whyNot?.(host.peer) ?? judge(scene, guest, { host, load, wishes });
     if (typeof judged !== "string") fit.push(judged);
     else reasons.set(judged, [...(reasons.get(judged) ?? []), host.name]);
   }
@@ -130,7 +184,10 @@ function judge(
   const broken = wishes.ignorePolicy === true ? null : whyAgainst(policy, guest);
   if (broken !== null) return broken;
   const others = load.instances.filter(({ uuid }) => uuid !== guest.uuid);
-  const after = withGuest(others.length === load.instances.length ? load : loadOf(others), guest);
+  const after = withGuest(
+    others.length === load.instances.length ? load : loadOf(others, load.replicas),
+    guest,
+  );
   const short = shortOf(room, after, policy);
   if (short !== null) return `has too little ${short}`;
   const full = fullness(room, after, policy["vcpu-ratio"]);
@@ -194,10 +251,11 @@ function zoneOf({ registry }: Scene, { uuid, rack_id }: Member): string | null {
 
 function withGuest(load: HostLoad, guest: Guest): HostLoad {
   const live = guest.wanted !== "offline";
+  const isStored = load.replicas.some(({ uuid }) => uuid === guest.uuid);
   return {
-    instances: load.instances,
+    ...load,
     memory: load.memory + (live ? guest.memory.max : 0),
-    disk: load.disk + sizeOf(guest),
+    disk: load.disk + (isStored ? 0 : sizeOf(guest)),
     vcpus: load.vcpus + (live ? guest.vcpus : 0),
     spindles: load.spindles + (live ? guest.spindles : 0),
   };
@@ -205,7 +263,7 @@ function withGuest(load: HostLoad, guest: Guest): HostLoad {
 
 /** What it takes of its host's own disks. */
 function sizeOf(guest: Guest): number {
-  return isPinned(guest) ? guest.disks.reduce((sum, { size }) => sum + size, 0) : 0;
+  return hasOwnDisks(guest) ? guest.disks.reduce((sum, { size }) => sum + size, 0) : 0;
 }
 
 function byScore(a: Candidate, b: Candidate): number {

@@ -1,6 +1,6 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 import { groupOf } from "#shared/registry/queries/groups.ts";
-import { isPinned } from "#shared/registry/queries/instances.ts";
+import { isIrreplaceable, isPinned } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -41,6 +41,12 @@ export function nextStep(instance: Instance, view: HostsView): "release" | "plac
 export function whyItWaits(registry: RegistryState, instance: Instance): string | null {
   const host = instance.host ?? "";
   if (isPinned(instance)) return `its disks are on ${nameOf(registry, host)}`;
+  if (isIrreplaceable(instance) && instance.made) {
+    const { replica } = instance;
+    return replica === undefined
+      ? "it has no replica"
+      : `its replica on ${nameOf(registry, replica.host)} is behind`;
+  }
   if (!instance.autoBalance) return "its auto_balance is off";
   const group = groupOf(registry, registry.members.get(host) ?? {});
   const tagged = [

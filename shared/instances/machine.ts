@@ -142,19 +142,23 @@ export function processLimitsOf({ memory, vcpus, accelerator }: Machine): Pick<M
 /** By these names QEMU knows a device, and what is behind it on the host. */
 export const deviceName = ({ slot }: { readonly slot: number }): string => `slot${slot}`;
 export const backendName = ({ slot }: { readonly slot: number }): string => `back${slot}`;
+export const fileName = ({ slot }: { readonly slot: number }): string => `file${slot}`;
 
 type Options = Readonly<Record<string, unknown>>;
 
 /** Never guessed: a guest could write the head of another format, with the name of any file of the host in it. */
-export function diskBackend(disk: MachineDisk, filename: string): Options {
-  const file = { driver: "file", filename, discard: "unmap" };
+export function diskBackend(disk: MachineDisk, on: string | { readonly node: string }): Options {
+  const file =
+    typeof on === "string"
+      ? { driver: "file", "node-name": fileName(disk), filename: on, discard: "unmap" }
+      : on.node;
   return { driver: "raw", "node-name": backendName(disk), discard: "unmap", file };
 }
 
 export function diskDevice(disk: MachineDisk): Options {
   // The guest finds it in /dev/disk/by-id, which has room for 20 characters.
   const serial = disk.uuid.replaceAll("-", "").slice(0, 20);
-  return { driver: "virtio-blk-pci", ...placeOf(disk), drive: backendName(disk), serial };
+  return { driver: "virtio-blk-pci", ...placeOf(disk), drive: backendName(disk), serial, werror: "stop" };
 }
 
 /** Where a card leads: to a device of the host; or to a network of its own, from which a port of the host may lead to one of the guest. */
@@ -183,25 +187,29 @@ export interface Surroundings {
   readonly fileOf: (disk: MachineDisk) => string;
   readonly connectionOf: (card: MachineCard) => Connection;
   /** Files in the folder where it works. */
-  readonly files: Readonly<Record<"monitor" | "serial" | "vnc" | "seed", string>>;
+  readonly files: Readonly<Record<"monitor" | "mirror" | "serial" | "vnc" | "seed", string>>;
   /** Null: it boots from its first disk. */
   readonly kernel: { readonly path: string; readonly initrd: string | null; readonly append: string } | null;
   /** Its memory comes from another host, and it does not run before it is told to. */
   readonly isAwaited: boolean;
+  /** Its disks have a replica: it has a second monitor for that, and does not run before it is told to. */
+  readonly isMirrored: boolean;
   readonly endsAtPanic: boolean;
 }
 
 const SANDBOX = "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny";
 
+type Option = readonly [name: string, value?: string | Options];
+
+const ALWAYS: readonly Option[] = [["nodefaults"], ["no-user-config"], ["sandbox", SANDBOX]];
+const socket = (path: string): string => `socket,path=${path},server=on,wait=off`;
+
 /** The arguments of QEMU. It reads commands from its input, and what the guest prints goes to descriptor 4: see machine.sh. */
 export function argumentsOf(machine: Machine, around: Surroundings): readonly string[] {
   const { files, kernel, uuid } = around;
-  const socket = (path: string): string => `socket,path=${path},server=on,wait=off`;
   const seed = { driver: "file", filename: files.seed, locking: "off", "read-only": true };
-  const options: readonly (readonly [name: string, value?: string | Options])[] = [
-    ["nodefaults"],
-    ["no-user-config"],
-    ["sandbox", SANDBOX],
+  return wordsOf([
+    ...ALWAYS,
     ["name", `guest=${around.name}`],
     ...(/^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$/.test(uuid) ? [["uuid", uuid] as const] : []),
     ["machine", machine.type],
@@ -211,8 +219,8 @@ export function argumentsOf(machine: Machine, around: Surroundings): readonly st
     ["m", `${machine.memory}M`],
     ["rtc", `base=${machine.localTime ? "localtime" : "utc"}`],
     ["monitor", "stdio"],
-    ["chardev", `${socket(files.monitor)},id=monitor`],
-    ["mon", "chardev=monitor,mode=control"],
+    ...monitorAt("monitor", files.monitor),
+    ...(around.isMirrored ? monitorAt("mirror", files.mirror) : []),
     ["chardev", `${socket(files.serial)},id=serial,logfile=/dev/fd/4,logappend=on`],
     ["serial", "chardev:serial"],
     ["vnc", `unix:${files.vnc}`],
@@ -231,8 +239,34 @@ export function argumentsOf(machine: Machine, around: Surroundings): readonly st
     ["device", { driver: "virtio-blk-pci", ...placeOf({ slot: SEED_SLOT }), drive: "seed" }],
     ...(kernel === null ? [] : [["kernel", kernel.path] as const, ["append", kernel.append] as const]),
     ...(kernel?.initrd ? [["initrd", kernel.initrd] as const] : []),
-    ...(around.isAwaited ? [["incoming", "defer"] as const, ["S"] as const] : []),
+    ...(around.isAwaited ? [["incoming", "defer"] as const] : []),
+    ...(around.isAwaited || around.isMirrored ? [["S"] as const] : []),
+  ]);
+}
+
+/** Those of a QEMU without a guest, which takes the writes to a replica. */
+export function replicaArgumentsOf(
+  disks: readonly MachineDisk[],
+  around: Pick<Surroundings, "name" | "files" | "fileOf">,
+): readonly string[] {
+  return wordsOf([
+    ...ALWAYS,
+    ["name", `replica-of-${around.name}`],
+    ["machine", "none"],
+    ["display", "none"],
+    ...monitorAt("monitor", around.files.monitor),
+    ...disks.map((disk) => ["blockdev", diskBackend(disk, around.fileOf(disk))] as const),
+  ]);
+}
+
+function monitorAt(id: string, path: string): readonly Option[] {
+  return [
+    ["chardev", `${socket(path)},id=${id}`],
+    ["mon", `chardev=${id},mode=control`],
   ];
+}
+
+function wordsOf(options: readonly Option[]): readonly string[] {
   return options.flatMap(([name, value]) => {
     if (value === undefined) return [`-${name}`];
     return [`-${name}`, typeof value === "string" ? value : textOf(name, value)];

@@ -4,7 +4,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { MIGRATE } from "./work.ts";
+import { MIGRATE } from "./moves.ts";
 
 /** What a host notes down beside a machine before it sends it, or awaits it: see `migration` and `term` of Instance. */
 export const MigrationPart = Type.Object({

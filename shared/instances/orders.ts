@@ -8,10 +8,12 @@ import { Peer, Uuid } from "#shared/registry/records/fields.ts";
 import { InstanceNic, type Instance } from "#shared/registry/records/instance.ts";
 import { instanceRules } from "#shared/registry/reducers/instance.ts";
 import type { Wishes } from "./allocation.ts";
+import { moveInstance } from "./moves.ts";
 import { receiveInstance } from "./remote.ts";
+import { replaceDisks, REPLACEMENTS } from "./replacing.ts";
 import type { Scene } from "./scene.ts";
 import { failing, PLAN_MS_MAX, type InstanceWork } from "./steps.ts";
-import { createInstance, importInstance, moveInstance, remakeDisks, type NewInstance } from "./work.ts";
+import { createInstance, importInstance, remakeDisks, type NewInstance } from "./work.ts";
 
 // What has to be done somewhere: the leader chooses the host when the order's turn comes, so that no two are given the same room.
 
@@ -26,12 +28,17 @@ const Where = Type.Object({
   likely: Type.Optional(Peer),
   /** Its size may break the instance policy. */
   ignorePolicy: Type.Optional(Type.Boolean()),
+  /** Who is to have the replica of a new one. */
+  secondary: Type.Optional(Peer),
+  /** Where its host does not answer, what its replica lacks is given up. */
+  evenIfBehind: Type.Optional(Type.Boolean()),
 });
 export type Where = Readonly<Static<typeof Where>>;
 
 const {
   host: _host,
   memory_room: _room,
+  secondary: _secondary,
   nics: _nics,
   ...said
 } = instanceRules["instance.create"].body.properties;
@@ -88,6 +95,11 @@ const KINDS = {
         moveInstance(scene, known, { ...wishes, ...(migration && { migration }) }),
       ),
   }),
+  replace_disks: kind({
+    body: Type.Object({ instance: Uuid, where: Where, mode: Type.Enum([...REPLACEMENTS]) }),
+    work: (scene, { instance, mode }, wishes) =>
+      withInstance(scene, instance, (known) => replaceDisks(scene, known, mode, wishes)),
+  }),
   remake_disks: kind({
     /** `places`: those of the disks; left out, all that are lost. */
     body: Type.Object({
@@ -134,7 +146,7 @@ export function instanceSteps(scene: Scene, order: InstanceOrder): Pick<Instance
 
 /** The same in the words of an allocation. `instance`: what is to go somewhere, if it is there already. */
 export function wishesOf({ registry }: Scene, where: Where, instance?: Instance): Wishes {
-  const { host, group, elsewhere = false, ignorePolicy } = where;
+  const { host, group, elsewhere = false, ignorePolicy, secondary, evenIfBehind } = where;
   const at = instance === undefined ? null : placeOf(instance);
   const isLimited = host !== undefined || group !== undefined || elsewhere;
   const among = [...registry.members.values()].filter(
@@ -146,6 +158,8 @@ export function wishesOf({ registry }: Scene, where: Where, instance?: Instance)
   return {
     ...(isLimited && { among: new Set(among.map(({ peer }) => peer)) }),
     ...(ignorePolicy === undefined ? {} : { ignorePolicy }),
+    ...(secondary !== undefined && { secondary }),
+    ...(evenIfBehind === true && { evenIfBehind }),
   };
 }
 

@@ -23,6 +23,8 @@ export interface InstanceWork {
 
 /** By this name an agent makes an instance on its host be as the registry wants it, and answers when it is. */
 export const SETTLE = "instances.settle";
+/** By this name it answers when the replica of an instance on its host has caught up. */
+export const CATCH_UP = "instances.catch-up";
 
 /** How long an order may wait for its plan, which a leader makes at once. Milliseconds. */
 export const PLAN_MS_MAX = 600_000;
@@ -54,6 +56,10 @@ export function commands(...all: readonly Command[]): StepWish {
 
 export function settle(uuid: string, host: Member, timeoutMs: number): StepWish {
   return onHost(SETTLE, host, { uuid }, timeoutMs);
+}
+
+export function caughtUp(uuid: string, host: Member): StepWish {
+  return onHost(CATCH_UP, host, { uuid }, MAKE_MS_MAX);
 }
 
 export function onHost(

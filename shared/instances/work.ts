@@ -1,15 +1,16 @@
 import type { StepWish } from "#shared/jobs/wish.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { INSTANCE_KINDS } from "#shared/model/instances.ts";
 import type { Command, CommandOf } from "#shared/registry/commands.ts";
-import { instancesByName, isPinned, placeOf } from "#shared/registry/queries/instances.ts";
+import { hasOwnDisks, isIrreplaceable } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { allocate, type Allocation, type Guest, type NoRoom, type Wishes } from "./allocation.ts";
 import { withAddresses, withMacs, type WantedNic } from "./cards.ts";
+import { movedTo } from "./moves.ts";
 import { heardFrom, type Scene } from "./scene.ts";
 import {
   answers,
+  caughtUp,
   commands,
   failing,
   homeless,
@@ -24,28 +25,19 @@ import {
   workOn,
   type InstanceWork,
 } from "./steps.ts";
-import { instanceView } from "./views.ts";
 
 // How each thing that can be done with instances is done: all dialects ask here, and add the names and parameters by which their callers know it.
 
 /** An instance as somebody asks for it. All uuids are drawn before. */
 export type NewInstance = Omit<
   CommandOf<"instance.create">,
-  "type" | "host" | "memory_room" | "nics" | "disks"
+  "type" | "host" | "memory_room" | "secondary" | "nics" | "disks"
 > & { readonly nics: readonly WantedNic[]; readonly disks: Instance["disks"] };
 
 /** By these names an agent writes an export of an instance, makes an instance's disks those of an export, and makes lost disks anew. */
 export const EXPORT = "instances.export";
 export const IMPORT = "instances.import";
 export const REMAKE = "instances.remake";
-
-/** By this name an agent sends a virtual machine to another host while that runs. */
-export const MIGRATE = "instances.migrate";
-
-/** How a virtual machine that runs takes its memory along: `live`, or standing still meanwhile. */
-export type MigrationMode = "live" | "non-live";
-/** Left out: whatever moves ends on its host, and begins anew on the other. */
-type Moving = Wishes & { readonly migration?: MigrationMode };
 
 /** What it is given to end by itself when nobody says. Seconds. */
 const GRACE_S = 120;
@@ -65,7 +57,13 @@ export function createInstances(
     const { uuid, name } = wanted[i] as NewInstance;
     if (found.host === null) return noRoom(name, found);
     const { host, create, log } = found;
-    return workOn(uuid, host, [commands(create), settle(uuid, host, MAKE_MS_MAX), madeBy(uuid)], log);
+    const copied = create.secondary === undefined ? [] : [caughtUp(uuid, host)];
+    return workOn(
+      uuid,
+      host,
+      [commands(create), settle(uuid, host, MAKE_MS_MAX), madeBy(uuid), ...copied],
+      log,
+    );
   });
 }
 
@@ -96,9 +94,13 @@ export function creationsOf(
     const reason = full.get(i);
     if (reason !== undefined) return { host: null, reasons: [reason] };
     if (found.host === null) return found;
-    const { host, memoryRoom, log } = found;
+    const { host, secondary, memoryRoom, log } = found;
     const { nics } = guests[i] as Guest;
-    const place = { host: host.peer, memory_room: memoryRoom };
+    const place = {
+      host: host.peer,
+      memory_room: memoryRoom,
+      ...(secondary && { secondary: secondary.peer }),
+    };
     const wish = wanted[i] as NewInstance;
     return { host, log, create: { type: "instance.create", ...wish, nics: [...nics], ...place } };
   });
@@ -212,6 +214,10 @@ export function remakeDisks(
     const what = "recreate disks";
     return failing({ kind: "instance_marked", facts: { instance: name, wanted, what } });
   }
+  if (hasOwnDisks(instance) && !isIrreplaceable(instance)) {
+    const reason = "its replica has all of them; move it there (muster instances move)";
+    return failing({ kind: "change_refused", facts: { what: `make the disks of ${name} anew`, reason } });
+  }
   if (host !== null && wishes.among?.has(host.peer) !== false) {
     if (!answers(scene, host)) return unreachable(host);
     const only = places?.flatMap((place) => disks[place]?.uuid ?? []) ?? null;
@@ -224,9 +230,13 @@ export function remakeDisks(
     return failing({ kind: "change_refused", facts: { what: `make the disks of ${name} anew`, reason } });
   }
   const without = new Set(host === null ? [] : [host.peer]);
-  const [place] = allocate(scene, [instance], { without, ignorePolicy: true, ...wishes });
+  const [place] = allocate(scene, [instance], { without, ignorePolicy: true, isEmptied: true, ...wishes });
   if (place === undefined || place.host === null) return noRoom(name, place ?? { host: null, reasons: [] });
-  const steps = [commands({ type: "instance.reinstall", uuid }), ...movedTo(instance, place), madeBy(uuid)];
+  const steps = [
+    commands({ type: "instance.reinstall", uuid }),
+    ...movedTo(instance, place.host),
+    madeBy(uuid),
+  ];
   return workOn(uuid, place.host, steps, place.log);
 }
 
@@ -238,9 +248,14 @@ export function deleteInstance(
 ): InstanceWork {
   const { uuid } = instance;
   const host = hostOf(scene, instance);
+  const secondary = scene.registry.members.get(instance.replica?.host ?? "");
+  const unmirrored =
+    secondary === undefined || !answers(scene, secondary)
+      ? []
+      : [commands({ type: "instance.mirror", uuid, to: null }), settle(uuid, secondary, START_MS_MAX)];
   if (host !== null && !answers(scene, host)) {
     if (!force) return unreachable(host);
-    return workOn(uuid, host, [commands({ type: "instance.delete", uuid, force })]);
+    return workOn(uuid, host, [...unmirrored, commands({ type: "instance.delete", uuid, force })]);
   }
   const gone: StepWish = {
     do: "until",
@@ -248,81 +263,7 @@ export function deleteInstance(
     timeout_ms: START_MS_MAX + graceS * 1000,
   };
   const stop: Command = { type: "instance.stop", uuid, grace_s: graceS };
-  return workOn(uuid, host, [commands(stop, { type: "instance.delete", uuid }), gone]);
-}
-
-/** Lets another host run it, whether the present one answers or not. */
-export function moveInstance(scene: Scene, instance: Instance, wishes: Moving = {}): InstanceWork {
-  const [work] = moveAll(scene, [instance], wishes);
-  return work as InstanceWork;
-}
-
-/** The same for all instances of a host, each with what is to be done for it. */
-export function evacuateHost(
-  scene: Scene,
-  peer: MemberId,
-  wishes: Wishes = {},
-): readonly { readonly instance: Instance; readonly work: InstanceWork }[] {
-  const instances = instancesByName(scene.registry).filter((one) => placeOf(one) === peer);
-  const works = moveAll(scene, instances, wishes);
-  return instances.map((instance, i) => ({ instance, work: works[i] as InstanceWork }));
-}
-
-/** All of them are on the same host. */
-function moveAll(scene: Scene, instances: readonly Instance[], wishes: Moving): readonly InstanceWork[] {
-  const [first] = instances;
-  if (first === undefined) return [];
-  const from = hostOf(scene, first);
-  // Disks that only their host has come along, so that has to answer.
-  const isStuck = (one: Instance): boolean =>
-    isPinned(one) && one.made && (from === null || !answers(scene, from));
-  const free = instances.filter((one) => !isStuck(one));
-  const found = allocate(scene, free, {
-    without: new Set([placeOf(first) ?? ""]),
-    ignorePolicy: true,
-    ...wishes,
-  });
-  return instances.map((instance) => {
-    const { uuid, name } = instance;
-    const place = found[free.indexOf(instance)];
-    if (place === undefined) {
-      const where = from === null ? "a host that has left" : `${from.name}, which does not answer`;
-      const reason = `its disks are on ${where}; bring it back, or have them made anew (muster instances remake)`;
-      return failing({ kind: "change_refused", facts: { what: `move ${name}`, reason } });
-    }
-    if (place.host === null) return noRoom(name, place);
-    const { migration: mode } = wishes;
-    if (mode === undefined || from === null || !canMigrate(scene, instance))
-      return workOn(uuid, place.host, movedTo(instance, place), place.log);
-    const steps = [
-      commands({ type: "instance.migrate", uuid, to: place.host.peer }),
-      onHost(MIGRATE, from, { uuid, mode }, MAKE_MS_MAX),
-      settle(uuid, place.host, START_MS_MAX),
-    ];
-    return workOn(uuid, place.host, steps, place.log);
-  });
-}
-
-/** Whether it has memory that can come along, as far as anybody can tell. */
-export function canMigrate(scene: Scene, instance: Instance): boolean {
-  const { kind, wanted } = instance;
-  if (!INSTANCE_KINDS[kind].isMachine || wanted !== "up") return false;
-  const { host, report } = instanceView(scene, instance);
-  // Word of one that has just come there may still be on its way.
-  return host !== null && answers(scene, host) && report?.state !== "ended" && report?.state !== "failed";
-}
-
-function movedTo({ uuid, graceS }: Instance, { host }: Allocation): StepWish[] {
-  const timeoutMs = START_MS_MAX + graceS * 1000;
-  return [
-    commands({ type: "instance.release", uuid, next: host.peer }),
-    {
-      do: "until",
-      conditions: [{ topic: "instances", id: uuid, is: { field: "host", in: [host.peer] } }],
-      timeout_ms: timeoutMs,
-    },
-    settle(uuid, host, MAKE_MS_MAX),
-  ];
+  return workOn(uuid, host, [...unmirrored, commands(stop, { type: "instance.delete", uuid }), gone]);
 }
 
 /** A command that its host has to carry out. */

@@ -18,8 +18,8 @@ export const INSTANCES_QUOTED_MAX = 64;
 export const InstanceKind = Type.Enum(["process", "vm", "container", "fake"]);
 export type InstanceKind = Static<typeof InstanceKind>;
 
-/** Where its disks are: nowhere, on its host, or in a folder that several hosts share (Ganeti remote API: `disk_template`). */
-export const DiskTemplate = Type.Enum(["diskless", "file", "sharedfile"]);
+/** Where its disks are: nowhere, on its host, in a folder that several hosts share, or on two hosts (Ganeti remote API: `disk_template`). */
+export const DiskTemplate = Type.Enum(["diskless", "file", "sharedfile", "drbd"]);
 export type DiskTemplate = Static<typeof DiskTemplate>;
 
 interface InstanceKindTraits {
@@ -38,13 +38,19 @@ export const INSTANCE_KINDS: Readonly<Record<InstanceKind, InstanceKindTraits>> 
   fake: { prints: false, isGuest: false, isMachine: false },
 };
 
-/** `isShared`: in the folder that several hosts have, where others are on the instance's own host. */
-export const DISK_TEMPLATES: Readonly<
-  Record<DiskTemplate, { readonly hasDisks: boolean; readonly isShared: boolean }>
-> = {
-  diskless: { hasDisks: false, isShared: false },
-  file: { hasDisks: true, isShared: false },
-  sharedfile: { hasDisks: true, isShared: true },
+interface DiskTemplateTraits {
+  readonly hasDisks: boolean;
+  /** In the folder that several hosts have, where others are on the instance's own host. */
+  readonly isShared: boolean;
+  /** A second host has a replica. */
+  readonly isMirrored: boolean;
+}
+
+export const DISK_TEMPLATES: Readonly<Record<DiskTemplate, DiskTemplateTraits>> = {
+  diskless: { hasDisks: false, isShared: false, isMirrored: false },
+  file: { hasDisks: true, isShared: false, isMirrored: false },
+  sharedfile: { hasDisks: true, isShared: true, isMirrored: false },
+  drbd: { hasDisks: true, isShared: false, isMirrored: true },
 };
 
 const Text = Type.String({ maxLength: 128 });

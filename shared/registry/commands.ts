@@ -8,6 +8,7 @@ import { elasticNodeRules } from "#shared/registry/reducers/elastic-node.ts";
 import { groupRules } from "#shared/registry/reducers/group.ts";
 import { instanceRules } from "#shared/registry/reducers/instance.ts";
 import { instanceMigrationRules } from "#shared/registry/reducers/instance-migration.ts";
+import { instanceReplicaRules } from "#shared/registry/reducers/instance-replica.ts";
 import { jobFilterRules } from "#shared/registry/reducers/job-filter.ts";
 import { jobRules } from "#shared/registry/reducers/job.ts";
 import { levelRules } from "#shared/registry/reducers/level.ts";
@@ -49,6 +50,7 @@ export const RULES = {
   ...serviceClusterRules,
   ...instanceRules,
   ...instanceMigrationRules,
+  ...instanceReplicaRules,
   ...profileRules,
   ...elasticClusterRules,
   ...elasticNodeRules,

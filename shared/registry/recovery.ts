@@ -5,6 +5,7 @@ import { epochMs, type EpochMs } from "#shared/lib/time.ts";
 import { remark } from "#shared/registry/fingerprint.ts";
 import { LOG_LEAP_MS_MAX } from "#shared/registry/limits.ts";
 import { instancesByName, isPinned } from "#shared/registry/queries/instances.ts";
+import type { Replica } from "#shared/registry/records/instance.ts";
 import { hasPlace, membersByUid } from "#shared/registry/queries/members.ts";
 import { tokensById } from "#shared/registry/queries/tokens.ts";
 import { ofPlace, plainMember, type Member, type NewMember } from "#shared/registry/records/member.ts";
@@ -189,7 +190,7 @@ function freeMasters(state: RegistryState): Touched[] {
 
 /**
  * Who ran an instance may have changed after the copy, too: the leader waits until no lease of before can last. Those whose disks are on one host
- * stay there: nobody else can run them.
+ * stay there: nobody else can run them. Any replica may have fallen behind.
  */
 function freeInstances(state: RegistryState): Touched[] {
   const held = instancesByName(state).filter((one) => one.host !== null && !isPinned(one));
@@ -197,7 +198,13 @@ function freeInstances(state: RegistryState): Touched[] {
     const { host } = known;
     state.instances.set(known.uuid, { ...known, host: null, former: host, next: host, term: state.index });
   }
-  return held.map(({ uuid }) => ({ topic: "instances", op: "set", id: uuid }));
+  const mirrored = instancesByName(state).filter((one) => one.replica !== undefined);
+  for (const known of mirrored) {
+    const replica = { ...(known.replica as Replica), state: "behind", epoch: state.index } as const;
+    state.instances.set(known.uuid, { ...known, replica, next: known.former });
+  }
+  const uuids = new Set([...held, ...mirrored].map(({ uuid }) => uuid));
+  return [...uuids].map((uuid) => ({ topic: "instances", op: "set", id: uuid }));
 }
 
 function wrongUid(rule: string): AppError {

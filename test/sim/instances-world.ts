@@ -18,6 +18,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { forAllKinds, offers, wantInstance, withHosts } from "#test/support/instances.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
+import { WITHOUT_DISKS } from "#test/support/without-disks.ts";
 
 export const TICK_MS = 100;
 const DUTY_EVERY_MS = 200;
@@ -176,8 +177,7 @@ class Host {
         self: this.peer,
         drivers: forAllKinds(this.#driver()),
         leases: this.#leases as InstanceLeases,
-        transfers: { fetch: async () => undefined },
-        storage: { make: async () => ({ home: "/", disks: [] }), remove: async () => undefined },
+        ...WITHOUT_DISKS,
         onChange: () => undefined,
         onGone: () => {
           if (this.#keeper === keeper) this.#keeper = null;

@@ -910,6 +910,10 @@ export class RegistryOracle {
       case "instance.migrate":
       case "instance.migrated":
       case "instance.stays":
+      case "instance.mirror":
+      case "instance.behind":
+      case "instance.caught_up":
+      case "instance.trust":
         return this.#guest(command);
       case "network.create":
       case "network.update":
@@ -1157,6 +1161,7 @@ export class RegistryOracle {
     if (known === undefined)
       return no(
         "migration" in command ||
+          "epoch" in command ||
           ("term" in command && command.term !== undefined && command.type !== "instance.release")
           ? "change_refused"
           : "instance_not_found",
@@ -1225,6 +1230,14 @@ export class RegistryOracle {
           ? becomes({ ...goesTo(to), former: known.host })
           : no("change_refused");
       }
+      case "instance.behind":
+        return (known.host ?? known.former) === command.host && command.epoch === 0
+          ? say()
+          : no("change_refused");
+      case "instance.mirror":
+      case "instance.caught_up":
+      case "instance.trust":
+        return no("change_refused");
       case "instance.stays":
         return known.flight?.since === command.migration ? becomes({}) : no("change_refused");
     }

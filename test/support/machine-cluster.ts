@@ -20,6 +20,15 @@ export interface EndedJob {
   readonly text: string;
 }
 
+interface Shown {
+  readonly uuid: string;
+  readonly pnode: string;
+  readonly snodes: readonly string[];
+  readonly status: string;
+  readonly replica?: string;
+  readonly trouble?: string;
+}
+
 /** One guest in a cluster of real agents, as a client of Ganeti's API sees it through one of them. */
 export class ClusterGuest {
   readonly name: string;
@@ -55,11 +64,12 @@ export class ClusterGuest {
     };
     const body = { ...wish, beparams: { memory: GUEST_MIB }, ignore_ipolicy: true, ...more };
     const { json: id } = await this.asked.post("/2/instances", body);
-    expect(await this.ended(id as number)).toMatchObject({ status: "success" });
+    const { status, text } = await this.ended(id as number);
+    expect(status, text).toBe("success");
     await this.shell();
   }
 
-  async now(): Promise<{ readonly uuid: string; readonly pnode: string; readonly status: string }> {
+  async now(): Promise<Shown> {
     return (await this.asked.get(`/2/instances/${this.name}`)).json;
   }
 
@@ -69,13 +79,13 @@ export class ClusterGuest {
   }
 
   /** Answers with the job's number. */
-  async order(what: string, body: object = {}): Promise<number> {
-    return (await this.asked.call(`/2/instances/${this.name}/${what}`, { method: "PUT", auth: AUTH, body }))
-      .json;
+  async order(what: string, body: object = {}, method: "PUT" | "POST" = "PUT"): Promise<number> {
+    return (await this.asked.call(`/2/instances/${this.name}/${what}`, { method, auth: AUTH, body })).json;
   }
 
-  async does(what: string, body: object = {}): Promise<void> {
-    expect(await this.ended(await this.order(what, body))).toMatchObject({ status: "success" });
+  async does(what: string, body: object = {}, method: "PUT" | "POST" = "PUT"): Promise<void> {
+    const { status, text } = await this.ended(await this.order(what, body, method));
+    expect(status, text).toBe("success");
   }
 
   async ended(id: number): Promise<EndedJob> {
@@ -123,12 +133,21 @@ export class ClusterGuest {
   }
 
   /** Its processes on this machine: those of one agent, or of all. */
-  async qemus(of?: AgentProcess): Promise<readonly number[]> {
+  qemus(of?: AgentProcess): Promise<readonly number[]> {
+    return this.#processes(`guest=${this.name}`, of);
+  }
+
+  /** Those that take the writes to its replica. */
+  replicaServers(of: AgentProcess): Promise<readonly number[]> {
+    return this.#processes(`replica-of-${this.name}`, of);
+  }
+
+  async #processes(name: string, of?: AgentProcess): Promise<readonly number[]> {
     const found: number[] = [];
     for (const pid of (await readdir("/proc")).filter((name) => /^\d+$/.test(name))) {
       const read = (file: string) => readFile(`/proc/${pid}/${file}`, "utf8").catch(() => "");
       const line = await read("cmdline");
-      if (!line.startsWith("qemu-system") || !line.includes(`guest=${this.name}\0`)) continue;
+      if (!line.startsWith("qemu-system") || !line.includes(`${name}\0`)) continue;
       const variables = await read("environ");
       if (
         (of === undefined ? this.#agents : [of]).some(({ dir }) =>

@@ -14,7 +14,7 @@ import { GIVE_UP } from "#shared/bootstrap/ways-out.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";
-import { instancesByName, isPinned, placeOf } from "#shared/registry/queries/instances.ts";
+import { instancesByName, isIrreplaceable, placeOf } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 
 /** Longest wait for this host to return to `idle` after the cluster has removed it. Milliseconds. */
@@ -163,7 +163,7 @@ export class Departure implements DeparturePort, AsyncDisposable {
   /** Instances whose disks only this member has would be lost with it. */
   #demandNoDisks(peer: MemberId, what: string): void {
     const instances = instancesByName(this.#deps.registry.state);
-    const bound = instances.filter((one) => isPinned(one) && placeOf(one) === peer);
+    const bound = instances.filter((one) => isIrreplaceable(one) && placeOf(one) === peer);
     if (bound.length === 0) return;
     const names = bound.slice(0, REFUSAL_NAMES_MAX).map(({ name }) => name);
     const more = bound.length > names.length ? ` and ${bound.length - names.length} more` : "";

@@ -25,6 +25,8 @@ export interface Wanted
   readonly run: number;
   /** Its `nics` on this host. */
   readonly cards: readonly ConnectedCard[];
+  /** Its disks have a replica, or may get one: it is started, but waits until it is let go. */
+  readonly isMirrored?: true;
 }
 
 /** A program that another driver has put together. */
@@ -58,6 +60,8 @@ export interface Up extends Limits {
   readonly port?: number;
   /** It is being sent or awaited, or was: it may be standing still. */
   readonly migration?: MigrationPart;
+  /** It is no guest, but takes the writes to its replica of that epoch. */
+  readonly replicaEpoch?: number;
 }
 
 /** How an instance is on this host, whoever has started it. */

@@ -32,10 +32,12 @@ import {
   Machine,
   newMachine,
   processLimitsOf,
+  replicaArgumentsOf,
   type Connection,
   type Devices,
   type Hypervisor,
   type MachineCard,
+  type MachineDisk,
 } from "#shared/instances/machine.ts";
 import { MigrationPart } from "#shared/instances/migration.ts";
 import { parametersOf } from "#shared/model/hypervisor-parameters.ts";
@@ -53,6 +55,7 @@ import {
   type Reception,
   type Sending,
 } from "./migration.ts";
+import { Mirror, serveDisks, track } from "./mirror.ts";
 import { Monitor } from "./monitor.ts";
 import { seedDisk } from "./seed.ts";
 import { diskTrafficOf } from "./traffic.ts";
@@ -61,12 +64,17 @@ const MACHINE_FILE = fileURLToPath(new URL("./machine.sh", import.meta.url));
 /** Longest that QEMU may take until it answers, and how often it is called. Milliseconds. */
 const BEGIN_MS_MAX = 30_000;
 const BEGIN_EVERY_MS = 20;
+/** What it keeps in the folder where it works. */
+const FILES = ["monitor", "mirror", "changes", "serial", "vnc", "seed", "key", "replica-key"] as const;
 
 const Note = Type.Object({
   machine: Machine,
   /** Where its QEMU works. */
   home: Type.String(),
   migration: Type.Optional(MigrationPart),
+  /** See Up. */
+  replicaEpoch: Type.Optional(Type.Integer()),
+  isMirrored: Type.Optional(Type.Literal(true)),
 });
 type Note = Readonly<Static<typeof Note>>;
 
@@ -102,7 +110,7 @@ export class MachineDriver implements Driver {
   readonly #deps: Deps;
   readonly #options: Options;
   readonly #notes: Notes<typeof Note>;
-  readonly #files: Readonly<Record<"monitor" | "serial" | "vnc" | "seed" | "key", string>>;
+  readonly #files: Readonly<Record<(typeof FILES)[number], string>>;
   readonly #traffic = new Map<string, InstanceUsage>();
   /** The last conversation with each. */
   readonly #turns = new Map<string, Promise<unknown>>();
@@ -112,8 +120,7 @@ export class MachineDriver implements Driver {
     this.#deps = deps;
     this.#options = options;
     this.#notes = new Notes(options.folder, "machine.json", Note);
-    const [monitor, serial, vnc] = [`monitor-${tag}`, `serial-${tag}`, `vnc-${tag}`];
-    this.#files = { monitor, serial, vnc, seed: `seed-${tag}`, key: `key-${tag}` };
+    this.#files = Object.fromEntries(FILES.map((name) => [name, `${name}-${tag}`])) as never;
   }
 
   async known(): Promise<readonly string[]> {
@@ -216,6 +223,42 @@ export class MachineDriver implements Driver {
     });
   }
 
+  /** Takes the writes to its replica at that address of this host, and resolves with the port. The machine that awaits it here does that itself. */
+  async serveReplica(
+    launch: Launch,
+    { epoch, key, host }: { readonly epoch: number; readonly key: string; readonly host: string },
+  ): Promise<number> {
+    const { uuid } = launch;
+    const { ports } = this.#deps;
+    if ((await this.see(uuid)).state !== "up") await this.#runReplica(launch, epoch);
+    const holder = `${uuid} replica`;
+    try {
+      const port = await ports.take(holder);
+      await this.#talk(uuid, async (monitor, home) => {
+        const keyFolder = await keep(home, this.#files["replica-key"], key);
+        await serveDisks(monitor, (await this.#notes.demand(uuid)).machine.disks, { host, port, keyFolder });
+      });
+      return port;
+    } finally {
+      ports.giveBack(holder);
+    }
+  }
+
+  /** One at a time. */
+  async mirrorOf(uuid: string): Promise<Mirror> {
+    await using opened = new AsyncDisposableStack();
+    const home = opened.use(await Home.open((await this.#notes.demand(uuid)).home));
+    const monitor = await Monitor.open(await home.connect(this.#files.mirror));
+    opened.move();
+    return new Mirror({
+      monitor,
+      home,
+      disks: async () => (await this.#notes.demand(uuid)).machine.disks,
+      keep: (key) => keep(home, this.#files["replica-key"], key),
+      socket: this.#files.changes,
+    });
+  }
+
   untilArrived(uuid: string): Promise<void> {
     return this.#talk(uuid, untilLoaded);
   }
@@ -225,6 +268,8 @@ export class MachineDriver implements Driver {
     await this.#talk(uuid, async (monitor, home) => {
       const { migration, ...note } = await this.#notes.demand(uuid);
       if (migration === undefined) return;
+      // The host that it has left has the same so far.
+      if (migration.side === "destination" && note.isMirrored) await track(monitor, note.machine.disks);
       await (migration.side === "source" ? takeBack(monitor) : takeOver(monitor));
       await home.remove(this.#files.key);
       await this.#notes.put(uuid, note);
@@ -297,11 +342,24 @@ export class MachineDriver implements Driver {
     return { ...boot, user };
   }
 
+  async #runReplica(launch: Launch, replicaEpoch: number): Promise<void> {
+    const { uuid, name, home } = launch;
+    const empty = { memory: 1, vcpus: 1, disks: sizesOf(launch.disks), cards: [] };
+    const machine = newMachine(empty, parametersOf({ kvm_flag: "disabled" }), this.#hypervisor);
+    await this.#notes.put(uuid, { machine, home, replicaEpoch });
+    const around = { name, files: this.#files, fileOf: (disk: MachineDisk) => fileOf(launch, disk) };
+    const command = () => [QEMU, ...replicaArgumentsOf(machine.disks, around)] as const;
+    const program = { command, user: this.#systemOf(launch.system).user };
+    // No order to start has been carried out by it.
+    await this.#deps.runner.start({ ...launch, ...processLimitsOf(machine), run: 0, params: {}, program });
+    await this.#untilItAnswers(uuid);
+  }
+
   async #run(launch: Launch, note: Note): Promise<Up> {
-    const { uuid, name, system, params } = launch;
+    const { uuid, name, system, params, isMirrored } = launch;
     const { machine } = note;
     const { user, ...boot } = this.#systemOf(system);
-    await this.#notes.put(uuid, note);
+    await this.#notes.put(uuid, { ...note, ...(isMirrored && { isMirrored }) });
     await using home = await Home.open(launch.home);
     for (const file of Object.values(this.#files)) await home.remove(file);
     await home.write(
@@ -328,6 +386,7 @@ export class MachineDriver implements Driver {
         connectionOf: (card) => this.#connectionOf(card, card === forwarded ? [port, guestPort] : null),
         kernel: boot.kernel && { ...boot.kernel, append },
         isAwaited: note.migration !== undefined,
+        isMirrored: isMirrored === true,
         endsAtPanic: this.#hypervisor.endsAtPanic,
       }),
     ];
@@ -379,9 +438,7 @@ export class MachineDriver implements Driver {
   }
 
   async #wayOf({ disks }: Machine, { key, sharesDisks }: Journey, home: Home) {
-    await using folder = await home.folder(this.#files.key);
-    await folder.write("keys.psk", `${KEY_USER}:${key}\n`);
-    return { keyFolder: this.#files.key, disks: sharesDisks ? [] : disks };
+    return { keyFolder: await keep(home, this.#files.key, key), disks: sharesDisks ? [] : disks };
   }
 
   /** One after the other. */
@@ -401,8 +458,15 @@ export class MachineDriver implements Driver {
   }
 }
 
-function upOf(up: Up, { machine: { memory, vcpus }, migration }: Note): Up {
-  return { ...up, memory, vcpus, ...(migration && { migration }) };
+/** Writes a key where QEMU reads it, and resolves with the name of that folder. */
+async function keep(home: Home, name: string, key: string): Promise<string> {
+  await using folder = await home.folder(name);
+  await folder.write("keys.psk", `${KEY_USER}:${key}\n`);
+  return name;
+}
+
+function upOf(up: Up, { machine: { memory, vcpus }, migration, replicaEpoch }: Note): Up {
+  return { ...up, memory, vcpus, ...(migration && { migration }), ...(replicaEpoch && { replicaEpoch }) };
 }
 
 function devicesOf(launch: Launch): Devices {

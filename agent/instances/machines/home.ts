@@ -23,11 +23,18 @@ export class Home implements AsyncDisposable {
 
   /** Also where the whole path is too long for the address of a socket. */
   async connect(name: string): Promise<Socket> {
-    await using found = await open(this.#path(name), O_PATH | O_NOFOLLOW);
-    if (!(await found.stat()).isSocket()) throw new Error(`${name} is no socket`);
+    await using found = await this.socket(name);
     const socket = connect(`/proc/self/fd/${found.fd}`);
     await once(socket, "connect");
     return socket;
+  }
+
+  /** What leads to it, whatever gets its name later. */
+  async socket(name: string): Promise<FileHandle> {
+    const found = await open(this.#path(name), O_PATH | O_NOFOLLOW);
+    if ((await found.stat()).isSocket()) return found;
+    await found.close();
+    throw new Error(`${name} is no socket`);
   }
 
   async write(name: string, content: string | Uint8Array): Promise<void> {

@@ -14,6 +14,8 @@ const said = checkerOf(
     id: Type.Optional(Type.Integer()),
     return: Type.Optional(Type.Unknown()),
     error: Type.Optional(Type.Object({ desc: Type.String() })),
+    event: Type.Optional(Type.String()),
+    data: Type.Optional(Type.Record(Type.String(), Type.Unknown())),
   }),
 );
 /** Stands for what QEMU says first, unasked. */
@@ -31,6 +33,7 @@ export class Monitor implements Disposable {
   #ids = GREETING;
   #unread = "";
   #news = Promise.withResolvers<void>();
+  #listener: ((event: string, data: Arguments) => void) | null = null;
 
   private constructor(socket: Socket) {
     this.#socket = socket;
@@ -52,6 +55,10 @@ export class Monitor implements Disposable {
       monitor[Symbol.dispose]();
       throw error;
     }
+  }
+
+  onEvent(listener: (event: string, data: Arguments) => void): void {
+    this.#listener = listener;
   }
 
   async tell(command: string, given: Arguments = {}): Promise<void> {
@@ -123,7 +130,10 @@ export class Monitor implements Disposable {
     for (const line of lines) {
       const message = parsed(line);
       if (!said.Check(message)) return void this.#socket.destroy();
-      if ("event" in message) this.#news.resolve();
+      if (message.event !== undefined) {
+        this.#news.resolve();
+        this.#listener?.(message.event, message.data ?? {});
+      }
       const asked = this.#asked.get("QMP" in message ? GREETING : (message.id ?? -1));
       if (message.error === undefined) asked?.resolve(message.return);
       else asked?.reject(new Refused(message.error.desc));

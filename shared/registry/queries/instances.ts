@@ -34,15 +34,40 @@ export function placeOf({ host, next, former }: Instance): MemberId | null {
   return host ?? next ?? former;
 }
 
-/** Whether its disks are on one host only: no other can start it while that one does not answer, so nothing has to be known of its lease. */
-export function isPinned({ diskTemplate }: Pick<Instance, "diskTemplate">): boolean {
+/** The host that may run it, or has run it last: no other one has written its disks since. */
+export function holderOf({ host, former }: Instance): MemberId | null {
+  return host ?? former;
+}
+
+/** Whether they take room on its host. */
+export function hasOwnDisks({ diskTemplate }: Pick<Instance, "diskTemplate">): boolean {
   const { hasDisks, isShared } = DISK_TEMPLATES[diskTemplate];
   return hasDisks && !isShared;
+}
+
+/** Why the replica of a mirrored instance does not let a host take it, in words that follow the host's name; null when it does, or nothing would be lost. */
+export function whyWithoutDisks(instance: Instance, peer: MemberId): string | null {
+  const { diskTemplate, made, replica } = instance;
+  if (!DISK_TEMPLATES[diskTemplate].isMirrored || !made || peer === holderOf(instance)) return null;
+  if (replica?.host !== peer) return "has no replica of its disks";
+  return replica.state === "behind" ? "has a replica that is behind" : null;
+}
+
+/** Whether something of its disks would be lost with its host. */
+export function isIrreplaceable(instance: Instance): boolean {
+  return hasOwnDisks(instance) && (instance.replica?.state ?? "behind") === "behind";
+}
+
+/** Whether its disks are on one host only: no other can start it while that one does not answer, so nothing has to be known of its lease. */
+export function isPinned(instance: Pick<Instance, "diskTemplate">): boolean {
+  return hasOwnDisks(instance) && !DISK_TEMPLATES[instance.diskTemplate].isMirrored;
 }
 
 /** What the instances of one host take together. Sizes in MiB. */
 export interface HostLoad {
   readonly instances: readonly Instance[];
+  /** Those of other hosts of which it has a replica. */
+  readonly replicas: readonly Instance[];
   readonly memory: number;
   /** Of the host's own disks. */
   readonly disk: number;
@@ -50,7 +75,7 @@ export interface HostLoad {
   readonly spindles: number;
 }
 
-export const NO_LOAD: HostLoad = { instances: [], memory: 0, disk: 0, vcpus: 0, spindles: 0 };
+export const NO_LOAD: HostLoad = { instances: [], replicas: [], memory: 0, disk: 0, vcpus: 0, spindles: 0 };
 
 /** What each host has, by the instances that count for it, or are on their way there. Those that are offline take no more than their disks. */
 export function hostLoads(state: State): ReadonlyMap<MemberId, HostLoad> {
@@ -59,19 +84,21 @@ export function hostLoads(state: State): ReadonlyMap<MemberId, HostLoad> {
   for (const one of all)
     if (one.migration !== undefined)
       placed.set(one.migration.to, [...(placed.get(one.migration.to) ?? []), one]);
-  return new Map(
-    [...placed].flatMap(([peer, instances]) => (peer === null ? [] : [[peer, loadOf(instances)] as const])),
-  );
+  const mirrored = Map.groupBy(all, ({ replica }) => replica?.host ?? null);
+  const peers = [...new Set([...placed.keys(), ...mirrored.keys()])].filter((peer) => peer !== null);
+  return new Map(peers.map((peer) => [peer, loadOf(placed.get(peer) ?? [], mirrored.get(peer) ?? [])]));
 }
 
-export function loadOf(instances: readonly Instance[]): HostLoad {
+export function loadOf(instances: readonly Instance[], replicas: readonly Instance[]): HostLoad {
+  const stored = [...new Set([...instances.filter(hasOwnDisks), ...replicas])];
   const live = instances.filter(({ wanted }) => wanted !== "offline");
   const sum = (of: readonly Instance[], take: (one: Instance) => number): number =>
     of.reduce((total, one) => total + take(one), 0);
   return {
     instances,
+    replicas,
     memory: sum(live, ({ memory }) => memory.max),
-    disk: sum(instances.filter(isPinned), ({ disks }) => disks.reduce((total, { size }) => total + size, 0)),
+    disk: sum(stored, ({ disks }) => disks.reduce((total, { size }) => total + size, 0)),
     vcpus: sum(live, ({ vcpus }) => vcpus),
     spindles: sum(live, ({ spindles }) => spindles),
   };

@@ -1,6 +1,5 @@
 import { Type, type Static } from "typebox";
 
-import { DiskTemplate } from "#shared/model/instances.ts";
 import { INSTANCE_DISKS_MAX, INSTANCE_MIB_MAX } from "#shared/registry/limits.ts";
 import { At, Count, Id } from "#shared/registry/records/fields.ts";
 import { INSTANCE_FIELDS, KnownKind } from "#shared/registry/records/instance.ts";
@@ -19,7 +18,7 @@ export const NodeTemplate = Type.Object({
   disks: Type.Array(Type.Integer({ minimum: 1, maximum: INSTANCE_MIB_MAX }), {
     maxItems: INSTANCE_DISKS_MAX,
   }),
-  disk_template: DiskTemplate,
+  disk_template: Type.Enum(["diskless", "file", "sharedfile"]),
 });
 export type NodeTemplate = Readonly<Static<typeof NodeTemplate>>;
 

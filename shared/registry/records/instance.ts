@@ -63,8 +63,24 @@ export const INSTANCE_FIELDS = {
 
 /** As commands say it. */
 export const KnownKind = valuesSince({ vm: 3, container: 3 }, Type.Enum([...InstanceKind.enum]));
+export const KnownTemplate = valuesSince({ drbd: 3 }, Type.Enum([...DiskTemplate.enum]));
 
 const Host = OrNull(Id);
+
+/** What a second host has of the disks of an instance: see reducers/instance-replica.ts. */
+const Replica = Type.Object({
+  host: Id,
+  /**
+   * `mirrored`: it has every write that was answered. `equal`: and the instance does not run, and nothing was being written when it ended. `behind`: it
+   * may lack anything.
+   */
+  state: Type.Enum(["behind", "mirrored", "equal"]),
+  /** Index since which the two hosts are to work together anew: what either says of an earlier one counts no more. */
+  epoch: Count,
+  /** Index at which it was ordered; what its host had before is void. Left out once it has been whole. */
+  madeAt: Type.Optional(Count),
+});
+export type Replica = Readonly<Static<typeof Replica>>;
 
 /**
  * Something that the cluster keeps running on one of its hosts. Whether it does run is not here: its host tells that (HostInstances).
@@ -115,6 +131,7 @@ export const Instance = Type.Object({
   migration: Type.Optional(Type.Object({ to: Id, index: Count })),
   /** The migration that has brought it to `host`: what has arrived there by that one may run. */
   cameBy: Type.Optional(Count),
+  replica: Type.Optional(Replica),
   createdAt: At,
   changedAt: At,
 });

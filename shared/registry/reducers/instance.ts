@@ -2,7 +2,7 @@ import { Type } from "typebox";
 
 import type { MemberId } from "#shared/lib/ids.ts";
 import { byText, canonicalJson } from "#shared/lib/order.ts";
-import { DISK_TEMPLATES, DiskTemplate, INSTANCE_KINDS } from "#shared/model/instances.ts";
+import { DISK_TEMPLATES, INSTANCE_KINDS } from "#shared/model/instances.ts";
 import {
   INSTANCE_GRACE_S_MAX,
   INSTANCE_NAME_CHARS_MAX,
@@ -10,7 +10,13 @@ import {
   TAG_CHARS_MAX,
   TAGS_MAX,
 } from "#shared/registry/limits.ts";
-import { instanceNamed, isPinned, placeOf } from "#shared/registry/queries/instances.ts";
+import {
+  holderOf,
+  instanceNamed,
+  isPinned,
+  placeOf,
+  whyWithoutDisks,
+} from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { addressFault } from "#shared/registry/queries/networks.ts";
 import { Count, Peer, PLAIN_UUID, Uuid } from "#shared/registry/records/fields.ts";
@@ -18,7 +24,9 @@ import {
   INSTANCE_FIELDS,
   InstanceTexts,
   KnownKind,
+  KnownTemplate,
   type Instance,
+  type Replica,
 } from "#shared/registry/records/instance.ts";
 import { done, refuse, type Refused, type Touched } from "#shared/registry/reducers/outcome.ts";
 import { newSince, ruleSince, type Moment } from "#shared/registry/reducers/rule.ts";
@@ -43,13 +51,15 @@ const create = ruleSince(
     kind: KnownKind,
     hvparams: hvparams(),
     ...INSTANCE_FIELDS,
-    disk_template: DiskTemplate,
+    disk_template: KnownTemplate,
     auto_balance: Type.Boolean(),
     tags: Tags,
     wanted: Type.Enum(["up", "down", "offline"]),
     host: Type.Union([Peer, Type.Null()]),
     /** What all instances of that host may take of its memory together: several may have been placed there at the same time. MiB. */
     memory_room: Type.Optional(Count),
+    /** Who gets a replica of mirrored disks. */
+    secondary: newSince(3, Type.Optional(Peer)),
   },
   (state, command, moment) => {
     const { uuid, name, kind, host, wanted, auto_balance, memory_room } = command;
@@ -58,7 +68,10 @@ const create = ruleSince(
     if (twin !== undefined) return refuse("instance_exists", { instance: twin.name });
     if (state.instances.size >= INSTANCES_MAX)
       return refuse("limit_reached", { what: "instances", limit: INSTANCES_MAX });
-    const fault = faultIn(state, { uuid, ...wish }) ?? misplacedIn(state, { uuid, name, nics: command.nics });
+    const fault =
+      faultIn(state, { uuid, ...wish }) ??
+      misplacedIn(state, { uuid, name, nics: command.nics }) ??
+      mismirroredIn(state, command);
     if (fault !== null) return fault;
     const closed = host === null ? null : whyClosed(state, name, host);
     if (closed !== null) return closed;
@@ -86,6 +99,7 @@ const create = ruleSince(
       released: host === null,
       term: index,
       source: null,
+      ...(command.secondary !== undefined && { replica: newReplica(command.secondary, moment) }),
       createdAt: at,
       changedAt: at,
     });
@@ -183,7 +197,8 @@ const reinstall = ruleSince(
     const known = state.instances.get(uuid);
     if (known === undefined) return missing(uuid);
     if (known.wanted === "up") return marked(known, "reinstall");
-    const anew = { installed: moment.index, made: false, source: null };
+    const replica = known.replica && { replica: newReplica(known.replica.host, moment) };
+    const anew = { installed: moment.index, made: false, source: null, ...replica };
     const { system: runs = known.system, params: told = known.params } = changes;
     return done([put(state, { ...known, system: runs, params: told, ...anew }, moment)]);
   },
@@ -204,7 +219,7 @@ const drop = ruleSince(2, { uuid: Uuid, force: Type.Optional(Type.Boolean()) }, 
   const holder = known.host ?? (known.released ? null : known.former);
   if (force || holder === null || !state.members.has(holder)) return done([remove(state, uuid)]);
   if (known.deleting) return done([]);
-  const stays = known.host === null ? owned(holder, moment) : {};
+  const stays = known.host === null ? owned(known, holder, moment) : {};
   return done([put(state, { ...unmoved(known), ...stays, wanted: "down", deleting: true }, moment)]);
 });
 
@@ -226,10 +241,10 @@ const release = ruleSince(
     const known = state.instances.get(uuid);
     if (known === undefined) return missing(uuid);
     if (known.term !== (term ?? known.term) || known.deleting) return outdated(uuid);
-    const closed = next === null ? null : whyClosed(state, known.name, next);
+    const closed = next === null ? null : whyNotOn(state, known, next);
     if (closed !== null) return closed;
     if (known.host === null) {
-      const now = known.released && next !== null ? owned(next, moment) : { next };
+      const now = known.released && next !== null ? owned(known, next, moment) : { next };
       return done([put(state, { ...known, ...now }, moment)]);
     }
     if (known.host === next) return done([]);
@@ -249,24 +264,24 @@ const released = ruleSince(2, Said, (state, { uuid, term }, moment) => {
     return done([put(state, { ...unmoved(known), ...free }, moment)]);
   }
   // Where the next one cannot take it any more, it stays.
-  const taker = next !== null && whyClosed(state, known.name, next) === null ? next : former;
+  const taker = next !== null && whyNotOn(state, known, next) === null ? next : former;
   const holds = known.source ?? former;
   const source = isPinned(known) && known.made && holds !== taker ? holds : null;
-  return done([put(state, { ...unmoved(known), ...owned(taker, moment), former, source }, moment)]);
+  return done([put(state, { ...unmoved(known), ...owned(known, taker, moment), former, source }, moment)]);
 });
 
 /** Said by the leader, once nobody can run it any more. */
 const place = ruleSince(2, { ...Said, host: Peer }, (state, { uuid, term, host }, moment) => {
   const known = state.instances.get(uuid);
   if (known?.term !== term || known.host !== null || known.deleting) return outdated(uuid);
-  const closed = whyClosed(state, known.name, host);
+  const closed = whyNotOn(state, known, host);
   if (closed !== null) return closed;
   const holds = known.source ?? known.former;
   if (isPinned(known) && known.made && holds !== null && holds !== host) {
     const reason = `its disks are on ${nameOf(state, holds)}`;
     return refuse("change_refused", { what: `start ${known.name} on ${nameOf(state, host)}`, reason });
   }
-  return done([put(state, { ...known, ...owned(host, moment), former: known.former, source: null }, moment)]);
+  return done([put(state, { ...known, ...owned(known, host, moment), source: null }, moment)]);
 });
 
 /** Said by its host: all of its disks are here now, and whoever had them may remove them. */
@@ -307,8 +322,38 @@ export function unmoved({ migration: _ended, cameBy: _over, ...instance }: Insta
   return instance;
 }
 
-export function owned(host: MemberId, { index }: Moment) {
-  return { host, next: null, released: false, term: index };
+/** Where that host had the replica, the one before has it now. */
+export function owned(instance: Instance, host: MemberId, { index }: Moment) {
+  const { replica } = instance;
+  const swapped = replica?.host === host && { ...replica, host: holderOf(instance) ?? host, epoch: index };
+  return { host, next: null, released: false, term: index, ...(swapped && { replica: swapped }) };
+}
+
+export function newReplica(host: MemberId, { index }: Moment): Replica {
+  return { host, state: "behind", epoch: index, madeAt: index };
+}
+
+function mismirroredIn(
+  state: RegistryState,
+  wish: Pick<Instance, "name" | "kind" | "host"> & {
+    readonly disk_template: Instance["diskTemplate"];
+    readonly secondary?: MemberId;
+  },
+): Refused | null {
+  const { name, kind, host, secondary } = wish;
+  const wrong = (rule: string) => refuse("bad_request", { field: "disk_template", rule });
+  if (!DISK_TEMPLATES[wish.disk_template].isMirrored)
+    return secondary === undefined ? null : wrong("only drbd has a secondary host");
+  if (!INSTANCE_KINDS[kind].isMachine) return wrong("drbd is for virtual machines");
+  if (host === null || secondary === undefined || secondary === host) return wrong("drbd needs two hosts");
+  return whyClosed(state, name, secondary);
+}
+
+/** Why a host cannot take this instance; null when it can. */
+export function whyNotOn(state: RegistryState, instance: Instance, peer: MemberId): Refused | null {
+  const lack = whyWithoutDisks(instance, peer);
+  if (lack === null) return whyClosed(state, instance.name, peer);
+  return refuse("no_host_fits", { instance: instance.name, reasons: [`${nameOf(state, peer)} ${lack}`] });
 }
 
 /** What cannot be meant. */

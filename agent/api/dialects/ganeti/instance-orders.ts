@@ -1,10 +1,11 @@
 import type { FastifyPluginAsync, FastifyRequest } from "fastify";
 
 import type { Jobs, Queries } from "#agent/api/ports.ts";
+import { canMigrate, type MigrationMode } from "#shared/instances/moves.ts";
 import { ordered, wishesOf } from "#shared/instances/orders.ts";
+import type { Replacement } from "#shared/instances/replacing.ts";
 import type { InstanceWork } from "#shared/instances/steps.ts";
 import {
-  canMigrate,
   changeInstance,
   growDisk,
   reinstallInstance,
@@ -12,10 +13,9 @@ import {
   restartInstance,
   startInstance,
   stopInstance,
-  type MigrationMode,
 } from "#shared/instances/work.ts";
 import { sizeIn } from "#shared/lib/sizes.ts";
-import { INSTANCE_KINDS } from "#shared/model/instances.ts";
+import { DISK_TEMPLATES, INSTANCE_KINDS } from "#shared/model/instances.ts";
 import { placeOf } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -157,9 +157,18 @@ export const instanceOrderRoutes: FastifyPluginAsync<Deps> = async (app, { queri
     path: "replace-disks",
     opcode: "OP_INSTANCE_REPLACE_DISKS",
     fixed: replacementIn,
-    order: (instance) => {
+    order: (instance, params) => {
       const sentence = "The instance has a strange layout, expected one secondary but found 0";
-      return { steps: [wrongState(`replace the disks of ${instance.name}`, sentence)] };
+      if (!DISK_TEMPLATES[instance.diskTemplate].isMirrored)
+        return { steps: [wrongState(`replace the disks of ${instance.name}`, sentence)] };
+      const mode = String(params["mode"]).replace("replace_", "") as Replacement;
+      if (mode !== "new_secondary" && (params["remote_node"] ?? params["iallocator"]) !== undefined) {
+        const only = "The iallocator and new node options can only be used when changing the secondary node";
+        return { steps: [wrongInput(only)] };
+      }
+      const where = placeIn(queries, params);
+      if ("fails" in where) return { steps: [where.fails] };
+      return ordered({ what: "replace_disks", instance: instance.uuid, where, mode });
     },
   });
 

@@ -12,7 +12,7 @@ import { toSeconds } from "./text.ts";
 
 type Known = Pick<Queries, "registry" | "membership">;
 
-/** With how its program has ended if nobody had asked it to, what is wrong, and where it answers: the original has no such fields. */
+/** With how its program has ended if nobody had asked it to, what is wrong, where it answers, and how its replica is: the original has no such fields. */
 export function oneInstance(queries: Known, instance: Instance) {
   const view = instanceView(queries, instance);
   const isLost = view.status === "ERROR_nodedown" && instance.wanted === "up" && instance.host !== null;
@@ -29,6 +29,7 @@ export function oneInstance(queries: Known, instance: Instance) {
     ...(told && { last_end: told }),
     ...(why !== "" && { trouble: why }),
     ...(port !== undefined && { port }),
+    ...(instance.replica && { replica: instance.replica.state === "behind" ? "behind" : "up to date" }),
   };
 }
 
@@ -44,8 +45,7 @@ export function toInstance(queries: Known, view: InstanceView) {
     admin_state: wanted,
     os: system,
     pnode: host?.name ?? null,
-    // Nobody stands by with a copy.
-    snodes: [],
+    snodes: secondariesOf(queries, instance).map((one) => one.name),
     disk_template: diskTemplate,
     "nic.ips": cards.map(({ ip }) => ip),
     "nic.macs": cards.map(({ mac }) => mac),
@@ -93,9 +93,9 @@ export function toInstanceInfo(queries: Known, instance: Instance, isStatic: boo
     pnode: full.pnode,
     pnode_group_uuid: group?.uuid ?? null,
     pnode_group_name: group?.name ?? null,
-    snodes: [],
-    snodes_group_uuids: [],
-    snodes_group_names: [],
+    snodes: full.snodes,
+    snodes_group_uuids: secondariesOf(queries, instance).map((one) => one.group?.uuid ?? null),
+    snodes_group_names: secondariesOf(queries, instance).map((one) => one.group?.name ?? null),
     os: full.os,
     nics: instance.nics
       .map((nic) => connected(queries.registry, view.host, nic))
@@ -138,6 +138,12 @@ export function toInstanceInfo(queries: Known, instance: Instance, isStatic: boo
     ctime: full.ctime,
     uuid: full.uuid,
   };
+}
+
+/** The node that has its replica, if one has. */
+export function secondariesOf({ registry }: Known, { replica }: Instance) {
+  const member = registry.members.get(replica?.host ?? "");
+  return member === undefined ? [] : [{ name: member.name, group: groupOf(registry, member) }];
 }
 
 /** What was asked for of it, and not left to the network. */

@@ -1,10 +1,11 @@
 import type { Queries } from "#agent/api/ports.ts";
 import { POOL, type WantedNic, withAddresses } from "#shared/instances/cards.ts";
+import type { MigrationMode } from "#shared/instances/moves.ts";
 import type { Where } from "#shared/instances/orders.ts";
-import type { MigrationMode, NewInstance } from "#shared/instances/work.ts";
+import type { NewInstance } from "#shared/instances/work.ts";
 import type { StepWish } from "#shared/jobs/wish.ts";
 import { sizeIn } from "#shared/lib/sizes.ts";
-import { DiskTemplate, InstanceKind } from "#shared/model/instances.ts";
+import { DISK_TEMPLATES, DiskTemplate, INSTANCE_KINDS, InstanceKind } from "#shared/model/instances.ts";
 import { policyOf } from "#shared/registry/queries/instance-policy.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
@@ -34,7 +35,13 @@ export function wishOf(
   const disks = disksIn(params["disks"] as readonly Parameters[]);
   const nics = nicsIn(queries, params["nics"] as readonly Parameters[]);
   if ("fails" in nics) return nics;
-  const where = placeIn(queries, params);
+  const template = templateIn(params) ?? (disks.length > 0 ? "file" : "diskless");
+  const { isMirrored } = DISK_TEMPLATES[template];
+  if (isMirrored && !INSTANCE_KINDS[kind].isMachine)
+    return { fails: wrongInput(`Disk template '${template}' is for virtual machines (kvm)`) };
+  if (isMirrored && params["snode"] !== undefined && params["snode"] === params["pnode"])
+    return { fails: wrongInput("The secondary node cannot be the primary node") };
+  const where = placeIn(queries, isMirrored ? params : { ...params, snode: undefined });
   if ("fails" in where) return where;
   const beparams = beparamsIn(params["beparams"] as Parameters | undefined);
   const standard = policyOf(queries.registry).std;
@@ -54,7 +61,7 @@ export function wishOf(
       params: textsIn("osparams", params["osparams"] as Parameters | undefined),
       metadata: {},
       ...(Object.keys(hvparams).length > 0 && { hvparams }),
-      disk_template: templateIn(params) ?? (disks.length > 0 ? "file" : "diskless"),
+      disk_template: template,
       auto_balance: beparams.auto_balance ?? true,
       tags: (params["tags"] ?? []) as string[],
       wanted: params["start"] === false ? "down" : "up",
@@ -104,11 +111,17 @@ export function placeIn(queries: Known, params: Parameters): Wanted<Where> {
   const ignorePolicy = params["ignore_ipolicy"] === true;
   const groupName = params["group_name"] as string | undefined;
   const named = (params["pnode"] ?? params["target_node"] ?? params["remote_node"]) as string | undefined;
-  const policy = ignorePolicy ? { ignorePolicy } : {};
+  const second = params["snode"] as string | undefined;
+  const secondary = second === undefined ? null : findNode(queries, second);
+  if (secondary === undefined) return { fails: unknownNode(second ?? "") };
+  const policy = {
+    ...(ignorePolicy && { ignorePolicy }),
+    ...(secondary && { secondary: secondary.peer }),
+    ...(params["ignore_consistency"] === true && { evenIfBehind: true }),
+  };
   if (named !== undefined) {
     const node = findNode(queries, named);
-    if (node === undefined)
-      return { fails: { do: "fail", error: { kind: "member_not_found", facts: { peer: named } } } };
+    if (node === undefined) return { fails: unknownNode(named) };
     return { ...policy, host: node.peer };
   }
   if (groupName === undefined) return policy;
@@ -118,6 +131,10 @@ export function placeIn(queries: Known, params: Parameters): Wanted<Where> {
       fails: { do: "fail", error: { kind: "group_not_found", facts: { group: groupName } } },
     };
   return { ...policy, group: group.uuid };
+}
+
+function unknownNode(peer: string): StepWish {
+  return { do: "fail", error: { kind: "member_not_found", facts: { peer } } };
 }
 
 /** Said in either of Ganeti's two ways. */

@@ -2,8 +2,9 @@ import type { FastifyPluginAsync, FastifyRequest } from "fastify";
 
 import type { Jobs, Queries } from "#agent/api/ports.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { ordered, wishesOf } from "#shared/instances/orders.ts";
-import { canMigrate, evacuateHost } from "#shared/instances/work.ts";
+import { canMigrate, evacuateHost } from "#shared/instances/moves.ts";
+import { ordered, wishesOf, type Where } from "#shared/instances/orders.ts";
+import { instancesByName } from "#shared/registry/queries/instances.ts";
 
 import { flagIn, textIn } from "./arguments.ts";
 import { badRequest } from "./errors.ts";
@@ -69,7 +70,6 @@ export const nodeMoveRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
         steps: [{ do: "fail", error: { kind: "member_not_found", facts: { peer: asked } } }],
       });
     if ("fails" in where) return submit(jobs, request, { name, params, steps: [where.fails] });
-    // Nobody stands by with a copy.
     const moves =
       params["mode"] === "secondary-only" ? [] : evacuateHost(queries, node.peer, wishesOf(queries, where));
     // A migration says so in the job of each that cannot be moved.
@@ -109,7 +109,29 @@ export const nodeMoveRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
       };
       submitted.push([true, await submit(jobs, request, order)]);
     }
+    if (name === "OP_NODE_EVACUATE" && params["mode"] !== "primary-only") {
+      const leaving = moves.flatMap(({ instance, work }) => (work.host === null ? [] : instance.uuid));
+      submitted.push(...(await moveReplicas(request, node.peer, { where, leaving })));
+    }
     return submit(jobs, request, { name, params, result: { jobs: submitted }, log });
+  }
+
+  /** Those that a node has, and those that the instances which are leaving it will leave behind. */
+  async function moveReplicas(
+    request: FastifyRequest,
+    peer: string,
+    { where, leaving }: { readonly where: Where; readonly leaving: readonly string[] },
+  ): Promise<Submitted[]> {
+    const submitted: Submitted[] = [];
+    for (const { uuid, name, replica } of instancesByName(queries.registry)) {
+      if (replica === undefined || (replica.host !== peer && !leaving.includes(uuid))) continue;
+      if (flagIn(request, "dry-run")) continue;
+      const work = ordered({ what: "replace_disks", instance: uuid, where, mode: "new_secondary" });
+      const params = { instance_name: name, mode: "replace_new_secondary" };
+      const order = { params, ...work, result: null, part: `replica ${uuid}` };
+      submitted.push([true, await submit(jobs, request, { name: "OP_INSTANCE_REPLACE_DISKS", ...order })]);
+    }
+    return submitted;
   }
 };
 

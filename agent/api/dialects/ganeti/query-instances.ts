@@ -5,7 +5,7 @@ import { INSTANCE_DISKS_MAX } from "#shared/registry/limits.ts";
 
 import { consoleOf } from "./console.ts";
 import { HYPERVISORS } from "./hypervisors.ts";
-import { toInstance } from "./instance-view.ts";
+import { secondariesOf, toInstance } from "./instance-view.ts";
 import { fields, type Field, type Kind, type Row } from "./query-field.ts";
 
 /** As many as Ganeti tells of one by one. */
@@ -68,7 +68,7 @@ const OWN = fields(
   ["pnode.group.uuid", "PrimaryNodeGroupUUID", "text", "UUID of that group"],
   ["sda_size", "Disk/0", "unit", "Size of its first disk, in MiB"],
   ["sdb_size", "Disk/1", "unit", "Size of its second disk, in MiB"],
-  ["snodes", "Secondary_Nodes", "other", "Nodes that stand by for it; none here"],
+  ["snodes", "Secondary_Nodes", "other", "The node that has its replica"],
   ["snodes.group", "SecondaryNodesGroups", "other", "Their groups"],
   ["snodes.group.uuid", "SecondaryNodesGroupsUUID", "other", "UUIDs of these groups"],
   ["status", "Status", "text", "How it is"],
@@ -149,8 +149,8 @@ export function instanceRows(queries: Queries, wanted: ReadonlySet<string>): rea
       osparams: full["custom_osparams"],
       "pnode.group": group?.name ?? null,
       "pnode.group.uuid": group?.uuid ?? null,
-      "snodes.group": [],
-      "snodes.group.uuid": [],
+      "snodes.group": secondariesOf(queries, instance).map((one) => one.group?.name ?? null),
+      "snodes.group.uuid": secondariesOf(queries, instance).map((one) => one.group?.uuid ?? null),
       sda_size: instance.disks[0]?.size ?? null,
       sdb_size: instance.disks[1]?.size ?? null,
       bridge: first("nic.bridges"),

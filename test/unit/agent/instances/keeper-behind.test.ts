@@ -6,6 +6,7 @@ import { FakeClock } from "#test/support/fake-clock.ts";
 import { forAllKinds, wantInstance, withHosts } from "#test/support/instances.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import type { RegistryLog } from "#test/support/registry-log.ts";
+import { WITHOUT_DISKS } from "#test/support/without-disks.ts";
 
 // An agent that has been away, or is slow, knows less than the cluster. What it asks a majority for comes while it asks.
 
@@ -60,8 +61,7 @@ beforeEach(() => {
       self: "peer-1",
       drivers: forAllKinds(new CountedDriver(runs)),
       leases: { take: async () => Infinity, drop: () => undefined, has: () => true },
-      storage: { make: async () => ({ home: "/", disks: [] }), remove: async () => undefined },
-      transfers: { fetch: async () => undefined },
+      ...WITHOUT_DISKS,
       onChange: () => undefined,
       onGone,
     },

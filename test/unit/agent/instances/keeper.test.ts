@@ -9,6 +9,7 @@ import { forAllKinds, wantInstance } from "#test/support/instances.ts";
 import { LocalRegistry } from "#test/support/local-registry.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
+import { WITHOUT_DISKS } from "#test/support/without-disks.ts";
 
 const SELF = "12D3KooWLocal";
 const GRACE_S = 3600;
@@ -44,8 +45,7 @@ test("one that is stopped right after a restart is asked to end as well, and not
       self: SELF,
       drivers: forAllKinds(new FakeDriver()),
       leases: { take: async () => Infinity, drop: () => undefined, has: () => true },
-      storage: { make: async () => ({ home: "/", disks: [] }), remove: async () => undefined },
-      transfers: { fetch: async () => undefined },
+      ...WITHOUT_DISKS,
       onChange: () => undefined,
       onGone: () => undefined,
     },

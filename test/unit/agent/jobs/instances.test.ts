@@ -4,19 +4,15 @@ import { FakeDriver, type FakeRuns } from "#agent/instances/drivers/fake.ts";
 import type { Launch, Up } from "#agent/instances/drivers/driver.ts";
 import { InstanceKeeper } from "#agent/instances/keeper.ts";
 import { HostTasks } from "#agent/jobs/host-tasks.ts";
+import { moveInstance } from "#shared/instances/moves.ts";
 import type { Scene } from "#shared/instances/scene.ts";
 import { SETTLE, type InstanceWork } from "#shared/instances/steps.ts";
-import {
-  createInstance,
-  deleteInstance,
-  moveInstance,
-  restartInstance,
-  stopInstance,
-} from "#shared/instances/work.ts";
+import { createInstance, deleteInstance, restartInstance, stopInstance } from "#shared/instances/work.ts";
 import { jobCommand } from "#shared/jobs/wish.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { hasEnded, type Job } from "#shared/registry/records/job.ts";
 import { forAllKinds, offers, wantInstance } from "#test/support/instances.ts";
+import { WITHOUT_DISKS } from "#test/support/without-disks.ts";
 import { leaderOf, Replicas, type Host } from "#test/unit/agent/registry/replicas.ts";
 
 // Real replicas, keepers and tasks; what runs is noted down, and outlives the agent of its host. Time is virtual.
@@ -103,8 +99,7 @@ class Farm {
         self,
         drivers: forAllKinds(new CountedDriver(runs, self, this.starts)),
         leases: { take: async () => Infinity, drop: () => undefined, has: () => true },
-        storage: { make: async () => ({ home: "/", disks: [] }), remove: async () => undefined },
-        transfers: { fetch: async () => undefined },
+        ...WITHOUT_DISKS,
         onChange: () => undefined,
         onGone: () => undefined,
       },

@@ -3,15 +3,14 @@ import { expect, test } from "vitest";
 import { allocate, type Guest } from "#shared/instances/allocation.ts";
 import type { Scene } from "#shared/instances/scene.ts";
 import { instanceView, instanceViews, isRunning } from "#shared/instances/views.ts";
+import { evacuateHost, moveInstance } from "#shared/instances/moves.ts";
 import { SETTLE, type InstanceWork } from "#shared/instances/steps.ts";
 import {
   changeInstance,
   createInstance,
   createInstances,
   deleteInstance,
-  evacuateHost,
   growDisk,
-  moveInstance,
   reinstallInstance,
   remakeDisks,
   renameInstance,

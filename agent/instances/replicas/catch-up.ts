@@ -1,0 +1,93 @@
+import type { Static } from "typebox";
+
+import type { Place } from "#agent/instances/drivers/driver.ts";
+import type { Mirror } from "#agent/instances/machines/mirror.ts";
+import { formed } from "#agent/instances/names.ts";
+import type { Wire } from "#agent/ports/transport.ts";
+import { batchesOf, countOf, united, type Run } from "#shared/instances/blocks.ts";
+import { DiskFile } from "./disk-file.ts";
+import { COMPARE, COMPARED_MAX, Differing, FINISH, WRITE, WRITTEN_MAX, type Opened } from "./protocol.ts";
+
+// A guest that runs writes to both copies already, so a block that was the same on both once stays so. One that is copied meanwhile may arrive after a newer
+// write of the guest: it is compared again. What keeps differing is copied while the guest stands still.
+
+/** So many blocks are copied while it stands still; after so many passes, all that are left. */
+const LAST_BLOCKS = 16;
+const PASSES_MAX = 10;
+
+/** In blocks. */
+export interface Progress {
+  all: number;
+  compared: number;
+  sent: number;
+}
+
+interface CatchUp {
+  readonly disks: Place["disks"];
+  readonly opened: Static<typeof Opened>;
+  /** Of the guest that runs; null: none does. */
+  readonly mirror: Pick<Mirror, "changesOf" | "drain" | "standingStill"> | null;
+  /** Asks the other host, in this session. */
+  readonly ask: (method: string, body: Readonly<Record<string, Wire>>) => Promise<Wire>;
+  readonly progress: Progress;
+}
+
+interface Doubt {
+  readonly uuid: string;
+  readonly file: DiskFile;
+  readonly runs: readonly Run[];
+}
+
+/** Resolves once the replica has the same as these disks, and both would after a power cut. */
+export async function catchUp(catching: CatchUp): Promise<void> {
+  const { disks, opened, mirror, ask } = catching;
+  await using files = new AsyncDisposableStack();
+  const all: Doubt[] = [];
+  for (const disk of disks) {
+    const { uuid } = disk;
+    const file = files.use(await DiskFile.open(disk, "read"));
+    const changed = opened.wasWhole ? await mirror?.changesOf(uuid) : null;
+    const runs = changed ?? united([...(await file.written()), ...(opened.written[uuid] ?? [])]);
+    all.push({ uuid, file, runs: runs.map(([from, to]) => [from, Math.min(to, file.blocks)]) });
+  }
+  let copied = await pass(all, catching);
+  for (let passes = 1; mirror !== null && sizeOf(copied) > 0; passes += 1) {
+    const doubts = copied;
+    if (passes === PASSES_MAX || (passes > 1 && sizeOf(doubts) <= LAST_BLOCKS)) {
+      await mirror.standingStill(() => pass(doubts, catching));
+      break;
+    }
+    // A write that has reached one copy only would not be seen.
+    await mirror.drain();
+    copied = await pass(doubts, catching);
+  }
+  if (mirror === null) for (const { file } of all) await file.sync();
+  await ask(FINISH, {});
+}
+
+/** Copies those that differ, and resolves with them. */
+async function pass(doubts: readonly Doubt[], { ask, progress }: CatchUp): Promise<Doubt[]> {
+  progress.all += sizeOf(doubts);
+  const copied: Doubt[] = [];
+  for (const { uuid: disk, file, runs } of doubts) {
+    const sent: Run[] = [];
+    for (const blocks of batchesOf(runs, COMPARED_MAX)) {
+      const answer = await ask(COMPARE, { disk, blocks, hashes: await file.hashes(blocks) });
+      const differing = united(formed(Differing, answer).map((block) => [block, block + 1]));
+      for (const some of batchesOf(differing, WRITTEN_MAX)) {
+        const data: string[] = [];
+        for (const block of some) data.push((await file.read(block)).toString("base64"));
+        await ask(WRITE, { disk, blocks: some, data });
+        progress.sent += some.length;
+      }
+      sent.push(...differing);
+      progress.compared += blocks.length;
+    }
+    copied.push({ uuid: disk, file, runs: united(sent) });
+  }
+  return copied;
+}
+
+function sizeOf(doubts: readonly Doubt[]): number {
+  return doubts.reduce((sum, { runs }) => sum + countOf(runs), 0);
+}

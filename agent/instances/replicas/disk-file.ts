@@ -1,0 +1,64 @@
+import { hash } from "node:crypto";
+import { constants, open, type FileHandle } from "node:fs/promises";
+
+import { writtenIn } from "#agent/instances/machines/extents.ts";
+import { BLOCK_BYTES, type Run } from "#shared/instances/blocks.ts";
+
+const { O_NOFOLLOW, O_NONBLOCK, O_RDONLY, O_RDWR } = constants;
+
+/** A disk, block by block. QEMU may be using it meanwhile, and may have put anything in its place. */
+export class DiskFile implements AsyncDisposable {
+  readonly #file: FileHandle;
+  readonly blocks: number;
+
+  private constructor(file: FileHandle, blocks: number) {
+    this.#file = file;
+    this.blocks = blocks;
+  }
+
+  /** @param disk its size in MiB */
+  static async open(
+    disk: { readonly path: string; readonly size: number },
+    to: "read" | "write",
+  ): Promise<DiskFile> {
+    const file = await open(disk.path, (to === "read" ? O_RDONLY : O_RDWR) | O_NOFOLLOW | O_NONBLOCK);
+    if ((await file.stat()).isFile()) return new DiskFile(file, (disk.size * 2 ** 20) / BLOCK_BYTES);
+    await file.close();
+    throw new Error(`${disk.path} is no file`);
+  }
+
+  async written(): Promise<Run[]> {
+    return this.blocks === 0 ? [] : writtenIn(this.#file.fd);
+  }
+
+  async read(block: number, into = Buffer.allocUnsafe(BLOCK_BYTES)): Promise<Buffer> {
+    const { bytesRead } = await this.#file.read(into, 0, BLOCK_BYTES, this.#startOf(block));
+    if (bytesRead < BLOCK_BYTES) throw new Error("a disk is shorter than it has to be");
+    return into;
+  }
+
+  async hashes(blocks: readonly number[]): Promise<string[]> {
+    const [found, buffer] = [[] as string[], Buffer.allocUnsafe(BLOCK_BYTES)];
+    for (const block of blocks) found.push(hash("sha256", await this.read(block, buffer), "base64"));
+    return found;
+  }
+
+  async write(block: number, data: Buffer): Promise<void> {
+    if (data.length !== BLOCK_BYTES) throw new Error("a block has the wrong size");
+    const { bytesWritten } = await this.#file.write(data, 0, BLOCK_BYTES, this.#startOf(block));
+    if (bytesWritten < BLOCK_BYTES) throw new Error("its disk is full");
+  }
+
+  sync(): Promise<void> {
+    return this.#file.datasync();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#file.close();
+  }
+
+  #startOf(block: number): number {
+    if (block >= this.blocks) throw new Error("a block is beyond the end of its disk");
+    return block * BLOCK_BYTES;
+  }
+}

@@ -1,0 +1,54 @@
+import { readFile } from "node:fs/promises";
+import { join } from "node:path";
+
+import { Type, type Static } from "typebox";
+import { Value } from "typebox/value";
+
+import { writeWhole } from "#agent/files/whole-file.ts";
+import { laterWriter, withWriter, Writers } from "#shared/instances/writers.ts";
+import { nameOf } from "#shared/registry/queries/members.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+const FILE = "history.json";
+
+/** What lies beside the disks of a guest that several hosts may run. */
+const History = Type.Object({
+  /** It comes along with an export, and says nothing of another instance. */
+  uuid: Type.String(),
+  writers: Writers,
+  /** Of a replica that has never been whole: see `madeAt` there; 0: it was lost. */
+  unfinished: Type.Optional(Type.Integer()),
+});
+export type History = Readonly<Static<typeof History>>;
+
+/** Null: there is none. */
+export async function readHistory(folder: string, uuid: string): Promise<History | null> {
+  const text = await readFile(join(folder, FILE), "utf8").catch(() => null);
+  if (text === null) return null;
+  try {
+    const found = Value.Parse(History, JSON.parse(text));
+    return found.uuid === uuid ? found : null;
+  } catch {
+    throw new Error(`${join(folder, FILE)} is damaged; remove it if these disks are the newest`);
+  }
+}
+
+export function writeHistory(folder: string, history: History): Promise<void> {
+  return writeWhole(join(folder, FILE), `${JSON.stringify(history)}\n`, 0o600);
+}
+
+/** Notes down that its host writes them from now on. Rejects when they know of a later one than this host does. */
+export async function claim(
+  folder: string,
+  { uuid, term, host }: Instance,
+  state: Readonly<RegistryState>,
+): Promise<Writers> {
+  const { writers: before = [] } = (await readHistory(folder, uuid)) ?? {};
+  const later = laterWriter(before, state.index);
+  if (later !== undefined)
+    throw new Error(`its disks were taken over by ${later.host}, of which this cluster does not know`);
+  const writers = withWriter(before, { term, host: nameOf(state, host ?? "") });
+  if (writers !== before) await writeHistory(folder, { uuid, writers });
+  return writers;
+}

@@ -1,0 +1,211 @@
+import { createHash } from "node:crypto";
+import { mkdtemp, readdir, readFile, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { basename, join } from "node:path";
+
+import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
+
+import { formCluster, TestFleet, type AgentProcess } from "#test/support/agents.ts";
+import { makeGuest, WITHOUT_GUESTS } from "#test/support/guest.ts";
+import { ClusterGuest } from "#test/support/machine-cluster.ts";
+
+// A real guest with the disk template drbd, in a cluster of three agents.
+
+/** Writes one number after the other to its disk, and prints each that was answered. */
+const COUNT =
+  'n=0; while n=$((n+1)); echo $n | dd of=/dev/vda seek=4096 conv=sync,notrunc,fsync 2>/dev/null; do echo "answered $n."; done';
+
+let fleet: TestFleet;
+let folder: string;
+const agents: AgentProcess[] = [];
+const guest = new ClusterGuest("twice", agents);
+
+/** The hosts by what they are to it; the third is asked from now on. */
+async function cast() {
+  const { pnode, snodes } = await guest.now();
+  const named = (name?: string) => agents.find((one) => one.name === name) as AgentProcess;
+  const [primary, secondary] = [named(pnode), named(snodes[0])];
+  guest.asked = agents.find((one) => one !== primary && one !== secondary) as AgentProcess;
+  return { primary, secondary, third: guest.asked };
+}
+
+const untilReplica = (state: string) =>
+  guest.asked.until(`its replica is ${state}`, async () => (await guest.now()).replica === state);
+
+/** A folder may go while it is read. */
+async function filesOn({ dir }: AgentProcess): Promise<string[]> {
+  return (await vi.waitFor(() => readdir(dir, { recursive: true }))).map((name) => join(dir, name));
+}
+
+/** The sum of each disk that a host has. */
+async function disksOn(host: AgentProcess): Promise<string[]> {
+  const paths = (await filesOn(host)).filter((path) => basename(path).startsWith("disk-")).toSorted();
+  const sumOf = async (path: string) =>
+    createHash("md5")
+      .update(await readFile(path))
+      .digest("hex");
+  return Promise.all(paths.map(sumOf));
+}
+
+/** While its guest writes nothing. */
+async function expectTwins(): Promise<void> {
+  await untilReplica("up to date");
+  const { primary, secondary } = await cast();
+  const disks = await disksOn(primary);
+  expect(disks).not.toEqual([]);
+  expect(await disksOn(secondary)).toEqual(disks);
+}
+
+/** How much its host has compared and sent when that has made its replica catch up. MiB. */
+async function caughtUpBy(work: () => Promise<void>, host: AgentProcess) {
+  const lines = () => host.output.split("\n").filter((line) => line.includes("a replica has caught up"));
+  const before = lines().length;
+  await work();
+  await host.until("it tells of that", async () => lines().length > before);
+  const told = (name: string) =>
+    Number(new RegExp(`${name}_mib"?[=:]([\\d.]+)`).exec(lines().at(-1) ?? "")?.[1]);
+  return { compared: told("compared"), sent: told("sent") };
+}
+
+describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "a virtual machine with a replica", () => {
+  beforeAll(async () => {
+    folder = await mkdtemp(join(tmpdir(), "muster-guests-"));
+    fleet = await TestFleet.create();
+    const settings = { MUSTER_SYSTEMS: JSON.stringify([{ name: "small", ...(await makeGuest(folder)) }]) };
+    for (let n = 1; n <= 3; n += 1) agents.push(await fleet.add(settings));
+    await Promise.all(agents.map((agent) => agent.start()));
+    await formCluster(agents);
+    guest.asked = agents[0] as AgentProcess;
+    await guest.allow(["drbd"]);
+    await guest.create({ disk_template: "drbd", pnode: agents[1]?.name, snode: agents[2]?.name });
+    await (await guest.shell()).run("yes | dd of=/dev/vda bs=1M seek=8 count=16 iflag=fullblock conv=fsync");
+  });
+
+  afterAll(async () => {
+    await fleet[Symbol.asyncDispose]();
+    await rm(folder, { recursive: true });
+  });
+
+  test("has each write on the two hosts that were named", async () => {
+    const { primary, secondary, third } = await cast();
+    expect([primary, secondary].map((one) => agents.indexOf(one))).toEqual([1, 2]);
+    expect((await third.get(`/2/nodes/${secondary.name}`)).json).toMatchObject({ sinst_list: ["twice"] });
+    await expectTwins();
+  });
+
+  test("goes on when its replica fails or hangs, which then catches up by what has changed", async () => {
+    const { primary, secondary } = await cast();
+    for (const signal of ["SIGKILL", "SIGSTOP"] as const) {
+      const { compared } = await caughtUpBy(
+        () =>
+          guest.throughout(async () => {
+            const [server = NaN] = await guest.replicaServers(secondary);
+            process.kill(server, signal);
+            await guest.asked.until("another one takes its writes", async () =>
+              (await guest.replicaServers(secondary)).some((pid) => pid !== server),
+            );
+            await untilReplica("up to date");
+          }),
+        primary,
+      );
+      expect(compared, "of 17 MiB").toBeLessThan(8);
+      await expectTwins();
+    }
+  });
+
+  test("keeps its replica through restarts of both agents, and with disks that it gets while it runs", async () => {
+    const { primary, secondary } = await cast();
+    const servers = await guest.replicaServers(secondary);
+    await guest.throughout(async () => {
+      for (const agent of [primary, secondary]) {
+        await agent.stop("SIGKILL");
+        await agent.start();
+      }
+      await guest.does("replace-disks", { mode: "replace_auto" }, "POST");
+      expect(await guest.replicaServers(secondary)).toEqual(servers);
+      await guest.does("modify", { disks: [["add", { size: 16 }]] });
+      await guest.does("disk/0/grow", { amount: 8 }, "POST");
+    });
+    await expectTwins();
+  });
+
+  test("migrates to its replica and to no other host, and has either copy replaced, while it writes", async () => {
+    const { primary, secondary, third } = await cast();
+    expect((await guest.ended(await guest.order("migrate", { target_node: third.name }))).text).toContain(
+      `${third.name} has no replica of its disks`,
+    );
+    await guest.throughout(async () => {
+      await guest.does("migrate");
+      expect(await guest.now()).toMatchObject({ pnode: secondary.name, snodes: [primary.name] });
+      for (const mode of ["replace_on_primary", "replace_on_secondary", "replace_new_secondary"])
+        await guest.does("replace-disks", { mode }, "POST");
+    });
+    expect(await guest.now()).toMatchObject({ pnode: secondary.name, snodes: [third.name] });
+    await guest.untilAlone(secondary);
+    await expectTwins();
+    await primary.until(
+      "it has nothing of it",
+      async () => (await disksOn(primary).catch(() => [""])).length === 0,
+    );
+  });
+
+  test("compares nothing anew after it was shut down on one host and started on the other", async () => {
+    const { secondary } = await cast();
+    const { compared } = await caughtUpBy(() => guest.does("failover"), secondary);
+    expect(compared).toBeLessThan(1);
+    await guest.shell();
+    await expectTwins();
+  });
+
+  test("loses no answered write with its host, and never runs twice", async () => {
+    const { uuid } = await guest.now();
+    const { primary, secondary, third } = await cast();
+    const [log = ""] = (await filesOn(primary)).filter((path) => path.endsWith(`${uuid}/output.log`));
+    const answered = async () =>
+      Number([...(await readFile(log, "latin1")).matchAll(/answered (\d+)\./g)].at(-1)?.[1]);
+    await (await guest.shell()).type(COUNT);
+    await third.until("it counts", async () => (await answered()) > 10);
+    // It writes on, until the fence ends it.
+    await primary.stop("SIGKILL");
+    let most = 0;
+    await third.until("it runs on the other host", async () => {
+      most = Math.max(most, (await guest.qemus()).length);
+      const { pnode, status } = await guest.now();
+      return status === "running" && pnode === secondary.name;
+    });
+    expect(most).toBe(1);
+    const found = await (await guest.shell()).run("dd if=/dev/vda skip=4096 count=1 2>/dev/null | head -1");
+    expect(Number(found)).toBeGreaterThanOrEqual(await answered());
+    expect(await guest.now()).toMatchObject({ snodes: [primary.name], replica: "behind" });
+    const { sent } = await caughtUpBy(() => primary.start().then(() => undefined), secondary);
+    expect(sent, "of 17 MiB").toBeLessThan(2);
+    await guest.untilAlone(secondary);
+    await expectTwins();
+  });
+
+  test("waits for its host while its replica is behind, unless an operator gives up what that lacks", async () => {
+    const { primary, secondary, third } = await cast();
+    await secondary.stop("SIGKILL");
+    for (const pid of await guest.replicaServers(secondary)) process.kill(pid, "SIGKILL");
+    await untilReplica("behind");
+    await primary.stop("SIGKILL");
+    for (const pid of await guest.qemus(primary)) process.kill(pid, "SIGKILL");
+    await secondary.start();
+    await third.until("it says why it waits", async () =>
+      String((await guest.now()).trouble).includes(`its replica on ${secondary.name} is behind`),
+    );
+    expect((await guest.ended(await guest.order("failover"))).text).toContain("has a replica that is behind");
+    await guest.does("failover", { ignore_consistency: true });
+    await primary.start();
+    await guest.untilAlone(secondary);
+    await expectTwins();
+  });
+
+  test("leaves nothing on either host when it is deleted", async () => {
+    await guest.delete();
+    for (const agent of agents) {
+      expect(await disksOn(agent)).toEqual([]);
+      expect(await guest.replicaServers(agent)).toEqual([]);
+    }
+  });
+});
