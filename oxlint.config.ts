@@ -57,6 +57,7 @@ export const WALLS: Walls = {
   "agent/files": NODE,
   "agent/programs": [OWN, ...NODE],
   "agent/programs/containers.ts": ["#agent/ports/privileged.ts", "#agent/privileged/containers.ts", ...NODE],
+  "agent/programs/definitions.ts": ["#agent/privileged/definitions.ts", ...NODE],
   "agent/store": [...PART, ...TYPEBOX, "level", "classic-level"],
   "agent/mesh": [
     ...PART,
@@ -84,9 +85,16 @@ export const WALLS: Walls = {
   ...inOrder("agent/services", ["checks", "commands"], [...PART, ...TYPEBOX, SUPERVISION]),
   ...inOrder(
     "agent/instances",
-    ["machines", "containers", "guests", "drivers"],
+    ["definitions", "machines", "containers", "guests", "drivers"],
     // An agent that is root makes these itself, in the same way.
-    [...PART, ...TYPEBOX, SUPERVISION, "#agent/privileged/taps.ts", "#agent/privileged/containers.ts"],
+    [
+      ...PART,
+      ...TYPEBOX,
+      SUPERVISION,
+      "#agent/privileged/taps.ts",
+      "#agent/privileged/containers.ts",
+      "#agent/privileged/definitions.ts",
+    ],
   ),
   "agent/masters": PART,
   "agent/balancers": [...PART, ...TYPEBOX, SUPERVISION],
@@ -145,6 +153,7 @@ export const WALLS: Walls = {
     "#shared/lib/**",
     "#agent/programs/qemu.ts",
     "#agent/programs/containers.ts",
+    "#agent/programs/definitions.ts",
     ...NODE,
     "commander",
     "cli-table3",

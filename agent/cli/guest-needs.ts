@@ -1,6 +1,7 @@
 import { access, constants } from "node:fs/promises";
 
 import { findRuntimes } from "#agent/programs/containers.ts";
+import { demandRunnable } from "#agent/programs/definitions.ts";
 import { findQemu, whyEmulated } from "#agent/programs/qemu.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import { isUnder } from "#shared/lib/paths.ts";
@@ -13,6 +14,7 @@ export interface SystemFiles {
   readonly kind?: string;
   readonly command?: unknown;
   readonly image?: string;
+  readonly definition?: string;
   readonly kernel?: string;
   readonly initrd?: string;
 }
@@ -27,7 +29,7 @@ export async function lackedByGuests(
   isService: boolean,
 ): Promise<readonly string[]> {
   const guests = systems.filter(
-    ({ kind, image, kernel }) => kind === "vm" || (image ?? kernel) !== undefined,
+    ({ kind, image, definition, kernel }) => kind === "vm" || (image ?? definition ?? kernel) !== undefined,
   );
   const lacked: string[] = [];
   const note = (error: unknown): void => void lacked.push((error as Error).message);
@@ -37,6 +39,9 @@ export async function lackedByGuests(
     const slow = await whyEmulated(isService);
     if (slow !== null) say(`virtual machines are emulated, and many times slower: ${slow}`);
   }
+  for (const { name = "", definition } of guests)
+    if (definition !== undefined)
+      await demandRunnable(definition.replace(/\/$/, ""), isService, name).catch(note);
   for (const system of guests)
     for (const key of ["image", "kernel", "initrd"] as const) {
       const path = system[key];

@@ -6,6 +6,10 @@ import { INSTANCE_KINDS, InstanceKind } from "#shared/model/instances.ts";
 
 const FILE = { schema: Type.String({ pattern: "^/", maxLength: 4096 }), rule: "is no absolute path" };
 
+/** How long the scripts of a definition may take when nobody says, and at most. Milliseconds. */
+const DEFINITION_MS = 3_600_000;
+const DEFINITION_MS_MAX = 6 * 3_600_000;
+
 /** Those of a guest. */
 const BOOT_FIELDS: Fields = {
   image: {
@@ -15,6 +19,14 @@ const BOOT_FIELDS: Fields = {
   checksum: {
     schema: Type.String({ pattern: "^(?:[Ss][Hh][Aa]-?(?:256|512)[:=])?(?:[0-9A-Fa-f]{64}){1,2}$" }),
     rule: "is not what sha256sum or sha512sum prints",
+  },
+  definition: {
+    schema: Type.String({ pattern: "^(?:/(?!\\.\\.?(?:/|$))[\\w.+-]+)+/?$", maxLength: 4096 }),
+    rule: "is not the absolute path of a folder, like /usr/share/ganeti/os/debootstrap",
+  },
+  timeout_ms: {
+    schema: Type.Integer({ minimum: 1000, maximum: DEFINITION_MS_MAX }),
+    rule: `is not a number from 1000 to ${DEFINITION_MS_MAX}`,
   },
   kernel: FILE,
   initrd: FILE,
@@ -53,7 +65,7 @@ const KINDS: Readonly<
   vm: { needs: ["name"], lacks: ["command"], called: "a virtual machine" },
   container: {
     needs: ["name", "image", "command"],
-    lacks: ["user", "kernel", "initrd", "kernel_args"],
+    lacks: ["user", "definition", "timeout_ms", "kernel", "initrd", "kernel_args"],
     called: "a container",
   },
   fake: {
@@ -63,9 +75,10 @@ const KINDS: Readonly<
   },
 };
 
-type Written = Partial<SystemSetting> &
-  Pick<SystemSetting, "name"> &
-  Partial<Record<"image" | "checksum" | "kernel" | "initrd" | "kernel_args", string>>;
+type Written = Partial<Pick<SystemSetting, "command" | "user">> &
+  Pick<SystemSetting, "name"> & { readonly timeout_ms?: number } & Partial<
+    Record<"definition" | "image" | "checksum" | "kernel" | "initrd" | "kernel_args", string>
+  >;
 
 /** Reads one entry of the setting `systems`, the `number`th; else the rules that it breaks. */
 export function parseSystem(item: unknown, number: number): SystemSetting | readonly string[] {
@@ -78,13 +91,21 @@ export function parseSystem(item: unknown, number: number): SystemSetting | read
   if (broken.length > 0) return broken.map((rule) => `entry ${number}${name}: ${rule}`);
   const { command = null, user = null, ...written } = given as unknown as Written;
   const { isGuest } = INSTANCE_KINDS[kind];
-  return { name: written.name, kind, command, user, ...(isGuest && { boot: bootOf(written) }) };
+  const { definition: folder, timeout_ms: timeoutMs = DEFINITION_MS } = written;
+  return {
+    name: written.name,
+    kind,
+    command,
+    user,
+    ...(isGuest && { boot: bootOf(written) }),
+    ...(folder !== undefined && { definition: { folder: folder.replace(/\/$/, ""), timeoutMs } }),
+  };
 }
 
 function impliedKind(given: object): InstanceKind {
   const has = (key: string): boolean => Object.hasOwn(given, key);
   if (has("image") && has("command")) return "container";
-  return has("image") || has("kernel") ? "vm" : "process";
+  return has("image") || has("kernel") || has("definition") ? "vm" : "process";
 }
 
 function* misplacedIn(given: Readonly<Record<string, unknown>>, kind: InstanceKind): Generator<string> {
@@ -95,6 +116,10 @@ function* misplacedIn(given: Readonly<Record<string, unknown>>, kind: InstanceKi
   if (/^http/i.test(String(given["image"])) && !has("checksum"))
     yield "`checksum` is missing: an image from a server needs one";
   if (has("checksum") && !has("image")) yield "`checksum` is of no `image`";
+  if (has("definition") && has("image") && !lacks.includes("definition"))
+    yield "`definition` and `image` both fill its disks: take one";
+  if (has("timeout_ms") && !has("definition") && !lacks.includes("definition"))
+    yield "`timeout_ms` is of no `definition`";
   for (const key of ["initrd", "kernel_args"].filter(has))
     if (!has("kernel") && !lacks.includes(key)) yield `\`${key}\` needs \`kernel\``;
 }

@@ -15,6 +15,7 @@ import type { Hypervisor } from "#shared/instances/machine.ts";
 import { INSTANCE_KINDS, type HostInstances } from "#shared/model/instances.ts";
 import { ContainerDriver } from "./containers/driver.ts";
 import { workingRuntime } from "./containers/probe.ts";
+import { withVariants, type Variant } from "./definitions/offer.ts";
 import { ApartDriver } from "./drivers/apart.ts";
 import { ControlGroups } from "./drivers/control-groups.ts";
 import type { Driver, Drivers } from "./drivers/driver.ts";
@@ -50,15 +51,19 @@ interface Options {
 /** How this host runs instances, and which. */
 export interface DriversOfHost extends Pick<HostInstances, "systems" | "limits">, Disposable {
   readonly drivers: Drivers & { readonly vm: MachineDriver };
+  /** See Definitions. */
+  readonly definitions: { readonly variants: ReadonlyMap<string, Variant>; readonly isService: boolean };
 }
 
 /** Finds out what this host can do of what its settings offer. No instance is started or touched. */
 export async function openDrivers(deps: Deps, options: Options): Promise<DriversOfHost> {
   const { clock, log, timings, onEnd } = deps;
-  const { self, dataDir, systems } = options;
+  const { self, dataDir } = options;
   const folder = join(dataDir, "instances");
-  const isUsed = systems.length > 0;
+  const isUsed = options.systems.length > 0;
   const privileged = isUsed ? await findPrivileged() : null;
+  const isService = privileged !== null;
+  const { systems, variants } = await withVariants(options.systems, { isService, log });
   // Units have limits of their own, and groups below the service would keep systemd from starting the agent again.
   const groups = isUsed && privileged === null ? await ControlGroups.open() : null;
   const end = async (uuid: string): Promise<void> => {
@@ -100,11 +105,17 @@ export async function openDrivers(deps: Deps, options: Options): Promise<Drivers
       process: timed(runner),
       fake: timed(new FakeDriver()),
     },
+    definitions: { variants, isService },
     systems: systems.flatMap(({ name, kind }) => {
       if (kind === "container" && runtime instanceof Error) return [];
       if (!INSTANCE_KINDS[kind].isMachine) return { name, kind };
-      if (typeof hypervisor === "string") return [];
-      return { name, kind, ...(hypervisor.whyEmulated !== null && { emulated: true as const }) };
+      if (typeof hypervisor === "string" || variants.get(name)?.isRunnable === false) return [];
+      return {
+        name,
+        kind,
+        ...(hypervisor.whyEmulated !== null && { emulated: true as const }),
+        ...(variants.has(name) && { verifies: true as const }),
+      };
     }),
     limits: groups === null && privileged === null ? "rlimit" : "cgroup",
     [Symbol.dispose]: () => images[Symbol.dispose](),

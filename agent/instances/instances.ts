@@ -19,6 +19,7 @@ import { uptimeMs } from "#agent/supervision/uptime.ts";
 import { userOf } from "#agent/supervision/users.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { MIGRATE } from "#shared/instances/moves.ts";
+import { VERIFY } from "#shared/instances/os-definitions.ts";
 import { PREPARE, RECEIVE, SEND } from "#shared/instances/remote.ts";
 import { CATCH_UP, SETTLE } from "#shared/instances/steps.ts";
 import { EXPORT, IMPORT, REMAKE } from "#shared/instances/work.ts";
@@ -33,6 +34,7 @@ import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
 import { KnownKind } from "#shared/registry/records/instance.ts";
 import { laterValues } from "#shared/registry/reducers/later-values.ts";
 import { MeshConsoles } from "./consoles.ts";
+import { Definitions } from "./definitions/definitions.ts";
 import { DiskWatch, disksOf } from "./disk-watch.ts";
 import { openDrivers, type DriversOfHost } from "./drivers-of-host.ts";
 import { Exports } from "./exports.ts";
@@ -104,6 +106,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
   readonly #deps: Deps;
   readonly #migrations: Migrations;
   readonly #drivers: DriversOfHost["drivers"];
+  readonly #definitions: Definitions;
   readonly #leases: InstanceLeases;
   readonly #storage: Storage;
   readonly #transfers: Transfers;
@@ -160,6 +163,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
     this.#receiver = this.#stack.use(new RemoteReceiver(reception, options));
     const supervisor = this.#stack.use(new Supervisor({ clock, log }));
     this.#drivers = this.#stack.use(found).drivers;
+    this.#definitions = new Definitions({ registry, clock, self }, found.definitions);
     const { vm: driver } = found.drivers;
     const keeperOf = (uuid: string): InstanceKeeper => this.#keep(uuid);
     this.#migrations = new Migrations({ ...deps, uptimeMs, driver, storage: this.#storage, keeperOf });
@@ -256,7 +260,9 @@ export class Instances implements LocalInstances, AsyncDisposable {
       {
         name: SETTLE,
         carryOut: async ({ params, signal, tell }) => {
-          const keeper = this.#keep(formed(Subject, params).uuid);
+          const { uuid } = formed(Subject, params);
+          const keeper = this.#keep(uuid);
+          using _followed = this.#definitions.follow(uuid, { signal, tell });
           const former = keeper.startTimes;
           const state = await keeper.settled(signal);
           const slow = keeper.startTimes === former ? null : keeper.startTimes?.sentence;
@@ -270,6 +276,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
         name: CATCH_UP,
         carryOut: (task) => untilCaughtUp(this.#deps, this.#keep(formed(Subject, task.params).uuid), task),
       },
+      { name: VERIFY, carryOut: (task) => this.#definitions.verify(task) },
       { name: MIGRATE, carryOut: (task) => this.#migrations.send(task) },
       { name: REMAKE, carryOut: (task) => this.#remake(task) },
       {
@@ -353,6 +360,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
         self: this.#deps.transport.self,
         transfers: this.#transfers,
         drivers: this.#drivers,
+        definitions: this.#definitions,
         leases: this.#leases,
         storage: this.#storage,
         primary: new Primary({ ...this.#deps, driver: this.#drivers.vm, storage: this.#storage }, uuid, () =>

@@ -16,6 +16,7 @@ import type { Command } from "#shared/registry/commands.ts";
 import { fateOf, isMigrationAsked } from "#shared/instances/migration.ts";
 import { hasOwnDisks, isPinned } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
+import type { Definitions } from "./definitions/definitions.ts";
 import type { Driver, Drivers, Ended, Place, Up } from "./drivers/driver.ts";
 import type { InstanceLeases } from "./leases.ts";
 import {
@@ -52,6 +53,8 @@ interface Deps {
   /** Sees to its replica, if it has one. */
   readonly primary: Pick<Primary, keyof Primary>;
   readonly transfers: Pick<Transfers, "fetch">;
+  /** Left out: this host has none. */
+  readonly definitions?: Pick<Definitions, "install">;
   /** Its report is another one. */
   readonly onChange: () => void;
   /** Nothing of it is here any more. */
@@ -399,7 +402,9 @@ export class InstanceKeeper implements AsyncDisposable {
       // Why the last attempt has failed stays known.
       if (this.#report?.state !== "failed") this.#tell({ state: "making", settled: false, waitMs: 0 });
       this.#installing = new AbortController();
-      await driver.install(instance, place, AbortSignal.any([signal, this.#installing.signal]));
+      const either = AbortSignal.any([signal, this.#installing.signal]);
+      await driver.install(instance, place, either);
+      await this.#deps.definitions?.install(instance, place, either);
     });
   }
 

@@ -16,6 +16,13 @@ export interface Boot {
   readonly kernel: { readonly path: string; readonly initrd: string | null; readonly args: string } | null;
 }
 
+/** One of Ganeti's OS definitions. */
+export interface DefinitionSetting {
+  readonly folder: string;
+  /** Longest that its scripts may take for one instance. */
+  readonly timeoutMs: number;
+}
+
 /** Something that this host's configuration lets instances run. */
 export interface SystemSetting {
   /** Unique on its host; hosts that can run the same call it the same. */
@@ -27,6 +34,8 @@ export interface SystemSetting {
   readonly user: string | null;
   /** Of virtual machines and containers alone. */
   readonly boot?: Boot;
+  /** What fills the disks of a virtual machine in place of an image. */
+  readonly definition?: DefinitionSetting;
 }
 
 export type ConsoleKind = "serial" | "vnc";

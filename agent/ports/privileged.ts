@@ -128,7 +128,27 @@ export interface TapOrder {
   readonly unit?: string;
 }
 
-/** All that the part of muster with the rights of root does for the agent. */
+/**
+ * Has one of Ganeti's OS definitions put a system on disks. What its scripts print comes back, and then the answer; they are ended when the agent's side of the
+ * connection is.
+ */
+export interface InstallOrder {
+  readonly do: "install";
+  /** Of the definition. */
+  readonly folder: string;
+  /** Empty: it has none. */
+  readonly variant: string;
+  /** By the names that the definition lists. */
+  readonly parameters: Readonly<Record<string, string>>;
+  /** Variables that tell of the instance; only a few are taken: see agent/privileged/definitions.ts. */
+  readonly facts: Readonly<Record<string, string>>;
+  /** Files that the agent's user may write; MiB. Null: the parameters are verified, and no more. */
+  readonly disks: readonly { readonly path: string; readonly size: number }[] | null;
+  /** Longest that it may take. */
+  readonly seconds: number;
+}
+
+/** All else that the part of muster with the rights of root does for the agent. */
 export type PrivilegedOrder =
   | StartOrder
   | SignalOrder

@@ -1,14 +1,16 @@
-import { execFile } from "node:child_process";
+import { execFile, spawn } from "node:child_process";
 import { lstatSync, rmSync, writeFileSync } from "node:fs";
 import { readFile } from "node:fs/promises";
 import { constants } from "node:os";
 import { promisify } from "node:util";
 
-import type { PrivilegedAnswer, PrivilegedOrder, StartOrder } from "#agent/ports/privileged.ts";
+import type { InstallOrder, PrivilegedAnswer, PrivilegedOrder, StartOrder } from "#agent/ports/privileged.ts";
 import { CONSENT } from "./containers.ts";
+import { demandAllowed, installationOf } from "./definitions.ts";
 import { give, take } from "./folders.ts";
 import {
   fenceArguments,
+  installArguments,
   limitsOf,
   quotaArguments,
   readOrder,
@@ -110,6 +112,29 @@ async function carryOut(order: PrivilegedOrder): Promise<PrivilegedAnswer> {
   }
 }
 
+/** Hands the connection to a unit that runs the scripts, and answers by itself: that takes longer than this process may. */
+async function install(order: InstallOrder): Promise<void> {
+  demandAllowed(order.folder);
+  const installation = installationOf(order, lstatSync(SOCKET));
+  const file = variablesFile(installation.name);
+  try {
+    writeFileSync(file, variablesText(installation.variables), { mode: 0o600 });
+    const starter = spawn("systemd-run", installArguments(installation, order.seconds), {
+      stdio: ["inherit", "inherit", "pipe"],
+    });
+    let said = "";
+    for await (const chunk of starter.stderr.setEncoding("utf8")) {
+      said += String(chunk);
+      if (!/^begun$/m.test(said)) continue;
+      starter.kill("SIGKILL"); // It would wait for the end.
+      return;
+    }
+    throw new Error(said.trim() || "its scripts were not started");
+  } finally {
+    rmSync(file, { force: true });
+  }
+}
+
 /** Before the program writes its first byte. It may write to its folders, and to places for temporary files. */
 async function limitRoom({ folders }: StartOrder, user: number, room: number): Promise<void> {
   const disks = new Set<string>();
@@ -171,7 +196,12 @@ async function readLine(): Promise<string> {
 
 let answer: PrivilegedAnswer;
 try {
-  answer = await carryOut(readOrder(await readLine()));
+  const order = readOrder(await readLine());
+  if (order.do === "install") {
+    await install(order);
+    process.exit();
+  }
+  answer = await carryOut(order);
 } catch (error) {
   // What a program has printed says it best.
   const { stderr = "", message } = error as { readonly stderr?: string; readonly message: string };

@@ -5,6 +5,7 @@ import { fileURLToPath } from "node:url";
 
 import type {
   BridgePort,
+  InstallOrder,
   LvmOrder,
   PrivilegedOrder,
   StartOrder,
@@ -12,9 +13,10 @@ import type {
   UnitLimits,
 } from "#agent/ports/privileged.ts";
 import { launcherOf, RUNTIMES } from "./containers.ts";
+import type { Installation } from "./definitions.ts";
 import { BRIDGE, TAP } from "./taps.ts";
 
-const KINDS = ["start", "signal", "take", "tell", "weigh", "limit", "fence", "lvm", "tap"];
+const KINDS = ["start", "signal", "take", "tell", "weigh", "limit", "fence", "lvm", "tap", "install"];
 const SIGNALS = ["SIGTERM", "SIGKILL"];
 const UNIT = /^[a-z]+-[A-Za-z0-9][A-Za-z0-9._-]{0,99}$/;
 const VARIABLE = /^[A-Za-z_][A-Za-z0-9_]*$/;
@@ -34,7 +36,7 @@ const LVM = [
 type Said = Readonly<Record<string, unknown>>;
 
 /** What the agent has asked for. Throws with what is wrong with it. */
-export function readOrder(text: string): PrivilegedOrder {
+export function readOrder(text: string): PrivilegedOrder | InstallOrder {
   const order = JSON.parse(text) as Said;
   const { do: kind, unit, folders = [], signal = "SIGTERM", limits = { memory: 1, vcpus: 1 } } = order;
   demand(KINDS.includes(kind as string), "no such order");
@@ -48,6 +50,7 @@ export function readOrder(text: string): PrivilegedOrder {
     return order as unknown as LvmOrder;
   }
   if (kind === "tap") return readTap(order);
+  if (kind === "install") return readInstall(order);
   demand(typeof unit === "string" && UNIT.test(unit), "no name of a unit");
   demand(SIGNALS.includes(signal as string), "no such signal");
   demand(Array.isArray(folders) && folders.every(isShared), "no list of folders");
@@ -75,6 +78,17 @@ export function readOrder(text: string): PrivilegedOrder {
       checkContainer(order["container"] as Said, folders as StartOrder["folders"]);
   }
   return order as unknown as PrivilegedOrder;
+}
+
+/** What it says is judged with the definition at hand: see `installationOf`. */
+function readInstall(order: Said): InstallOrder {
+  const { folder, disks } = order;
+  // In arguments systemd would put a variable in the place of `$NAME`.
+  const isPlain = (path: unknown): path is string => typeof path === "string" && /^\/[^$]*$/.test(path);
+  const isDisk = (disk: Said | null): boolean => isPlain(disk?.["path"]);
+  demand(isPlain(folder) && PATH.test(folder), "no folder");
+  demand(disks === null || (Array.isArray(disks) && disks.every(isDisk)), "no disks");
+  return order as unknown as InstallOrder;
 }
 
 function readTap({ name, to, unit }: Said): TapOrder {
@@ -292,6 +306,30 @@ export function toolArguments(
     "--wait",
     "--pipe",
     `--description=looks after ${needs} for muster`,
+    ...properties.map((property) => `--property=${property}`),
+    "--",
+    ...command,
+  ];
+}
+
+/** What an installation is given beyond its own time, to tidy up. Seconds. */
+const TIDY_S = 60;
+
+/** The same for the scripts of an OS definition, which have all the rights of root. */
+export function installArguments({ name, command, tidy }: Installation, seconds: number): readonly string[] {
+  const properties = [
+    "PrivateTmp=yes",
+    // It is gone once the unit has started, and has to be no obstacle to tidying up.
+    `EnvironmentFile=-${variablesFile(name)}`,
+    `RuntimeMaxSec=${seconds + TIDY_S}`,
+    `ExecStopPost=${tidy.join(" ")}`,
+  ];
+  return [
+    "--quiet",
+    "--collect",
+    "--pipe",
+    `--unit=${serviceOf(name)}`,
+    "--description=runs an OS definition for muster",
     ...properties.map((property) => `--property=${property}`),
     "--",
     ...command,

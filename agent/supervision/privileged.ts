@@ -1,7 +1,7 @@
 import { access, constants } from "node:fs/promises";
-import { connect } from "node:net";
+import { connect, type Socket } from "node:net";
 
-import type { PrivilegedAnswer, PrivilegedOrder } from "#agent/ports/privileged.ts";
+import type { InstallOrder, PrivilegedAnswer, PrivilegedOrder } from "#agent/ports/privileged.ts";
 
 /** Where the part with the rights of root listens, when it is installed: see agent/privileged/main.ts. */
 const SOCKET = "/run/muster-privileged.sock";
@@ -17,6 +17,13 @@ export async function findPrivileged(socket = SOCKET): Promise<Privileged | null
     () => false,
   );
   return isThere ? (order) => ask(socket, order) : null;
+}
+
+/** For the order that takes its time. */
+export function sendPrivileged(order: InstallOrder): Socket {
+  const connection = connect(SOCKET);
+  connection.write(`${JSON.stringify(order)}\n`);
+  return connection;
 }
 
 async function ask(socket: string, order: PrivilegedOrder): Promise<PrivilegedAnswer> {

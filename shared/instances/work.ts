@@ -7,6 +7,7 @@ import type { Member } from "#shared/registry/records/member.ts";
 import { allocate, type Allocation, type Guest, type NoRoom, type Wishes } from "./allocation.ts";
 import { withAddresses, withMacs, type WantedNic } from "./cards.ts";
 import { movedTo } from "./moves.ts";
+import { verifying } from "./os-definitions.ts";
 import { heardFrom, type Scene } from "./scene.ts";
 import {
   answers,
@@ -139,7 +140,7 @@ export function reinstallInstance(
 ): InstanceWork {
   const { uuid } = instance;
   const work = orderTo(scene, instance, { type: "instance.reinstall", uuid, ...changes }, MAKE_MS_MAX);
-  return { ...work, steps: [...work.steps, madeBy(uuid)] };
+  return { ...work, steps: [...verifying(scene, instance, changes), ...work.steps, madeBy(uuid)] };
 }
 
 /** It has to be down. */

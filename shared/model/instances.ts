@@ -62,6 +62,8 @@ const OfferedSystem = Type.Object({
   kind: InstanceKind,
   /** Its host has no KVM: guests are many times slower there. */
   emulated: Type.Optional(Type.Literal(true)),
+  /** It is one of Ganeti's OS definitions, which its host can ask whether it takes some parameters. */
+  verifies: Type.Optional(Type.Literal(true)),
 });
 
 /**

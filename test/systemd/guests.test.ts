@@ -37,6 +37,11 @@ function inGuest(command: string, name = "vm"): string {
 const curl = (path: string, body: object, method = "PUT"): string =>
   `curl -sf --unix-socket /run/muster/muster.sock -X ${method} -H 'Content-Type: application/json' -d '${JSON.stringify(body)}' http://localhost${path}`;
 const CONSENT = "/etc/muster/allow-containers";
+const DEFINITIONS = "/etc/muster/allow-definitions";
+const CREATE = `#!/bin/sh
+seq 100000
+echo "$(id -u) $INSTANCE_NAME $OSP_WORD" | tee $DISK_0_PATH
+[ "$OSP_WORD" != wait ] || exec sleep 999`;
 const QEMU = "ps -o uid= -C qemu-system-x86";
 
 describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package", () => {
@@ -47,6 +52,7 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
     const systems = [
       { name: "small", kernel: "/srv/kernel", initrd: "/srv/initrd", kernel_args },
       { name: "box", image: "/srv/root.tar.gz", command: CONTAINER_COMMAND },
+      { name: "own", definition: "/srv/os" },
     ];
     const archive = makeRootArchive(folder);
     hosts = await SystemdHosts.boot(HOSTS.length);
@@ -57,6 +63,8 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
           host,
           `mkdir -p /etc/muster; echo '${JSON.stringify({ systems })}' >/etc/muster/muster.json
            touch ${CONSENT}
+           mkdir /srv/os; echo /srv/os >${DEFINITIONS}; echo 20 >/srv/os/ganeti_api_version; echo word >/srv/os/parameters.list
+           ln -s /bin/true /srv/os/verify; echo '${CREATE}' >/srv/os/create; chmod +x /srv/os/create
            # As udev has them on a host that is no container.
            chmod 666 /dev/net/tun; mknod /dev/loop-control c 10 237; for n in $(seq 0 63); do mknod /dev/loop$n b 7 $n; done
            ${host === "h2" ? "dpkg --remove runc" : ""}
@@ -141,6 +149,24 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
       `muster jobs wait $(${curl("/2/instances/other/shutdown", { timeout: 0 })}); muster instances delete other`,
     );
     expect(await hosts.run("h1", "ls /var/lib/muster/shared")).toBe("");
+  });
+
+  test("gets its system from an OS definition, which root runs for as long as it is wanted and allowed", async () => {
+    const create = "muster instances create --system own --disk 1G --on h1 --stopped";
+    const made = `${create} made --param 'word="$HOME"'; head -n 1 $(find /var/lib/muster -user muster -name 'disk-*')`;
+    expect(await hosts.run("h1", made)).toContain('0 made "$HOME"\n');
+    await hosts.run(
+      "h1",
+      `${create} slow --param word=wait >/dev/null 2>&1 &
+       timeout 60 sh -c 'until pgrep -fx "sleep 999"; do sleep 0.1; done'
+       muster jobs cancel $(${curl("/2/jobs", {}, "GET")} | grep -oE '[0-9]+' | sort -n | tail -n 1)
+       timeout 60 sh -c 'while systemctl list-units "muster-install-*" | grep muster-install; do sleep 0.1; done'
+       if pgrep -fx "sleep 999"; then exit 1; fi
+       mv ${DEFINITIONS} /srv/allowed`,
+    );
+    await expect(hosts.run("h1", "muster instances start slow")).rejects.toThrow("root has to allow");
+    await expect(hosts.run("h1", "muster config check")).rejects.toThrow(`echo /srv/os >>${DEFINITIONS}`);
+    await hosts.run("h1", "muster instances delete made; muster instances delete slow");
   });
 
   describe.skipIf(WITHOUT_CONTAINERS !== null)("that is a container", () => {

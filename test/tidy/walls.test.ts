@@ -70,6 +70,8 @@ const BREACHES: readonly (readonly [file: string, imported: string])[] = [
   ["agent/instances/machines/a.ts", "#agent/instances/keeper.ts"],
   ["agent/instances/containers/a.ts", "#agent/instances/machines/driver.ts"],
   ["agent/programs/containers.ts", "#agent/privileged/orders.ts"],
+  ["agent/programs/definitions.ts", "#agent/privileged/orders.ts"],
+  ["agent/instances/definitions/a.ts", "#agent/privileged/orders.ts"],
   ["agent/instances/guests/a.ts", "#agent/privileged/orders.ts"],
   ["agent/services/a.ts", "#agent/databases/databases.ts"],
   ["agent/services/commands/a.ts", "#agent/services/checks/check.ts"],

@@ -685,6 +685,16 @@ describe("systems", () => {
       "entry 1 (a): `checksum` is missing",
     ],
     [
+      "a definition beside an image",
+      [{ name: "a", definition: "/srv/os", image: "/srv/a" }],
+      "entry 1 (a): `definition` and `image` both fill its disks",
+    ],
+    [
+      "a definition by its name",
+      [{ name: "a", definition: "noop" }],
+      'entry 1 (a): `definition`: "noop" is not the absolute path',
+    ],
+    [
       "a machine with a command",
       [{ ...WEB, kind: "vm", image: "/srv/a" }],
       "entry 1 (web): `command` is not for a virtual machine",

@@ -46,6 +46,17 @@ test.each([
   expect(() => readOrder(JSON.stringify({ ...START, ...change }))).toThrow("not understood");
 });
 
+test.each([
+  ["a folder above", { folder: "/srv/../tmp" }],
+  ["a variable for a folder", { folder: "/srv/${OSP_A}" }],
+  ["a variable for a disk", { disks: [{ path: "$OSP_A", size: 1 }] }],
+  ["a disk that is none", { disks: [null] }],
+])("what is refused of an installation: %s", (_what, change) => {
+  const order = { do: "install", folder: "/srv/os", disks: [{ path: "/srv/a disk", size: 1 }] };
+  expect(readOrder(JSON.stringify(order))).toEqual(order);
+  expect(() => readOrder(JSON.stringify({ ...order, ...change }))).toThrow("not understood");
+});
+
 test("a program gets its arguments as they are, after it has become its own user", () => {
   const said = startArguments(START);
   const user = userOf("database-cache");

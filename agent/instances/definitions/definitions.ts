@@ -1,0 +1,162 @@
+import { open } from "node:fs/promises";
+
+import { Type } from "typebox";
+import { Value } from "typebox/value";
+
+import { Gathering } from "#agent/clock/gathering.ts";
+import type { Place } from "#agent/instances/drivers/driver.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import type { HostTask } from "#agent/ports/jobs.ts";
+import type { InstallOrder } from "#agent/ports/privileged.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { isFact, readDefinition } from "#agent/privileged/definitions.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { paramsOf } from "#shared/elastic/template.ts";
+import { connected } from "#shared/instances/cards.ts";
+import { factsOf, parametersFor } from "#shared/instances/os-definitions.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { JOB_REPORT_LINES_MAX } from "#shared/registry/limits.ts";
+import { nameOf } from "#shared/registry/queries/members.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { Variant } from "./offer.ts";
+import { runScripts } from "./scripts.ts";
+
+/** Until what has failed is tried again unasked: scripts may fetch a whole system each time. Milliseconds. */
+const AGAIN_AFTER_MS = 600_000;
+/** Each time that a job is told lines is a write of the cluster. Milliseconds. */
+const TELL_EVERY_MS = 1000;
+
+const Asked = Type.Object({ system: Type.String(), params: Type.Record(Type.String(), Type.String()) });
+
+interface Deps {
+  readonly registry: Pick<Registry, "state">;
+  readonly clock: Clock;
+  readonly self: MemberId;
+}
+
+interface Options {
+  readonly variants: ReadonlyMap<string, Variant>;
+  /** The agent has the part with root's rights. */
+  readonly isService: boolean;
+}
+
+/** The last time that a system was put on the disks of an instance, or was to be. */
+interface Attempt {
+  /** What was wanted. */
+  readonly wish: string;
+  readonly canceled: AbortController;
+  /** The newest that no job was told yet. */
+  readonly lines: string[];
+  failed?: { readonly error: Error; readonly untilMs: number };
+}
+
+/** Has Ganeti's OS definitions put systems on the disks of virtual machines. */
+export class Definitions {
+  readonly #deps: Deps;
+  readonly #options: Options;
+  readonly #attempts = new Map<string, Attempt>();
+  readonly #followers = new Map<string, Gathering>();
+
+  constructor(deps: Deps, options: Options) {
+    this.#deps = deps;
+    this.#options = options;
+  }
+
+  /** Resolves once these empty disks have its system, and would after a power cut; at once where that is no definition. */
+  async install(instance: Instance, { disks }: Pick<Place, "disks">, signal: AbortSignal): Promise<void> {
+    const { registry, clock } = this.#deps;
+    const { uuid, name, system, installed, started, params } = instance;
+    if (instance.kind !== "vm" || !this.#options.variants.has(system)) return;
+    for (const known of this.#attempts.keys())
+      if (!registry.state.instances.has(known)) this.#attempts.delete(known);
+    const wish = JSON.stringify([name, system, installed, started, params, instance.disks]);
+    const former = this.#attempts.get(uuid);
+    if (former?.wish === wish && former.failed && clock.monotonicMs() < former.failed.untilMs)
+      throw former.failed.error;
+
+    const attempt: Attempt = { wish, canceled: new AbortController(), lines: [] };
+    this.#attempts.set(uuid, attempt);
+    const tell = (line: string): void => {
+      if (attempt.lines.push(line) > JOB_REPORT_LINES_MAX) attempt.lines.shift();
+      this.#followers.get(uuid)?.add();
+    };
+    try {
+      const order = {
+        ...this.#orderFor(system, paramsOf(registry.state, instance)),
+        facts: this.#factsOf(instance),
+        disks: disks.map(({ path, size }) => ({ path, size })),
+      };
+      const either = AbortSignal.any([signal, attempt.canceled.signal]);
+      await runScripts(order, { ...this.#options, signal: either, tell });
+      for (const { path } of disks) {
+        await using file = await open(path);
+        await file.sync();
+      }
+    } catch (cause) {
+      const error = new Error(`${system}: ${(cause as Error).message}`, { cause });
+      const untilMs = attempt.canceled.signal.aborted ? Infinity : clock.monotonicMs() + AGAIN_AFTER_MS;
+      attempt.failed = { error, untilMs };
+      throw error;
+    }
+  }
+
+  /** Until that is disposed of, a task that waits for an instance is told what scripts print for it, and ends them when it is canceled. */
+  follow(uuid: string, { signal, tell }: Pick<HostTask, "signal" | "tell">): Disposable {
+    const pass = (): void => {
+      for (const line of this.#attempts.get(uuid)?.lines.splice(0) ?? []) tell(line);
+    };
+    const cancel = (): void =>
+      this.#attempts.get(uuid)?.canceled.abort(new Error("its installation was canceled"));
+    const gathering = new Gathering(this.#deps, pass, { everyMs: TELL_EVERY_MS });
+    this.#followers.set(uuid, gathering);
+    signal.addEventListener("abort", cancel, { once: true });
+    pass();
+    return {
+      [Symbol.dispose]: () => {
+        signal.removeEventListener("abort", cancel);
+        if (this.#followers.get(uuid) === gathering) this.#followers.delete(uuid);
+        gathering[Symbol.dispose]();
+        pass();
+      },
+    };
+  }
+
+  /** Rejects when a definition does not take these parameters. */
+  async verify({ params: asked, signal, tell }: HostTask): Promise<null> {
+    const { system, params } = Value.Parse(Asked, asked);
+    const lines: string[] = [];
+    const keep = (line: string): void => {
+      if (lines.push(line) > JOB_REPORT_LINES_MAX) lines.shift();
+    };
+    try {
+      await runScripts(this.#orderFor(system, params), { ...this.#options, signal, tell: keep });
+      return null;
+    } catch (error) {
+      throw new AppError("change_refused", { what: `install ${system}`, reason: (error as Error).message });
+    } finally {
+      for (const line of lines) tell(line);
+    }
+  }
+
+  /** One that only verifies. */
+  #orderFor(system: string, given: Instance["params"]): InstallOrder {
+    const found = this.#options.variants.get(system);
+    if (found === undefined) throw new Error("its host does not offer that");
+    const { folder, variant, timeoutMs } = found;
+    const parameters = parametersFor(given, readDefinition(folder).parameters);
+    if (typeof parameters === "string") throw new Error(parameters);
+    const seconds = Math.ceil(timeoutMs / 1000);
+    return { do: "install", folder, variant, parameters, facts: {}, disks: null, seconds };
+  }
+
+  #factsOf(instance: Instance): InstallOrder["facts"] {
+    const { registry, self } = this.#deps;
+    const { state } = registry;
+    const cards = instance.nics.map((nic) => connected(state, state.members.get(self) ?? null, nic));
+    const all = factsOf(instance, { host: nameOf(state, self), cards });
+    // Scripts can do without free texts that root would refuse, and not without the name.
+    return Object.fromEntries(
+      Object.entries(all).filter(([name, value]) => name === "INSTANCE_NAME" || isFact(name, value)),
+    );
+  }
+}

@@ -1,0 +1,116 @@
+#!/bin/bash
+# Runs the scripts of one of Ganeti's OS definitions, as root: see definitions.ts.
+#
+#   definition.sh run SCRATCH SECONDS FOLDER SCRIPTS UID GID [MIB DISK]...     SCRIPTS: verify, create, or both with a comma
+#   definition.sh tidy SCRATCH
+#
+# It prints what they print, and as its last line how that has ended. It ends them when its input ends.
+# They never get the disks themselves: they run programs that they have put there, and whoever may write a disk could replace those meanwhile. They get
+# empty files in SCRATCH, which the owner of the disks copies afterwards.
+set -uo pipefail
+verb=$1 scratch=$2
+shift 2
+
+# Of the loop devices of its files; mounts have gone with their namespace.
+loops() { grep -lsF "/${scratch##*/}/" /sys/block/loop*/loop/backing_file | cut -d / -f 4; }
+
+# A block device, after all that was built on it: by kpartx, or by losetup once more.
+release() {
+	local above
+	for above in "/sys/class/block/$1"/holders/* "/sys/class/block/$1/$1"p*/holders/*; do
+		[ ! -e "$above" ] || release "${above##*/}"
+	done
+	for above in $(grep -lsxE "/dev/$1(p[0-9]+)?" /sys/block/loop*/loop/backing_file | cut -d / -f 4); do release "$above"; done
+	case $1 in
+	dm-*) dmsetup remove --retry "$(cat "/sys/block/$1/dm/name")" ;;
+	# One that goes by itself may be somebody else's in a moment.
+	loop*) if grep -qsx 0 "/sys/block/$1/loop/autoclear"; then losetup --detach "/dev/$1"; fi ;;
+	esac
+}
+
+releaseAll() {
+	local loop
+	for _ in {1..100}; do
+		[ -n "$(loops)" ] || return 0
+		for loop in $(loops); do release "$loop" 2>/dev/null; done
+		sleep 0.2
+	done
+	return 1
+}
+
+tidy() {
+	releaseAll
+	rm -rf --one-file-system "$scratch"
+}
+
+case $verb in
+tidy)
+	tidy
+	exit
+	;;
+watch)
+	# The first process of its namespaces: with it all others end.
+	trap 'exit 125' HUP INT TERM
+	exec 3<&0 </dev/null
+	{
+		read -rt "$1" _ <&3
+		kill -TERM 1
+	} &
+	"$BASH" "$0" "$2" "$scratch" "${@:3}" 3<&- &
+	wait $!
+	exit
+	;;
+script)
+	mount --bind "$scratch/tmp" /tmp && cd "$1" || exit
+	told='OS_.*|OSP_.*|DEBUG_LEVEL|PATH' arguments=(parameters) others=(-u _)
+	[ "$2" = verify ] || told+='|INSTANCE_.*|DISK_.*|NIC_.*|HYPERVISOR' arguments=()
+	# By their names: everybody sees arguments, and values may be secret.
+	for name in $(compgen -e | grep -vxE "$told"); do others+=(-u "$name"); done
+	exec env "${others[@]}" "$1/$2" "${arguments[@]}"
+	;;
+copy)
+	exec setpriv --reuid="$1" --regid="$2" --init-groups --no-new-privs cp --sparse=always -T -- /dev/stdin "$4" <"$3"
+	;;
+esac
+
+echo begun >&2
+exec 2>&1
+limit=$1 folder=$2 scripts=$3 uid=$4 gid=$5
+shift 5
+disks=("$@")
+asked=
+trap asked=yes HUP INT TERM PIPE
+umask 022
+
+end() {
+	tidy
+	printf '\n{"%s":"%s"}\n' "$1" "$2"
+	exit 0
+}
+
+# What it is called, and what `watch` is to run.
+step() {
+	local code=125 left=$((limit - SECONDS))
+	if [ -z "$asked" ] && [ $left -gt 0 ]; then
+		# Through a pipe: a socket cannot be opened as /dev/stderr.
+		unshare --mount --pid --fork --kill-child --mount-proc "$BASH" "$0" watch "$scratch" $left "${@:2}" 2>&1 | cat
+		code=${PIPESTATUS[0]}
+	fi
+	[ "$code" != 0 ] || return 0
+	[ $SECONDS -lt "$limit" ] || end error "$1 has not ended within $limit s"
+	end error "$1 has ended with exit code $code"
+}
+
+mkdir -m 700 "$scratch" || exit
+mkdir -m 1777 "$scratch/tmp"
+for ((n = 0; n < $# / 2; n++)); do truncate --size="${disks[2 * n]}M" "$scratch/disk$n" || end error "disk $n cannot be made"; done
+for script in ${scripts//,/ }; do step "$script" script "$folder" "$script"; done
+releaseAll || end error "a disk is still in use"
+for ((n = 0; n < $# / 2; n++)); do
+	made=$scratch/disk$n
+	# A script may have put another file in its place.
+	[ "$(stat --format=%s "$made")" -le $((disks[2 * n] << 20)) ] || end error "disk $n is too small"
+	truncate --size="${disks[2 * n]}M" "$made" && chmod 644 "$made"
+	step "copying disk $n" copy "$uid" "$gid" "$made" "${disks[2 * n + 1]}"
+done
+end ended well

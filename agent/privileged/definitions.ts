@@ -1,0 +1,165 @@
+import { randomBytes } from "node:crypto";
+import { existsSync, lstatSync, readdirSync, readFileSync, readlinkSync, realpathSync } from "node:fs";
+import { basename, dirname, join } from "node:path";
+import { fileURLToPath } from "node:url";
+
+import type { InstallOrder } from "#agent/ports/privileged.ts";
+
+// Ganeti's OS definitions: ganeti-os-interface(7). Their scripts run as root, and are written in the belief that root has chosen all that they are told.
+
+const LAUNCHER = fileURLToPath(new URL("./definition.sh", import.meta.url));
+/** Root names in this file the folders of those that the agent may have run, one on each line. */
+const ALLOWED = "/etc/muster/allow-definitions";
+/** The newest first. */
+const API_VERSIONS = [20, 15, 10];
+const PATH = "/sbin:/bin:/usr/sbin:/usr/bin";
+const WRITTEN_BY_OTHERS = 0o022;
+const SECONDS_MAX = 6 * 3600;
+const DISKS_MAX = 64;
+
+/** Nothing that a shell splits or expands, and neither an option nor a path. */
+const WORD = /^(?:\w[\w.:+-]*)?$/;
+const WORDS = /^(?!.*\.\.)(?:[\w/][\w.:,=+/-]*(?: (?!$)|$))*$/;
+/** What the agent may say, by the names of the variables. */
+const FACTS: readonly (readonly [name: RegExp, value: RegExp])[] = [
+  [/^INSTANCE_(?:NAME|OS|UUID|CTIME|MTIME|PRIMARY_NODE|SECONDARY_NODES)$/, WORD],
+  [/^(?:INSTANCE_HV_(?:kernel_args|root_path)|NIC_\d+_NETWORK_(?:SUBNET6?|TAGS))$/, WORDS],
+  [/^(?:INSTANCE_(?:BE|HV)_[a-z_]+|INSTANCE_REINSTALL|NIC_COUNT|DISK_\d+_(?:UUID|NAME))$/, WORD],
+  [/^NIC_\d+_(?:MAC|UUID|NAME|IP|MODE|BRIDGE|LINK|FRONTEND_TYPE)$/, WORD],
+  [/^NIC_\d+_NETWORK_(?:NAME|UUID|GATEWAY6?|MAC_PREFIX)$/, WORD],
+];
+
+export interface Definition {
+  readonly apiVersion: number;
+  readonly variants: readonly string[];
+  /** Their names. Null: it is older than parameters are. */
+  readonly parameters: readonly string[] | null;
+}
+
+/** Throws with what is wrong with it. */
+export function readDefinition(folder: string): Definition {
+  const listed = (name: string): readonly string[] => linesOf(join(folder, name));
+  const demand = (name: string): void => {
+    if (!existsSync(join(folder, name))) throw new Error(`${folder} is no OS definition: it has no ${name}`);
+  };
+  for (const name of ["ganeti_api_version", "create"]) demand(name);
+  const versions = listed("ganeti_api_version").map(Number);
+  const apiVersion = API_VERSIONS.find((one) => versions.includes(one));
+  if (apiVersion === undefined)
+    throw new Error(`${folder} has none of the versions ${API_VERSIONS.join(", ")} of Ganeti's interface`);
+  if (apiVersion >= 20) demand("verify");
+  return {
+    apiVersion,
+    variants: apiVersion >= 15 ? listed("variants.list") : [],
+    parameters: apiVersion >= 20 ? listed("parameters.list").map((line) => line.replace(/\s.*/, "")) : null,
+  };
+}
+
+/** Without comments; none where there is no such file. */
+function linesOf(path: string): readonly string[] {
+  const lines = existsSync(path) ? readFileSync(path, "utf8").split("\n") : [];
+  return lines.map((line) => line.trim()).filter((line) => line !== "" && !line.startsWith("#"));
+}
+
+/** Throws unless root has named that folder. */
+export function demandAllowed(folder: string, list = ALLOWED): void {
+  if (!linesOf(list).some((line) => line.replace(/\/+$/, "") === folder))
+    throw new Error(`root has to allow that OS definition on this host: echo ${folder} >>${list}`);
+  demandRoots(list);
+}
+
+/** Throws unless root alone can change anything in that folder. */
+export function demandUntouchable(folder: string): void {
+  demandRoots(folder);
+  for (const entry of readdirSync(folder, { withFileTypes: true }))
+    (entry.isDirectory() ? demandUntouchable : demandRoots)(`${folder}/${entry.name}`);
+}
+
+/** The same of a file, and of each folder and link on the way to it. */
+function demandRoots(path: string): void {
+  realpathSync(path); // Links that lead nowhere, or in a circle.
+  let way = "";
+  for (const name of path.split("/").filter((one) => one !== "")) {
+    way += `/${name}`;
+    const found = lstatSync(way);
+    if (found.uid !== 0 || (!found.isSymbolicLink() && (found.mode & WRITTEN_BY_OTHERS) !== 0))
+      throw new Error(`${way} has to belong to root, and nobody else may write to it`);
+    if (!found.isSymbolicLink()) continue;
+    const target = readlinkSync(way);
+    demandRoots(target.startsWith("/") ? target : `${dirname(way)}/${target}`);
+  }
+}
+
+/** Whether a script may be told that. */
+export function isFact(name: string, value: unknown): boolean {
+  return typeof value === "string" && FACTS.find(([form]) => form.test(name))?.[1].test(value) === true;
+}
+
+export interface Installation {
+  /** Another one each time. */
+  readonly name: string;
+  readonly command: readonly [string, ...string[]];
+  /** Removes what that leaves when it is killed. */
+  readonly tidy: readonly [string, ...string[]];
+  readonly variables: Readonly<Record<string, string>>;
+}
+
+/** What root runs for an order, of which it believes nothing. Throws with what is wrong. @param owner writes the disks */
+export function installationOf(
+  order: InstallOrder,
+  owner: { readonly uid: number; readonly gid: number },
+): Installation {
+  const { folder, variant, parameters, facts, disks, seconds } = order;
+  demandUntouchable(folder);
+  const { apiVersion, variants, parameters: known } = readDefinition(folder);
+  // Scripts read the file of that name.
+  if (!(variants.length === 0 ? [""] : variants).includes(variant))
+    throw new Error(`${basename(folder)} has no variant '${variant}'`);
+  for (const [name, value] of Object.entries(parameters))
+    if (known?.includes(name) !== true || !/^[\w-]+$/.test(name) || !isText(value))
+      throw new Error(`${basename(folder)} cannot be told the parameter '${name}'`);
+  for (const [name, value] of Object.entries(facts))
+    if (!isFact(name, value)) throw new Error(`no script is told ${JSON.stringify(value)} as ${name}`);
+  const files = disks ?? [];
+  if (!isCount(seconds) || seconds > SECONDS_MAX) throw new Error("not understood: no time");
+  if (files.length > DISKS_MAX || !files.every(({ path, size }) => isText(path) && isCount(size)))
+    throw new Error("not understood: no disks");
+
+  const name = `install-${randomBytes(8).toString("hex")}`;
+  const scratch = `/var/tmp/muster-${name}`;
+  // Never `create` without `verify`: it relies on that.
+  const scripts = [...(known === null ? [] : ["verify"]), ...(disks === null ? [] : ["create"])];
+  const told = Object.entries(parameters).map(
+    ([key, value]) => [`OSP_${key.toUpperCase().replaceAll("-", "_")}`, value] as const,
+  );
+  const ofDisks = files.flatMap(({ size }, place) =>
+    Object.entries({
+      PATH: `${scratch}/disk${place}`,
+      SIZE: String(size),
+      ACCESS: "rw",
+      FRONTEND_TYPE: "paravirtual",
+      BACKEND_TYPE: "file:loop",
+    }).map(([key, value]) => [`DISK_${place}_${key}`, value] as const),
+  );
+  const how = [seconds, folder, scripts.join(","), owner.uid, owner.gid].map(String);
+  const targets = files.flatMap(({ path, size }) => [String(size), path]);
+  return {
+    name,
+    command: ["/bin/bash", LAUNCHER, "run", scratch, ...how, ...targets],
+    tidy: ["/bin/bash", LAUNCHER, "tidy", scratch],
+    variables: {
+      ...facts,
+      ...Object.fromEntries([...told, ...ofDisks]),
+      PATH,
+      OS_API_VERSION: String(apiVersion),
+      OS_NAME: basename(folder),
+      OS_VARIANT: variant,
+      DEBUG_LEVEL: "0",
+      HYPERVISOR: "kvm",
+      DISK_COUNT: String(files.length),
+    },
+  };
+}
+
+const isText = (value: unknown): boolean => typeof value === "string" && !value.includes("\0");
+const isCount = (value: number): boolean => Number.isSafeInteger(value) && value > 0;

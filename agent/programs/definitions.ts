@@ -1,0 +1,30 @@
+import { demandAllowed, demandUntouchable, readDefinition } from "#agent/privileged/definitions.ts";
+import { hasProgram } from "./find.ts";
+
+/** The programs by their packages. */
+const NEEDED = { "util-linux": "setpriv", mount: "/sbin/losetup" };
+
+/**
+ * Rejects with what this host lacks to run the OS definition in that folder, and how to get that.
+ *
+ * @param isService the agent has the part with root's rights
+ * @param system what the settings call it
+ */
+export async function demandRunnable(folder: string, isService: boolean, system: string): Promise<void> {
+  const { variants } = readDefinition(folder);
+  const [, named] = system.split(/\+(.*)/);
+  if (named !== undefined && variants.length > 0 && !variants.includes(named))
+    throw new Error(`${folder} has no variant ${named}, but ${variants.join(", ")}`);
+  for (const [name, program] of Object.entries(NEEDED))
+    if (!(await hasProgram(program)))
+      throw new Error(`OS definitions need more programs: apt-get install ${name}`);
+  if (!isService && process.getuid?.() !== 0)
+    throw new Error("OS definitions need the package's service, or an agent that runs as root");
+  try {
+    if (isService) demandAllowed(folder);
+    demandUntouchable(folder);
+  } catch (error) {
+    // Root looks again, and may read more.
+    if ((error as NodeJS.ErrnoException).code !== "EACCES") throw error;
+  }
+}

@@ -1,0 +1,81 @@
+import { mkdtemp, rm, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+
+import { expect, onTestFinished, test } from "vitest";
+
+import { demandAllowed, isFact, readDefinition } from "#agent/privileged/definitions.ts";
+import { parametersFor, systemsOfDefinition } from "#shared/instances/os-definitions.ts";
+
+async function folderWith(files: Readonly<Record<string, string>>): Promise<string> {
+  const folder = await mkdtemp(join(tmpdir(), "muster-definition-"));
+  onTestFinished(() => rm(folder, { recursive: true }));
+  for (const [name, text] of Object.entries(files)) await writeFile(join(folder, name), text);
+  return folder;
+}
+
+const FILES = {
+  create: "",
+  verify: "",
+  "variants.list": "\uFEFFsmall\r\n# none\r\n\r\n large ",
+  "parameters.list": "\uFEFFfile-system\tWhich one\r\nword\r\n",
+};
+
+test.each([
+  ["\uFEFF20\r\n25\r\n10\r\n", 20, ["small", "large"], ["file-system", "word"]],
+  ["10\n15", 15, ["small", "large"], null],
+  ["5\n10\n", 10, [], null],
+])(
+  "lists are read as editors save them, by the newest common version: %j",
+  async (said, apiVersion, variants, parameters) => {
+    const folder = await folderWith({ ...FILES, ganeti_api_version: said });
+    expect(readDefinition(folder)).toEqual({ apiVersion, variants, parameters });
+  },
+);
+
+test.each([
+  [{}, "it has no ganeti_api_version"],
+  [{ ganeti_api_version: "10" }, "it has no create"],
+  [{ ganeti_api_version: "20", create: "" }, "it has no verify"],
+  [{ ganeti_api_version: "5", create: "" }, "none of the versions 20, 15, 10"],
+])("what is no definition: %j", async (files, reason) => {
+  const folder = await folderWith(files);
+  expect(() => readDefinition(folder)).toThrow(reason);
+});
+
+test("only a folder that is listed is allowed, and only by a list that is root's alone", async () => {
+  const list = join(await folderWith({ list: "/srv/os/\r\n" }), "list");
+  for (const folder of ["/srv", "/srv/os/below"])
+    expect(() => demandAllowed(folder, list)).toThrow(`echo ${folder} >>${list}`);
+  expect(() => demandAllowed("/srv/os", list)).toThrow("has to belong to root");
+});
+
+test.each([
+  ["INSTANCE_NAME", "web1.example.com", true],
+  ["INSTANCE_HV_kernel_args", "ro console=ttyS0,38400", true],
+  ["NIC_0_NETWORK_SUBNET", "192.0.2.0/24", true],
+  ["INSTANCE_NAME", "../etc", false],
+  ["INSTANCE_NAME", "-rf", false],
+  ["INSTANCE_NAME", "a\n", false],
+  ["INSTANCE_HV_kernel_args", "$(id)", false],
+  ["INSTANCE_HV_kernel_path", "/etc/shadow", false],
+  ["DISK_0_PATH", "sda", false],
+  ["BASH_ENV", "a", false],
+])("whether the agent may say %s=%j", (name, value, may) => {
+  expect(isFact(name, value)).toBe(may);
+});
+
+test("a definition stands for its variants, or for the one that its name has", () => {
+  const names = (name: string, variants: string[]) =>
+    systemsOfDefinition(name, variants).map((one) => one.name);
+  expect(names("os", [])).toEqual(["os"]);
+  expect(names("os", ["a", "b"])).toEqual(["os+a", "os+b"]);
+  expect(names("os+b", ["a", "b"])).toEqual(["os+b"]);
+  expect(names("os+c", ["a", "b"])).toEqual([]);
+});
+
+test("it gets its own parameters, and not those of every machine", () => {
+  expect(parametersFor({ word: "a", ssh_key: "b" }, ["word"])).toEqual({ word: "a" });
+  expect(parametersFor({ wort: "a" }, ["word"])).toBe("it has no parameter 'wort'; did you mean word?");
+  expect(parametersFor({ word: "a" }, null)).toEqual({});
+});
