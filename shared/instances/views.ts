@@ -45,7 +45,7 @@ export function isRunning({ report }: Pick<InstanceView, "report">): boolean | n
 /** What everybody may see of what it is told. What sets up a guest mostly has secrets. */
 export function shownParamsOf({ kind, params }: Instance): Instance["params"] {
   const { user_data: _hidden, ...shown } = params;
-  return INSTANCE_KINDS[kind].isMachine ? shown : params;
+  return INSTANCE_KINDS[kind].isGuest ? shown : params;
 }
 
 /** What all hosts say of instances. */

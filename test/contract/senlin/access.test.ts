@@ -61,6 +61,27 @@ test("a password in a profile is kept nowhere, and shown to nobody", async () =>
   );
 });
 
+test("what sets up a guest is shown to administrators only", async () => {
+  await api.addViewer();
+  const told = { user_data: "password: hunter2", colour: "red" };
+  const specs = {
+    own: { ...PROFILE, properties: { ...PROFILE.properties, user_data: told.user_data } },
+    adopted: { ...PROFILE, properties: { ...PROFILE.properties, metadata: told } },
+    native: { type: "muster.instance", version: "1.0", properties: { system: "i", params: told } },
+  };
+  for (const [name, spec] of Object.entries(specs)) {
+    await api.must("POST", "/v1/profiles", { profile: { name, spec } });
+    const path = `/v1/profiles/${name}`;
+    expect(await api.must("GET", path)).toMatchObject({ profile: { spec } });
+    const hidden: unknown = JSON.parse(JSON.stringify(spec).replace(told.user_data, "********"));
+    const seen = await api.ask("GET", path, undefined, { headers: VIEWER });
+    expect(seen.json()).toMatchObject({ profile: { spec: hidden } });
+  }
+  expect((await api.ask("GET", "/v1/profiles")).body).toContain("hunter2");
+  const { statusCode, body } = await api.ask("GET", "/v1/profiles", undefined, { headers: VIEWER });
+  expect([statusCode, body.includes("hunter2")]).toEqual([200, false]);
+});
+
 test.each<[string, readonly Command[]]>([
   ["is no administrator any more", [{ type: "user.update", name: "ann", role: "viewer" }]],
   ["is gone", [{ type: "user.delete", name: "ann" }]],

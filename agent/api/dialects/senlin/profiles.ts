@@ -41,12 +41,13 @@ const LISTING: Listing<Policy> = {
 export const profileRoutes: FastifyPluginAsync<SenlinDeps> = async (app, { queries, commands, clock }) => {
   app.get("/profiles", { config: shows("profiles") }, async (request) => ({
     profiles: listed<Profile>(request, queries.registry.profiles.values(), LISTING).map((one) =>
-      toProfile(queries.registry, one),
+      toProfile(queries.registry, seenBy(request, one)),
     ),
   }));
-  app.get<Path>("/profiles/:id", { config: shows("profiles") }, async ({ params }) => ({
-    profile: toProfile(queries.registry, demanded(queries.registry.profiles, "profile", params.id)),
-  }));
+  app.get<Path>("/profiles/:id", { config: shows("profiles") }, async (request) => {
+    const known = demanded(queries.registry.profiles, "profile", request.params.id);
+    return { profile: toProfile(queries.registry, seenBy(request, known)) };
+  });
 
   app.post("/profiles", { config: WRITE }, async (request, reply) => {
     const part = partOf(request.body, "profile");
@@ -196,6 +197,21 @@ export function changed<T extends Values>(known: Values, wished: T): Given<T> {
 }
 
 const HIDDEN = "********";
+
+/** What sets up a guest mostly has secrets: only administrators read it. */
+function seenBy({ principal }: FastifyRequest, profile: Profile): Profile {
+  return principal?.role === "admin" ? profile : { ...profile, spec: withoutUserData(profile.spec) };
+}
+
+/** It is a property, or one of the texts in `metadata` or `params`. */
+function withoutUserData(values: Values): Values {
+  return Object.fromEntries(
+    Object.entries(values).map(([name, value]) => {
+      if (name === "user_data" && value !== null) return [name, HIDDEN];
+      return [name, isMap(value) ? withoutUserData(value) : value];
+    }),
+  );
+}
 
 /** `before`: what comes before the sentence that says what is wrong. Null: it is only tried, by all that can be known of it. */
 function profileIn(
