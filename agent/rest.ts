@@ -15,7 +15,7 @@ import type { Group } from "#agent/group.ts";
 import type { Base, Host } from "#agent/host.ts";
 import { buildBootstrap, buildDeparture } from "#agent/member.ts";
 import { AgentMetrics } from "#agent/metrics/agent-metrics.ts";
-import type { Consoles } from "#agent/ports/instances.ts";
+import type { Consoles, Usages } from "#agent/ports/instances.ts";
 import type { Services } from "#agent/services/services.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
@@ -75,7 +75,10 @@ export async function buildApi(
   base: Base,
   host: Host,
   group: Group,
-  { certificate, ...parts }: Pick<Served, "services" | "consoles"> & { readonly certificate: OwnCertificate },
+  {
+    certificate,
+    ...parts
+  }: Pick<Served, "services" | "consoles" | "usages"> & { readonly certificate: OwnCertificate },
 ): Promise<Reached> {
   const { config, clock, part } = base;
   const { mesh } = group;
@@ -146,13 +149,14 @@ interface Served extends Entry {
   readonly self: AgentInfo;
   readonly services: Services;
   readonly consoles: Consoles;
+  readonly usages: Usages;
   readonly inventory: Host["inventory"];
   readonly certificate: CertificateKeeper;
 }
 
 function buildServer({ config, clock, part, work }: Base, group: Group, served: Served): RestApi {
   const { mesh, replica, cluster, logins } = group;
-  const { credentials, bootstrap, departure, backups, services, consoles } = served;
+  const { credentials, bootstrap, departure, backups, services, consoles, usages } = served;
   const { passwords, proofs, loginGuesses: guesses, ganetiUsers } = credentials;
   const { tokens } = proofs;
   const acting = { registry: replica, logins, voting: replica, bootstrap, departure, passwords, tokens };
@@ -170,6 +174,7 @@ function buildServer({ config, clock, part, work }: Base, group: Group, served: 
       log: part("api"),
       services,
       consoles,
+      usages,
       incarnation: () => cluster.identity?.incarnation ?? null,
       packBackup: async () => {
         if (cluster.identity === null) throw new AppError("not_in_cluster", {});

@@ -6,6 +6,8 @@ import {
   GanetiInstance,
   GanetiInstances,
   GanetiRefusal,
+  type Usage,
+  type UsageOfInstance,
 } from "#shared/contract/instances.ts";
 import type { Job } from "#shared/contract/jobs.ts";
 import { visible } from "#shared/lib/visible.ts";
@@ -13,6 +15,7 @@ import { visible } from "#shared/lib/visible.ts";
 import { call, NoAnswer, refusedBy, type Method, type Target } from "./client.ts";
 import { connecting, listOption, print, targetOf, wholeNumber, type Connection } from "./connection.ts";
 import { consoleCommand } from "./console.ts";
+import { USAGE_HEAD, usageCells, usageOfAll, usageOfOne, usageRows } from "./instance-usage.ts";
 import { doneJob } from "./jobs.ts";
 import { bytes, table } from "./print.ts";
 import { readText } from "./text-file.ts";
@@ -47,7 +50,10 @@ export function instanceCommands(program: Command): void {
 
   connecting(instances.command("list", { isDefault: true }).description("list the instances")).action(
     async (options: Connection) => {
-      const found = await ask(await targetOf(options), "GET", `${PATH}?bulk=1`, asInstances);
+      const target = await targetOf(options);
+      const all = await ask(target, "GET", `${PATH}?bulk=1`, asInstances);
+      const used = await usageOfAll(target);
+      const found = all.map((one) => ({ ...one, usage: used.get(one.uuid) ?? null }));
       print(options, found, () => instancesTable(found));
     },
   );
@@ -55,8 +61,10 @@ export function instanceCommands(program: Command): void {
   connecting(instances.command("show").description("show an instance"))
     .argument("<instance>", INSTANCE)
     .action(async (instance: string, options: Connection) => {
-      const found = await ask(await targetOf(options), "GET", pathOf(instance), asInstance);
-      print(options, found, () => instanceTable(found));
+      const target = await targetOf(options);
+      const found = await ask(target, "GET", pathOf(instance), asInstance);
+      const told = found.status === "running" ? await usageOfOne(target, found.uuid) : null;
+      print(options, { ...found, usage: told?.usage ?? null }, () => instanceTable(found, told));
     });
 
   connecting(instances.command("create").description("make an instance, and start it"))
@@ -269,10 +277,10 @@ function hostIn({ operations }: Job): string {
   return Array.isArray(result) ? result.join(", ") : "its host";
 }
 
-function instancesTable(instances: readonly GanetiInstance[]): string {
+function instancesTable(instances: readonly (GanetiInstance & { readonly usage: Usage | null })[]): string {
   if (instances.length === 0) return "there is no instance yet; muster instances create NAME makes one";
   return table(
-    ["INSTANCE", "STATUS", "HOST", "SYSTEM", "MEMORY", "VCPUS", "ADDRESS"],
+    ["INSTANCE", "STATUS", "HOST", "SYSTEM", "MEMORY", "VCPUS", "ADDRESS", ...USAGE_HEAD],
     instances.map((one) => [
       one.name,
       one.status,
@@ -281,11 +289,12 @@ function instancesTable(instances: readonly GanetiInstance[]): string {
       bytes(one.beparams.maxmem * MIB),
       String(one.beparams.vcpus),
       one["nic.ips"].flatMap((ip) => ip ?? []).join(", ") || "-",
+      ...usageCells(one.usage),
     ]),
   );
 }
 
-function instanceTable(one: GanetiInstance): string {
+function instanceTable(one: GanetiInstance, told: UsageOfInstance | null): string {
   const params = Object.entries(one.custom_osparams).map(([name, value]) => `${name}=${value}`);
   const built = Object.entries(one.custom_hvparams ?? {}).map(([name, value]) => `${name}=${String(value)}`);
   const rows = [
@@ -304,6 +313,7 @@ function instanceTable(one: GanetiInstance): string {
     ["parameters", params.join(" ") || "-"],
     ...(built.length === 0 ? [] : [["machine", built.join(" ")]]),
     ["tags", one.tags.join(", ") || "-"],
+    ...usageRows(told),
     ...endRows(one),
   ];
   return table(["", ""], rows).split("\n").slice(1).join("\n");

@@ -430,7 +430,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
       const hasChanged = room !== null && Math.abs(room - (this.#room ?? 0)) > room * ROOM_STEP;
       if (hasChanged) this.#room = room;
       if (isNews || hasChanged) this.#changes.add();
-      this.#usage = await usageOnHost(this.#drivers, this.#storage, this.#deps.registry.state);
+      this.#usage = await usageOnHost(this.#drivers, this.#storage, this.#deps, this.#usage);
     } catch (err) {
       this.#deps.log.warn({ err }, "how much instances use could not be found out");
     }

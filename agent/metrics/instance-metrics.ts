@@ -8,10 +8,10 @@ const METRICS: Readonly<Record<Figure, readonly [name: string, help: string]>> =
   memory: ["muster_instance_memory_bytes", "What an instance of this host has in memory."],
   processor: ["muster_instance_cpu_seconds_total", "Processor time that it has taken since its start."],
   stored: ["muster_instance_disk_used_bytes", "What its disks take, unless hosts share them."],
-  read: ["muster_instance_disk_read_bytes_total", "What a guest has read from its disks."],
-  written: ["muster_instance_disk_written_bytes_total", "What a guest has written to its disks."],
-  received: ["muster_instance_network_received_bytes_total", "What a guest has received on bridges."],
-  sent: ["muster_instance_network_sent_bytes_total", "What a guest has sent on bridges."],
+  read: ["muster_instance_disk_read_bytes_total", "What it has read from disks."],
+  written: ["muster_instance_disk_written_bytes_total", "What it has written to disks."],
+  received: ["muster_instance_network_received_bytes_total", "What it has received from the network."],
+  sent: ["muster_instance_network_sent_bytes_total", "What it has sent to the network."],
 };
 
 /** What the instances use that run on this host, as it was measured last. Prometheus has the label `instance` for itself. */

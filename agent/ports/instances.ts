@@ -1,3 +1,4 @@
+import type { Usage } from "#shared/contract/instances.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { HostInstances, InstanceKind } from "#shared/model/instances.ts";
 
@@ -63,6 +64,15 @@ export interface InstanceUsage {
   readonly written?: number;
   readonly received?: number;
   readonly sent?: number;
+}
+
+/** By the uuids of its instances. `older`: its agent does not know the question. */
+export type HostUsage = ReadonlyMap<string, Usage> | "older" | "silent";
+
+/** What instances use, on any host. */
+export interface Usages {
+  /** Resolves within seconds, and never rejects. @param uuid null: of all that run there */
+  on(host: MemberId, uuid: string | null): Promise<HostUsage>;
 }
 
 /** The instances on this host. */

@@ -254,7 +254,7 @@ export function startArguments(
     `SyslogIdentifier=${basename(program)}`,
     // Not as an argument: others see those, and variables may be secret.
     `EnvironmentFile=${variablesFile(unit)}`,
-    ...(limits === undefined ? [] : limitsOf(limits)),
+    ...(limits === undefined ? [] : [...limitsOf(limits), "IOAccounting=yes", "IPAccounting=yes"]),
   ];
   return [
     "--quiet",

@@ -40,6 +40,37 @@ export const GanetiInstances = Type.Array(GanetiInstance);
 /** The message has HTML's entities for some characters. */
 export const GanetiRefusal = Type.Object({ code: Type.Number(), message: Type.String() });
 
+// What instances use, in the native API (docs/api/native.md).
+
+const Figure = OrNull(Type.Number({ minimum: 0 }));
+
+/** Null: nobody can tell. Seconds and traffic are sums since its start. */
+export const Usage = Type.Object({
+  measured_at_ms: Type.Number(),
+  memory_bytes: Figure,
+  /** Processors that it has kept busy since the measurement before. */
+  cpus: Figure,
+  cpu_seconds: Figure,
+  disk_used_bytes: Figure,
+  disk_read_bytes: Figure,
+  disk_written_bytes: Figure,
+  network_received_bytes: Figure,
+  network_sent_bytes: Figure,
+});
+export type Usage = Readonly<Static<typeof Usage>>;
+
+export const UsageOfInstance = Type.Object({
+  name: Type.String(),
+  uuid: Type.String(),
+  host: OrNull(Type.String()),
+  usage: OrNull(Usage),
+  /** Why there is none. */
+  reason: OrNull(Type.String()),
+});
+export type UsageOfInstance = Readonly<Static<typeof UsageOfInstance>>;
+
+export const UsageList = Type.Object({ instances: Type.Array(UsageOfInstance) });
+
 // Consoles of virtual machines, in the native API (docs/api/native.md).
 
 /** What one request may bring. Bytes. */

@@ -87,6 +87,9 @@ test("every version carries out what any of them was ordered", async () => {
     await lead(leader);
     await expectOrders(agents, `led-by-${leader.name}`);
   }
+  await third.until("says that the other agent cannot tell what an instance uses", async () =>
+    (await third.get("/muster/v1/instances/usage")).text.includes("the agent of its host is too old"),
+  );
   await replace(first, MAIN);
   await expectOrders(agents, "with-one-of-0-2");
   await replace(second, MAIN);

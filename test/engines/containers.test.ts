@@ -23,6 +23,7 @@ import {
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { driverSuite } from "#test/suites/instance-drivers.ts";
 import { CONTAINER_COMMAND, makeRootArchive, WITHOUT_CONTAINERS } from "#test/support/container.ts";
+import { expectUse, USE } from "#test/support/instance-use.ts";
 import { wantInstance } from "#test/support/instances.ts";
 import { LONG, LoneHost, SELF } from "#test/support/lone-host.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
@@ -182,14 +183,26 @@ describe.skipIf(WITHOUT_CONTAINERS !== null)(WITHOUT_CONTAINERS ?? "containers",
     });
 
     test("what it uses is counted, though it has a session of its own", async () => {
-      await told(
-        "x=$(head -c 40m /dev/zero | tr '\\0' x); until [ $(cut -d' ' -f14 /proc/$$/stat) -gt 100 ]; do i=0; while [ $((i+=1)) -lt 9999 ]; do :; done; done",
-      );
+      await succeeds(growDisk(host.scene, box(), 0, 128));
+      await told(USE);
       await host.stop();
       await host.begin();
       const [used] = host.instances.usage;
-      expect(used?.memory).toBeGreaterThan(40 * 2 ** 20);
-      expect(used?.processor).toBeGreaterThan(1);
+      expectUse(used);
+      expect(used?.stored).toBeGreaterThan(64 * 2 ** 20);
+    });
+
+    test("it is ended when it takes more memory than it may, and may take more as soon as it is given more", async () => {
+      const holds = (mib: number) => `dd if=/dev/zero of=/dev/null bs=${mib}M count=1 2>/dev/null`;
+      const script = `until ${holds(150)}; do echo refused; sleep 0.3; done; echo granted; exec ${holds(300)}`;
+      await succeeds(stopInstance(host.scene, box()));
+      await succeeds(changeInstance(host.scene, box(), { params: { do: script } }));
+      await succeeds(startInstance(host.scene, box()));
+      await vi.waitFor(async () => expect(await printed()).toContain("refused"), LONG);
+      expect(await printed()).not.toContain("granted");
+      await succeeds(changeInstance(host.scene, box(), { memory: { min: 256, max: 256 } }));
+      const end = { why: "it took more than 256 MiB of memory", said: expect.stringContaining("granted") };
+      await vi.waitFor(() => expect(report()).toMatchObject({ end }), LONG);
     });
 
     test("a cluster with older agents hears nothing of containers", async () => {

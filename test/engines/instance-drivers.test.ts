@@ -15,12 +15,14 @@ import type { Driver, Launch } from "#agent/instances/drivers/driver.ts";
 import { FakeDriver } from "#agent/instances/drivers/fake.ts";
 import { Ports } from "#agent/instances/drivers/ports.ts";
 import { ProcessDriver } from "#agent/instances/drivers/process.ts";
+import { usageOf } from "#agent/instances/drivers/usage.ts";
 import { FENCE_FILE } from "#agent/instances/leases.ts";
 import { OUTPUT_BYTES_MAX } from "#agent/programs/surroundings.ts";
 import { hasProgram } from "#agent/programs/find.ts";
 import { uptimeMs } from "#agent/supervision/uptime.ts";
 import { asUser } from "#agent/supervision/users.ts";
 import { driverSuite, type DriverHarness } from "#test/suites/instance-drivers.ts";
+import { expectUse, USE } from "#test/support/instance-use.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { Units } from "#test/support/units.ts";
 
@@ -40,6 +42,8 @@ const PROGRAMS: Readonly<Record<string, readonly [string, ...string[]]>> = {
     "-c",
     "import threading as t, time; e = t.Event(); [t.Thread(target=e.wait, daemon=True).start() for _ in range(60)]; print('60 threads', flush=True); time.sleep(1000)",
   ],
+  // The file that it has written stays in the cache.
+  worker: ["sh", "-c", `${USE}; echo done; sleep 1000`],
   eater: ["sh", "-c", "head -c 300m /dev/zero | tail"],
 };
 
@@ -199,8 +203,20 @@ describe.skipIf(groups === null)("process in control groups (skipped where none 
     await vi.waitFor(async () => {
       expect((await harness.driver.see(launch.uuid)).state).toBe("ended");
     }, LONG);
-    expect(await harness.driver.see(launch.uuid)).toMatchObject({ well: false });
+    const why = "it took more than 32 MiB of memory";
+    expect(await harness.driver.see(launch.uuid)).toMatchObject({ well: false, why });
   });
+});
+
+test.each([
+  ["where there are any", groups],
+  ["without", null],
+])("what a program uses is counted: control groups %s", async (_how, some) => {
+  await using harness = await processes(some);
+  await harness.driver.start({ ...(await harness.launch(1)), system: "worker", memory: 256 });
+  const output = join(harness.folder, "drv-1", "output.log");
+  await vi.waitFor(async () => expect(await readFile(output, "utf8")).toMatch(/done\n$/), LONG);
+  expectUse((await harness.driver.usage())[0]);
 });
 
 test("without control groups, too, one that takes more memory than it may is ended, and is told why", async () => {
@@ -330,6 +346,21 @@ describe("control groups of version 2", () => {
     }
     const read = (name: string) => readFile(join(own, "muster-instances", "drv-1", name), "utf8");
     expect([await read("memory.max"), await read("cpu.max")]).toEqual(["134217728", "150000 100000"]);
+  });
+
+  test("tell what it uses, and what goes through devices that lie on each other counts once", async () => {
+    await using group = await folder();
+    const files = {
+      "memory.current": "9000\n",
+      "memory.stat": "anon 4000\nfile 5000\ninactive_file 3000\nactive_file 2000\n",
+      "cpu.stat": "usage_usec 1500000\nuser_usec 1000000\n",
+      "io.stat":
+        "253:0 rbytes=70 wbytes=800 rios=1 wios=2 dbytes=999\n8:0 rbytes=70 wbytes=800 rios=1 wios=2\n",
+    };
+    for (const [name, text] of Object.entries(files)) await writeFile(join(group.path, name), text);
+    expect(await usageOf([{ uuid: "drv-1", pid: 0, groups: [group.path] }])).toEqual([
+      { uuid: "drv-1", memory: 6000, processor: 1.5, read: 70, written: 800 },
+    ]);
   });
 
   const [mount, controller] = versionTwo();

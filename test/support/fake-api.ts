@@ -147,7 +147,10 @@ export class FakeApi implements AsyncDisposable {
 
   constructor(
     options: Partial<RestApiOptions> = {},
-    { services = NO_SERVICES, ...deps }: Partial<Pick<RestApiDeps, "ganetiUsers" | "services">> = {},
+    {
+      services = NO_SERVICES,
+      ...deps
+    }: Partial<Pick<RestApiDeps, "ganetiUsers" | "services" | "usages">> = {},
   ) {
     const { registry, bootstrap, inventory, membership, agent, clock, log, passwords } = this;
     this.app = new CalledApi(

@@ -2,7 +2,7 @@ import type { FastifyPluginAsync } from "fastify";
 
 import type { ApiDeps, Jobs } from "#agent/api/ports.ts";
 import { registerErrorForm, trimBodies } from "#agent/api/wire.ts";
-import type { Consoles } from "#agent/ports/instances.ts";
+import type { Consoles, Usages } from "#agent/ports/instances.ts";
 import type { Metrics } from "#agent/ports/metrics.ts";
 import type { LocalServices } from "#agent/ports/services.ts";
 import type { BackupHead } from "#shared/contract/backup.ts";
@@ -27,6 +27,7 @@ import { revocationRoutes } from "./revocation.ts";
 import { serviceRoutes } from "./services.ts";
 import { statusRoutes } from "./status.ts";
 import { tokenRoutes } from "./tokens.ts";
+import { usageRoutes } from "./usage.ts";
 
 const PREFIX = "/muster/v1";
 
@@ -38,6 +39,8 @@ export interface NativeDeps extends ApiDeps {
   readonly services: LocalServices;
   /** Absent: no machine has any. */
   readonly consoles?: Consoles;
+  /** Absent: nobody tells. */
+  readonly usages?: Usages;
   /** This agent's copy of the registry, as of now, as a backup. Throws not_in_cluster. */
   readonly packBackup: () => Promise<{ readonly head: BackupHead; readonly bytes: Buffer }>;
 }
@@ -66,4 +69,5 @@ export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }>
   await app.register(metricsRoutes, options);
   await app.register(serviceRoutes, options);
   await app.register(consoleRoutes, options);
+  await app.register(usageRoutes, options);
 };

@@ -17,6 +17,7 @@ import type { Ended, Launch, Limits, Owner, Runner, Seen, Up } from "./driver.ts
 import { mark } from "./mark.ts";
 import type { Ports } from "./ports.ts";
 import { offeredFor, variablesOf, wishedPort } from "./program.ts";
+import { UnitTraffic } from "./unit-traffic.ts";
 import { usageOf, type Measured } from "./usage.ts";
 
 const BEGIN_FILE = fileURLToPath(new URL("./begin.sh", import.meta.url));
@@ -68,6 +69,7 @@ export class ApartDriver implements Runner {
   readonly #ended = new Map<string, Ended>();
   /** Those that have given their folders back. */
   readonly #cleared = new Set<string>();
+  readonly #traffic = new UnitTraffic();
   readonly #over = new AbortController();
 
   constructor(deps: Deps, options: Options) {
@@ -203,7 +205,9 @@ export class ApartDriver implements Runner {
       const [, group = ""] = /^0::(\/.+)$/m.exec(told) ?? [];
       running.push({ uuid, pid: started.pid, groups: group === "" ? [] : [join(GROUPS, group)] });
     }
-    return [...(await usageOf(running)), ...(await this.#deps.beside.usage())];
+    const traffic = await this.#traffic.of(running.map(({ uuid }) => serviceOf(uuid)));
+    const own = (await usageOf(running)).map((one) => ({ ...one, ...traffic.get(serviceOf(one.uuid)) }));
+    return [...own, ...(await this.#deps.beside.usage())];
   }
 
   async forget(uuid: string): Promise<void> {
@@ -289,3 +293,4 @@ export class ApartDriver implements Runner {
 }
 
 const unitOf = (uuid: string): string => `instance-${uuid}`;
+const serviceOf = (uuid: string): string => `muster-${unitOf(uuid)}.service`;

@@ -75,15 +75,45 @@ export class ControlGroups {
   }
 }
 
-/** What the processes in a group use together. Bytes; null when it is gone. */
+/** What the processes in a group use together, without cached files that they have not used lately. Bytes; null when it is gone. */
 export async function memoryIn(folders: readonly string[]): Promise<number | null> {
   for (const folder of folders) {
     for (const file of ["memory.current", "memory.usage_in_bytes"]) {
       const text = await readFile(join(folder, file), "utf8").catch(() => null);
-      if (text !== null) return Number(text);
+      if (text === null) continue;
+      const parts = await readFile(join(folder, "memory.stat"), "utf8").catch(() => "");
+      const [, cached = 0] = /^inactive_file (\d+)$/m.exec(parts) ?? [];
+      return Math.max(0, Number(text) - Number(cached));
     }
   }
   return null;
+}
+
+/** Bytes; null: none of them counts that. Devices that lie on each other, as with LVM and loop devices, count the same bytes each: so the busiest one is told. */
+export async function diskTrafficIn(
+  folders: readonly string[],
+): Promise<{ readonly read: number; readonly written: number } | null> {
+  for (const folder of folders) {
+    const text = await readFile(join(folder, "io.stat"), "utf8").catch(() => null);
+    if (text === null) continue;
+    const most = (form: RegExp): number => Math.max(0, ...text.matchAll(form).map(([, n]) => Number(n)));
+    return { read: most(/ rbytes=(\d+)/g), written: most(/ wbytes=(\d+)/g) };
+  }
+  return null;
+}
+
+/** Whether the kernel has ended a process in them for lack of memory. */
+export async function hasKilledIn(folders: readonly string[]): Promise<boolean> {
+  for (const folder of folders)
+    for (const file of ["memory.events", "memory.oom_control"])
+      if (/^oom_kill [1-9]/m.test(await readFile(join(folder, file), "utf8").catch(() => ""))) return true;
+  return false;
+}
+
+export async function processesIn([folder]: readonly string[]): Promise<readonly number[]> {
+  if (folder === undefined) return [];
+  const text = await readFile(join(folder, "cgroup.procs"), "utf8").catch(() => "");
+  return text.match(/\d+/g)?.map(Number) ?? [];
 }
 
 /** Seconds; null: none of them counts that. */

@@ -48,6 +48,16 @@ export async function processesOf(
   });
 }
 
+/** proc(5), `/proc/PID/io`: with those that they have waited for. Bytes; null: they are another user's. */
+export async function diskTrafficOf(
+  pids: readonly number[],
+): Promise<{ readonly read: number; readonly written: number } | null> {
+  let text = "";
+  for (const pid of pids) text += await readFile(`/proc/${pid}/io`, "utf8").catch(() => "");
+  const sum = (form: RegExp): number => text.matchAll(form).reduce((all, [, n]) => all + Number(n), 0);
+  return text === "" ? null : { read: sum(/^read_bytes: (\d+)$/gm), written: sum(/^write_bytes: (\d+)$/gm) };
+}
+
 /** proc(5), `/proc/PID/status`: without files and what others have, too, and with what is swapped out. Bytes. */
 async function ownOf(pid: number): Promise<number> {
   const status = await readFile(`/proc/${pid}/status`, "utf8").catch(() => "");

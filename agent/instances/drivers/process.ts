@@ -27,7 +27,7 @@ import { boundOutput, endOfOutput, openOutput } from "#agent/supervision/output.
 import { readPidFile, writePidFile } from "#agent/supervision/pid-file.ts";
 import { asUser, userOf, type SystemUser } from "#agent/supervision/users.ts";
 import { fnv1a52 } from "#shared/registry/digest.ts";
-import { joinGroups, removeGroups, type ControlGroups } from "./control-groups.ts";
+import { hasKilledIn, joinGroups, removeGroups, type ControlGroups } from "./control-groups.ts";
 import type { Ended, Launch, Limits, Runner, Seen, Up } from "./driver.ts";
 import { mark } from "./mark.ts";
 import { greedyIn } from "./memory.ts";
@@ -123,7 +123,9 @@ export class ProcessDriver implements Runner {
     if (code === "") return { state: "ended", run: ran, well: false, why: "it was killed", said };
     const at = Math.round((await stat(this.#path(uuid, "exit"))).mtimeMs);
     const end = endOf(Number(code));
-    const isGreedy = end.code === undefined && existsSync(this.#path(uuid, "greedy"));
+    const isGreedy =
+      end.code === undefined &&
+      (existsSync(this.#path(uuid, "greedy")) || (await hasKilledIn(known.started.groups)));
     const why = isGreedy ? `it took more than ${memory} MiB of memory` : end.why;
     return { state: "ended", run: ran, well: code === "0", ...end, why, at, said };
   }

@@ -1,6 +1,6 @@
 import type { InstanceUsage } from "#agent/ports/instances.ts";
-import { memoryIn, processorTimeIn } from "./control-groups.ts";
-import { processesOf } from "./memory.ts";
+import { diskTrafficIn, memoryIn, processesIn, processorTimeIn } from "./control-groups.ts";
+import { diskTrafficOf, processesOf } from "./memory.ts";
 
 /** A program by its first process, and the folders of its control groups. */
 export interface Measured {
@@ -9,19 +9,24 @@ export interface Measured {
   readonly groups: readonly string[];
 }
 
-/** What its groups do not tell, the processes of its session do. */
+/** What its groups do not tell, its processes do. */
 export async function usageOf(programs: readonly Measured[]): Promise<readonly InstanceUsage[]> {
   const told = [];
-  for (const { uuid, pid, groups } of programs)
-    told.push({ uuid, pid, memory: await memoryIn(groups), seconds: await processorTimeIn(groups) });
+  for (const one of programs)
+    told.push({ ...one, memory: await memoryIn(one.groups), seconds: await processorTimeIn(one.groups) });
   const sessions = told.filter(({ memory, seconds }) => memory === null || seconds === null);
   const found = Map.groupBy(
     await processesOf(new Set(sessions.map(({ pid }) => pid))),
     ({ session }) => session,
   );
-  return told.map(({ uuid, pid, memory, seconds }) => {
-    const sum = (of: "bytes" | "seconds"): number =>
-      (found.get(pid) ?? []).reduce((all, one) => all + one[of], 0);
-    return { uuid, memory: memory ?? sum("bytes"), processor: seconds ?? sum("seconds") };
-  });
+  const all = [];
+  for (const { uuid, pid, groups, memory, seconds } of told) {
+    const session = found.get(pid);
+    const sum = (of: "bytes" | "seconds"): number => (session ?? []).reduce((some, one) => some + one[of], 0);
+    const disks =
+      (await diskTrafficIn(groups)) ??
+      (await diskTrafficOf(session?.map((one) => one.pid) ?? (await processesIn(groups))));
+    all.push({ uuid, memory: memory ?? sum("bytes"), processor: seconds ?? sum("seconds"), ...disks });
+  }
+  return all;
 }

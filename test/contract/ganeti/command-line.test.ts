@@ -33,9 +33,10 @@ test("an instance is made, stopped, started, moved and deleted", async () => {
     "A=b=c",
   ];
   expect(await instances("create", "web", ...wish)).toBe("the instance web is made on node2.gnt.test");
+  // This agent is like an older one: it does not tell what they use.
   expect((await instances("list")).split("\n").map((row) => row.split(/ {2,}/))).toEqual([
-    ["INSTANCE", "STATUS", "HOST", "SYSTEM", "MEMORY", "VCPUS", "ADDRESS"],
-    ["web", "running", "node2.gnt.test", "dummy+one", "256.0 MiB", "2", "-"],
+    ["INSTANCE", "STATUS", "HOST", "SYSTEM", "MEMORY", "VCPUS", "ADDRESS", "USED", "CPU"],
+    ["web", "running", "node2.gnt.test", "dummy+one", "256.0 MiB", "2", "-", "-", "-"],
   ]);
   expect(await instances("stop", "web")).toBe("the instance web is stopped");
   expect(await instances("show", "web")).toMatch(/status +ADMIN_down[^]*parameters +A=b=c/);

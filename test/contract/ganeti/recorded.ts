@@ -7,6 +7,7 @@ import type { InjectOptions } from "fastify";
 import { checkCopy } from "#agent/jobs/check-copy.ts";
 import { HostTasks } from "#agent/jobs/host-tasks.ts";
 import { lvmWorks } from "#agent/jobs/lvm.ts";
+import type { RestApiDeps } from "#agent/api/rest-api.ts";
 import { GanetiUsers } from "#agent/credentials/ganeti-users.ts";
 import type { HostReport } from "#agent/ports/membership.ts";
 import { basic, FakeApi, seedFacts } from "#test/support/fake-api.ts";
@@ -75,15 +76,17 @@ export class GanetiCluster implements AsyncDisposable {
   readonly folder = mkdtempSync(join(tmpdir(), "muster-ganeti-"));
   readonly usersFile = join(this.folder, "users");
   readonly log = new RecordingLog();
-  readonly api = new FakeApi(
-    {},
-    { ganetiUsers: new GanetiUsers({ log: this.log }, { path: this.usersFile }) },
-  );
+  readonly api: FakeApi;
 
   readonly #hosts: HostTasks[] = [];
 
-  static async start(): Promise<GanetiCluster> {
-    const cluster = new GanetiCluster();
+  private constructor(more: Pick<RestApiDeps, "usages">) {
+    const ganetiUsers = new GanetiUsers({ log: this.log }, { path: this.usersFile });
+    this.api = new FakeApi({}, { ganetiUsers, ...more });
+  }
+
+  static async start(more: Pick<RestApiDeps, "usages"> = {}): Promise<GanetiCluster> {
+    const cluster = new GanetiCluster(more);
     const { api } = cluster;
     writeFileSync(cluster.usersFile, USERS);
     const { registry, membership } = api;

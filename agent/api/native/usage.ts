@@ -1,0 +1,64 @@
+import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
+import { Type } from "typebox";
+
+import type { Queries } from "#agent/api/ports.ts";
+import type { HostUsage, Usages } from "#agent/ports/instances.ts";
+import { UsageList, UsageOfInstance } from "#shared/contract/instances.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { instanceView, instanceViews, isRunning, type InstanceView } from "#shared/instances/views.ts";
+import { instanceCalled } from "#shared/registry/queries/instances.ts";
+
+import { READ_CLUSTER } from "./gates.ts";
+
+const Named = Type.Object({ instance: Type.String({ minLength: 1, maxLength: 256 }) });
+
+const SILENT = "its host does not answer";
+const WHY = { silent: SILENT, older: "the agent of its host is too old to tell" } as const;
+
+/** What instances use, through any agent. A host that does not tell fails no request. */
+export const usageRoutes: FastifyPluginAsyncTypebox<{ queries: Queries; usages?: Usages }> = async (
+  app,
+  { queries, usages },
+) => {
+  if (usages === undefined) return;
+
+  app.get(
+    "/instances/usage",
+    { schema: { response: { 200: UsageList } }, config: READ_CLUSTER },
+    async () => {
+      const views = instanceViews(queries);
+      const hosts = new Set(views.flatMap((view) => askedFor(view) ?? []));
+      const told = new Map(
+        await Promise.all([...hosts].map(async (host) => [host, await usages.on(host, null)] as const)),
+      );
+      return { instances: views.map((view) => toUsage(view, told.get(askedFor(view) ?? ""))) };
+    },
+  );
+
+  const one = { schema: { params: Named, response: { 200: UsageOfInstance } }, config: READ_CLUSTER };
+  app.get("/instances/:instance/usage", one, async ({ params }) => {
+    const instance = instanceCalled(queries.registry, params.instance);
+    if (instance === undefined) throw new AppError("instance_not_found", { instance: params.instance });
+    const view = instanceView(queries, instance);
+    const host = askedFor(view);
+    return toUsage(view, host === null ? undefined : await usages.on(host, instance.uuid));
+  });
+};
+
+/** Nobody waits for a host that is known to be away. */
+function askedFor(view: InstanceView): string | null {
+  return isRunning(view) === true ? (view.host?.peer ?? null) : null;
+}
+
+/** @param told left out: its host was not asked */
+function toUsage(
+  { instance: { name, uuid }, host, status }: InstanceView,
+  told?: HostUsage,
+): UsageOfInstance {
+  const whose = { name, uuid, host: host?.name ?? null };
+  const without = (reason: string): UsageOfInstance => ({ ...whose, usage: null, reason });
+  if (told === undefined) return without(status.startsWith("ERROR_node") ? SILENT : "it does not run");
+  if (typeof told === "string") return without(WHY[told]);
+  const usage = told.get(uuid);
+  return usage === undefined ? without("it is not measured yet") : { ...whose, usage, reason: null };
+}

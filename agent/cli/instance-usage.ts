@@ -1,0 +1,56 @@
+import { checked } from "#shared/contract/check.ts";
+import { UsageList, UsageOfInstance, type Usage } from "#shared/contract/instances.ts";
+
+import { call, type Target } from "./client.ts";
+import { bytes } from "./print.ts";
+
+// What `muster instances` says of what they use. An older agent does not know these paths, and instances are shown without it.
+
+const PATH = "/muster/v1/instances";
+
+/** By their uuids. */
+export async function usageOfAll(target: Target): Promise<ReadonlyMap<string, Usage | null>> {
+  const { instances = [] } = checked(UsageList, (await call(target, "GET", `${PATH}/usage`)).json) ?? {};
+  return new Map(instances.map(({ uuid, usage }) => [uuid, usage]));
+}
+
+export async function usageOfOne(target: Target, uuid: string): Promise<UsageOfInstance | null> {
+  const { json } = await call(target, "GET", `${PATH}/${encodeURIComponent(uuid)}/usage`);
+  return checked(UsageOfInstance, json);
+}
+
+export const USAGE_HEAD = ["USED", "CPU"] as const;
+
+export function usageCells(usage: Usage | null): readonly string[] {
+  return [bytes(usage?.memory_bytes ?? null), percent(usage?.cpus ?? null) ?? "-"];
+}
+
+/** Without what nobody can tell. */
+export function usageRows(told: UsageOfInstance | null): readonly (readonly [string, string])[] {
+  if (told === null) return [];
+  const { usage, reason } = told;
+  if (usage === null) return [["uses", `not known: ${reason ?? ""}`]];
+  const sized = (value: number | null, what: string) => (value === null ? null : `${bytes(value)}${what}`);
+  const { cpu_seconds: seconds } = usage;
+  const rows = {
+    "memory use": [sized(usage.memory_bytes, "")],
+    "cpu use": [percent(usage.cpus), seconds === null ? null : `${seconds.toFixed(1)} s since its start`],
+    "disk use": [
+      sized(usage.disk_used_bytes, " taken"),
+      sized(usage.disk_read_bytes, " read"),
+      sized(usage.disk_written_bytes, " written"),
+    ],
+    "network use": [
+      sized(usage.network_received_bytes, " received"),
+      sized(usage.network_sent_bytes, " sent"),
+    ],
+  };
+  return Object.entries(rows)
+    .map(([name, parts]) => [name, parts.filter((part) => part !== null).join(", ")] as const)
+    .filter(([, text]) => text !== "");
+}
+
+/** Of one processor, as top(1) has it. */
+function percent(cpus: number | null): string | null {
+  return cpus === null ? null : `${Math.round(cpus * 100)}%`;
+}

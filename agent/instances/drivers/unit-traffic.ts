@@ -1,0 +1,47 @@
+import type { InstanceUsage } from "#agent/ports/instances.ts";
+import { runTool } from "#agent/programs/tool.ts";
+
+/** Each takes systemd some milliseconds: on a host with more, they take turns. */
+const ASKED_MAX = 16;
+const ANSWER_MS_MAX = 2000;
+
+type Traffic = Pick<InstanceUsage, "received" | "sent">;
+
+/** What the sockets of units have received and sent: `IPAccounting` in systemd.resource-control(5). */
+export class UnitTraffic {
+  /** By the name of the service; the one that was asked for longest ago comes first. */
+  readonly #known = new Map<string, Traffic>();
+
+  /** Of these services, as it was told last; nothing where systemd does not count, or does not answer. All others are forgotten. */
+  async of(services: readonly string[]): Promise<ReadonlyMap<string, Traffic>> {
+    for (const service of this.#known.keys()) if (!services.includes(service)) this.#known.delete(service);
+    const asked = [...services.filter((one) => !this.#known.has(one)), ...this.#known.keys()];
+    const now = asked.slice(0, ASKED_MAX);
+    const told = now.length === 0 ? [] : await shown(now);
+    for (const service of now) {
+      const text = told.find((one) => one.split("\n").includes(`Id=${service}`)) ?? "";
+      this.#known.delete(service);
+      this.#known.set(service, trafficIn(text));
+    }
+    return this.#known;
+  }
+}
+
+async function shown(services: readonly string[]): Promise<readonly string[]> {
+  const command = [
+    "systemctl",
+    "show",
+    "--property=Id,IPIngressBytes,IPEgressBytes",
+    "--",
+    ...services,
+  ] as const;
+  const { stdout } = await runTool(command, { timeout: ANSWER_MS_MAX }).catch(() => ({ stdout: "" }));
+  return stdout.split("\n\n");
+}
+
+/** What is not counted is `[no data]`, or the greatest number of 64 bits. */
+function trafficIn(text: string): Traffic {
+  const bytes = (way: string): number => Number(new RegExp(`^IP${way}Bytes=(\\d+)$`, "m").exec(text)?.[1]);
+  const [received, sent] = [bytes("Ingress"), bytes("Egress")];
+  return Number.isSafeInteger(received) && Number.isSafeInteger(sent) ? { received, sent } : {};
+}

@@ -1,0 +1,24 @@
+import { expect } from "vitest";
+
+import type { InstanceUsage } from "#agent/ports/instances.ts";
+
+const MIB = 2 ** 20;
+
+/** For any shell: writes 64 MiB, which stay in the cache, reads 24 past it, holds 16 in its memory, and takes half a second of a processor. */
+export const USE = [
+  "dd if=/dev/zero of=used bs=1M count=64 conv=fsync 2>/dev/null",
+  "dd if=used of=/dev/null bs=1M count=24 iflag=direct 2>/dev/null",
+  String.raw`x=$(head -c 16m /dev/zero | tr '\0' x)`,
+  "until [ $(cut -d' ' -f14 /proc/$$/stat) -gt 50 ]; do i=0; while [ $((i=i+1)) -lt 9999 ]; do :; done; done",
+].join("; ");
+
+/** That is what it tells, and nothing of it twice. */
+export function expectUse(used: InstanceUsage | undefined): void {
+  const within = { memory: [16, 64], read: [24, 48], written: [64, 96] } as const;
+  for (const [figure, [least, most]] of Object.entries(within)) {
+    const mib = (used?.[figure as keyof typeof within] ?? 0) / MIB;
+    expect(mib, figure).toBeGreaterThanOrEqual(least);
+    expect(mib, figure).toBeLessThan(most);
+  }
+  expect(used?.processor).toBeGreaterThan(0.5);
+}

@@ -1,0 +1,39 @@
+import { expect, test } from "vitest";
+
+import type { Driver, Drivers } from "#agent/instances/drivers/driver.ts";
+import { usageOnHost, type NamedUsage } from "#agent/instances/usage.ts";
+import type { InstanceUsage } from "#agent/ports/instances.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import { FakeClock } from "#test/support/fake-clock.ts";
+
+type Figures = Omit<InstanceUsage, "uuid">;
+
+const clock = new FakeClock();
+const machine = { uuid: "i-1", name: "vm1", kind: "vm", diskTemplate: "sharedfile" } as Instance;
+const registry = { state: { instances: new Map([[machine.uuid, machine]]) } };
+
+/** By what its own driver tells, and its runner. */
+function measure(own: Figures | null, runner: Figures, former: readonly NamedUsage[] = []) {
+  const driver = (kind: Driver["kind"], told: Figures | null) => ({
+    kind,
+    usage: async () => (told === null ? [] : [{ uuid: machine.uuid, ...told }]),
+  });
+  const drivers = { vm: driver("vm", own), process: driver("process", runner) } as unknown as Drivers;
+  return usageOnHost(drivers, { onDisksOf: async () => 0 }, { clock, registry }, former);
+}
+
+test("the traffic of a machine is what its guest has made, and QEMU's only where nothing else counts", async () => {
+  const qemu = { memory: 5, read: 900, written: 900, received: 7, sent: 8 };
+  expect(await measure({ read: 1, written: 2 }, qemu)).toMatchObject([{ ...qemu, read: 1, written: 2 }]);
+  const [early] = await measure(null, qemu);
+  expect([early?.memory, early?.read, early?.received]).toEqual([5, undefined, undefined]);
+});
+
+test("how busy it is comes from two measurements of one run", async () => {
+  const first = await measure(null, { processor: 100 });
+  await clock.advance(10_000);
+  const second = await measure(null, { processor: 115 }, first);
+  await clock.advance(10_000);
+  const restarted = await measure(null, { processor: 1 }, second);
+  expect([first, second, restarted].map(([one]) => one?.busy)).toEqual([undefined, 1.5, undefined]);
+});
