@@ -48,6 +48,7 @@ const PARAMETERS = {
   kernel_path: HOSTS_OWN,
   initrd_path: HOSTS_OWN,
   cdrom_image_path: HOSTS_OWN,
+  cdrom2_image_path: HOSTS_OWN,
 } as const satisfies Record<string, Parameter>;
 
 type Name = keyof typeof PARAMETERS;

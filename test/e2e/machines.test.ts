@@ -11,6 +11,7 @@ import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import { ADMIN, AUTH, formCluster, MUSTER, TestFleet, type AgentProcess } from "#test/support/agents.ts";
 import { makeGuest, WITHOUT_GUESTS } from "#test/support/guest.ts";
 import { ClusterGuest } from "#test/support/machine-cluster.ts";
+import { WebManager } from "#test/support/web-manager.ts";
 
 // Real guests in a cluster of three agents. What a network does to a migration is in test/netns/machines.test.ts.
 
@@ -181,6 +182,32 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
           console: ["ssh", "muster", "instances", "console"],
           nodes: [from.name, to.name, expect.not.stringMatching(to.name)],
         });
+      });
+    });
+
+    test("Ganeti Web Manager's calls make one, find a console, migrate, and empty a node", async () => {
+      const { from } = await cast();
+      const manager = new WebManager(guest);
+      const made = new ClusterGuest("wizard.example.com", agents);
+      // Its wizard gives each a card on a bridge, and these hosts have none: so this one stays down.
+      await manager.create(made.name, { os: "small", pnode: from.name });
+      expect(await manager.instance(made.name)).toEqual({ pnode: from.name, status: "ADMIN_down" });
+      expect(await manager.console("own")).toEqual([
+        "muster",
+        "instances",
+        "console",
+        (await guest.now()).uuid,
+      ]);
+      await guest.throughout(async () => {
+        await manager.evacuate(from.name);
+        for (const one of [guest, made]) expect(await one.host()).not.toBe(from);
+        await made.delete();
+        const second = await guest.host();
+        await manager.migrate("own");
+        const third = await guest.host();
+        expect(third).not.toBe(second);
+        await manager.migrateNode(third.name);
+        expect(await guest.host()).not.toBe(third);
       });
     });
   });

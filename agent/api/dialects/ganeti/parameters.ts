@@ -22,7 +22,9 @@ const COMMON: Readonly<Record<string, TSchema>> = {
 export function parametersOf(name: OpcodeName, body: unknown, fixed: Parameters): Parameters {
   const { takes, needs = [], renamed = {} }: Opcode = OPCODES[name];
   const given = dictIn(body);
-  const clash = Object.keys(given).filter((key) => key === "dry_run" || Object.hasOwn(fixed, key));
+  // Ganeti Web Manager says the same in both places.
+  const differs = (key: string): boolean => Object.hasOwn(fixed, key) && fixed[key] !== given[key];
+  const clash = Object.keys(given).filter((key) => key === "dry_run" || differs(key));
   if (clash.length > 0) {
     const keys = clash.map((key) => `'${key}'`).join(", ");
     throw badRequest(clash[0] ?? "", `Can't overwrite static parameters {${keys}}`);

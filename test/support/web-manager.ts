@@ -1,0 +1,111 @@
+import { expect } from "vitest";
+
+import { AUTH } from "#test/support/agents.ts";
+import { GUEST_MIB } from "#test/support/guest.ts";
+import type { ClusterGuest } from "#test/support/machine-cluster.ts";
+
+/** What its wizard fills in from the cluster, and its templates from an instance. */
+const PARAMETERS =
+  "boot_order cdrom_image_path cdrom2_image_path disk_type kernel_path nic_type root_path serial_console";
+
+/**
+ * The requests of Ganeti Web Manager, as its source has them (github.com/osuosl/ganeti_webmgr: utils/client.py, ganeti_web/backend/templates.py, and the
+ * models of nodes and virtual machines). It needs Python 2 itself.
+ */
+export class WebManager {
+  readonly #through: Pick<ClusterGuest, "asked" | "ended">;
+
+  constructor(through: Pick<ClusterGuest, "asked" | "ended">) {
+    this.#through = through;
+  }
+
+  /** With all that its wizard proposes, and "Do not boot the VM". */
+  async create(name: string, chosen: { readonly os: string; readonly pnode: string }): Promise<void> {
+    const info = await this.#ask("GET", "info");
+    expect(await this.#ask("GET", "os")).toContain(chosen.os);
+    expect(await this.#ask("GET", "features")).toContain("instance-create-reqv1");
+    const usual = info.hvparams.kvm;
+    expect(Object.keys(usual)).toEqual(expect.arrayContaining(PARAMETERS.split(" ")));
+    await this.#job("POST", "instances", {
+      __version__: 1,
+      mode: "create",
+      name,
+      disk_template: "file",
+      disks: [{ size: 1024 }],
+      nics: [{ link: "br0", mode: "bridged" }],
+      hypervisor: info.default_hypervisor,
+      ip_check: false,
+      name_check: false,
+      beparams: { vcpus: info.beparams.default.vcpus, minmem: GUEST_MIB, maxmem: GUEST_MIB },
+      no_install: false,
+      start: false,
+      hvparams: Object.fromEntries(PARAMETERS.split(" ").map((key) => [key, usual[key]])),
+      ...chosen,
+    });
+    await this.#job("PUT", `instances/${name}/tags?tag=gwm%3Aowner%3A1&dry-run=0`);
+  }
+
+  /** Demands all that it reads of one. */
+  async instance(name: string): Promise<{ readonly pnode: string; readonly status: string }> {
+    const found = await this.#ask("GET", `instances/${name}`);
+    const [number, list] = [expect.any(Number), expect.any(Array)];
+    expect(found).toMatchObject({
+      beparams: { memory: number, vcpus: number },
+      hvparams: Object.fromEntries(PARAMETERS.split(" ").map((key) => [key, expect.anything()])),
+      "disk.sizes": [1024],
+      "nic.modes": ["bridged"],
+      "nic.links": ["br0"],
+      snodes: list,
+      tags: ["gwm:owner:1"],
+      mtime: number,
+    });
+    return { pnode: found.pnode, status: found.status };
+  }
+
+  /** What its proxy would run on the node. */
+  async console(name: string): Promise<readonly string[]> {
+    expect(await this.#ask("GET", `instances/${name}`)).toHaveProperty("network_port");
+    return (await this.#ask("GET", `instances/${name}/console`)).command;
+  }
+
+  async migrate(name: string): Promise<void> {
+    await this.#job("PUT", `instances/${name}/migrate`, { mode: "live", cleanup: false });
+  }
+
+  async migrateNode(node: string): Promise<void> {
+    expect(await this.#ask("GET", "features")).toContain("node-migrate-reqv1");
+    await this.#jobs(`nodes/${node}/migrate?dry-run=0`, { mode: "live" });
+  }
+
+  async evacuate(node: string): Promise<void> {
+    expect(await this.#ask("GET", "features")).toContain("node-evac-res1");
+    const { default_iallocator: iallocator } = await this.#ask("GET", "info");
+    await this.#jobs(`nodes/${node}/evacuate?dry-run=0&iallocator=${iallocator}`, {
+      early_release: false,
+      iallocator,
+    });
+  }
+
+  async #ask(method: "GET" | "POST" | "PUT", path: string, body?: object) {
+    const options = { method, auth: AUTH, ...(body && { body }) };
+    const { status, text, json } = await this.#through.asked.call(`/2/${path}`, options);
+    expect(status, text).toBe(200);
+    return json;
+  }
+
+  async #done(id: number): Promise<string> {
+    const { status, text } = await this.#through.ended(id);
+    expect(status, text).toBe("success");
+    return text;
+  }
+
+  async #job(method: "POST" | "PUT", path: string, body?: object): Promise<string> {
+    return this.#done(await this.#ask(method, path, body));
+  }
+
+  /** One, and those that it names. */
+  async #jobs(path: string, body: object): Promise<void> {
+    for (const [, id] of JSON.parse(await this.#job("POST", path, body)).opresult[0].jobs)
+      await this.#done(id);
+  }
+}
