@@ -1,6 +1,6 @@
 import { once } from "node:events";
 import { createServer, type AddressInfo, type Socket } from "node:net";
-import type { Readable, Writable } from "node:stream";
+import { PassThrough, type Readable, type Writable } from "node:stream";
 
 import type { Command } from "commander";
 
@@ -20,7 +20,7 @@ export function consoleCommand(instances: Command): void {
   connecting(
     instances
       .command("console")
-      .description("type at the serial port of a virtual machine; Ctrl-] leaves it"),
+      .description("type at the serial port of a virtual machine, or see what another instance prints"),
   )
     .argument("<instance>", "its name, the first part of it, or its uuid")
     .option(
@@ -36,8 +36,13 @@ export function consoleCommand(instances: Command): void {
 
 /** What the guest prints is for the terminal to read, as with ssh. */
 async function serial(target: Target, instance: string): Promise<void> {
-  const path = await open(target, instance, "serial");
+  const { path, isReadOnly } = await open(target, instance, "serial");
   const { stdin, stdout } = process;
+  if (isReadOnly) {
+    complain(`this is what ${instance} prints; it takes no input, and Ctrl-C leaves`);
+    await relay(target, path, { input: new PassThrough(), output: stdout, leave: null });
+    return;
+  }
   complain(`at the console of ${instance}; press Enter to wake it, and Ctrl-] to leave`);
   if (stdin.isTTY) stdin.setRawMode(true);
   try {
@@ -52,7 +57,7 @@ async function serial(target: Target, instance: string): Promise<void> {
 /** The first who comes is the only one: others on this host are not to find the port open. */
 async function screen(target: Target, instance: string, port: number): Promise<void> {
   // So that nobody starts a viewer in vain.
-  await succeed(target, "DELETE", await open(target, instance, "vnc"));
+  await succeed(target, "DELETE", (await open(target, instance, "vnc")).path);
   const server = createServer({ pauseOnConnect: true }).listen(port, "127.0.0.1");
   await once(server, "listening").catch(() => {
     throw new NoAnswer(`port ${port} cannot be had; with --vnc 0 any is taken`);
@@ -64,16 +69,17 @@ async function screen(target: Target, instance: string, port: number): Promise<v
   server.close();
   viewer.on("error", () => viewer.destroy());
   try {
-    await relay(target, await open(target, instance, "vnc"), { input: viewer, output: viewer, leave: null });
+    const { path } = await open(target, instance, "vnc");
+    await relay(target, path, { input: viewer, output: viewer, leave: null });
   } finally {
     viewer.destroy();
   }
 }
 
-async function open(target: Target, instance: string, kind: "serial" | "vnc"): Promise<string> {
+async function open(target: Target, instance: string, kind: "serial" | "vnc") {
   const path = `/muster/v1/instances/${encodeURIComponent(instance)}/console`;
-  const { session } = await demand(target, "POST", path, (body) => checked(OpenedConsole, body), { kind });
-  return `/muster/v1/consoles/${session}`;
+  const opened = await demand(target, "POST", path, (body) => checked(OpenedConsole, body), { kind });
+  return { path: `/muster/v1/consoles/${opened.session}`, isReadOnly: opened.read_only === true };
 }
 
 interface Ends {

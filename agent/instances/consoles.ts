@@ -1,6 +1,6 @@
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
-import type { Socket } from "node:net";
+import type { Duplex } from "node:stream";
 
 import { Type, type Static } from "typebox";
 
@@ -23,18 +23,22 @@ const KEPT_BYTES_MAX = 512 * 1024;
 
 const Session = { session: Type.String({ maxLength: 64 }) };
 const Question = Type.Union([
-  Type.Object({ do: Type.Literal("open"), uuid: PlainUuid, kind: ConsoleKindName }),
+  Type.Object({
+    do: Type.Literal("open"),
+    uuid: PlainUuid,
+    kind: Type.Union([ConsoleKindName, Type.Literal("output")]),
+  }),
   Type.Object({ do: Type.Literal("read"), ...Session, from: Type.Integer({ minimum: 0 }) }),
   Type.Object({ do: Type.Literal("write"), ...Session, ...ConsoleInput.properties }),
   Type.Object({ do: Type.Literal("close"), ...Session }),
 ]);
 type Question = Static<typeof Question>;
 
-/** A connection to a console of a machine on this host. */
+/** A connection to a console of an instance on this host. */
 class Line {
   /** Which console of which machine. */
   readonly of: string;
-  readonly #socket: Socket;
+  readonly #socket: Duplex;
   /** What nobody has said yet that he has, and how much came before that. */
   #kept = Buffer.alloc(0);
   #before = 0;
@@ -42,7 +46,7 @@ class Line {
   #news = Promise.withResolvers<void>();
   isAsked = true;
 
-  constructor(socket: Socket, { of, isText }: { readonly of: string; readonly isText: boolean }) {
+  constructor(socket: Duplex, { of, isText }: { readonly of: string; readonly isText: boolean }) {
     this.of = of;
     this.#socket = socket;
     socket.on("data", (bytes: Buffer) => {
@@ -53,7 +57,7 @@ class Line {
       this.#wake();
     });
     socket.on("error", () => socket.destroy());
-    socket.once("close", () => this.close("the machine has ended, or has moved to another host"));
+    socket.once("close", () => this.close("the instance has ended, or has moved to another host"));
   }
 
   /** To ask again from the same place gives the same: an answer may be lost. */
@@ -93,10 +97,10 @@ interface Deps {
   readonly transport: Pick<Transport, "self" | "request" | "onRequest">;
   readonly clock: Clock;
   /** Rejects when that machine does not run here. */
-  readonly connect: (uuid: string, kind: ConsoleKind) => Promise<Socket>;
+  readonly connect: (uuid: string, kind: ConsoleKind) => Promise<Duplex>;
 }
 
-/** The consoles of virtual machines, on whichever host. They listen on no port: whoever may use one is known to the API. */
+/** The consoles of instances, on whichever host. They listen on no port: whoever may use one is known to the API. */
 export class MeshConsoles implements Consoles, Disposable {
   readonly #deps: Deps;
   readonly #lines = new Map<string, Line>();
@@ -168,7 +172,7 @@ export class MeshConsoles implements Consoles, Disposable {
     const of = `${uuid} ${kind}`;
     for (const line of this.#lines.values()) if (line.of === of) line.close("somebody else has opened it");
     const session = randomUUID();
-    this.#lines.set(session, new Line(socket, { of, isText: kind === "serial" }));
+    this.#lines.set(session, new Line(socket, { of, isText: kind !== "vnc" }));
     this.#watching ??= this.#deps.clock.every(IDLE_MS, () => this.#closeIdle());
     return session;
   }

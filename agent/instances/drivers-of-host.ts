@@ -18,7 +18,7 @@ import { workingRuntime } from "./containers/probe.ts";
 import { withVariants, type Variant } from "./definitions/offer.ts";
 import { ApartDriver } from "./drivers/apart.ts";
 import { ControlGroups } from "./drivers/control-groups.ts";
-import type { Driver, Drivers } from "./drivers/driver.ts";
+import type { Driver, Drivers, Runner } from "./drivers/driver.ts";
 import { FakeDriver } from "./drivers/fake.ts";
 import { Ports } from "./drivers/ports.ts";
 import { ProcessDriver } from "./drivers/process.ts";
@@ -50,7 +50,7 @@ interface Options {
 
 /** How this host runs instances, and which. */
 export interface DriversOfHost extends Pick<HostInstances, "systems" | "limits">, Disposable {
-  readonly drivers: Drivers & { readonly vm: MachineDriver };
+  readonly drivers: Drivers & { readonly vm: MachineDriver; readonly process: Runner };
   /** See Definitions. */
   readonly definitions: { readonly variants: ReadonlyMap<string, Variant>; readonly isService: boolean };
 }

@@ -7,7 +7,7 @@ import { Type } from "typebox";
 import { Gathering } from "#agent/clock/gathering.ts";
 import { makeFolder } from "#agent/files/make-folder.ts";
 import type { Beat, Clock } from "#agent/ports/clock.ts";
-import type { Consoles, LocalInstances, SystemSetting } from "#agent/ports/instances.ts";
+import type { ConsoleKind, Consoles, LocalInstances, SystemSetting } from "#agent/ports/instances.ts";
 import type { HostTask, HostWork } from "#agent/ports/jobs.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Timings } from "#agent/ports/metrics.ts";
@@ -42,6 +42,7 @@ import { InstanceKeeper } from "./keeper.ts";
 import { FENCE_FOLDER, InstanceLeases } from "./leases.ts";
 import { Migrations } from "./migrations.ts";
 import { formed, isPlainUuid, PlainUuid } from "./names.ts";
+import { outputConsole } from "./output-console.ts";
 import { RemoteReceiver } from "./remote/receiver.ts";
 import { RemoteSender } from "./remote/sender.ts";
 import { Primary } from "./replicas/primary.ts";
@@ -169,9 +170,11 @@ export class Instances implements LocalInstances, AsyncDisposable {
     this.#migrations = new Migrations({ ...deps, uptimeMs, driver, storage: this.#storage, keeperOf });
     const alone = <T>(uuid: string, work: () => Promise<T>): Promise<T> => this.#keep(uuid).alone(work);
     new Secondary({ ...deps, driver, storage: this.#storage, alone }).serve();
-    this.consoles = this.#stack.use(
-      new MeshConsoles({ ...deps, connect: (uuid, kind) => driver.console(uuid, kind) }),
-    );
+    const connect = async (uuid: string, kind: ConsoleKind) =>
+      kind === "output"
+        ? outputConsole({ runner: found.drivers.process, clock }, uuid)
+        : driver.console(uuid, kind);
+    this.consoles = this.#stack.use(new MeshConsoles({ ...deps, connect }));
     const onFading = (uuid: string): void => void this.#askToEnd(uuid);
     this.#leases = new InstanceLeases({ ...deps, uptimeMs, supervisor, onFading }, { self, folder });
   }

@@ -39,12 +39,13 @@ export interface SystemSetting {
   readonly definition?: DefinitionSetting;
 }
 
-export type ConsoleKind = "serial" | "vnc";
+/** `output`: what a program or a container prints. */
+export type ConsoleKind = "serial" | "vnc" | "output";
 
 /** See ConsolePiece. */
 export type ConsoleOutput = { readonly data: string; readonly next: number; readonly ended: string | null };
 
-/** Consoles of the virtual machines on any host. Bytes are in base64. All reject with an AppError. */
+/** Consoles of the instances on any host. Bytes are in base64. All reject with an AppError. */
 export interface Consoles {
   /** Answers with the name of a session. Whoever had that console loses it. */
   open(host: MemberId, uuid: string, kind: ConsoleKind): Promise<string>;

@@ -86,6 +86,8 @@ interface TakeOrder {
 interface TellOrder {
   readonly do: "tell";
   readonly unit: string;
+  /** The `cursor` of an earlier answer: only what it has said since. Empty, or left out: its last lines. */
+  readonly after?: string;
 }
 
 /** What the user of a unit has on the disks of these folders, and in places for temporary files. */
@@ -170,6 +172,8 @@ export interface PrivilegedAnswer {
   /** When; milliseconds since 1970. */
   readonly at?: number;
   readonly output?: string;
+  /** Where that ends in the journal. */
+  readonly cursor?: string;
   /** What was weighed. */
   readonly bytes?: number;
 }

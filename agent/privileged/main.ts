@@ -31,7 +31,7 @@ import { tapCommands } from "./taps.ts";
 
 const SOCKET = "/run/muster-privileged.sock";
 const ORDER_CHARS_MAX = 256 * 1024;
-const LINES_TOLD = "30";
+const LINES_TOLD = { last: 30, following: 1000 };
 /** A line of a journal may be long (journald.conf(5), `LineMax=`), and a user may have millions of files. */
 const PRINTED_BYTES_MAX = 64 * 1024 * 1024;
 /** As find(1) counts them. */
@@ -103,11 +103,15 @@ async function carryOut(order: PrivilegedOrder): Promise<PrivilegedAnswer> {
       return { bytes: stdout.split("\n").reduce((sum, blocks) => sum + Number(blocks), 0) * BLOCK_BYTES };
     }
     case "tell": {
-      const lines = ["--quiet", "--no-pager", "--output=cat", `--lines=${LINES_TOLD}`];
+      const which = order.after
+        ? [`--after-cursor=${order.after}`, `--lines=${LINES_TOLD.following}`]
+        : [`--lines=${LINES_TOLD.last}`];
+      const lines = ["--quiet", "--no-pager", "--output=cat", "--show-cursor", ...which];
       const { stdout } = await run("journalctl", [...lines, `_SYSTEMD_UNIT=${service}`], {
         maxBuffer: PRINTED_BYTES_MAX,
       });
-      return { ended: endOf(state), output: stdout.slice(-OUTPUT_CHARS_TOLD), ...timeOf(state) };
+      const [output = "", cursor] = stdout.slice(-OUTPUT_CHARS_TOLD).split(/-- cursor: (\S+)\n$/);
+      return { ended: endOf(state), output, ...(cursor !== undefined && { cursor }), ...timeOf(state) };
     }
   }
 }

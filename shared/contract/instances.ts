@@ -71,7 +71,7 @@ export type UsageOfInstance = Readonly<Static<typeof UsageOfInstance>>;
 
 export const UsageList = Type.Object({ instances: Type.Array(UsageOfInstance) });
 
-// Consoles of virtual machines, in the native API (docs/api/native.md).
+// Consoles of instances, in the native API (docs/api/native.md).
 
 /** What one request may bring. Bytes. */
 export const CONSOLE_INPUT_BYTES_MAX = 48 * 1024;
@@ -81,7 +81,11 @@ export const ConsoleRequest = Type.Union([
   Type.Object({ kind: Type.Optional(ConsoleKindName) }),
   Type.Null(),
 ]);
-export const OpenedConsole = Type.Object({ session: Type.String() });
+export const OpenedConsole = Type.Object({
+  session: Type.String(),
+  /** What is typed goes nowhere. */
+  read_only: Type.Optional(Type.Boolean()),
+});
 /** In base64. */
 export const ConsoleInput = Type.Object({
   data: Type.String({ maxLength: (CONSOLE_INPUT_BYTES_MAX / 3) * 4, pattern: "^[A-Za-z0-9+/]*={0,2}$" }),

@@ -26,7 +26,7 @@ interface InstanceKindTraits {
   readonly prints: boolean;
   /** Its first disk gets an image. */
   readonly isGuest: boolean;
-  /** It has consoles and `hvparams`, gets and loses devices while it runs, and can take its memory to another host. */
+  /** It has a serial port, a screen and `hvparams`, gets and loses devices while it runs, and can take its memory to another host. */
   readonly isMachine: boolean;
 }
 

@@ -1,13 +1,21 @@
+import { execFile, spawn } from "node:child_process";
+import { once } from "node:events";
 import { mkdir, mkdtemp, open, readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { promisify } from "node:util";
 
 import { afterAll, beforeAll, expect, test } from "vitest";
 
 import { LEVEL_KNOWN } from "#shared/registry/level.ts";
-import { AUTH, formCluster, leaderOf, TestFleet, type AgentProcess } from "#test/support/agents.ts";
+import { AUTH, formCluster, leaderOf, MUSTER, TestFleet, type AgentProcess } from "#test/support/agents.ts";
+import { makeRootArchive, WITHOUT_CONTAINERS } from "#test/support/container.ts";
+import { ClusterGuest } from "#test/support/machine-cluster.ts";
 
 const COUNT = 8;
+const HAS_CONTAINERS = WITHOUT_CONTAINERS === null;
+/** What a container runs: it counts its lives on its disk. */
+const COUNTER = 'echo >>/lives; fsync /lives /; echo "life $(wc -l </lives)"; exec sleep 100088';
 
 let fleet: TestFleet;
 let agents: AgentProcess[] = [];
@@ -19,8 +27,14 @@ beforeAll(async () => {
   await mkdir(join(folder, "shared"));
   fleet = await TestFleet.create();
   const program = `echo "$INSTANCE_NAME" >>${folder}/began; echo lived >>lives; exec sleep 100000`;
+  const systems = [
+    { name: "one", command: ["sh", "-c", program] },
+    ...(HAS_CONTAINERS
+      ? [{ name: "box", image: makeRootArchive(folder), command: ["sh", "-c", COUNTER] }]
+      : []),
+  ];
   const settings = {
-    MUSTER_SYSTEMS: JSON.stringify([{ name: "one", command: ["sh", "-c", program] }]),
+    MUSTER_SYSTEMS: JSON.stringify(systems),
     MUSTER_SHARED_PATH: join(folder, "shared"),
     NODE_COMPILE_CACHE: join(fleet.root, "compiled"),
   };
@@ -34,7 +48,7 @@ beforeAll(async () => {
     await agent.until("there can be instances", async () => {
       const { json } = await agent.get("/muster/v1/status");
       const { json: systemsNow } = await agent.get("/2/os");
-      return json?.cluster?.level === LEVEL_KNOWN && systemsNow?.length === 1;
+      return json?.cluster?.level === LEVEL_KNOWN && systemsNow?.length === systems.length;
     });
 });
 
@@ -53,6 +67,38 @@ async function deleteAll(agent: AgentProcess): Promise<void> {
   const names = (await agent.get("/2/instances")).json as { readonly id: string }[];
   for (const { id } of names) await agent.call(`/2/instances/${id}`, { method: "DELETE", auth: AUTH });
   await agent.until("all are gone", async () => (await agent.get("/2/instances")).json?.length === 0);
+}
+
+/** A container, once that host has taken it. */
+async function makeBox(name: string, asked: AgentProcess, wish: object): Promise<ClusterGuest> {
+  const box = new ClusterGuest(name, agents);
+  box.asked = asked;
+  const body = {
+    __version__: 1,
+    mode: "create",
+    name,
+    disks: [{ size: 16 }],
+    nics: [],
+    ignore_ipolicy: true,
+  };
+  const order = async (query: string) =>
+    box.ended((await asked.post(`/2/instances${query}`, { ...body, ...wish })).json);
+  await asked.until("its host offers it", async () => (await order("?dry-run=1")).status === "success");
+  expect(await order("")).toMatchObject({ status: "success" });
+  return box;
+}
+
+/** `muster instances console`, once it has shown that. */
+async function atConsole({ name, asked }: ClusterGuest, text: string) {
+  const args = [MUSTER, "instances", "console", name, "--url", `unix:${asked.socketPath}`];
+  const child = spawn(process.execPath, args, { stdio: ["ignore", "pipe", "pipe"] });
+  const closed = once(child, "close");
+  let said = "";
+  for (const stream of [child.stdout, child.stderr])
+    stream.on("data", (bytes: Buffer) => (said += String(bytes)));
+  await asked.until(`${name} says ${text}`, async () => said.includes(text) || child.exitCode !== null);
+  expect(said).toContain(text);
+  return { leave: () => child.kill("SIGINT"), all: closed.then(() => said) };
 }
 
 test("those that are being made when the leader is killed are each made once, by jobs that end once", async () => {
@@ -107,7 +153,19 @@ test("one whose disks all hosts share goes on elsewhere when its host fails, wit
   const disks = join(folder, "shared", uuid as string);
   const [name] = (await readdir(disks)).filter((one) => one.startsWith("disk-"));
   await writeFile(join(disks, String(name)), "precious", { flag: "r+" });
+  // A container goes the same way meanwhile. Two of it would mount one disk.
+  const box = HAS_CONTAINERS && (await makeBox("box", asked, { ...wish, os_type: "box" }));
+  if (box) (await atConsole(box, "life 1")).leave();
   await host.stop("SIGKILL");
+  if (box) {
+    await asked.until("the container runs elsewhere", async () => {
+      const { stdout } = await promisify(execFile)("ps", ["-eo", "args"]);
+      expect(stdout.match(/^sleep 100088$/gm)?.length ?? 0).toBeLessThan(2);
+      const { status: state, pnode } = await box.now();
+      return state === "running" && pnode !== host.name;
+    });
+    (await atConsole(box, "life 2")).leave();
+  }
   await asked.until("it runs elsewhere", async () => {
     const { status: state, pnode } = await now();
     return state === "running" && pnode !== host.name;
@@ -124,3 +182,22 @@ test("one whose disks all hosts share goes on elsewhere when its host fails, wit
     async () => !(await readdir(join(folder, "shared"))).includes(uuid),
   );
 });
+
+test.skipIf(!HAS_CONTAINERS)(
+  WITHOUT_CONTAINERS ??
+    "a container is watched through another agent, exported, and imported there with its files",
+  async () => {
+    const [host, asked] = await leaderAndOther();
+    const box = await makeBox("first", asked, { os_type: "box", disk_template: "file", pnode: host.name });
+    const watched = await atConsole(box, "life 1");
+    const screen = await asked.post("/muster/v1/instances/first/console", { kind: "vnc" });
+    expect(screen.text).toContain("only virtual machines have a screen");
+    expect((await asked.get("/2/instances/first/console")).json.command).toContain("console");
+    await box.does("shutdown");
+    expect(await watched.all).toMatch(/^life 1\n.*the instance has ended/m);
+    await box.does("export", { mode: "local", destination: asked.name });
+    const wish = { mode: "import", src_path: "first", disks: [], disk_template: "file", pnode: asked.name };
+    (await atConsole(await makeBox("copy", asked, wish), "life 2")).leave();
+    await deleteAll(asked);
+  },
+);

@@ -1,7 +1,7 @@
 import { execFile, execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { accessSync, constants, existsSync, readFileSync } from "node:fs";
-import { mkdir, mkdtemp, readFile, rm, rmdir, writeFile } from "node:fs/promises";
+import { mkdir, mkdtemp, readFile, rename, rm, rmdir, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
@@ -14,6 +14,7 @@ import { delegate } from "#agent/instances/drivers/delegation.ts";
 import type { Driver, Launch } from "#agent/instances/drivers/driver.ts";
 import { FakeDriver } from "#agent/instances/drivers/fake.ts";
 import { Ports } from "#agent/instances/drivers/ports.ts";
+import { printedIn } from "#agent/instances/drivers/printed.ts";
 import { ProcessDriver } from "#agent/instances/drivers/process.ts";
 import { usageOf } from "#agent/instances/drivers/usage.ts";
 import { FENCE_FILE } from "#agent/instances/leases.ts";
@@ -291,6 +292,25 @@ test("of what a program prints the end is kept, and no more than there is room f
     expect(now?.length).toBeLessThanOrEqual(OUTPUT_BYTES_MAX.hosted);
     expect(before?.length).toBe(OUTPUT_BYTES_MAX.hosted);
   }
+});
+
+test("what a program prints is followed into its next file, and a flood is skipped", async () => {
+  const folder = await mkdtemp(join(tmpdir(), "muster-printed-"));
+  const file = join(folder, "output.log");
+  let after: string | null = null;
+  const news = async (more?: string): Promise<string> => {
+    if (more !== undefined) await writeFile(file, more, { flag: "a" });
+    const { data, next } = await printedIn(folder, after);
+    after = next;
+    return String(data);
+  };
+  expect([await news(), await news("one"), await news(), await news("two")]).toEqual(["", "one", "", "two"]);
+  await writeFile(file, "three", { flag: "a" });
+  await rename(file, `${file}.1`);
+  expect([await news(), await news("four"), await news("five")]).toEqual(["", "threefour", "five"]);
+  const flood = await news(`${"x".repeat(2 ** 20)}end`);
+  expect([flood.length, flood.slice(-3)]).toEqual([128 * 1024, "end"]);
+  await rm(folder, { recursive: true });
 });
 
 test.skipIf(process.getuid?.() !== 0)("who runs as a user is in all of his groups (needs root)", async () => {

@@ -174,7 +174,7 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
       hosts.run(host, "curl -s --retry 30 --retry-all-errors --retry-delay 1 --fail 192.0.2.3/told");
 
     test("has an address of its network, and a root who is nobody on the host", async () => {
-      const script = `echo $(stat -c %u /etc/note; ip route | head -n 1) >>/etc/told; exec httpd -f -h /etc`;
+      const script = `echo $(stat -c %u /etc/note; ip route | head -n 1) >>/etc/told; echo begun; exec httpd -vv -f -h /etc`;
       await hosts.run(
         "h1",
         `muster jobs wait $(${curl("/2/networks", { network_name: "lan", network: "192.0.2.0/24", gateway: "192.0.2.1", add_reserved_ips: ["192.0.2.2"] }, "POST")})
@@ -185,6 +185,26 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
       expect(await hosts.run("h1", "ps -o uid= -C httpd")).toBe("1878982656\n");
       const info = await hosts.run("h1", "curl -s --unix-socket /run/muster/muster.sock localhost/2/info");
       expect(JSON.parse(info)).toMatchObject({ enabled_hypervisors: ["kvm", "lxc"] });
+    });
+
+    test("shows what it prints from the journal, each line once, and what it uses, on another host", async () => {
+      const asking = (path: string) => `curl -so /dev/null 192.0.2.3/${path}`;
+      const shown = (text: string) =>
+        `timeout 60 sh -c 'until grep -q ${text} /tmp/printed; do sleep 0.2; done'`;
+      await hosts.run(
+        "h2",
+        `systemd-run --quiet --unit=watch -p StandardOutput=truncate:/tmp/printed muster instances console box; ${shown("begun")}`,
+      );
+      for (const path of ["first", "second"]) {
+        await hosts.run("h1", asking(path));
+        await hosts.run("h2", shown(path));
+      }
+      const printed = await hosts.run("h2", "systemctl stop watch; cat /tmp/printed");
+      expect(printed.match(/begun|first|second|cursor/g)).toEqual(["begun", "first", "second"]);
+      await hosts.run(
+        "h2",
+        "timeout 60 sh -c 'until muster instances show box | grep -q \"^network use\"; do sleep 1; done'",
+      );
     });
 
     test("goes to another host with its disk, and runs with crun there", async () => {

@@ -22,7 +22,7 @@ const Named = Type.Object({ instance: Type.String({ minLength: 1, maxLength: 256
 const Session = Type.Object({ session: Type.String({ pattern: "^[\\w-]{1,128}\\.[\\w-]{1,64}$" }) });
 const From = Type.Object({ from: Type.Optional(Type.Integer({ minimum: 0 })) });
 
-/** The serial port and the screen of virtual machines, through any agent. */
+/** The serial port and the screen of virtual machines, and what other instances print, through any agent. */
 export const consoleRoutes: FastifyPluginAsyncTypebox<{ queries: Queries; consoles?: Consoles }> = async (
   app,
   { queries, consoles },
@@ -40,12 +40,15 @@ export const consoleRoutes: FastifyPluginAsyncTypebox<{ queries: Queries; consol
       throw new AppError("instance_not_found", { instance: request.params.instance });
     const { name, uuid, kind, host } = instance;
     const what = `open the console of ${name}`;
-    if (!INSTANCE_KINDS[kind].isMachine)
-      throw new AppError("change_refused", { what, reason: "only virtual machines have one" });
+    const { isMachine, prints } = INSTANCE_KINDS[kind];
+    const wished = request.body?.kind ?? "serial";
+    if (!prints) throw new AppError("change_refused", { what, reason: "it runs no program" });
+    if (!isMachine && wished === "vnc")
+      throw new AppError("change_refused", { what, reason: "only virtual machines have a screen" });
     if (host === null) throw new AppError("change_refused", { what, reason: "it does not run" });
-    const session = await consoles.open(host, uuid, request.body?.kind ?? "serial");
+    const session = await consoles.open(host, uuid, isMachine ? wished : "output");
     reply.code(201);
-    return { session: `${host}.${session}` };
+    return { session: `${host}.${session}`, read_only: !isMachine };
   });
 
   const url = "/consoles/:session";

@@ -13,7 +13,7 @@ import { endOfOutput, outputIn } from "#agent/supervision/output.ts";
 import type { Privileged } from "#agent/supervision/privileged.ts";
 import { canBeShared, howEnded } from "#agent/supervision/running.ts";
 import { isUnder } from "#shared/lib/paths.ts";
-import type { Ended, Launch, Limits, Owner, Runner, Seen, Up } from "./driver.ts";
+import type { Ended, Launch, Limits, Owner, Printed, Runner, Seen, Up } from "./driver.ts";
 import { mark } from "./mark.ts";
 import type { Ports } from "./ports.ts";
 import { offeredFor, variablesOf, wishedPort } from "./program.ts";
@@ -145,6 +145,15 @@ export class ApartDriver implements Runner {
     return (
       user === null && (isGuest || isUnder(own, this.#options.local)) && (await canBeShared([{ path: own }]))
     );
+  }
+
+  async printed(uuid: string, after: string | null): Promise<Printed> {
+    const { privileged, beside } = this.#deps;
+    const known = await this.#find(uuid);
+    if (known === null) return beside.printed(uuid, after);
+    const from = after ?? "";
+    const { output = "", cursor = from } = await privileged({ do: "tell", unit: unitOf(uuid), after: from });
+    return { data: Buffer.from(output), next: cursor };
   }
 
   async ask(uuid: string): Promise<void> {

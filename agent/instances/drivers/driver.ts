@@ -123,10 +123,18 @@ export interface Driver extends AsyncDisposable {
 /** As whom a program runs: the user of a unit, or one by his number. */
 export type Owner = { readonly unit: string } | { readonly uid: number };
 
+/** A piece of what a program has printed, and the place after it. */
+export interface Printed {
+  readonly data: Buffer;
+  readonly next: string;
+}
+
 /** One that runs programs, also those of other drivers. */
 export interface Runner extends Driver {
   /** @param user see SystemSetting */
   ownerOf(of: Pick<Launch, "uuid" | "home">, user: string | null): Promise<Owner>;
+  /** @param after a place that it has told; null: a little before the end */
+  printed(uuid: string, after: string | null): Promise<Printed>;
 }
 
 /** No kind is without one. */

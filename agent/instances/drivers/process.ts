@@ -28,10 +28,11 @@ import { readPidFile, writePidFile } from "#agent/supervision/pid-file.ts";
 import { asUser, userOf, type SystemUser } from "#agent/supervision/users.ts";
 import { fnv1a52 } from "#shared/registry/digest.ts";
 import { hasKilledIn, joinGroups, removeGroups, type ControlGroups } from "./control-groups.ts";
-import type { Ended, Launch, Limits, Runner, Seen, Up } from "./driver.ts";
+import type { Ended, Launch, Limits, Printed, Runner, Seen, Up } from "./driver.ts";
 import { mark } from "./mark.ts";
 import { greedyIn } from "./memory.ts";
 import { Ports } from "./ports.ts";
+import { printedIn } from "./printed.ts";
 import { offeredFor, variablesOf, wishedPort } from "./program.ts";
 import { bytesUnder } from "./taken.ts";
 import { usageOf } from "./usage.ts";
@@ -185,6 +186,10 @@ export class ProcessDriver implements Runner {
 
   async ownerOf(_of: unknown, user: string | null): Promise<{ readonly uid: number }> {
     return { uid: (await userOf(user))?.uid ?? process.getuid?.() ?? 0 };
+  }
+
+  printed(uuid: string, after: string | null): Promise<Printed> {
+    return printedIn(join(this.#options.folder, uuid), after);
   }
 
   async ask(uuid: string): Promise<void> {

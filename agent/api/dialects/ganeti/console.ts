@@ -13,7 +13,7 @@ const LINES = "200";
 export function consoleOf(scene: Scene, { instance, host, report }: InstanceView) {
   if (host === null || isRunning({ report }) !== true) return null;
   const { name, uuid, kind } = instance;
-  if (INSTANCE_KINDS[kind].isMachine)
+  if (INSTANCE_KINDS[kind].isGuest)
     return {
       instance: name,
       kind: "ssh",

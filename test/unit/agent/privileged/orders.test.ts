@@ -41,6 +41,7 @@ test.each([
   ["a variable that is no text", { variables: { A: 1 } }],
   ["limits that are none", { limits: { memory: "1\nUser=root", vcpus: 1 } }],
   ["room that is no size", { room: "1 0 0 /" }],
+  ["a place in the journal that is none", { do: "tell", after: "s=1 --merge" }],
   ["another signal", { do: "signal", signal: "SIGSTOP" }],
 ])("what is refused: %s", (_what, change) => {
   expect(() => readOrder(JSON.stringify({ ...START, ...change }))).toThrow("not understood");
