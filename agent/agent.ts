@@ -8,7 +8,6 @@ import { SystemClock } from "#agent/clock/system-clock.ts";
 import type { DeclaredEngine } from "#shared/registry/records/member.ts";
 import type { Config } from "#agent/config/decide.ts";
 import { Instances } from "#agent/instances/instances.ts";
-import { MeshUsage } from "#agent/instances/mesh-usage.ts";
 import { addressOfMultiaddr } from "#agent/bootstrap/preflight/host-addresses.ts";
 import { checkCopy } from "#agent/jobs/check-copy.ts";
 import { startGroup, type Group } from "#agent/group.ts";
@@ -91,9 +90,7 @@ export async function startAgent(
   const balancers = await openBalancers(base, group);
   const instances = await openInstances(base, group, balancers);
   const forwarder = openForwarder(base, group);
-  const { consoles } = instances;
-  const usages = new MeshUsage({ transport: group.mesh, own: () => instances.usage });
-  const api = await buildApi(base, host, group, { services, certificate, consoles, usages });
+  const api = await buildApi(base, host, group, { services, certificate, instances });
 
   // What a former life agreed to goes on before anybody can ask.
   await comeBack(host, group, api.bootstrap);

@@ -78,7 +78,7 @@ export async function buildApi(
   {
     certificate,
     ...parts
-  }: Pick<Served, "services" | "consoles" | "usages"> & { readonly certificate: OwnCertificate },
+  }: Pick<Served, "services" | "instances"> & { readonly certificate: OwnCertificate },
 ): Promise<Reached> {
   const { config, clock, part } = base;
   const { mesh } = group;
@@ -148,15 +148,14 @@ function buildEntry({ config, clock, stack, part }: Base, host: Host, group: Gro
 interface Served extends Entry {
   readonly self: AgentInfo;
   readonly services: Services;
-  readonly consoles: Consoles;
-  readonly usages: Usages;
+  readonly instances: { readonly consoles: Consoles; readonly usages: Usages };
   readonly inventory: Host["inventory"];
   readonly certificate: CertificateKeeper;
 }
 
 function buildServer({ config, clock, part, work }: Base, group: Group, served: Served): RestApi {
   const { mesh, replica, cluster, logins } = group;
-  const { credentials, bootstrap, departure, backups, services, consoles, usages } = served;
+  const { credentials, bootstrap, departure, backups, services, instances } = served;
   const { passwords, proofs, loginGuesses: guesses, ganetiUsers } = credentials;
   const { tokens } = proofs;
   const acting = { registry: replica, logins, voting: replica, bootstrap, departure, passwords, tokens };
@@ -173,8 +172,8 @@ function buildServer({ config, clock, part, work }: Base, group: Group, served: 
       clock,
       log: part("api"),
       services,
-      consoles,
-      usages,
+      consoles: instances.consoles,
+      usages: instances.usages,
       incarnation: () => cluster.identity?.incarnation ?? null,
       packBackup: async () => {
         if (cluster.identity === null) throw new AppError("not_in_cluster", {});

@@ -7,7 +7,7 @@ import { Type } from "typebox";
 import { Gathering } from "#agent/clock/gathering.ts";
 import { makeFolder } from "#agent/files/make-folder.ts";
 import type { Beat, Clock } from "#agent/ports/clock.ts";
-import type { ConsoleKind, Consoles, LocalInstances, SystemSetting } from "#agent/ports/instances.ts";
+import type { ConsoleKind, Consoles, LocalInstances, SystemSetting, Usages } from "#agent/ports/instances.ts";
 import type { HostTask, HostWork } from "#agent/ports/jobs.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Timings } from "#agent/ports/metrics.ts";
@@ -40,6 +40,7 @@ import { openDrivers, type DriversOfHost } from "./drivers-of-host.ts";
 import { Exports } from "./exports.ts";
 import { InstanceKeeper } from "./keeper.ts";
 import { FENCE_FOLDER, InstanceLeases } from "./leases.ts";
+import { MeshUsage } from "./mesh-usage.ts";
 import { Migrations } from "./migrations.ts";
 import { formed, isPlainUuid, PlainUuid } from "./names.ts";
 import { outputConsole } from "./output-console.ts";
@@ -104,6 +105,7 @@ type Offer = Pick<HostInstances, "systems" | "shared" | "limits" | "balancer">;
 /** The instances on this host: each is kept as the registry wants it, for as long as it names this host. */
 export class Instances implements LocalInstances, AsyncDisposable {
   readonly consoles: Consoles;
+  readonly usages: Usages;
   readonly #deps: Deps;
   readonly #migrations: Migrations;
   readonly #drivers: DriversOfHost["drivers"];
@@ -175,6 +177,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
         ? outputConsole({ runner: found.drivers.process, clock }, uuid)
         : driver.console(uuid, kind);
     this.consoles = this.#stack.use(new MeshConsoles({ ...deps, connect }));
+    this.usages = new MeshUsage({ ...deps, own: () => this.#usage });
     const onFading = (uuid: string): void => void this.#askToEnd(uuid);
     this.#leases = new InstanceLeases({ ...deps, uptimeMs, supervisor, onFading }, { self, folder });
   }

@@ -43,7 +43,8 @@ beforeEach(async () => {
   mesh = new FakeMesh({ clock });
   const usages = new MeshUsage({ transport: mesh.join(SELF_PEER), own: () => measuredOn(SELF_PEER, {}) });
   const own = () => measuredOn(SECOND, { received: MIB, sent: 2 * MIB });
-  void new MeshUsage({ transport: mesh.join(SECOND), own });
+  // oxlint-disable-next-line no-new -- it answers over the mesh
+  new MeshUsage({ transport: mesh.join(SECOND), own });
   mesh.join(THIRD);
   asked = [];
   mesh.filter = ({ name, to }) => name === "answer" || asked.push(to) > 0;
