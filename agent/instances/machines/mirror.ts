@@ -198,7 +198,11 @@ export class Mirror implements AsyncDisposable {
   async standingStill(work: () => Promise<unknown>): Promise<void> {
     if ((await this.status()) !== "running") throw new Error("its guest stands still");
     await this.#deps.monitor.tell("stop");
-    await work().finally(() => this.goOn());
+    try {
+      await work();
+    } finally {
+      await this.goOn();
+    }
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

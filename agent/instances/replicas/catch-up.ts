@@ -22,11 +22,13 @@ export interface Progress {
   sent: number;
 }
 
+type Guest = Pick<Mirror, "changesOf" | "drain" | "standingStill">;
+
 interface CatchUp {
   readonly disks: Place["disks"];
   readonly opened: Static<typeof Opened>;
   /** Of the guest that runs; null: none does. */
-  readonly mirror: Pick<Mirror, "changesOf" | "drain" | "standingStill"> | null;
+  readonly mirror: Guest | null;
   /** Asks the other host, in this session. */
   readonly ask: (method: string, body: Readonly<Record<string, Wire>>) => Promise<Wire>;
   readonly progress: Progress;
@@ -50,19 +52,22 @@ export async function catchUp(catching: CatchUp): Promise<void> {
     const runs = changed ?? united([...(await file.written()), ...(opened.written[uuid] ?? [])]);
     all.push({ uuid, file, runs: runs.map(([from, to]) => [from, Math.min(to, file.blocks)]) });
   }
-  let copied = await pass(all, catching);
-  for (let passes = 1; mirror !== null && sizeOf(copied) > 0; passes += 1) {
-    const doubts = copied;
-    if (passes === PASSES_MAX || (passes > 1 && sizeOf(doubts) <= LAST_BLOCKS)) {
-      await mirror.standingStill(() => pass(doubts, catching));
-      break;
-    }
+  const copied = await pass(all, catching);
+  if (mirror === null) for (const { file } of all) await file.sync();
+  else await passAgain(copied, mirror, catching);
+  await ask(FINISH, {});
+}
+
+async function passAgain(copied: readonly Doubt[], mirror: Guest, catching: CatchUp): Promise<void> {
+  let doubts = copied;
+  for (let passes = 1; sizeOf(doubts) > 0; passes += 1) {
+    const left = doubts;
+    if (passes === PASSES_MAX || (passes > 1 && sizeOf(left) <= LAST_BLOCKS))
+      return mirror.standingStill(() => pass(left, catching));
     // A write that has reached one copy only would not be seen.
     await mirror.drain();
-    copied = await pass(doubts, catching);
+    doubts = await pass(left, catching);
   }
-  if (mirror === null) for (const { file } of all) await file.sync();
-  await ask(FINISH, {});
 }
 
 /** Copies those that differ, and resolves with them. */

@@ -187,7 +187,8 @@ export class Primary implements AsyncDisposable {
       guest.isBroken ||= status === "io-error" || status === "paused";
     } catch (error) {
       // It may hang in a connection to the replica.
-      await mirror.cut().finally(() => mirror[Symbol.asyncDispose]());
+      await mirror.cut().catch(() => undefined);
+      await mirror[Symbol.asyncDispose]();
       throw error;
     }
     const knocking = async (): Promise<void> => {
