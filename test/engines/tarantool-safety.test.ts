@@ -224,6 +224,23 @@ describe("writes that nobody else has", () => {
     await expect(follows(b, a)).rejects.toMatchObject({ name: "Diverged" });
   });
 
+  test("have a sibling: a replica that was away for longer than its master's journal reaches back", async () => {
+    await c.kill();
+    await a.restart(); // Until then it keeps its journal for that replica.
+    await follows(a, a);
+    for (const key of ["one", "two", "three"]) {
+      await takeWritesAgain(key);
+      await arrives(b, key, "9");
+      await a.process.look("box.snapshot()");
+    }
+    await c.restart();
+    const wanted = { name: "Diverged", message: expect.stringContaining("no longer has") };
+    await vi.waitFor(() => expect(follows(c, a)).rejects.toMatchObject(wanted), LONG_MS / 3);
+    await c.loseData();
+    await follows(c, a);
+    await arrives(c, "three", "9");
+  });
+
   test("are not suspected where a replica is late, nor after many switches in order", async () => {
     await cutOff(c);
     for (let n = 0; n < 40; n += 1) {

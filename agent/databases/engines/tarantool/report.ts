@@ -60,9 +60,14 @@ function warningOf(look: Running): Pick<EngineReport, "warning"> {
 /** What the engine says when a change of the master does not fit the data here, or the queue that it has had since its restart. */
 const CONFLICT =
   /^(Duplicate key|Space '.*' does not exist|Tuple field|Can't (create|modify|drop) |CONFIRM message arrived for an unknown master)/;
+/** And when the master's journal begins later than the data here ends. */
+const GAP = "Missing .xlog file";
 
 /** Why this database cannot take a change of its master, so that its data must be another one; null: it can, as far as anybody knows. */
 export function conflictOf({ replication }: Running): string | null {
+  // Some versions try again for ever.
+  const gap = replication.find(({ upstream }) => upstream?.message?.startsWith(GAP))?.upstream?.message;
+  if (gap !== undefined) return `its master no longer has the changes that it lacks: ${gap}`;
   const messages = replication.flatMap(({ upstream }) =>
     upstream?.status === "stopped" ? (upstream.message ?? []) : [],
   );
