@@ -3,27 +3,25 @@ import { type Command, InvalidArgumentError, Option } from "commander";
 import { checked } from "#shared/contract/check.ts";
 import {
   DISK_TEMPLATE_NAMES,
-  GanetiInstance,
+  type GanetiInstance,
   GanetiInstances,
-  GanetiRefusal,
   type Usage,
   type UsageOfInstance,
 } from "#shared/contract/instances.ts";
 import type { Job } from "#shared/contract/jobs.ts";
 import { visible } from "#shared/lib/visible.ts";
 
-import { call, NoAnswer, refusedBy, type Method, type Target } from "./client.ts";
+import { NoAnswer, type Target } from "./client.ts";
 import { connecting, listOption, print, targetOf, wholeNumber, type Connection } from "./connection.ts";
 import { consoleCommand } from "./console.ts";
+import { ask, asInstance, finish, INSTANCE, PATH, pathOf } from "./instance-calls.ts";
+import { demandAllowed, diskCommands } from "./instance-disks.ts";
 import { USAGE_HEAD, usageCells, usageOfAll, usageOfOne, usageRows } from "./instance-usage.ts";
-import { doneJob } from "./jobs.ts";
 import { bytes, table } from "./print.ts";
 import { readText } from "./text-file.ts";
 
-const PATH = "/2/instances";
 const MIB = 1024 * 1024;
 const FILE_BYTES_MAX = 64 * 1024;
-const INSTANCE = "its name, the first part of it, or its uuid";
 
 interface Details {
   readonly system: string;
@@ -32,6 +30,7 @@ interface Details {
   readonly disk?: readonly string[];
   readonly diskTemplate?: string;
   readonly on?: string;
+  readonly replicaOn?: string;
   readonly network?: string;
   readonly bridge?: string;
   readonly param?: Readonly<Record<string, string>>;
@@ -75,6 +74,7 @@ export function instanceCommands(program: Command): void {
     .addOption(listOption("--disk <sizes>", "its disks, such as 2G"))
     .addOption(new Option("--disk-template <template>", "where they are").choices(DISK_TEMPLATE_NAMES))
     .option("--on <host>", "where it is put; the host with most room when left out")
+    .option("--replica-on <host>", "with the disk template drbd: where the replica of its disks is put")
     .option("--network <name>", "a network of which it gets an address")
     .option("--bridge <name>", "of a virtual machine or a container: a bridge of its host")
     .option("--param <name=value>", "what its program is told; may be given again", readParam)
@@ -85,6 +85,7 @@ export function instanceCommands(program: Command): void {
     .option("--stopped", "do not start it")
     .action(async (name: string, options: Connection & Details) => {
       const target = await targetOf(options);
+      if (options.diskTemplate !== undefined) await demandAllowed(target, options.diskTemplate);
       const job = await finish(
         target,
         "POST",
@@ -152,20 +153,32 @@ export function instanceCommands(program: Command): void {
       print(options, job, () => `the instance ${visible(instance)} is on ${visible(pnode ?? "no host")}`);
     });
 
-  for (const [name, path, description] of MOVES)
-    connecting(instances.command(name).description(description))
+  for (const [name, path, description] of MOVES) {
+    const command = connecting(instances.command(name).description(description))
       .argument("<instance>", INSTANCE)
       .option("--to <host>", "which one; the one with most room when left out")
-      .action(async (instance: string, options: Connection & { readonly to?: string }) => {
-        const { to } = options;
+      .action(async (instance: string, options: Connection & Move) => {
+        const { to, evenIfBehind } = options;
         const target = await targetOf(options);
-        const body = to === undefined ? {} : { target_node: to };
+        const body = {
+          ...(to !== undefined && { target_node: to }),
+          ...(evenIfBehind && { ignore_consistency: true }),
+        };
         const job = await finish(target, "PUT", `${pathOf(instance)}/${path}`, body);
         const { pnode } = await ask(target, "GET", pathOf(instance), asInstance);
         print(options, job, () => `the instance ${visible(instance)} is on ${visible(pnode ?? "no host")}`);
       });
+    if (path === "failover")
+      command.option("--even-if-behind", "when its host does not answer: give up what its replica lacks");
+  }
 
   consoleCommand(instances);
+  diskCommands(instances);
+}
+
+interface Move {
+  readonly to?: string;
+  readonly evenIfBehind?: true;
 }
 
 const MOVES = [
@@ -215,48 +228,12 @@ function toBody(name: string, details: Details): object {
     beparams: { ...(memory === undefined ? {} : { memory }), ...(vcpus === undefined ? {} : { vcpus }) },
     ...(diskTemplate === undefined ? {} : { disk_template: diskTemplate }),
     ...(on === undefined ? {} : { pnode: on }),
+    ...(details.replicaOn !== undefined && { snode: details.replicaOn }),
     ...(Object.keys(param).length === 0 ? {} : { osparams: param }),
     ...(hvparam === undefined ? {} : { hvparams: hvparam }),
     ...(tag === undefined ? {} : { tags: tag }),
     ...(stopped ? { start: false } : {}),
   };
-}
-
-/** Submits a job and waits for its end. Rejects with NoAnswer that says why it has failed. */
-async function finish(target: Target, method: Method, path: string, body?: object): Promise<Job> {
-  return doneJob(
-    target,
-    await ask(target, method, path, (said) => (typeof said === "number" ? said : null), body),
-  );
-}
-
-async function ask<T>(
-  target: Target,
-  method: Method,
-  path: string,
-  read: (body: unknown) => T | null,
-  body?: unknown,
-): Promise<T> {
-  const answer = await call(target, method, path, body);
-  if (answer.status === 404 && path.startsWith(`${PATH}/`))
-    throw new NoAnswer("there is no such instance; muster instances lists those there are");
-  const refusal = answer.status === 401 ? null : checked(GanetiRefusal, answer.json);
-  if (refusal !== null) throw new NoAnswer(unescaped(refusal.message));
-  const found = answer.status === 200 ? read(answer.json) : null;
-  if (found === null) throw refusedBy(target, method, path, answer);
-  return found;
-}
-
-const ENTITIES = [
-  ["&lt;", "<"],
-  ["&gt;", ">"],
-  ["&quot;", '"'],
-  ["&#x27;", "'"],
-  ["&amp;", "&"],
-] as const;
-
-function unescaped(text: string): string {
-  return ENTITIES.reduce((said, [entity, char]) => said.replaceAll(entity, char), text);
 }
 
 function readParam(text: string, before: Readonly<Record<string, string>> = {}): Record<string, string> {
@@ -309,6 +286,9 @@ function instanceTable(one: GanetiInstance, told: UsageOfInstance | null): strin
     ["vcpus", String(one.beparams.vcpus)],
     ["disks", one["disk.sizes"].map((size) => bytes(size * MIB)).join(", ") || "-"],
     ["kept", one.disk_template],
+    ...(one.replica === undefined
+      ? []
+      : [["replica", `on ${one.snodes?.[0] ?? "a host that has left"}, ${one.replica}`]]),
     ["cards", one["nic.macs"].map((mac, i) => `${mac} ${one["nic.ips"][i] ?? ""}`.trim()).join(", ") || "-"],
     ["parameters", params.join(" ") || "-"],
     ...(built.length === 0 ? [] : [["machine", built.join(" ")]]),
@@ -333,12 +313,4 @@ function isAway(status: string): boolean {
 
 function asInstances(body: unknown): readonly GanetiInstance[] | null {
   return checked(GanetiInstances, body);
-}
-
-function asInstance(body: unknown): GanetiInstance | null {
-  return checked(GanetiInstance, body);
-}
-
-function pathOf(instance: string): string {
-  return `${PATH}/${encodeURIComponent(instance)}`;
 }

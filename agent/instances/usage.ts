@@ -1,7 +1,7 @@
 import type { Clock } from "#agent/ports/clock.ts";
 import type { InstanceUsage } from "#agent/ports/instances.ts";
 import { INSTANCE_KINDS } from "#shared/model/instances.ts";
-import { isPinned } from "#shared/registry/queries/instances.ts";
+import { hasOwnDisks } from "#shared/registry/queries/instances.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { Drivers } from "./drivers/driver.ts";
 import type { Storage } from "./storage.ts";
@@ -19,13 +19,14 @@ export interface NamedUsage extends InstanceUsage {
 interface Deps {
   readonly clock: Pick<Clock, "now" | "monotonicMs">;
   readonly registry: { readonly state: Pick<RegistryState, "instances"> };
+  readonly transport: { readonly self: string };
 }
 
 /** All that drivers and disks tell of each instance that runs here. What the driver of a guest tells goes before what its runner does. */
 export async function usageOnHost(
   drivers: Drivers,
   storage: Pick<Storage, "onDisksOf">,
-  { clock, registry }: Deps,
+  { clock, registry, transport }: Deps,
   former: readonly NamedUsage[],
 ): Promise<readonly NamedUsage[]> {
   const before = new Map(former.map((one) => [one.uuid, one]));
@@ -36,10 +37,12 @@ export async function usageOnHost(
     for (const told of measured) {
       const { uuid } = told;
       const instance = registry.state.instances.get(uuid);
+      // What takes the writes to its replica is not the instance.
+      if (instance?.replica?.host === transport.self) continue;
       const known = all.get(uuid) ?? {
         name: instance?.name ?? uuid,
         // A shared folder may hang, and each look would take another thread with it.
-        ...(instance && isPinned(instance) && { stored: await storage.onDisksOf(instance) }),
+        ...(instance && hasOwnDisks(instance) && { stored: await storage.onDisksOf(instance) }),
       };
       // Until a machine has told its own traffic there is only that of QEMU, and counters must not fall.
       const isUntold = instance && INSTANCE_KINDS[instance.kind].isMachine && driver.kind !== instance.kind;

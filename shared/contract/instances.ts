@@ -15,6 +15,9 @@ export const GanetiInstance = Type.Object({
   /** What somebody wants of it: up, down or offline. */
   admin_state: Type.String(),
   pnode: OrNull(Type.String()),
+  snodes: Type.Optional(Type.Array(Type.String())),
+  /** How its replica is; of one that is asked for alone. */
+  replica: Type.Optional(Type.String()),
   os: Type.String(),
   disk_template: Type.String(),
   "disk.sizes": Type.Array(Type.Number()),
@@ -36,6 +39,8 @@ export const GanetiInstance = Type.Object({
 export type GanetiInstance = Readonly<Static<typeof GanetiInstance>>;
 
 export const GanetiInstances = Type.Array(GanetiInstance);
+
+export const GanetiInfo = Type.Object({ enabled_disk_templates: Type.Array(Type.String()) });
 
 /** The message has HTML's entities for some characters. */
 export const GanetiRefusal = Type.Object({ code: Type.Number(), message: Type.String() });

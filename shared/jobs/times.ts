@@ -144,6 +144,8 @@ const CONDITIONS: Readonly<Record<string, string>> = {
 /** What hosts do, by the name of the work. */
 export const WORKS: Readonly<Record<string, string>> = {
   "instances.settle": "make, start or stop the instance",
+  "instances.migrate": "send the machine",
+  "instances.catch-up": "bring its replica up to date",
   "instances.verify": "have the OS definition check the parameters",
   "instances.export": "export the instance",
   "instances.import": "take the disks from the export",

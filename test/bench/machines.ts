@@ -25,7 +25,7 @@ export async function machines(report: Report, fleet: TestFleet): Promise<void> 
     agents.push(await fleet.add({ MUSTER_SYSTEMS: systems, MUSTER_SHARED_PATH: shared }));
   await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);
-  for (const template of ["file", "sharedfile"]) {
+  for (const template of ["file", "sharedfile", "drbd"]) {
     report.chapter(
       `A guest of ${GUEST_MIB} MiB with a disk of 64 MiB (${template}), emulated where there is no KVM`,
     );
@@ -51,8 +51,27 @@ export async function machines(report: Report, fleet: TestFleet): Promise<void> 
     report.row("the guest is silent, p50", median(gaps), "ms");
     report.row("the guest is silent, slowest", Math.max(...gaps), "ms");
     report.row("its QEMU", residentMegabytes((await guest.qemus())[0] ?? 0), "MB");
+    if (template === "drbd") await failover(report, guest, agents);
     await guest.delete();
   }
+}
+
+/** Its host loses its power, and gets it back afterwards. */
+async function failover(report: Report, guest: ClusterGuest, agents: readonly AgentProcess[]): Promise<void> {
+  const host = await guest.host();
+  guest.asked = agents.find((one) => one !== host) as AgentProcess;
+  await guest.does("replace-disks", { mode: "replace_auto" }, "POST");
+  const began = performance.now();
+  for (const pid of await guest.qemus()) process.kill(pid, "SIGSTOP");
+  await host.stop("SIGKILL");
+  await guest.asked.until("it runs elsewhere", async () => {
+    const { pnode, status } = await guest.now();
+    return pnode !== host.name && status === "running";
+  });
+  await guest.shell();
+  report.row("its host is lost, until its shell answers on the other", performance.now() - began, "ms");
+  await host.start();
+  await guest.does("replace-disks", { mode: "replace_auto" }, "POST");
 }
 
 /** The longest time in which none of these files has grown while that was done. Milliseconds. */

@@ -1,11 +1,13 @@
+import { execFile } from "node:child_process";
 import { createHash } from "node:crypto";
 import { mkdtemp, readdir, readFile, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
+import { promisify } from "node:util";
 
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 
-import { formCluster, TestFleet, type AgentProcess } from "#test/support/agents.ts";
+import { formCluster, MUSTER, TestFleet, type AgentProcess } from "#test/support/agents.ts";
 import { makeGuest, WITHOUT_GUESTS } from "#test/support/guest.ts";
 import { ClusterGuest } from "#test/support/machine-cluster.ts";
 
@@ -27,6 +29,12 @@ async function cast() {
   const [primary, secondary] = [named(pnode), named(snodes[0])];
   guest.asked = agents.find((one) => one !== primary && one !== secondary) as AgentProcess;
   return { primary, secondary, third: guest.asked };
+}
+
+/** What `muster instances` prints. */
+async function instances(...args: readonly string[]): Promise<string> {
+  const all = [MUSTER, "instances", ...args, "--url", `unix:${guest.asked.socketPath}`];
+  return (await promisify(execFile)(process.execPath, all)).stdout;
 }
 
 const untilReplica = (state: string) =>
@@ -76,9 +84,12 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "a virtual machine wi
     await Promise.all(agents.map((agent) => agent.start()));
     await formCluster(agents);
     guest.asked = agents[0] as AgentProcess;
-    await guest.allow(["drbd"]);
+    await guest.allow(["file"]);
+    const create = ["create", "twice", "--system", "small", "--disk", "1G", "--disk-template", "drbd"];
+    await expect(instances(...create)).rejects.toThrow("muster instances allow drbd");
+    await instances("allow", "drbd");
     await guest.create({ disk_template: "drbd", pnode: agents[1]?.name, snode: agents[2]?.name });
-    await (await guest.shell()).run("yes | dd of=/dev/vda bs=1M seek=8 count=16 iflag=fullblock conv=fsync");
+    await (await guest.shell()).run("dd if=/dev/urandom of=/dev/vda bs=1M seek=8 count=16 conv=fsync");
   });
 
   afterAll(async () => {
@@ -137,8 +148,11 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "a virtual machine wi
     await guest.throughout(async () => {
       await guest.does("migrate");
       expect(await guest.now()).toMatchObject({ pnode: secondary.name, snodes: [primary.name] });
-      for (const mode of ["replace_on_primary", "replace_on_secondary", "replace_new_secondary"])
+      for (const mode of ["replace_on_primary", "replace_on_secondary"])
         await guest.does("replace-disks", { mode }, "POST");
+      expect(await instances("replica", "twice", "--elsewhere")).toBe(
+        `the replica of twice is on ${third.name}, and up to date\n`,
+      );
     });
     expect(await guest.now()).toMatchObject({ pnode: secondary.name, snodes: [third.name] });
     await guest.untilAlone(secondary);
@@ -195,7 +209,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "a virtual machine wi
       String((await guest.now()).trouble).includes(`its replica on ${secondary.name} is behind`),
     );
     expect((await guest.ended(await guest.order("failover"))).text).toContain("has a replica that is behind");
-    await guest.does("failover", { ignore_consistency: true });
+    await instances("move", "twice", "--even-if-behind");
     await primary.start();
     await guest.untilAlone(secondary);
     await expectTwins();

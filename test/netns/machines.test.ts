@@ -23,7 +23,7 @@ function runOn({ network }: Bed, host: number, command: string): Promise<string>
 }
 
 /** Three hosts; the guest is on the first, and is asked about at the last. */
-async function begin(bed: Bed, template: "file" | "sharedfile") {
+async function begin(bed: Bed, template: "file" | "sharedfile" | "drbd") {
   const folder = await mkdtemp(join(tmpdir(), "muster-guests-"));
   await mkdir(join(folder, "shared"));
   const MUSTER_SYSTEMS = JSON.stringify([{ name: "small", ...(await makeGuest(folder)) }]);
@@ -37,7 +37,7 @@ async function begin(bed: Bed, template: "file" | "sharedfile") {
   const guest = new ClusterGuest("guest", bed.agents);
   guest.asked = asked;
   await guest.allow([template]);
-  await guest.create({ disk_template: template, pnode: from.name, nics: [{ link: "br0" }] });
+  await guest.create({ disk_template: template, pnode: from.name, snode: to.name, nics: [{ link: "br0" }] });
   await (await guest.shell()).run(`ip address add ${ADDRESS}/24 dev eth0; ip link set eth0 up`);
   const load = await bed.startLoad({ writers: 1, pauseMs: 150 });
   return {
@@ -105,12 +105,38 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
     },
   );
 
-  for (const fault of ["is cut off", "has an agent that hangs"])
+  scenario(
+    "the cable to its replica is cut: the guest goes on alone, and the replica catches up",
+    "long",
+    async (bed) => {
+      await using cast = await begin(bed, "drbd");
+      const { guest, from, to } = cast;
+      await guest.throughout(async () => {
+        await bed.network.cut(bed.hosts(to), bed.hosts(...bed.others(to)));
+        await guest.asked.until("it is behind", async () => (await guest.now()).replica === "behind");
+        await (await guest.shell()).run("sync");
+        await bed.network.heal();
+        await guest.asked.until("it has caught up", async () => (await guest.now()).replica === "up to date");
+        await cast.isReached();
+        await guest.untilAlone(from);
+        await guest.does("migrate");
+      });
+      await guest.untilAlone(to);
+      await cast.isReached();
+    },
+  );
+
+  for (const [template, fault] of [
+    ["sharedfile", "is cut off"],
+    ["sharedfile", "has an agent that hangs"],
+    ["drbd", "is cut off"],
+    ["drbd", "has an agent that hangs"],
+  ] as const)
     scenario(
-      `the host of a guest with shared disks ${fault}: it begins elsewhere, and never runs twice`,
+      `the host of a guest with ${template} ${fault}: it begins elsewhere, and never runs twice`,
       "long",
       async (bed) => {
-        await using cast = await begin(bed, "sharedfile");
+        await using cast = await begin(bed, template);
         const { guest, from } = cast;
         if (fault === "is cut off") await bed.network.cut(bed.hosts(from), bed.hosts(...bed.others(from)));
         else from.signal("SIGSTOP");

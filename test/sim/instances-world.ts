@@ -123,6 +123,9 @@ class Host {
 
   async pass(): Promise<void> {
     this.#fence();
+    // Somebody sets its clock, by an hour either way.
+    if (Math.floor(this.nowMs()) % 97 === 0)
+      this.#clock.jumpWall(this.nowMs() % 2 < 1 ? 3_600_000 : -3_600_000);
     if (this.acts()) await this.#clock.advance(this.nowMs() - this.#clockFromMs - this.#clock.monotonicMs());
   }
 

@@ -151,6 +151,22 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
     expect(await hosts.run("h1", "ls /var/lib/muster/shared")).toBe("");
   });
 
+  test("has a replica, which a unit without a guest writes, and moves there while it runs", async () => {
+    await hosts.run(
+      "h1",
+      `muster instances allow drbd
+       muster instances create twice --system small --disk 1G --disk-template drbd --on h1`,
+    );
+    const users = await hosts.run("h2", "ps -o uid= -p $(pgrep -f '^qemu.*replica-of-twice')");
+    expect(Number(users)).toBeGreaterThanOrEqual(0x70_00_00_00);
+    await hosts.run("h1", inGuest("echo kept | dd of=/dev/vda conv=fsync", "twice"));
+    await hosts.run("h1", "muster instances migrate twice; muster instances replica twice");
+    const read = "dd if=/dev/vda iflag=direct count=1 2>&- | head -c 4";
+    expect(await hosts.run("h1", inGuest(read, "twice"))).toContain("said:kept:");
+    await hosts.run("h1", "muster instances delete twice");
+    expect(await hosts.run("h1", "find /var/lib/muster -name 'disk-*'")).toBe("");
+  });
+
   test("gets its system from an OS definition, which root runs for as long as it is wanted and allowed", async () => {
     const create = "muster instances create --system own --disk 1G --on h1 --stopped";
     const made = `${create} made --param 'word="$HOME"'; head -n 1 $(find /var/lib/muster -user muster -name 'disk-*')`;

@@ -19,7 +19,12 @@ function measure(own: Figures | null, runner: Figures, former: readonly NamedUsa
     usage: async () => (told === null ? [] : [{ uuid: machine.uuid, ...told }]),
   });
   const drivers = { vm: driver("vm", own), process: driver("process", runner) } as unknown as Drivers;
-  return usageOnHost(drivers, { onDisksOf: async () => 0 }, { clock, registry }, former);
+  return usageOnHost(
+    drivers,
+    { onDisksOf: async () => 0 },
+    { clock, registry, transport: { self: "peer-1" } },
+    former,
+  );
 }
 
 test("the traffic of a machine is what its guest has made, and QEMU's only where nothing else counts", async () => {

@@ -1,0 +1,145 @@
+import { randomBytes } from "node:crypto";
+import { mkdtemp, open, readFile, rm, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
+
+import { catchUp } from "#agent/instances/replicas/catch-up.ts";
+import { DiskFile } from "#agent/instances/replicas/disk-file.ts";
+import { claim } from "#agent/instances/replicas/history.ts";
+import { OPEN, WRITE, type Opened } from "#agent/instances/replicas/protocol.ts";
+import { Secondary } from "#agent/instances/replicas/secondary.ts";
+import { Storage } from "#agent/instances/storage.ts";
+import type { Transport, Wire } from "#agent/ports/transport.ts";
+import type { Static } from "typebox";
+import { BLOCK_BYTES } from "#shared/instances/blocks.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import { wantInstance, withHosts } from "#test/support/instances.ts";
+
+// Both sides of a catch-up, on real files. With QEMU: test/e2e/replicas.test.ts.
+
+const uuid = "i-1";
+const [A, B] = ["peer-1", "peer-2"];
+const WRITERS = [{ term: 1, host: "host-1" }];
+let folder: string;
+
+beforeEach(async () => {
+  folder = await mkdtemp(join(tmpdir(), "muster-replica-"));
+  // That needs qemu-img.
+  vi.spyOn(DiskFile.prototype, "written").mockResolvedValue([[0, 4]]);
+});
+afterEach(() => rm(folder, { recursive: true }));
+
+async function begin() {
+  const log = withHosts(3, { level: 3 });
+  const disk = { uuid: "d-1", name: null, size: 1 };
+  const wish = wantInstance(1, { kind: "vm", disk_template: "drbd", disks: [disk] });
+  log.must({ type: "instance.create", ...wish, nics: [], host: A, secondary: B });
+  const now = () => log.state.instances.get(uuid) as Instance;
+  const epoch = () => now().replica?.epoch ?? 0;
+  const handlers = new Map<string, Parameters<Transport["onRequest"]>[1]>();
+  const storage = new Storage({ local: join(folder, "second"), shared: null });
+  new Secondary({
+    registry: { state: log.state, readBarrier: async () => log.state.index },
+    transport: { self: B, onRequest: (method, handler) => void handlers.set(method, handler) },
+    driver: {
+      kill: async () => undefined,
+      see: async () => ({ state: "absent" }),
+      serveReplica: async () => 1,
+    },
+    storage,
+    alone: (_uuid, work) => work(),
+  }).serve();
+  const request = async (method: string, body: object, from = A) =>
+    (await handlers.get(method)?.(from, { uuid, ...body } as Wire, new AbortController().signal)) ?? null;
+  const opening = async (writers = WRITERS, from = A) =>
+    (await request(OPEN, { epoch: epoch(), index: 0, writers, key: null }, from)) as Static<typeof Opened>;
+  const [own, replica] = [join(folder, "own"), storage.placeOf(now()).disks[0]?.path ?? ""];
+  await writeFile(own, randomBytes(4 * BLOCK_BYTES));
+  /** `before`: what a guest does while a request is on its way. */
+  const copy = async (before?: (method: string) => Promise<void>) => {
+    const opened = await opening();
+    const guest = { isStill: false };
+    const standingStill = async (work: () => Promise<unknown>) => {
+      guest.isStill = true;
+      await work();
+    };
+    await catchUp({
+      disks: [{ ...disk, path: own }],
+      opened,
+      mirror: before ? { changesOf: async () => null, drain: async () => undefined, standingStill } : null,
+      ask: async (method, body) => {
+        if (!guest.isStill) await before?.(method);
+        return request(method, { ...body, session: opened.session });
+      },
+      progress: { all: 0, compared: 0, sent: 0 },
+    });
+    log.must({ type: "instance.caught_up", uuid, epoch: epoch(), state: "mirrored" });
+    return opened;
+  };
+  const fallBehind = () => log.must({ type: "instance.behind", uuid, host: A, epoch: epoch() });
+  const areTwins = async () => (await readFile(own)).equals(await readFile(replica));
+  return { log, now, request, opening, copy, fallBehind, areTwins, own, replica };
+}
+
+test("a block that overtakes a newer write of the guest, each time, is the same on both in the end", async () => {
+  const { copy, areTwins, own, replica } = await begin();
+  await copy(async (method) => {
+    if (method !== WRITE) return;
+    const data = randomBytes(512);
+    for (const path of [own, replica]) {
+      await using file = await open(path, "r+");
+      await file.write(data, 0, 512, BLOCK_BYTES);
+    }
+  });
+  expect(await areTwins()).toBe(true);
+});
+
+test("nobody changes a replica but the host of its instance, in its last session, while it is behind", async () => {
+  const { request, opening, copy, fallBehind, areTwins } = await begin();
+  const block = { disk: "d-1", blocks: [0], data: [randomBytes(BLOCK_BYTES).toString("base64")] };
+  await expect(opening(WRITERS, "peer-3")).rejects.toThrow("the registry says otherwise");
+  const first = await opening();
+  const last = await copy();
+  for (const { session } of [first, last])
+    await expect(request(WRITE, { ...block, session })).rejects.toThrow("begin anew");
+  await expect(opening()).rejects.toThrow("the registry says otherwise");
+  fallBehind();
+  const { session } = await opening();
+  await expect(request(WRITE, { ...block, blocks: [4], session })).rejects.toThrow("beyond the end");
+  expect(await areTwins()).toBe(true);
+});
+
+test("one whose disk was lost says so until it is whole again", async () => {
+  const { opening, copy, fallBehind, areTwins, replica } = await begin();
+  await copy();
+  fallBehind();
+  expect((await opening()).wasWhole).toBe(true);
+  await rm(replica);
+  expect([(await opening()).wasWhole, (await copy()).wasWhole, await areTwins()]).toEqual([
+    false,
+    false,
+    true,
+  ]);
+});
+
+test("what a host wrote that the instance has never had is kept, until the replica is ordered anew", async () => {
+  const { log, opening, copy, fallBehind, areTwins } = await begin();
+  await copy();
+  fallBehind();
+  const others = [{ term: 2, host: "host-3" }];
+  await expect(opening(others)).rejects.toThrow("it has what host-1 wrote");
+  expect(await areTwins()).toBe(true);
+  log.must({ type: "instance.mirror", uuid, to: B });
+  expect((await opening(others)).wasWhole).toBe(false);
+});
+
+test("disks that a later host has taken over are not written by one that does not know of that", async () => {
+  const { log, now } = await begin();
+  const { index } = log.state;
+  await claim(folder, now(), log.state);
+  await claim(folder, { ...now(), host: B, term: index + 5 }, { ...log.state, index: index + 5 });
+  await expect(claim(folder, now(), log.state)).rejects.toThrow(/taken over by .*2/);
+  expect(await claim(folder, { ...now(), uuid: "imported" }, log.state)).toHaveLength(1);
+});
