@@ -11,7 +11,7 @@ import { claim } from "#agent/instances/replicas/history.ts";
 import { OPEN, WRITE, type Opened } from "#agent/instances/replicas/protocol.ts";
 import { Secondary } from "#agent/instances/replicas/secondary.ts";
 import { Storage } from "#agent/instances/storage.ts";
-import type { Transport, Wire } from "#agent/ports/transport.ts";
+import type { Transport } from "#agent/ports/transport.ts";
 import type { Static } from "typebox";
 import { BLOCK_BYTES } from "#shared/instances/blocks.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -52,7 +52,7 @@ async function begin() {
     alone: (_uuid, work) => work(),
   }).serve();
   const request = async (method: string, body: object, from = A) =>
-    (await handlers.get(method)?.(from, { uuid, ...body } as Wire, new AbortController().signal)) ?? null;
+    (await handlers.get(method)?.(from, { uuid, ...body }, new AbortController().signal)) ?? null;
   const opening = async (writers = WRITERS, from = A) =>
     (await request(OPEN, { epoch: epoch(), index: 0, writers, key: null }, from)) as Static<typeof Opened>;
   const [own, replica] = [join(folder, "own"), storage.placeOf(now()).disks[0]?.path ?? ""];
