@@ -28,6 +28,7 @@ import {
   reasonOf,
   RETRY_MS,
   runs,
+  SERVING,
   STANDING_BY,
   STOPPING,
   type Outcome,
@@ -248,8 +249,9 @@ export class InstanceKeeper implements AsyncDisposable {
     if (seen.state !== "up" || seen.replicaEpoch === undefined) return null;
     const { host, epoch, state } = this.#instance?.replica ?? {};
     const isNeeded = host === self && epoch === seen.replicaEpoch && state !== "equal";
+    if (isNeeded && state === "mirrored") await drivers.vm.drainReplica?.(this.#uuid);
     // After a restart this host may know less than it did.
-    if (isNeeded || registry.state.index < seen.replicaEpoch) return STANDING_BY;
+    if (isNeeded || registry.state.index < seen.replicaEpoch) return SERVING;
     await drivers.vm.kill(this.#uuid);
     await drivers.vm.forget(this.#uuid);
     return null;

@@ -59,3 +59,4 @@ export const AGAIN: Outcome = { state: "starting", settled: false, waitMs: 0 };
 export const AWAITING: Outcome = { state: "starting", settled: false, waitMs: RETRY_MS };
 export const GONE: Outcome = { state: null, settled: true, waitMs: IDLE_MS };
 export const STANDING_BY: Outcome = { ...GONE, standsBy: true };
+export const SERVING: Outcome = { ...STANDING_BY, waitMs: LOOK_EVERY_MS };

@@ -179,8 +179,11 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "a virtual machine wi
       Number([...(await readFile(log, "latin1")).matchAll(/answered (\d+)\./g)].at(-1)?.[1]);
     await (await guest.shell()).type(COUNT);
     await third.until("it counts", async () => (await answered()) > 10);
-    // It writes on, until the fence ends it.
     await primary.stop("SIGKILL");
+    const before = await answered();
+    await third.until("it counts on without its agent", async () => (await answered()) > before);
+    // Nobody can note that down any more: so it has to stand still, until the fence ends it.
+    for (const pid of await guest.replicaServers(secondary)) process.kill(pid, "SIGKILL");
     let most = 0;
     await third.until("it runs on the other host", async () => {
       most = Math.max(most, (await guest.qemus()).length);

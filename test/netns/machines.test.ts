@@ -23,7 +23,7 @@ function runOn({ network }: Bed, host: number, command: string): Promise<string>
 }
 
 /** Three hosts; the guest is on the first, and is asked about at the last. */
-async function begin(bed: Bed, template: "file" | "sharedfile" | "drbd") {
+async function begin(bed: Bed, template: "file" | "sharedfile" | "drbd", ofSecond: object = {}) {
   const folder = await mkdtemp(join(tmpdir(), "muster-guests-"));
   await mkdir(join(folder, "shared"));
   const MUSTER_SYSTEMS = JSON.stringify([{ name: "small", ...(await makeGuest(folder)) }]);
@@ -31,6 +31,7 @@ async function begin(bed: Bed, template: "file" | "sharedfile" | "drbd") {
     Object.assign((await bed.add()).env, { MUSTER_SYSTEMS, MUSTER_SHARED_PATH: join(folder, "shared") });
     await bed.network.bridge(host, "br0");
   }
+  Object.assign(bed.agents[1]?.env ?? {}, ofSecond);
   await Promise.all(bed.agents.map((agent) => agent.start()));
   await formCluster(bed.agents);
   const [from, to, asked] = bed.agents as [AgentProcess, AgentProcess, AgentProcess];
@@ -125,6 +126,26 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
       await cast.isReached();
     },
   );
+
+  scenario("the disk of its replica hangs: the guest goes on alone", "long", async (bed) => {
+    await using undo = new AsyncDisposableStack();
+    const disk = await mkdtemp(join(tmpdir(), "muster-disk-"));
+    undo.defer(async () => void (await run("sh", "-c", 'umount -l "$0"; rm -r "$0" "$0.img"', disk)));
+    await run("sh", "-c", 'mkfs.ext4 -q "$0.img" 256M && mount -o loop "$0.img" "$0"', disk);
+    await using cast = await begin(bed, "drbd", { MUSTER_INSTANCES_PATH: join(disk, "instances") });
+    const { guest } = cast;
+    await guest.throughout(async () => {
+      await run("fsfreeze", "--freeze", disk);
+      try {
+        await guest.asked.until("it is behind", async () => (await guest.now()).replica === "behind");
+        await (await guest.shell()).run("sync");
+      } finally {
+        await run("fsfreeze", "--unfreeze", disk);
+      }
+      await guest.asked.until("it has caught up", async () => (await guest.now()).replica === "up to date");
+    });
+    await cast.isReached();
+  });
 
   for (const [template, fault] of [
     ["sharedfile", "is cut off"],

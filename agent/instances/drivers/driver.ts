@@ -118,6 +118,8 @@ export interface Driver extends AsyncDisposable {
   adjust?(wanted: Wanted, disks: Instance["disks"], make: () => Promise<Place>): Promise<void>;
   /** Lets one go on here whose migration has ended so. */
   conclude?(uuid: string): Promise<void>;
+  /** See MachineDriver. */
+  drainReplica?(uuid: string): Promise<void>;
 }
 
 /** As whom a program runs: the user of a unit, or one by his number. */

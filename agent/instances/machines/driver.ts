@@ -55,7 +55,7 @@ import {
   type Reception,
   type Sending,
 } from "./migration.ts";
-import { Mirror, serveDisks, track } from "./mirror.ts";
+import { drain, Mirror, serveDisks, track } from "./mirror.ts";
 import { Monitor } from "./monitor.ts";
 import { seedDisk } from "./seed.ts";
 import { diskTrafficOf } from "./traffic.ts";
@@ -242,6 +242,11 @@ export class MachineDriver implements Driver {
     } finally {
       ports.giveBack(holder);
     }
+  }
+
+  /** Has what takes the writes to a replica wait for them: so one whose disk hangs answers nobody, and the other host gives it up. */
+  async drainReplica(uuid: string): Promise<void> {
+    await this.#talk(uuid, drain).catch(() => undefined);
   }
 
   /** One at a time. */

@@ -70,6 +70,11 @@ export async function track(monitor: Monitor, disks: readonly MachineDisk[]): Pr
     await monitor.tellAnyway("block-dirty-bitmap-add", { node, name: CHANGES, granularity: BLOCK_BYTES });
 }
 
+/** Resolves once all writes that are under way have ended: QEMU waits for that before a transaction, and does nothing else meanwhile. */
+export function drain(monitor: Monitor): Promise<void> {
+  return monitor.tell("transaction", { actions: [] });
+}
+
 /** The disks of a guest that runs, and their replica. Each step may be done again after an agent has died in the middle of it. */
 export class Mirror implements AsyncDisposable {
   readonly #deps: Deps;
@@ -190,9 +195,8 @@ export class Mirror implements AsyncDisposable {
     }
   }
 
-  /** Resolves once all writes that are under way have ended: QEMU waits for that before a transaction. */
   drain(): Promise<void> {
-    return this.#deps.monitor.tell("transaction", { actions: [] });
+    return drain(this.#deps.monitor);
   }
 
   async standingStill(work: () => Promise<unknown>): Promise<void> {
