@@ -7,7 +7,8 @@ const CHARS_MAX = 300;
 const LINE =
   /^(?:\d+:\w \d+ \w+ \d+ [\d:.]+ (?<redis>[.*#-]) |\S+ \S+ \[\d+\] \S+ (?:\S+ )?(?<tarantool>\w)> )?(?<text>.*)$/;
 /** What Redis says at each start; and what it quotes of its configuration, which may be a secret. */
-const IGNORED = /^(?:oO0OoO|Redis version=|Configuration loaded|>>>|\[info\]|---|$)/;
+const IGNORED =
+  /^(?:oO0OoO|Redis version=|Configuration loaded|Server initialized|WARNING.*(?:overcommit|TCP backlog|Huge Pages)|>>>|\[info\]|---|$)/;
 
 /** What an engine has complained of at the end of its output, in one line; empty: nothing. */
 export function complaintsOf(output: string): string {
