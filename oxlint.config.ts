@@ -29,6 +29,7 @@ export const WALLS: Walls = {
   ...inOrder(
     "shared",
     [
+      "issues",
       "bootstrap",
       "forwarding",
       "sentinel",
@@ -97,6 +98,7 @@ export const WALLS: Walls = {
     ],
   ),
   "agent/masters": PART,
+  "agent/issues": [...PART, ...TYPEBOX, SUPERVISION],
   "agent/balancers": [...PART, ...TYPEBOX, SUPERVISION],
   "agent/forwarding": [...PART, ...TYPEBOX, SUPERVISION, "redis"],
   "agent/databases": [...PART, ...TYPEBOX, SUPERVISION],

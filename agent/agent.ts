@@ -90,7 +90,7 @@ export async function startAgent(
   const balancers = await openBalancers(base, group);
   const instances = await openInstances(base, group, balancers);
   const forwarder = openForwarder(base, group);
-  const api = await buildApi(base, host, group, { services, certificate, instances });
+  const api = await buildApi(base, host, group, { services, certificate, instances, databases });
 
   // What a former life agreed to goes on before anybody can ask.
   await comeBack(host, group, api.bootstrap);
@@ -136,7 +136,7 @@ export async function startAgent(
 function tellOthers(
   { config, stack }: Base,
   group: Group,
-  { self, departure, bootstrap }: Reached,
+  { self, departure, bootstrap, troubles }: Reached,
   {
     host,
     databases,
@@ -150,7 +150,7 @@ function tellOthers(
     readonly forwarder: Forwarder;
   },
 ): void {
-  const known = { ...group.deps, ...socketsOf(config), inventory: host.inventory, self, departure };
+  const known = { ...group.deps, ...socketsOf(config), inventory: host.inventory, self, departure, troubles };
   const declared = (): readonly DeclaredEngine[] => databases.declared;
   stack.use(
     speakForItself({ ...known, declared, installed: databases.installed, ...parts }, group, bootstrap),

@@ -30,6 +30,7 @@ import type { LocalInstances } from "#agent/ports/instances.ts";
 import type { LocalPorts } from "#agent/ports/forwarding.ts";
 import type { LocalSentinel } from "#agent/ports/sentinel.ts";
 import type { Timings } from "#agent/ports/metrics.ts";
+import type { LocalTroubles } from "#agent/ports/issues.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { LoginKeys } from "#agent/ports/logins.ts";
 import type { Registry } from "#agent/ports/registry.ts";
@@ -256,6 +257,7 @@ export function speakForItself(
     readonly instances?: LocalInstances;
     readonly sentinel?: LocalSentinel;
     readonly forwarder?: LocalPorts;
+    readonly troubles?: LocalTroubles;
     /** Database engines that are installed here, and news of them or of the databases. */
     readonly installed?: {
       readonly found: readonly string[];
@@ -278,6 +280,7 @@ export function speakForItself(
     sentinel,
     forwarder,
     installed,
+    troubles,
   } = deps;
   const { membership, replica } = group;
   const log = part("bootstrap");
@@ -306,6 +309,7 @@ export function speakForItself(
         ? {}
         : { takenPorts: installed.takenPorts }),
       ...(forwarder === undefined || forwarder.closed.length === 0 ? {} : { closedPorts: forwarder.closed }),
+      ...(troubles === undefined ? {} : { troubles: troubles.current }),
     };
     membership.publish({ peer, name, facts: inventory.current(), apiUrls, meshAddrs, ...told });
   };
@@ -314,6 +318,7 @@ export function speakForItself(
   if (instances !== undefined) stack.use(instances.onChange(publish));
   if (sentinel !== undefined) stack.use(sentinel.onChange(publish));
   if (forwarder !== undefined) stack.use(forwarder.onChange(publish));
+  if (troubles !== undefined) stack.use(troubles.onChange(publish));
   if (installed !== undefined)
     stack.use(
       installed.onChange(() => {

@@ -15,7 +15,9 @@ import type { Group } from "#agent/group.ts";
 import type { Base, Host } from "#agent/host.ts";
 import { buildBootstrap, buildDeparture } from "#agent/member.ts";
 import { AgentMetrics } from "#agent/metrics/agent-metrics.ts";
+import { openIssues, type Running } from "#agent/operator.ts";
 import type { Consoles, Usages } from "#agent/ports/instances.ts";
+import type { Inquiries, Issues, LocalTroubles } from "#agent/ports/issues.ts";
 import type { Services } from "#agent/services/services.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
@@ -27,6 +29,7 @@ export interface Reached {
   readonly departure: Departure;
   readonly backups: BackupFolder;
   readonly listeners: Listeners;
+  readonly troubles: LocalTroubles;
   /** Calls back with the certificate of the API, and with each that takes its place; never where the API does without TLS. */
   readonly onCertificate: (listener: (tls: TlsIdentity) => void) => void;
   /** Reads the certificate of the API anew. */
@@ -78,7 +81,7 @@ export async function buildApi(
   {
     certificate,
     ...parts
-  }: Pick<Served, "services" | "instances"> & { readonly certificate: OwnCertificate },
+  }: Pick<Served, "services" | "instances"> & Running & { readonly certificate: OwnCertificate },
 ): Promise<Reached> {
   const { config, clock, part } = base;
   const { mesh } = group;
@@ -97,7 +100,8 @@ export async function buildApi(
   };
   const entry = buildEntry(base, host, group, self);
   const { keeper } = certificate;
-  const app = buildServer(base, group, { ...entry, ...parts, self, inventory, certificate: keeper });
+  const told = openIssues(base, host, group, { ...parts, backups: entry.backups, certificate: keeper });
+  const app = buildServer(base, group, { ...entry, ...parts, ...told, self, inventory, certificate: keeper });
   let tls = await certificate.first;
   const listeners = new Listeners(
     { app, clock, log: part("api") },
@@ -112,7 +116,7 @@ export async function buildApi(
     certificate.listeners.push(listener);
     if (tls !== null) listener(tls);
   };
-  return { ...entry, self, listeners, onCertificate, reload };
+  return { ...entry, self, listeners, troubles: told.troubles, onCertificate, reload };
 }
 
 interface Entry {
@@ -148,6 +152,8 @@ function buildEntry({ config, clock, stack, part }: Base, host: Host, group: Gro
 interface Served extends Entry {
   readonly self: AgentInfo;
   readonly services: Services;
+  readonly issues: Issues;
+  readonly inquiries: Inquiries;
   readonly instances: { readonly consoles: Consoles; readonly usages: Usages };
   readonly inventory: Host["inventory"];
   readonly certificate: CertificateKeeper;
@@ -172,6 +178,8 @@ function buildServer({ config, clock, part, work }: Base, group: Group, served: 
       clock,
       log: part("api"),
       services,
+      issues: served.issues,
+      inquiries: served.inquiries,
       consoles: instances.consoles,
       usages: instances.usages,
       incarnation: () => cluster.identity?.incarnation ?? null,

@@ -167,6 +167,10 @@ export class Databases implements AsyncDisposable {
     return this.#hasInherited.promise;
   }
 
+  settingOf(uuid: string): EngineSetting | undefined {
+    return this.#known.find(({ memory }) => memory.known.uuid === uuid)?.setting;
+  }
+
   /** What jobs can ask for. */
   readonly works: readonly HostWork[] = [
     { name: RENEW, carryOut: (task) => this.#demand(String(task.params["node"])).renew(task) },

@@ -2,12 +2,19 @@ import { Type, type Static, type TSchema } from "typebox";
 import { Value } from "typebox/value";
 
 import { checkerOf } from "#shared/lib/checker.ts";
-import { CLOSED_PORTS_MAX, HOST_ADDRESSES_MAX, MEMBERS_MAX, TAKEN_PORTS_MAX } from "#shared/lib/limits.ts";
+import {
+  CLOSED_PORTS_MAX,
+  HOST_ADDRESSES_MAX,
+  MEMBERS_MAX,
+  TAKEN_PORTS_MAX,
+  TROUBLES_PER_HOST_MAX,
+} from "#shared/lib/limits.ts";
 import { BucketNumbers, Fingerprint, Fingerprints, SwimMessage } from "#shared/membership/messages.ts";
 import { ClosedPort } from "#shared/model/closed-port.ts";
 import { HostFacts } from "#shared/model/hardware.ts";
 import { HostInstances } from "#shared/model/instances.ts";
 import { ServiceReport, SERVICES_PER_HOST_MAX } from "#shared/model/services.ts";
+import { Trouble } from "#shared/model/troubles.ts";
 
 const Peer = Type.String({ minLength: 1, maxLength: 128 });
 const Count = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
@@ -63,6 +70,7 @@ const FactsRecord = Type.Object({
     engines: Type.Optional(Type.Array(Type.String({ maxLength: 64 }), { maxItems: 64 })),
     takenPorts: Type.Optional(Type.Array(Type.Integer(), { maxItems: TAKEN_PORTS_MAX })),
     closedPorts: Type.Optional(Type.Array(ClosedPort, { maxItems: CLOSED_PORTS_MAX })),
+    troubles: Type.Optional(Type.Array(Trouble, { maxItems: TROUBLES_PER_HOST_MAX })),
   }),
 });
 export type FactsRecord = Static<typeof FactsRecord>;

@@ -3,6 +3,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { HostFacts } from "#shared/model/hardware.ts";
 import type { HostInstances } from "#shared/model/instances.ts";
 import type { ServiceReport } from "#shared/model/services.ts";
+import type { Trouble } from "#shared/model/troubles.ts";
 
 export type Liveness = "alive" | "suspect" | "dead" | "left" | "unknown";
 
@@ -24,6 +25,8 @@ export interface HostReport {
   readonly takenPorts?: readonly number[];
   /** Ports of replica sets that applications do not find there. */
   readonly closedPorts?: readonly ClosedPort[];
+  /** What it finds wrong with itself. Absent: its agent is too old to tell. */
+  readonly troubles?: readonly Trouble[];
 }
 
 export interface HostView {

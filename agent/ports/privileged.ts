@@ -88,6 +88,8 @@ interface TellOrder {
   readonly unit: string;
   /** The `cursor` of an earlier answer: only what it has said since. Empty, or left out: its last lines. */
   readonly after?: string;
+  /** How many last lines; left out: a few. */
+  readonly lines?: number;
 }
 
 /** What the user of a unit has on the disks of these folders, and in places for temporary files. */

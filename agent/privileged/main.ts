@@ -105,7 +105,7 @@ async function carryOut(order: PrivilegedOrder): Promise<PrivilegedAnswer> {
     case "tell": {
       const which = order.after
         ? [`--after-cursor=${order.after}`, `--lines=${LINES_TOLD.following}`]
-        : [`--lines=${LINES_TOLD.last}`];
+        : [`--lines=${order.lines ?? LINES_TOLD.last}`];
       const lines = ["--quiet", "--no-pager", "--output=cat", "--show-cursor", ...which];
       const { stdout } = await run("journalctl", [...lines, `_SYSTEMD_UNIT=${service}`], {
         maxBuffer: PRINTED_BYTES_MAX,

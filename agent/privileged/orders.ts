@@ -58,7 +58,8 @@ export function readOrder(text: string): PrivilegedOrder | InstallOrder {
     Object.values(limits as object).every((one) => typeof one === "number" && one > 0),
     "no limits",
   );
-  const { after = "" } = order;
+  const { after = "", lines = 1 } = order;
+  demand(/^[1-9]\d{0,4}$/.test(JSON.stringify(lines)), "no number of lines");
   demand(typeof after === "string" && /^[\w=;]{0,256}$/.test(after), "no place in the journal");
   if (kind === "fence") demand(isShared({ path: order["folder"] }), "no folder");
   if (kind === "start") {

@@ -165,3 +165,13 @@ export const UNIX_PATH_BYTES_MAX = 107;
 export const NODE_SERVERS_MAX = 65_535;
 /** Longest a database engine on this host may take for one call of its driver. */
 export const ENGINE_CALL_MS = 10_000;
+/** What one host tells of its troubles: how many, and how much of each. */
+export const TROUBLES_PER_HOST_MAX = 128;
+export const TROUBLE_CHARS_MAX = 500;
+/** Issues in one answer, the gravest first; the rest is counted. */
+export const ISSUES_TOLD_MAX = 1000;
+/** Hosts that one reader has this agent ask how far they are, or whether they reach it. */
+export const HOSTS_ASKED_MAX = 16;
+/** What one answer has of a program's output. */
+export const LOG_BYTES_MAX = 256 * 1024;
+export const LOG_LINES_MAX = 10_000;

@@ -2,6 +2,7 @@ import { GuessLine } from "#agent/credentials/guess-line.ts";
 import { joinProofs } from "#agent/credentials/join-proofs.ts";
 import type { AgentInfo, WriteContext } from "#agent/api/ports.ts";
 import { packBackup } from "#agent/backup/form.ts";
+import { IssueList } from "#agent/issues/issue-list.ts";
 import { AgentMetrics } from "#agent/metrics/agent-metrics.ts";
 import type { RestApiDeps, RestApiOptions } from "#agent/api/rest-api.ts";
 import type { Yielded } from "#agent/ports/bootstrap.ts";
@@ -21,6 +22,7 @@ import { FakeInventory } from "#test/support/fake-inventory.ts";
 import { FakeMembership } from "#test/support/fake-membership.ts";
 import { FakePasswords } from "#test/support/fake-passwords.ts";
 import { commandsOver, LocalRegistry } from "#test/support/local-registry.ts";
+import { NO_INQUIRIES } from "#test/support/no-inquiries.ts";
 import { NO_SERVICES } from "#test/support/no-services.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
@@ -163,6 +165,8 @@ export class FakeApi implements AsyncDisposable {
         tokens: joinProofs().tokens,
         guesses: new GuessLine({ clock }),
         services,
+        issues: new IssueList({ self: SELF_PEER, registry, membership, clock, split: () => this.split }),
+        inquiries: NO_INQUIRIES,
         incarnation: () => 1,
         packBackup: () => {
           const identity = { clusterId: registry.state.cluster?.id ?? "", incarnation: 1 };

@@ -6,13 +6,15 @@ import { holderOf } from "#agent/api/callers.ts";
 import type { History } from "#agent/api/history.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Registry } from "#agent/ports/registry.ts";
+import { RecentEvents } from "#shared/contract/issues.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
-import { EVENT_STREAMS_MAX } from "#shared/lib/limits.ts";
+import { EVENT_QUEUE_MAX, EVENT_STREAMS_MAX } from "#shared/lib/limits.ts";
 import { Shares } from "#shared/lib/shares.ts";
 
 import { EventStream } from "./event-stream.ts";
 import { ChangeFeed } from "./feed.ts";
 import { READ_CLUSTER } from "./gates.ts";
+import { recordName } from "./names.ts";
 
 const KEEP_ALIVE_MS = 15_000;
 
@@ -23,6 +25,11 @@ const PositionText = Type.String({
   pattern: String.raw`^([\x21-\x7e]+-)?\d{1,15}$`,
 });
 const Query = Type.Object({ from: Type.Optional(PositionText) });
+const RECENT = 50;
+const Recent = Type.Object({
+  after: Type.Optional(Type.Integer({ minimum: 0 })),
+  limit: Type.Optional(Type.Integer({ minimum: 1, maximum: EVENT_QUEUE_MAX })),
+});
 /** Sent by an EventSource that comes back. */
 const Headers = Type.Object({ "last-event-id": Type.Optional(PositionText) });
 
@@ -65,6 +72,22 @@ export const eventRoutes: FastifyPluginAsyncTypebox<{ registry: Registry; clock:
       }
     }
   }
+
+  const recent = { querystring: Recent, response: { 200: RecentEvents } };
+  app.get(
+    "/events/recent",
+    { schema: recent, config: { ...READ_CLUSTER, routine: "probe" } },
+    async ({ query }) => {
+      const { after = 0, limit = RECENT } = query;
+      const all = feed
+        .recent(after, limit)
+        .flatMap(({ changes, ...when }) => changes.map((change) => ({ ...when, ...change })));
+      const events = all
+        .slice(-limit)
+        .map((event) => ({ ...event, name: recordName(registry.state, event) }));
+      return { index: feed.position, events };
+    },
+  );
 
   const schema = { querystring: Query, headers: Headers };
   app.get("/events", { schema, config: { ...READ_CLUSTER, routine: "stream" } }, async (request, reply) => {

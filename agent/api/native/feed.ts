@@ -44,6 +44,11 @@ export class ChangeFeed implements Disposable {
     return this.#batches[this.#firstAfter(after)];
   }
 
+  /** The newest ones after an index, so many at most. */
+  recent(after: number, count: number): readonly ChangesEvent[] {
+    return this.#batches.slice(Math.max(this.#firstAfter(after), this.#batches.length - count));
+  }
+
   /** Called after each addition, and when everything was replaced. */
   onAdvance(listener: () => void): Disposable {
     this.#listeners.add(listener);

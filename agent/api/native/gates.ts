@@ -35,6 +35,12 @@ export const WITHOUT_MAJORITY: FastifyContextConfig = {
   gate: { before: "member", auth: "write", needs: "nothing", certain: true },
 };
 
+/** For administrators, with a majority or without: what hosts are made to read or to measure. Nothing is changed. */
+export const LOOK_INSIDE: FastifyContextConfig = {
+  dialect: "native",
+  gate: { before: "any", auth: "write", needs: "nothing" },
+};
+
 // Who leads, who lives and what hosts have is not in the registry.
 export const READ_MEMBERS: FastifyContextConfig = {
   ...READ_CLUSTER,

@@ -3,6 +3,7 @@ import type { FastifyPluginAsync } from "fastify";
 import type { ApiDeps, Jobs } from "#agent/api/ports.ts";
 import { registerErrorForm, trimBodies } from "#agent/api/wire.ts";
 import type { Consoles, Usages } from "#agent/ports/instances.ts";
+import type { Inquiries, Issues } from "#agent/ports/issues.ts";
 import type { Metrics } from "#agent/ports/metrics.ts";
 import type { LocalServices } from "#agent/ports/services.ts";
 import type { BackupHead } from "#shared/contract/backup.ts";
@@ -17,9 +18,11 @@ import { eventRoutes } from "./events.ts";
 import { groupRoutes } from "./groups.ts";
 import { healthRoutes } from "./health.ts";
 import { hostRoutes } from "./hosts.ts";
+import { issueRoutes } from "./issues.ts";
 import { jobRoutes } from "./jobs.ts";
 import { leaderRoutes } from "./leader.ts";
 import { leaveRoutes } from "./leave.ts";
+import { logRoutes } from "./logs.ts";
 import { memberRoutes } from "./members.ts";
 import { meshRoutes } from "./mesh.ts";
 import { metricsRoutes } from "./metrics.ts";
@@ -37,6 +40,8 @@ export interface NativeDeps extends ApiDeps {
   readonly incarnation: () => number | null;
   readonly metrics: Metrics;
   readonly services: LocalServices;
+  readonly issues: Issues;
+  readonly inquiries: Inquiries;
   /** Absent: no machine has any. */
   readonly consoles?: Consoles;
   /** Absent: nobody tells. */
@@ -59,6 +64,8 @@ export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }>
   await app.register(leaveRoutes, options);
   await app.register(statusRoutes, options);
   await app.register(hostRoutes, options);
+  await app.register(issueRoutes, options);
+  await app.register(logRoutes, options);
   await app.register(eventRoutes, options);
   await app.register(backupRoutes, options);
   await app.register(tokenRoutes, options);

@@ -25,3 +25,19 @@ export function findMember({ registry, membership }: Queries, text: string): Mem
   });
   return renamed.length === 1 ? renamed[0] : undefined;
 }
+
+/** What people call a record now; null: it has no name, or is gone. */
+export function recordName(
+  registry: Queries["registry"],
+  { topic, id }: { readonly topic: string; readonly id: string },
+): string | null {
+  if (topic === "masters") return registry.replicaSets.get(id)?.name ?? null;
+  if (topic === "jobs") {
+    const job = registry.jobs.get(Number(id));
+    return job === undefined ? null : `${id} ${job.ops[0]?.name ?? ""}`;
+  }
+  const table: unknown = Reflect.get(registry, topic);
+  if (!(table instanceof Map)) return null;
+  const { name } = (table.get(id) ?? table.get(Number(id)) ?? {}) as { readonly name?: unknown };
+  return typeof name === "string" ? name : null;
+}

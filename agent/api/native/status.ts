@@ -5,6 +5,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import { AgentStatus } from "#shared/contract/native.ts";
 import type { BootstrapFailure, BootstrapState } from "#shared/bootstrap/machine.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { clocksOff } from "#shared/issues/hosts.ts";
 import { byText } from "#shared/lib/order.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import type { MemberRole } from "#shared/placement/roles.ts";
@@ -90,24 +91,12 @@ function toCluster(queries: Queries, now: EpochMs): AgentStatus["cluster"] {
     level,
     next_level: nextLevel(registry, now),
     split: other === null ? null : { incarnation: other.incarnation, host: nameOf(registry, other.peer) },
-    clocks: clocksOff(queries),
+    clocks: clocksOff({ ...queries, self: queries.agent.peer }).map(({ host, offsetMs }) => ({
+      host,
+      offset_ms: offsetMs,
+    })),
     logins: { ...logins, unreadable: [...logins.unreadable] },
   };
-}
-
-/** Where most others differ from this host, it is its own clock that is off. */
-function clocksOff({ agent, membership, registry }: Queries): { host: string; offset_ms: number }[] {
-  const others = [...registry.members.values()].flatMap(({ peer, name }) => {
-    const { clockOffsetMs, clockAlarm } = membership.view(peer);
-    return peer === agent.peer || clockOffsetMs === null
-      ? []
-      : [{ host: name, offset_ms: clockOffsetMs, isOff: clockAlarm }];
-  });
-  const off = others.filter(({ isOff }) => isOff).toSorted((a, b) => a.offset_ms - b.offset_ms);
-  const middle = off[Math.floor(off.length / 2)];
-  if (middle !== undefined && others.length > 1 && off.length > others.length / 2)
-    return [{ host: agent.name, offset_ms: -middle.offset_ms }];
-  return off.map(({ host, offset_ms }) => ({ host, offset_ms }));
 }
 
 function nextLevel(

@@ -12,6 +12,7 @@ import { seedFacts } from "#test/support/fake-api.ts";
 import { FakeBootstrap } from "#test/support/fake-bootstrap.ts";
 import { FakeInventory } from "#test/support/fake-inventory.ts";
 import { FakeMembership } from "#test/support/fake-membership.ts";
+import { NO_INQUIRIES } from "#test/support/no-inquiries.ts";
 import { NO_SERVICES } from "#test/support/no-services.ts";
 import { FakePasswords } from "#test/support/fake-passwords.ts";
 import { basic } from "#test/support/http.ts";
@@ -82,6 +83,8 @@ export class Served {
         clock,
         log,
         services: NO_SERVICES,
+        issues: { list: () => [] },
+        inquiries: NO_INQUIRIES,
         incarnation: () => 1,
         packBackup: () => Promise.reject(new Error("nobody asks for a backup here")),
         metrics: { contentType: "text/plain", render: async () => "", answered: () => undefined },

@@ -19,6 +19,7 @@ import { FakeClock } from "#test/support/fake-clock.ts";
 import { FakePasswords } from "#test/support/fake-passwords.ts";
 import { basic } from "#test/support/http.ts";
 import { commandsOver, LocalRegistry } from "#test/support/local-registry.ts";
+import { NO_INQUIRIES } from "#test/support/no-inquiries.ts";
 import { NO_SERVICES } from "#test/support/no-services.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
@@ -69,6 +70,8 @@ export class Orchestrator {
       tokens: joinProofs().tokens,
       guesses: new GuessLine(this),
       services: NO_SERVICES,
+      issues: { list: () => [] },
+      inquiries: NO_INQUIRIES,
       incarnation: () => 1,
       packBackup: () => Promise.reject(new Error("nobody asks for a backup here")),
       metrics: NOTHING_MEASURED,

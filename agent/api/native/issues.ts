@@ -1,0 +1,83 @@
+import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
+
+import type { Queries } from "#agent/api/ports.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import type { Inquiries, Issues } from "#agent/ports/issues.ts";
+import { Findings, IssueList, Overview, type HostRow } from "#shared/contract/issues.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { ISSUES_TOLD_MAX } from "#shared/lib/limits.ts";
+import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
+import { hostLoads } from "#shared/registry/queries/instances.ts";
+import { membersByUid } from "#shared/registry/queries/members.ts";
+
+import { LOOK_INSIDE, READ } from "./gates.ts";
+import { rolesNow } from "./roles.ts";
+import { viewOf } from "./views.ts";
+
+interface Deps {
+  readonly queries: Queries;
+  readonly clock: Clock;
+  readonly issues: Issues;
+  readonly inquiries: Inquiries;
+}
+
+/** What is wrong, and what to do. None of it needs a majority. */
+export const issueRoutes: FastifyPluginAsyncTypebox<Deps> = async (
+  app,
+  { queries, clock, issues, inquiries },
+) => {
+  const listed = (): IssueList => {
+    const all = issues.list();
+    const more = Math.max(0, all.length - ISSUES_TOLD_MAX);
+    return { now_ms: clock.now(), issues: all.slice(0, ISSUES_TOLD_MAX), more };
+  };
+  const config = { ...READ, routine: "probe" } as const;
+
+  app.get("/issues", { schema: { response: { 200: IssueList } }, config }, async () => listed());
+
+  app.get("/overview", { schema: { response: { 200: Overview } }, config }, async () => {
+    const lags = await inquiries.lags();
+    return { ...listed(), hosts: rowsOf(queries, lags) };
+  });
+
+  app.get("/doctor", { schema: { response: { 200: Findings } }, config: LOOK_INSIDE }, async () => ({
+    host: queries.agent.name,
+    findings: [...(await inquiries.examine())],
+  }));
+};
+
+function rowsOf(queries: Queries, lags: ReadonlyMap<MemberId, number>): HostRow[] {
+  const { registry } = queries;
+  const roles = rolesNow(queries);
+  const loads = hostLoads(registry);
+  const sets = appliedConfiguration(registry)?.replicaSets ?? [];
+  const setOf = new Map(sets.flatMap((set) => set.nodes.map(({ uuid }) => [uuid, set] as const)));
+  return membersByUid(registry).map((member) => {
+    const { peer, engines = [] } = member;
+    const { report, liveness, clockOffsetMs } = viewOf(queries, peer);
+    const facts = report?.facts;
+    const used = (facts?.live.storage ?? []).flatMap(({ size, free }) =>
+      size && free !== null ? [1 - free / size] : [],
+    );
+    return {
+      name: member.name,
+      role: roles.get(peer) ?? "learner",
+      liveness,
+      out_of_service: member.outOfService ?? null,
+      failed_since_ms: member.failedAt,
+      software_version: member.software_version,
+      cores: facts?.static.cpu.cores ?? null,
+      total_memory: facts?.static.memory_total ?? null,
+      free_memory: facts?.live.memory_free ?? null,
+      disk_used: used.length === 0 ? null : Math.max(...used),
+      clock_offset_ms: clockOffsetMs,
+      lag: lags.get(peer) ?? null,
+      databases: engines.map(({ uuid, name }) => {
+        const set = setOf.get(uuid);
+        const writes = set !== undefined && registry.masters.get(set.uuid)?.node === uuid;
+        return { name: set?.name ?? name, replicaset: set?.uuid ?? null, takes_writes: writes };
+      }),
+      instances: (loads.get(peer)?.instances ?? []).map(({ name }) => name),
+    };
+  });
+}

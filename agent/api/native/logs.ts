@@ -1,0 +1,80 @@
+import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
+import { Type, type Static } from "typebox";
+
+import type { Queries } from "#agent/api/ports.ts";
+import type { Inquiries, LogWish } from "#agent/ports/issues.ts";
+import { LogPiece, LogQuery } from "#shared/contract/issues.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
+import { instanceCalled, placeOf } from "#shared/registry/queries/instances.ts";
+import { membersByUid } from "#shared/registry/queries/members.ts";
+import type { Member } from "#shared/registry/records/member.ts";
+
+import { LOOK_INSIDE } from "./gates.ts";
+import { findMember } from "./names.ts";
+
+const LINES = 50;
+const Params = Type.Object({ name: Type.String({ minLength: 1, maxLength: 256 }) });
+
+type Program = Pick<LogWish, "kind" | "uuid"> & { readonly member: Member };
+
+/** GET logs/{name}: what a database or an instance prints, through any agent. For administrators: programs print secrets. */
+export const logRoutes: FastifyPluginAsyncTypebox<{ queries: Queries; inquiries: Inquiries }> = async (
+  app,
+  { queries, inquiries },
+) => {
+  const schema = { params: Params, querystring: LogQuery, response: { 200: LogPiece } };
+  const config = { ...LOOK_INSIDE, routine: "probe" } as const;
+  app.get("/logs/:name", { schema, config }, async ({ params, query }) => {
+    const { kind, uuid, member } = programCalled(queries, params.name, query);
+    // A cursor means something on its own host only, and instances move.
+    const [uid, own = ""] = query.cursor?.split(":") ?? [];
+    const wish = { kind, uuid, lines: query.lines ?? LINES, cursor: Number(uid) === member.uid ? own : "" };
+    const { text, cursor } = await inquiries.logs(member.peer, wish);
+    return { kind, host: member.name, text, cursor: `${member.uid}:${cursor}` };
+  });
+};
+
+function programCalled(queries: Queries, name: string, { kind, host }: Static<typeof LogQuery>): Program {
+  const on = host === undefined ? undefined : findMember(queries, host);
+  if (host !== undefined && on === undefined) throw new AppError("member_not_found", { peer: host });
+  const all = [...instancesCalled(queries, name), ...copiesCalled(queries, name)].filter(
+    (one) => (kind ?? one.kind) === one.kind && (on ?? one.member) === one.member,
+  );
+  const [first] = all;
+  const what = `${kind === undefined ? "a database or an instance" : `the ${kind}`} ${name}`;
+  if (first === undefined)
+    throw new AppError("not_found", { what: on === undefined ? what : `${what} on ${on.name}` });
+  if (all.every((one) => one.kind === first.kind)) return first;
+  throw new AppError("bad_request", {
+    field: "kind",
+    rule: `must be given: ${name} is a database and an instance`,
+  });
+}
+
+function instancesCalled({ registry }: Queries, name: string): Program[] {
+  const instance = instanceCalled(registry, name);
+  const member = instance && registry.members.get(placeOf(instance) ?? "");
+  return instance === undefined || member === undefined
+    ? []
+    : [{ kind: "instance", uuid: instance.uuid, member }];
+}
+
+/** The copies of a set, or the databases that hosts call so: first those whose hosts answer, and of them the one that takes writes. */
+function copiesCalled({ registry, membership }: Queries, text: string): Program[] {
+  const set = appliedConfiguration(registry)?.replicaSets.find(
+    ({ name, uuid }) => name === text || uuid === text,
+  );
+  const writer = registry.masters.get(set?.uuid ?? "")?.node;
+  const rankOf = ({ uuid, member }: Program): number =>
+    membership.isAlive(member.peer) ? Number(uuid !== writer) : 2;
+  return membersByUid(registry)
+    .flatMap((member) =>
+      (member.engines ?? [])
+        .filter(
+          ({ uuid, name }) => set?.nodes.some((node) => node.uuid === uuid) ?? [uuid, name].includes(text),
+        )
+        .map(({ uuid }): Program => ({ kind: "database", uuid, member })),
+    )
+    .toSorted((a, b) => rankOf(a) - rankOf(b));
+}

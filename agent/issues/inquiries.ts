@@ -1,0 +1,176 @@
+import { Type, type Static, type TSchema } from "typebox";
+
+import type { Clock } from "#agent/ports/clock.ts";
+import type { Inventory } from "#agent/ports/inventory.ts";
+import type { Inquiries, LogWish } from "#agent/ports/issues.ts";
+import type { Membership } from "#agent/ports/membership.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import type { Transport, Wire } from "#agent/ports/transport.ts";
+import { findPrivileged } from "#agent/supervision/privileged.ts";
+import { checked } from "#shared/contract/check.ts";
+import type { Finding } from "#shared/contract/issues.ts";
+import { AppError, isKind } from "#shared/errors/app-error.ts";
+import { findingsOf, Knock, type Measured } from "#shared/issues/findings.ts";
+import { clocksOff } from "#shared/issues/hosts.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { HOSTS_ASKED_MAX, LOG_LINES_MAX } from "#shared/lib/limits.ts";
+import { nameOf } from "#shared/registry/queries/members.ts";
+
+import { knockAt, syncTime } from "./measures.ts";
+import { readOutput, type Piece } from "./output.ts";
+
+/** Each method with the longest that its answer may take, in milliseconds. */
+const WAITS_MS = { "host.applied": 1000, "host.knock": 4000, "host.output": 10_000 } as const;
+const SYNC_MS_MAX = 10_000;
+
+const Applied = Type.Object({ applied: Type.Integer() });
+const Knocks = Type.Object({ knocks: Type.Array(Knock, { maxItems: 16 }) });
+const Output = Type.Object({ text: Type.String(), cursor: Type.String({ maxLength: 500 }) });
+const Wish = Type.Object({
+  kind: Type.Enum(["database", "instance"]),
+  uuid: Type.String({ maxLength: 128 }),
+  lines: Type.Integer({ minimum: 1, maximum: LOG_LINES_MAX }),
+  cursor: Type.String({ maxLength: 500 }),
+});
+
+interface Deps {
+  readonly transport: Pick<Transport, "self" | "request" | "onRequest" | "connected">;
+  readonly registry: Pick<Registry, "state" | "status">;
+  readonly membership: Pick<Membership, "view" | "isAlive">;
+  readonly inventory: Pick<Inventory, "current">;
+  readonly clock: Clock;
+  readonly certificate: () => Measured["certificate"];
+  /** Where a program of this host prints, and what its unit would be called; null: it is not here. */
+  readonly programOf: (wish: LogWish) => { readonly folder: string; readonly unit: string } | null;
+}
+
+/** Asks other hosts what is not gossiped, when an operator wants to know; and answers them. */
+export class MeshInquiries implements Inquiries {
+  readonly #deps: Deps;
+  readonly #options: { readonly name: string; readonly dataDir: string };
+  /** Under way: whoever asks meanwhile shares them. */
+  #lags: Promise<ReadonlyMap<MemberId, number>> | null = null;
+  #sync: Promise<number | string> | null = null;
+
+  constructor(deps: Deps, options: { readonly name: string; readonly dataDir: string }) {
+    this.#deps = deps;
+    this.#options = options;
+  }
+
+  start(): void {
+    const { transport, registry } = this.#deps;
+    transport.onRequest("host.applied", async () => ({ applied: registry.state.index }));
+    // At the caller's own addresses only.
+    transport.onRequest("host.knock", async (from) => {
+      const member = registry.state.members.get(from);
+      return { knocks: member === undefined ? [] : await knockAt(member) };
+    });
+    transport.onRequest("host.output", async (_from, body) => {
+      const wish = checked(Wish, body);
+      if (wish === null) throw new AppError("bad_request", { field: "body", rule: "has an unknown form" });
+      return this.#output(wish);
+    });
+  }
+
+  lags(): Promise<ReadonlyMap<MemberId, number>> {
+    this.#lags ??= this.#askLags().finally(() => (this.#lags = null));
+    return this.#lags;
+  }
+
+  async logs(host: MemberId, wish: LogWish): Promise<Piece> {
+    const { transport, registry } = this.#deps;
+    if (host === transport.self) return this.#output(wish);
+    const peer = nameOf(registry.state, host);
+    return this.#ask(host, "host.output", Output, wish).catch((error: unknown) => {
+      if (isKind(error, "peer_refused"))
+        throw new AppError("peer_refused", { peer, reason: "its agent is too old to send logs" });
+      const isSilent = isKind(error, "peer_unreachable") || isKind(error, "peer_timeout");
+      throw isSilent ? new AppError("peer_unreachable", { peer }) : error;
+    });
+  }
+
+  async examine(): Promise<readonly Finding[]> {
+    const { transport, registry, membership, inventory, clock, certificate } = this.#deps;
+    const { name: host, dataDir: folder } = this.#options;
+    const { state } = registry;
+    const silent = [...state.members.keys()].filter((peer) => !membership.isAlive(peer));
+    const members = this.#some([...silent, ...state.members.keys()]).flatMap(
+      (peer) => state.members.get(peer) ?? [],
+    );
+    const others = members.map(async (member) => {
+      const back = this.#ask(member.peer, "host.knock", Knocks).then(
+        ({ knocks }) => knocks,
+        () => null,
+      );
+      const { rttMs } = membership.view(member.peer);
+      return { host: member.name, rttMs, there: await knockAt(member), back: await back };
+    });
+    const [syncMs, ...reached] = await Promise.all([this.#syncTime(), ...others]);
+    return findingsOf({
+      host,
+      now: clock.now(),
+      folder,
+      syncMs,
+      isSynchronized: inventory.current().live.clock.synchronized,
+      clocksOff: clocksOff({ self: transport.self, membership, registry: state }),
+      certificate: certificate(),
+      others: reached,
+    });
+  }
+
+  /** The voters, and as many of these as there is room for. */
+  #some(peers: readonly MemberId[]): MemberId[] {
+    const { transport, registry } = this.#deps;
+    const all = new Set([...registry.status().config.voters, ...peers]);
+    return [...all].filter((peer) => peer !== transport.self).slice(0, HOSTS_ASKED_MAX);
+  }
+
+  async #askLags(): Promise<ReadonlyMap<MemberId, number>> {
+    const { transport, registry, membership } = this.#deps;
+    const { index } = registry.state;
+    const lags = new Map<MemberId, number>();
+    let newest = index;
+    const asked = this.#some(transport.connected()).filter((peer) => membership.isAlive(peer));
+    await Promise.allSettled(
+      asked.map(async (peer) => {
+        const { applied } = await this.#ask(peer, "host.applied", Applied);
+        lags.set(peer, Math.max(0, index - applied));
+        newest = Math.max(newest, applied);
+      }),
+    );
+    return lags.set(transport.self, Math.max(0, newest - registry.state.index));
+  }
+
+  async #syncTime(): Promise<number | string> {
+    const { clock } = this.#deps;
+    this.#sync ??= syncTime(this.#options.dataDir, clock).finally(() => (this.#sync = null));
+    const over = new AbortController();
+    const late = clock.sleep(SYNC_MS_MAX, over.signal).catch(() => undefined);
+    const found = await Promise.race([this.#sync, late]);
+    over.abort();
+    return found ?? "it hangs";
+  }
+
+  async #output(wish: LogWish): Promise<Piece> {
+    const program = this.#deps.programOf(wish);
+    if (program === null)
+      throw new AppError("not_found", {
+        what: `a program that the agent of ${this.#options.name} runs for that ${wish.kind}`,
+      });
+    return readOutput(program, wish, await findPrivileged());
+  }
+
+  async #ask<S extends TSchema>(
+    peer: MemberId,
+    method: keyof typeof WAITS_MS,
+    schema: S,
+    body: Wire = {},
+  ): Promise<Static<S>> {
+    const answer = await this.#deps.transport.request(peer, "bulk", method, body, {
+      timeoutMs: WAITS_MS[method],
+    });
+    const known = checked(schema, answer);
+    if (known === null) throw new AppError("peer_refused", { peer, reason: "it answers in an unknown form" });
+    return known;
+  }
+}

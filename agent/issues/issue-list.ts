@@ -1,0 +1,36 @@
+import type { Clock } from "#agent/ports/clock.ts";
+import type { Issues } from "#agent/ports/issues.ts";
+import type { Membership } from "#agent/ports/membership.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import type { Issue } from "#shared/contract/issues.ts";
+import type { Known } from "#shared/issues/found.ts";
+import { issuesOf } from "#shared/issues/issues.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+
+interface Deps {
+  readonly self: MemberId;
+  readonly registry: Pick<Registry, "state" | "status">;
+  readonly membership: Pick<Membership, "view">;
+  readonly clock: Pick<Clock, "now">;
+  readonly split: () => Known["split"];
+  /** Lets this host say how it is now, rather than at its last look. */
+  readonly refresh?: () => void;
+}
+
+/** Applies the rules of shared/issues whenever somebody asks, and never otherwise. */
+export class IssueList implements Issues {
+  readonly #deps: Deps;
+  #last: readonly Issue[] = [];
+
+  constructor(deps: Deps) {
+    this.#deps = deps;
+  }
+
+  list(): readonly Issue[] {
+    const { self, registry, membership, clock, split, refresh } = this.#deps;
+    refresh?.();
+    const known = { self, membership, registry: registry.state, consensus: registry.status() };
+    this.#last = issuesOf({ ...known, now: clock.now(), split: split() }, this.#last);
+    return this.#last;
+  }
+}

@@ -1,0 +1,61 @@
+import { open, rm } from "node:fs/promises";
+import { connect } from "node:net";
+import { join } from "node:path";
+
+import type { Clock } from "#agent/ports/clock.ts";
+import type { Knock } from "#shared/issues/findings.ts";
+import { errorCode } from "#shared/lib/error-code.ts";
+import type { Member } from "#shared/registry/records/member.ts";
+
+const KNOCK_MS_MAX = 2000;
+/** Of each kind of address that a member has told. */
+const ADDRESSES_TRIED = 4;
+const SYNCS = 5;
+
+/** Opens a connection to each address that the registry has of a member, and closes it at once. Never rejects. */
+export function knockAt({ api_urls, mesh_addrs }: Member): Promise<Knock[]> {
+  const api = api_urls.flatMap((text) => {
+    const url = /^https?:/.test(text) ? URL.parse(text) : null;
+    const port = Number(url?.port || (url?.protocol === "https:" ? 443 : 80));
+    return url === null ? [] : [{ what: "API", host: url.hostname.replaceAll(/^\[|\]$/g, ""), port }];
+  });
+  const mesh = mesh_addrs.flatMap((text) => {
+    const [, host, port] = /^\/\w+\/([^/]+)\/tcp\/(\d{1,5})/.exec(text) ?? [];
+    return host === undefined || Number(port) > 65_535 ? [] : [{ what: "mesh", host, port: Number(port) }];
+  });
+  const places = [...api.slice(0, ADDRESSES_TRIED), ...mesh.slice(0, ADDRESSES_TRIED)];
+  return Promise.all(places.map(async (place) => ({ ...place, error: await knock(place) })));
+}
+
+function knock({ host, port }: { readonly host: string; readonly port: number }): Promise<string | null> {
+  return new Promise((resolve) => {
+    const socket = connect({ host, port, timeout: KNOCK_MS_MAX });
+    const end = (error: string | null): void => {
+      socket.destroy();
+      resolve(error);
+    };
+    socket.once("connect", () => end(null));
+    socket.once("timeout", () => end("ETIMEDOUT"));
+    socket.on("error", (error) => end(errorCode(error) ?? error.message));
+  });
+}
+
+/** The median of some small writes that are synced, in milliseconds; or why there are none. */
+export async function syncTime(folder: string, clock: Pick<Clock, "monotonicMs">): Promise<number | string> {
+  const path = join(folder, "doctor.probe");
+  try {
+    await using file = await open(path, "w", 0o600);
+    const times: number[] = [];
+    while (times.length < SYNCS) {
+      const fromMs = clock.monotonicMs();
+      await file.write(Buffer.alloc(4096));
+      await file.datasync();
+      times.push(clock.monotonicMs() - fromMs);
+    }
+    return times.toSorted((a, b) => a - b)[Math.floor(SYNCS / 2)] ?? 0;
+  } catch (error) {
+    return errorCode(error) ?? String(error);
+  } finally {
+    await rm(path, { force: true }).catch(() => undefined);
+  }
+}

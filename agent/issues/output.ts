@@ -1,0 +1,69 @@
+import { constants } from "node:fs";
+import { open } from "node:fs/promises";
+
+import type { LogWish } from "#agent/ports/issues.ts";
+import { outputIn } from "#agent/supervision/output.ts";
+import type { Privileged } from "#agent/supervision/privileged.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { errorCode } from "#shared/lib/error-code.ts";
+import { LOG_BYTES_MAX } from "#shared/lib/limits.ts";
+
+const LINE_END = 0x0a;
+/** Of a file: which one, and how far it was read. Cursors of the journal look otherwise. */
+const IN_FILE = /^(\d+)\.(\d+)$/;
+
+export type Piece = { readonly text: string; readonly cursor: string };
+type Part = Pick<LogWish, "lines" | "cursor">;
+
+/** What a program of this host has printed: in the journal where it runs as a unit, else in its folder. */
+export async function readOutput(
+  { folder, unit }: { readonly folder: string; readonly unit: string },
+  { lines, cursor }: Part,
+  privileged: Privileged | null,
+): Promise<Piece> {
+  if (privileged !== null && !IN_FILE.test(cursor)) {
+    const { output = "", cursor: next = cursor } = await privileged({
+      do: "tell",
+      unit,
+      lines,
+      after: cursor,
+    });
+    if (next !== "") return { text: output, cursor: next };
+  }
+  const piece = await readFile(outputIn(folder), { lines, cursor });
+  // It may yet turn out to print to the journal.
+  return privileged !== null && cursor === "" && piece.text === "" ? { text: "", cursor } : piece;
+}
+
+async function readFile(path: string, { lines, cursor }: Part): Promise<Piece> {
+  // The folder is the program's: it may have put a link to the agent's keys there, or a pipe.
+  const flags = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK;
+  const refused = new AppError("change_refused", { what: `read ${path}`, reason: "it is no plain file" });
+  await using file = await open(path, flags).catch((error: unknown) => {
+    if (errorCode(error) === "ENOENT") return null;
+    throw errorCode(error) === "ELOOP" ? refused : new AppError("path_error", { path, cause: String(error) });
+  });
+  if (file === null) return { text: "", cursor: "" };
+  const stats = await file.stat();
+  if (!stats.isFile() || stats.nlink > 1) throw refused;
+
+  const [, inode, offset] = IN_FILE.exec(cursor) ?? [];
+  const isFirst = inode === undefined;
+  // A file that was moved aside or emptied is read from its beginning.
+  const known = Number(inode) === stats.ino && Number(offset) <= stats.size ? Number(offset) : 0;
+  const from = isFirst ? Math.max(0, stats.size - LOG_BYTES_MAX) : known;
+  const length = Math.min(LOG_BYTES_MAX, stats.size - from);
+  const { buffer, bytesRead } = await file.read(Buffer.alloc(length), 0, length, from);
+  const read = buffer.subarray(0, bytesRead);
+  // More is there than one answer takes: it ends with a line, and so with a whole character.
+  const taken = from + bytesRead < stats.size ? read.lastIndexOf(LINE_END) + 1 || bytesRead : bytesRead;
+  const text = read.toString("utf8", 0, taken);
+  return { text: isFirst ? lastLines(text, lines) : text, cursor: `${stats.ino}.${from + taken}` };
+}
+
+function lastLines(text: string, count: number): string {
+  return text
+    .split(/(?<=\n)/)
+    .slice(-count)
+    .join("");
+}

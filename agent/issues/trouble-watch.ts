@@ -1,0 +1,139 @@
+import type { BackupHealth } from "#agent/ports/backup.ts";
+import type { Beat, Clock } from "#agent/ports/clock.ts";
+import type { DatabaseBackups } from "#agent/ports/database-backups.ts";
+import type { EngineReports } from "#agent/ports/engines.ts";
+import type { LocalInstances } from "#agent/ports/instances.ts";
+import type { Inventory } from "#agent/ports/inventory.ts";
+import type { LocalTroubles } from "#agent/ports/issues.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Logins } from "#agent/ports/logins.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { agentTroubles, databaseTroubles, dated, has, instanceTroubles } from "#shared/issues/troubles.ts";
+import type { OwnAgent } from "#shared/issues/troubles.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { TROUBLES_PER_HOST_MAX } from "#shared/lib/limits.ts";
+import type { Trouble } from "#shared/model/troubles.ts";
+
+const LOOK_EVERY_MS = 5000;
+/** While something is wrong: how soon after a job it is looked whether that has helped. */
+const AFTER_JOB_MS = 1000;
+/** How often backups that somebody has asked for are listed, at most and at least. Only a job makes one. */
+const LIST_EVERY_MS = { afterJob: 900, idle: 3_600_000 };
+
+interface Deps {
+  readonly self: MemberId;
+  readonly clock: Clock;
+  readonly log: Log;
+  readonly registry: Pick<Registry, "state" | "status">;
+  readonly inventory: Pick<Inventory, "current">;
+  readonly engines: EngineReports;
+  readonly databaseBackups: Pick<DatabaseBackups, "of">;
+  readonly instances: Pick<LocalInstances, "reports">;
+  readonly logins: Pick<Logins, "status">;
+  readonly backups: Pick<BackupHealth, "failure">;
+  readonly certificate: () => OwnAgent["certificate"];
+}
+
+/**
+ * Looks at this host now and then. Others hear of it by gossip, and only when something begins or ends: so each of 300 agents can make the
+ * whole list for whoever asks, without asking 300 hosts.
+ */
+export class TroubleWatch implements LocalTroubles, Disposable {
+  readonly #deps: Deps;
+  /** Whether this host backs up its databases by itself. */
+  readonly #backsUp: boolean;
+  readonly #listeners = new Set<() => void>();
+  #timer: Beat | null = null;
+  /** Of the last regular look, and of the jobs at the last look of any kind. */
+  #lookedMs = 0;
+  #jobs = 0;
+  #isLooking = false;
+  #ofAgent: readonly Trouble[] = [];
+  /** Of databases and instances: what the last look has found, and what the one before has, too. A start or a failover is over sooner. */
+  #seen: readonly Trouble[] = [];
+  #lasting: readonly Trouble[] = [];
+  #listed: { readonly atMs: number; readonly jobs: number; readonly newest: Map<string, number> } | null =
+    null;
+  current: readonly Trouble[] = [];
+
+  constructor(deps: Deps, options: { readonly backsUp: boolean }) {
+    this.#deps = deps;
+    this.#backsUp = options.backsUp;
+  }
+
+  start(): void {
+    const { clock } = this.#deps;
+    this.#lookedMs = clock.monotonicMs();
+    this.#timer = clock.every(AFTER_JOB_MS, () => this.#tick());
+    this.#timer.rest(LOOK_EVERY_MS);
+  }
+
+  onChange(listener: () => void): Disposable {
+    this.#listeners.add(listener);
+    return { [Symbol.dispose]: () => void this.#listeners.delete(listener) };
+  }
+
+  /** Looks at what the agent has in memory. */
+  refresh(): void {
+    const { registry, inventory, logins, backups, certificate, clock } = this.#deps;
+    const { halted, diskFull = null, ageMs } = registry.status();
+    const { storage } = inventory.current().live;
+    const own = { halted, diskFull, ageMs, storage, certificate: certificate(), logins: logins.status() };
+    const seen = agentTroubles({ ...own, backupFailure: backups.failure }, this.#ofAgent, clock.now());
+    this.#ofAgent = dated(seen, this.#ofAgent, clock.now());
+    const all = [...this.#ofAgent, ...this.#lasting].slice(0, TROUBLES_PER_HOST_MAX);
+    if (JSON.stringify(all) === JSON.stringify(this.current)) return;
+    this.current = all;
+    for (const listener of this.#listeners) listener();
+  }
+
+  [Symbol.dispose](): void {
+    this.#timer?.[Symbol.dispose]();
+    this.#listeners.clear();
+  }
+
+  #tick(): void {
+    const { clock, registry } = this.#deps;
+    const isDue = clock.monotonicMs() - this.#lookedMs > LOOK_EVERY_MS - AFTER_JOB_MS / 2;
+    if (isDue) this.#lookedMs = clock.monotonicMs();
+    const { jobs } = registry.state.topicVersions;
+    if (isDue || (this.#lasting.length > 0 && jobs !== this.#jobs)) void this.#look(isDue);
+    this.#jobs = jobs;
+    if (isDue && this.#seen.length === 0) this.#timer?.rest(LOOK_EVERY_MS);
+  }
+
+  /** A look out of turn only finds what is over. */
+  async #look(isDue: boolean): Promise<void> {
+    if (this.#isLooking) return this.refresh();
+    this.#isLooking = true;
+    const { self, registry, engines, instances, clock, log } = this.#deps;
+    try {
+      const statuses = await engines.of(self);
+      const askedBackups = this.#backsUp || statuses.length === 0 ? null : await this.#askedBackups();
+      const [before, now] = [isDue ? this.#seen : this.#lasting, clock.now()];
+      const seen = [
+        ...databaseTroubles(registry.state, statuses, { askedBackups, now }),
+        ...instanceTroubles(registry.state, instances.reports().instances, { before: this.#lasting, now }),
+      ];
+      const found = dated(seen, before, now);
+      if (isDue) this.#seen = found;
+      this.#lasting = found.filter(({ kind, of }) => has(before, kind, of));
+    } catch (err) {
+      log.warn({ err }, "this host cannot look at its databases and instances");
+    } finally {
+      this.#isLooking = false;
+    }
+    this.refresh();
+  }
+
+  async #askedBackups(): Promise<ReadonlyMap<string, number>> {
+    const { self, registry, databaseBackups, clock } = this.#deps;
+    const [atMs, jobs] = [clock.monotonicMs(), registry.state.topicVersions.jobs];
+    const last = this.#listed;
+    if (last !== null && atMs - last.atMs < LIST_EVERY_MS[last.jobs === jobs ? "idle" : "afterJob"])
+      return last.newest;
+    const oldestFirst = (await databaseBackups.of([self])).toReversed();
+    this.#listed = { atMs, jobs, newest: new Map(oldestFirst.map(({ replicaset, at }) => [replicaset, at])) };
+    return this.#listed.newest;
+  }
+}

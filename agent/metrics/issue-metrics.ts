@@ -1,0 +1,21 @@
+import { Gauge, type Metric } from "prom-client";
+
+import type { Issues } from "#agent/ports/issues.ts";
+import { ISSUE_KINDS } from "#shared/issues/found.ts";
+
+/** One series for each kind, also while it is 0, however many hosts there are. */
+export function issueMetrics(issues: Issues): readonly Metric[] {
+  return [
+    new Gauge({
+      name: "muster_issues",
+      help: "What is wrong in the cluster, as this agent knows it; muster status tells what to do.",
+      labelNames: ["kind", "severity"],
+      registers: [],
+      collect() {
+        const found = Map.groupBy(issues.list(), ({ kind }) => kind);
+        for (const [kind, severity] of Object.entries(ISSUE_KINDS))
+          this.set({ kind, severity }, found.get(kind)?.length ?? 0);
+      },
+    }),
+  ];
+}

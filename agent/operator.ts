@@ -1,0 +1,53 @@
+import { join } from "node:path";
+
+import { CERTIFICATE_FILE } from "#agent/api/certificate.ts";
+import type { Databases } from "#agent/databases/databases.ts";
+import type { Group } from "#agent/group.ts";
+import type { Base, Host } from "#agent/host.ts";
+import { MeshInquiries } from "#agent/issues/inquiries.ts";
+import { IssueList } from "#agent/issues/issue-list.ts";
+import { TroubleWatch } from "#agent/issues/trouble-watch.ts";
+import { issueMetrics } from "#agent/metrics/issue-metrics.ts";
+import type { BackupHealth } from "#agent/ports/backup.ts";
+import type { ServedCertificate } from "#agent/ports/credentials.ts";
+import type { LocalInstances } from "#agent/ports/instances.ts";
+import type { LogWish } from "#agent/ports/issues.ts";
+
+/** What runs on this host. */
+export interface Running {
+  readonly databases: Pick<Databases, "settingOf">;
+  readonly instances: LocalInstances;
+}
+
+/** What tells an operator what is wrong. It looks at nothing before this host is at work. */
+export function openIssues(
+  { config, clock, stack, part, work }: Base,
+  { inventory }: Host,
+  { mesh, replica: registry, membership, split, engines, databaseBackups, logins }: Group,
+  parts: Running & { readonly backups: BackupHealth; readonly certificate: ServedCertificate },
+) {
+  const { databases, instances, backups } = parts;
+  const path = join(config.dataDir, CERTIFICATE_FILE);
+  const certificate = () =>
+    parts.certificate.notAfter === null ? null : { path, notAfter: parts.certificate.notAfter };
+  const known = { self: mesh.self, registry, membership, inventory, clock, certificate };
+  const own = { engines, databaseBackups, instances, logins, backups, log: part("issues") };
+  const backsUp = config.database.backups.intervalMs > 0;
+  const troubles = stack.use(new TroubleWatch({ ...known, ...own }, { backsUp }));
+  troubles.start();
+  const issues = new IssueList({ ...known, split: () => split.current, refresh: () => troubles.refresh() });
+  work.add(issueMetrics(issues));
+
+  const programOf = ({ kind, uuid }: LogWish) => {
+    if (kind === "database") {
+      const setting = databases.settingOf(uuid);
+      return setting?.managed === true ? { folder: setting.workDir, unit: `database-${setting.name}` } : null;
+    }
+    const { output, instances: here } = instances.reports();
+    const isHere = output !== undefined && here.some((one) => one.uuid === uuid);
+    return isHere ? { folder: join(output, uuid), unit: `instance-${uuid}` } : null;
+  };
+  const inquiries = new MeshInquiries({ ...known, transport: mesh, programOf }, config);
+  inquiries.start();
+  return { troubles, issues, inquiries };
+}

@@ -1,0 +1,33 @@
+import type { Finding, Issue } from "#shared/contract/issues.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import type { Trouble } from "#shared/model/troubles.ts";
+
+/** What is wrong in the cluster, as far as this agent knows. */
+export interface Issues {
+  /** Made when it is asked for, of what is in memory. */
+  list(): readonly Issue[];
+}
+
+/** What this host finds wrong with itself. */
+export interface LocalTroubles {
+  readonly current: readonly Trouble[];
+  onChange(listener: () => void): Disposable;
+}
+
+/** Whose output is wanted. `cursor`: of the answer before; empty: the last `lines`. */
+export type LogWish = {
+  readonly kind: "database" | "instance";
+  readonly uuid: string;
+  readonly lines: number;
+  readonly cursor: string;
+};
+
+/** What has to be asked of the hosts themselves. */
+export interface Inquiries {
+  /** How many entries of the log they lack, of some hosts to which there is a link. Never rejects. */
+  lags(): Promise<ReadonlyMap<MemberId, number>>;
+  /** Rejects with an AppError. */
+  logs(host: MemberId, wish: LogWish): Promise<{ readonly text: string; readonly cursor: string }>;
+  /** Measures this host, and the ways between it and some others. Never rejects. */
+  examine(): Promise<readonly Finding[]>;
+}

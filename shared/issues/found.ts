@@ -1,0 +1,99 @@
+import type { MemberId } from "#shared/lib/ids.ts";
+import type { EpochMs } from "#shared/lib/time.ts";
+import type { ClosedPort } from "#shared/model/closed-port.ts";
+import type { HostFacts } from "#shared/model/hardware.ts";
+import type { HostInstances } from "#shared/model/instances.ts";
+import type { ServiceReport } from "#shared/model/services.ts";
+import type { Trouble } from "#shared/model/troubles.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+/** Every kind of issue with its severity. Causes stand before their effects: the list is in this order. */
+export const ISSUE_KINDS = {
+  split: "critical",
+  majority_lost: "critical",
+  halted: "critical",
+  disk_full: "critical",
+  host_down: "critical",
+  database_no_writer: "critical",
+  database_full: "critical",
+  instance_disks_lost: "critical",
+  instance_failing: "critical",
+  certificate_expired: "critical",
+  logins_unreadable: "critical",
+  disk_filling: "warning",
+  database_down: "warning",
+  database_adrift: "warning",
+  database_faulty: "warning",
+  database_port_closed: "warning",
+  database_not_backed_up: "warning",
+  instance_unmirrored: "warning",
+  elastic_degraded: "warning",
+  service_failing: "warning",
+  host_behind: "warning",
+  clock_off: "warning",
+  certificate_expiring: "warning",
+  backup_failed: "warning",
+  versions_differ: "warning",
+  host_drained: "warning",
+  service_disabled: "warning",
+} as const;
+type IssueKind = keyof typeof ISSUE_KINDS;
+
+/** What a rule finds: see Issue in the model. */
+export interface Found {
+  readonly kind: IssueKind;
+  readonly subject: string;
+  readonly hosts: readonly string[];
+  /** By the asked agent's clock; null: nobody has noted it. */
+  readonly since: number | null;
+  readonly summary: string;
+  readonly meaning: string;
+  readonly remedy: string;
+  readonly command: string;
+  /** Left out: on any host. */
+  readonly on?: string;
+}
+
+/** What an agent has heard of a host: see its Membership. */
+export interface Heard {
+  readonly report: {
+    readonly facts: HostFacts;
+    readonly services?: readonly ServiceReport[];
+    readonly instances?: HostInstances;
+    readonly closedPorts?: readonly ClosedPort[];
+    /** Absent: its agent is too old to tell. */
+    readonly troubles?: readonly Trouble[];
+  } | null;
+  readonly liveness: "alive" | "suspect" | "dead" | "left" | "unknown";
+  readonly lastSeenMsAgo: number | null;
+  readonly clockOffsetMs: number | null;
+  readonly clockAlarm: boolean;
+}
+
+/** All that the rules go by. An agent has it in memory: nobody is asked. */
+export interface Known {
+  readonly now: EpochMs;
+  readonly self: MemberId;
+  readonly registry: Readonly<RegistryState>;
+  readonly membership: { view(peer: MemberId): Heard };
+  readonly consensus: {
+    readonly quorum: boolean;
+    readonly electing: boolean;
+    readonly halted: string | null;
+    readonly ageMs: number | null;
+    readonly missing: readonly MemberId[];
+    readonly config: { readonly voters: readonly MemberId[] };
+  };
+  readonly split: { readonly incarnation: number; readonly peer: MemberId } | null;
+}
+
+export function isThere({ liveness }: Heard): boolean {
+  return liveness === "alive" || liveness === "suspect";
+}
+
+/** What a host says while it answers, with times by the asked agent's clock. What a silent one said last may be over. */
+export function troublesAt({ membership }: Pick<Known, "membership">, peer: MemberId): readonly Trouble[] {
+  const heard = membership.view(peer);
+  const told = isThere(heard) ? (heard.report?.troubles ?? []) : [];
+  return told.map((one) => ({ ...one, since: one.since - (heard.clockOffsetMs ?? 0) }));
+}

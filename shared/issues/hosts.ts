@@ -1,0 +1,195 @@
+import { inBytes, roughly, shellWord, someOf, typedName } from "#shared/lib/wording.ts";
+import type { Trouble } from "#shared/model/troubles.ts";
+import { hostLoads } from "#shared/registry/queries/instances.ts";
+import { membersByUid } from "#shared/registry/queries/members.ts";
+import type { Member } from "#shared/registry/records/member.ts";
+
+import { START_AGENT } from "./cluster.ts";
+import { isThere, troublesAt, type Found, type Known } from "./found.ts";
+
+const AGENT_LOG = "journalctl -u muster -p warning -n 30 --no-pager";
+
+/** What is wrong with hosts and their agents. */
+export function hostIssues(known: Known): Found[] {
+  const members = membersByUid(known.registry);
+  return [
+    ...silentOnes(known, members),
+    ...members.flatMap(outOfService),
+    ...members.flatMap((member) =>
+      troublesAt(known, member.peer).flatMap((trouble) => {
+        const found = told(known, member, trouble);
+        const { name } = member;
+        return found === null
+          ? []
+          : [{ subject: name, hosts: [name], since: trouble.since, on: name, ...found }];
+      }),
+    ),
+    ...clocksOff(known).map(({ host, offsetMs }): Found => ({
+      kind: "clock_off",
+      subject: host,
+      hosts: [host],
+      since: null,
+      summary: `the clock of ${host} is ${roughly(offsetMs)} ${offsetMs > 0 ? "ahead" : "behind"}`,
+      meaning: "Its logs and backups have wrong times, and from 5 s on joins through it are refused.",
+      remedy: "Let NTP set it; that needs chrony or systemd-timesyncd:",
+      command: "timedatectl set-ntp true",
+      on: host,
+    })),
+  ];
+}
+
+/** Where most others differ from this host, it is its own clock that is off. Positive: ahead. */
+export function clocksOff({
+  self,
+  membership,
+  registry,
+}: Pick<Known, "self" | "membership" | "registry">): { readonly host: string; readonly offsetMs: number }[] {
+  const others = [...registry.members.values()].flatMap(({ peer, name }) => {
+    const { clockOffsetMs, clockAlarm } = membership.view(peer);
+    return peer === self || clockOffsetMs === null
+      ? []
+      : [{ host: name, offsetMs: clockOffsetMs, clockAlarm }];
+  });
+  const off = others.filter(({ clockAlarm }) => clockAlarm).toSorted((a, b) => a.offsetMs - b.offsetMs);
+  const middle = off[Math.floor(off.length / 2)];
+  if (middle !== undefined && others.length > 1 && off.length > others.length / 2)
+    return [{ host: registry.members.get(self)?.name ?? self, offsetMs: -middle.offsetMs }];
+  return off.map(({ host, offsetMs }) => ({ host, offsetMs }));
+}
+
+/** Of one that was taken out of service nobody expects an answer. One that is not heard of yet may be well. */
+function silentOnes({ registry, membership, self, now }: Known, members: readonly Member[]): Found[] {
+  const silent = members.filter(({ peer, status, outOfService: out, failedAt }) => {
+    const heard = membership.view(peer);
+    if (peer === self || status !== "active" || out !== undefined || isThere(heard)) return false;
+    return heard.liveness !== "unknown" || failedAt !== null;
+  });
+  if (silent.length === 0) return [];
+  const loads = hostLoads(registry);
+  return silent.map(({ peer, name, uuid, failedAt, engines = [] }) => {
+    const { lastSeenMsAgo, liveness } = membership.view(peer);
+    const instances = (loads.get(peer)?.instances ?? []).map((one) => one.name);
+    const lacks = [
+      ...(engines.length === 0 ? [] : [`its copies of ${someOf(engines.map((one) => one.name))}`]),
+      ...(instances.length === 0 ? [] : [`the instances ${someOf(instances)}`]),
+    ];
+    const times = [
+      ...(lastSeenMsAgo === null ? [] : [now - lastSeenMsAgo]),
+      ...(failedAt === null ? [] : [failedAt]),
+    ];
+    return {
+      kind: "host_down",
+      subject: name,
+      hosts: [name],
+      since: times.length === 0 ? null : Math.min(...times),
+      summary: liveness === "left" ? `the agent of ${name} was stopped` : `${name} does not answer`,
+      meaning:
+        lacks.length === 0
+          ? "It has no databases and no instances."
+          : `Nobody looks after ${lacks.join(", and ")}.`,
+      remedy: `If it is gone for good: muster remove ${typedName(name, uuid)}. Else see to its power and network, and start its agent:`,
+      command: START_AGENT,
+      on: name,
+    };
+  });
+}
+
+function outOfService({ name, uuid, outOfService: state, changedAt }: Member): Found[] {
+  if (state === undefined) return [];
+  return [
+    {
+      kind: "host_drained",
+      subject: name,
+      hosts: [name],
+      since: changedAt ?? null,
+      summary: `${name} is ${state}`,
+      meaning: "It gets nothing new, does not vote, and nobody is told when it fails.",
+      remedy: "When the work on it is done:",
+      command: `muster undrain ${typedName(name, uuid)}`,
+    },
+  ];
+}
+
+type Told = Pick<Found, "kind" | "summary" | "meaning" | "remedy" | "command"> & {
+  readonly subject?: string;
+};
+
+/** Null: it is about a database or an instance, or of a kind that only newer agents know. */
+function told(
+  { membership, consensus }: Known,
+  { name, peer }: Member,
+  { kind, of, why }: Trouble,
+): Told | null {
+  const largest = { command: `du -xah ${shellWord(of)} | sort -h | tail -n 20` };
+  switch (kind) {
+    case "halted":
+      return {
+        kind,
+        summary: `the registry on ${name} stands still: ${why}`,
+        meaning: "That agent takes no writes, and what it tells grows old.",
+        remedy: "If it lasts, start the host anew (OUTAGE.md). Its log tells more:",
+        command: AGENT_LOG,
+      };
+    case "behind":
+      // Without a majority all are.
+      if (!consensus.quorum) return null;
+      return {
+        kind: "host_behind",
+        summary: `${name} does not keep up with the registry`,
+        meaning: "It answers with old data, and its databases and instances hear of changes late.",
+        remedy: "Measure its disk and its network:",
+        command: "muster doctor",
+      };
+    case "disk_full":
+      return {
+        kind,
+        summary: `the disk under ${of} on ${name} is full`,
+        meaning: "Its agent takes no writes. It goes on by itself once there is room.",
+        remedy: "Make room, but remove nothing of its store. What takes most:",
+        ...largest,
+      };
+    case "disk_filling": {
+      const { storage = [] } = membership.view(peer).report?.facts.live ?? {};
+      const { free = null, size = null } = storage.find((one) => (one.mount_point ?? one.path) === of) ?? {};
+      const left = free === null || size === null ? "" : `: ${inBytes(free)} of ${inBytes(size)} are free`;
+      return {
+        kind,
+        subject: `${name}:${of}`,
+        summary: `the disk ${of} on ${name} fills${left}`,
+        meaning: "Once it is full, backups fail, databases refuse writes and instances are ended.",
+        remedy: "Make room. What takes most:",
+        ...largest,
+      };
+    }
+    case "certificate_expired":
+    case "certificate_expiring": {
+      const isOver = kind === "certificate_expired";
+      return {
+        kind,
+        summary: `the API's certificate on ${name} ${isOver ? "has expired" : "expires"} at ${why}`,
+        meaning: `Clients that check it ${isOver ? "refuse" : "will refuse"} that host. The agents among themselves do not use it.`,
+        remedy: `Put a new one at ${of}, with its key beside it, then:`,
+        command: "systemctl reload muster",
+      };
+    }
+    case "backup_failed":
+      return {
+        kind,
+        summary: `${name} cannot back up the registry: ${why}`,
+        meaning: "Should all disks be lost, this host has only an older backup to recover from.",
+        remedy: "Mend that; it tries again by itself. Meanwhile, for a backup in the present folder:",
+        command: "muster backup save registry.backup",
+      };
+    case "logins_unreadable":
+      return {
+        kind,
+        summary: `logins of databases cannot be read on ${name}: ${why}`,
+        meaning: "That agent cannot set up these databases, nor tell how to connect to them.",
+        remedy:
+          'It asks the other hosts for the key. Where none has it, see "Logins in a backup" in OPERATIONS.md. Whether it reaches them:',
+        command: "muster doctor",
+      };
+    default:
+      return null;
+  }
+}

@@ -1,0 +1,31 @@
+import type { Issue } from "#shared/model/issues.ts";
+
+import { clusterIssues } from "./cluster.ts";
+import { databaseIssues } from "./databases.ts";
+import { ISSUE_KINDS, type Known } from "./found.ts";
+import { hostIssues } from "./hosts.ts";
+import { workloadIssues } from "./workloads.ts";
+
+const RULES = [clusterIssues, hostIssues, databaseIssues, workloadIssues];
+const ORDER = Object.keys(ISSUE_KINDS);
+
+/**
+ * All that is wrong, in the order of ISSUE_KINDS.
+ *
+ * @param before the list as it was made last: what has no date of its own keeps the one at which it was first listed
+ */
+export function issuesOf(known: Known, before: readonly Issue[] = []): Issue[] {
+  if (known.registry.cluster === null) return [];
+  const listed = new Map(before.map(({ kind, subject, since_ms }) => [`${kind}/${subject}`, since_ms]));
+  return RULES.flatMap((rule) => rule(known))
+    .toSorted((a, b) => ORDER.indexOf(a.kind) - ORDER.indexOf(b.kind))
+    .map(({ kind, subject, hosts, since, on = null, ...texts }) => ({
+      kind,
+      severity: ISSUE_KINDS[kind],
+      subject,
+      hosts: [...hosts],
+      since_ms: Math.round(Math.min(known.now, since ?? listed.get(`${kind}/${subject}`) ?? known.now)),
+      ...texts,
+      run_on: on,
+    }));
+}

@@ -1,0 +1,128 @@
+import { shellWord, typedName } from "#shared/lib/wording.ts";
+import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
+import type { Member } from "#shared/registry/records/member.ts";
+
+import { isThere, troublesAt, type Found, type Known } from "./found.ts";
+import { runOf } from "./troubles.ts";
+
+/** What is wrong with instances, elastic clusters and services. */
+export function workloadIssues(known: Known): Found[] {
+  const members = membersByUid(known.registry).filter(({ peer }) => isThere(known.membership.view(peer)));
+  return [
+    ...members.flatMap((member) => [...instancesOn(known, member), ...servicesOn(known, member)]),
+    ...unmirrored(known),
+    ...elasticClusters(known),
+    ...disabledServices(known),
+  ];
+}
+
+function instancesOn(known: Known, { peer, name: host }: Member): Found[] {
+  const { report } = known.membership.view(peer);
+  const failing = new Map(troublesAt(known, peer).map(({ of, since }) => [of, since]));
+  return (report?.instances?.instances ?? []).flatMap(({ uuid, state, why, end, lost = [] }): Found[] => {
+    const instance = known.registry.instances.get(uuid);
+    if (instance?.host !== peer || instance.wanted !== "up") return [];
+    const { name } = instance;
+    const typed = typedName(name, uuid);
+    const since = failing.get(runOf(instance)) ?? null;
+    const about = { subject: name, hosts: [host], since };
+    if (lost.length > 0)
+      return [
+        {
+          ...about,
+          kind: "instance_disks_lost",
+          summary: `disks of the instance ${name} are missing on ${host}`,
+          meaning: "It is not started without them.",
+          remedy:
+            "Mount or restore them, and it starts by itself. If they are lost for good, give it EMPTY ones:",
+          // Stopping it is reported as failed while its disks are missing, and takes effect all the same.
+          command: `muster instances stop ${typed}; muster instances remake ${typed} && muster instances start ${typed}`,
+        },
+      ];
+    if (report?.troubles === undefined ? state !== "failed" : since === null) return [];
+    const reason = why || end?.why;
+    return [
+      {
+        ...about,
+        kind: "instance_failing",
+        summary: `the instance ${name} on ${host} ${end === undefined ? "does not start" : "ends again and again"}${reason === undefined ? "" : `: ${reason}`}`,
+        meaning: "It does not serve. Its host tries again, ever later, up to once a minute.",
+        remedy: `muster logs ${typed} shows what it printed. Mend that, then:`,
+        command: `muster instances restart ${typed}`,
+      },
+    ];
+  });
+}
+
+/** Agents and databases are services, too, and have issues of their own. */
+function servicesOn({ membership }: Known, { peer, name: host, engines = [] }: Member): Found[] {
+  const { report, clockOffsetMs } = membership.view(peer);
+  const isOwn = (binary: string): boolean =>
+    binary === "muster-agent" || engines.some(({ engine }) => engine === binary);
+  return (report?.services ?? [])
+    .filter(
+      ({ state, since, disabled, binary }) =>
+        state === "fail" && since !== null && !disabled && !isOwn(binary),
+    )
+    .map(({ name, output, since }) => ({
+      kind: "service_failing",
+      subject: `${name} on ${host}`,
+      hosts: [host],
+      since: (since ?? 0) - (clockOffsetMs ?? 0),
+      summary: `the service ${name} on ${host} fails its check${output === "" ? "" : `: ${output}`}`,
+      meaning: "muster only watches it, and does not restart it.",
+      remedy: `Mend it on ${host}. How it is on the other hosts:`,
+      command: "muster services",
+    }));
+}
+
+function unmirrored({ registry }: Known): Found[] {
+  return [...registry.instances.values()].flatMap(({ uuid, name, made, wanted, replica }): Found[] => {
+    if (!made || wanted !== "up" || replica?.state !== "behind") return [];
+    const host = nameOf(registry, replica.host);
+    return [
+      {
+        kind: "instance_unmirrored",
+        subject: name,
+        hosts: [host],
+        since: null,
+        summary: `the replica of the disks of ${name} on ${host} is behind`,
+        meaning: "The instance cannot fail over, and its newest data is on one host only.",
+        remedy: `It catches up by itself while ${host} answers. If that is lost, add --elsewhere to this, which waits for it:`,
+        command: `muster instances replica ${typedName(name, uuid)}`,
+      },
+    ];
+  });
+}
+
+function elasticClusters({ registry }: Known): Found[] {
+  return [...registry.elasticClusters.values()]
+    .filter(({ status }) => status === "error" || status === "warning")
+    .map(({ id, name, reason, updatedAt }) => ({
+      kind: "elastic_degraded",
+      subject: name,
+      hosts: [],
+      since: updatedAt,
+      summary: `the elastic cluster ${name} is not whole: ${reason}`,
+      meaning: "Fewer of its nodes serve than are wanted.",
+      remedy: "Replace the nodes that have failed:",
+      command: `muster elastic recover ${typedName(name, id)}`,
+    }));
+}
+
+function disabledServices({ registry }: Known): Found[] {
+  const all = [...registry.serviceClusters.values()];
+  const called = Map.groupBy(all, ({ name }) => name);
+  return all
+    .filter(({ disabled }) => disabled)
+    .map(({ name, binary, disabledReason, changedAt }) => ({
+      kind: "service_disabled",
+      subject: name,
+      hosts: [],
+      since: changedAt,
+      summary: `the services ${name} are out of use${disabledReason === null ? "" : `: ${disabledReason}`}`,
+      meaning: "Nothing new is placed on them.",
+      remedy: "When the work on them is done:",
+      command: `muster services enable ${called.get(name)?.length === 1 ? "" : `--binary=${shellWord(binary)} `}${name.startsWith("-") ? "-- " : ""}${shellWord(name)}`,
+    }));
+}

@@ -1,0 +1,67 @@
+import { appendFile, link, mkdtemp, rename, rm, symlink, truncate, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+
+import { afterEach, beforeEach, expect, test } from "vitest";
+
+import { readOutput } from "#agent/issues/output.ts";
+import { readOrder } from "#agent/privileged/orders.ts";
+import type { Privileged } from "#agent/supervision/privileged.ts";
+import { LOG_BYTES_MAX } from "#shared/lib/limits.ts";
+
+let folder: string;
+let file: string;
+beforeEach(async () => {
+  folder = await mkdtemp(join(tmpdir(), "muster-output-"));
+  file = join(folder, "output.log");
+});
+afterEach(() => rm(folder, { recursive: true }));
+
+const read = (cursor = "", privileged: Privileged | null = null) =>
+  readOutput({ folder, unit: "database-shop" }, { lines: 2, cursor }, privileged);
+
+test("the last lines, then what comes, also once the file was emptied or moved aside", async () => {
+  expect(await read()).toEqual({ text: "", cursor: "" });
+  await writeFile(file, "1\n2\n3\n");
+  let piece = await read();
+  const texts = [piece.text];
+  for (const happens of [
+    async () => undefined,
+    () => appendFile(file, "4\n5\n6\n"),
+    () => truncate(file).then(() => appendFile(file, "7\n")),
+    () => rename(file, `${file}.1`).then(() => writeFile(file, "8\n9\n")),
+  ]) {
+    await happens();
+    piece = await read(piece.cursor);
+    texts.push(piece.text);
+  }
+  expect(texts).toEqual(["2\n3\n", "", "4\n5\n6\n", "7\n", "8\n9\n"]);
+});
+
+test("much comes in pieces that cut no character", async () => {
+  await writeFile(file, "");
+  const { cursor } = await read();
+  const much = "ää\n".repeat(LOG_BYTES_MAX / 4);
+  await appendFile(file, much);
+  const first = await read(cursor);
+  expect(first.text.length).toBeLessThan(much.length);
+  expect(first.text + (await read(first.cursor)).text === much).toBe(true);
+});
+
+test.each([symlink, link])("a link in its place is not followed", async (make) => {
+  await writeFile(join(folder, "key"), "secret");
+  await make(join(folder, "key"), file);
+  await expect(read()).rejects.toThrow("it is no plain file");
+});
+
+test("of a unit the journal is read, by orders that root's part takes", async () => {
+  await writeFile(file, "of its last end\n");
+  const journal: Privileged = async (order) =>
+    readOrder(JSON.stringify(order)).do === "tell" && "after" in order && order.after === ""
+      ? { output: "a\n", cursor: "s=1;i=2" }
+      : {};
+  expect(await read("", journal)).toEqual({ text: "a\n", cursor: "s=1;i=2" });
+  expect(await read("s=1;i=2", journal)).toEqual({ text: "", cursor: "s=1;i=2" });
+  await expect(read("s=1 --merge", journal)).rejects.toThrow("no place in the journal");
+  expect((await read("", async () => ({}))).text).toBe("of its last end\n");
+});

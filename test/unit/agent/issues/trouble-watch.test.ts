@@ -1,0 +1,54 @@
+import { expect, test } from "vitest";
+
+import { TroubleWatch } from "#agent/issues/trouble-watch.ts";
+import type { HostInstances, InstanceReport } from "#shared/model/instances.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import { CLEAR_LOGINS } from "#test/support/clear-logins.ts";
+import { FakeApi, SELF_PEER } from "#test/support/fake-api.ts";
+
+test("others hear of what lasts, once, and soon after a job that it is over", async () => {
+  await using api = new FakeApi();
+  const { registry, clock, log } = api;
+  const order = (started: number): void =>
+    void registry.state.instances.set("web", {
+      uuid: "web",
+      wanted: "up",
+      started,
+      restarted: 0,
+    } as Instance);
+  let state: InstanceReport["state"] = "up";
+  const reports = () =>
+    ({ instances: [{ uuid: "web", state, end: { at: clock.now() } }] }) as unknown as HostInstances;
+  const facts = api.inventory.current();
+  using watch = new TroubleWatch(
+    {
+      self: SELF_PEER,
+      registry,
+      clock,
+      log,
+      inventory: { current: () => ({ ...facts, live: { ...facts.live, storage: [] } }) },
+      engines: { of: async () => [] },
+      databaseBackups: { of: async () => [] },
+      instances: { reports },
+      logins: CLEAR_LOGINS,
+      backups: { failure: null },
+      certificate: () => null,
+    },
+    { backsUp: true },
+  );
+  const told: number[] = [];
+  watch.onChange(() => told.push(watch.current.length));
+  order(1);
+  watch.start();
+  const looks = async (...states: readonly InstanceReport["state"][]): Promise<void> => {
+    for (state of states) await clock.advance(5000);
+  };
+  await looks("failed", "up", "failed", "up");
+  expect(told).toEqual([]);
+  await looks("failed", "failed", "up", "failed", "up");
+  expect(told).toEqual([1]);
+  order(2);
+  registry.state.topicVersions.jobs += 1;
+  await clock.advance(1000);
+  expect(told).toEqual([1, 0]);
+});

@@ -1,0 +1,237 @@
+import { afterEach, beforeEach, describe, expect, test } from "vitest";
+
+import type { HostReport } from "#agent/ports/membership.ts";
+import type { Known } from "#shared/issues/found.ts";
+import { findingsOf, type Measured } from "#shared/issues/findings.ts";
+import { issuesOf } from "#shared/issues/issues.ts";
+import { agentTroubles, databaseTroubles, dated, type OwnAgent } from "#shared/issues/troubles.ts";
+import { epochMs } from "#shared/lib/time.ts";
+import type { EngineReport, EngineStatus } from "#shared/model/engines.ts";
+import type { Trouble } from "#shared/model/troubles.ts";
+import type { ConfigVersion } from "#shared/registry/records/config-version.ts";
+import type { Member } from "#shared/registry/records/member.ts";
+import { FakeApi, SEED_TIME, seedFacts, SELF_PEER } from "#test/support/fake-api.ts";
+
+const NOW = epochMs(SEED_TIME + 3_600_000);
+const [A, B, C] = [SELF_PEER, "12D3KooWb", "12D3KooWc"];
+
+let api: FakeApi;
+let consensus: Known["consensus"];
+
+/** Three hosts, each with a copy of `shop`; a has the writes. */
+beforeEach(async () => {
+  api = new FakeApi();
+  await api.createCluster("my.cluster", "a");
+  await api.addMember(B, "b");
+  await api.addMember(C, "c");
+  const { state } = api.registry;
+  const nodes = [A, B, C].map((peer) => {
+    const hostname = state.members.get(peer)?.name ?? "";
+    change(peer, { status: "active", engines: [{ uuid: `on-${hostname}`, name: "shop", engine: "redis" }] });
+    tell(peer, {});
+    return { uuid: `on-${hostname}`, hostname, name: "shop", cfg: {} };
+  });
+  const set = {
+    uuid: "set",
+    name: "shop",
+    port: 10_000,
+    master: "on-a",
+    nodes: nodes.map(({ uuid }) => ({ uuid, off: false })),
+  };
+  state.configVersions.set(1, { version: 1, nodes, replicaSets: [set] } as unknown as ConfigVersion);
+  const nobody = { former: null, next: null, position: null, released: false };
+  state.masters.set("set", { replicaset: "set", term: 1, version: 1, node: "on-a", host: A, ...nobody });
+  consensus = {
+    quorum: true,
+    electing: false,
+    halted: null,
+    ageMs: 0,
+    missing: [],
+    config: { voters: [A, B, C] },
+  };
+});
+afterEach(() => api[Symbol.asyncDispose]());
+
+function change(peer: string, fields: Partial<Member>): void {
+  const { members } = api.registry.state;
+  members.set(peer, { ...(members.get(peer) as Member), ...fields });
+}
+
+function tell(peer: string, more: Partial<HostReport>): void {
+  api.membership.hear({
+    peer,
+    name: peer,
+    facts: seedFacts(),
+    apiUrls: [],
+    meshAddrs: [],
+    troubles: [],
+    ...more,
+  });
+}
+
+const trouble = (kind: string, of = "", why = ""): Trouble => ({ kind, of, why, since: SEED_TIME });
+const known = (): Known => ({
+  now: NOW,
+  self: A,
+  registry: api.registry.state,
+  membership: api.membership,
+  consensus,
+  split: null,
+});
+const kinds = (): string[] => issuesOf(known()).map(({ kind }) => kind);
+
+describe("the list", () => {
+  test("is empty while all is well, during an election, and of what only newer agents know", () => {
+    consensus = { ...consensus, quorum: false, electing: true };
+    tell(B, { troubles: [trouble("of_tomorrow")] });
+    expect(issuesOf(known())).toEqual([]);
+  });
+
+  test("has the lost majority before the hosts that are missing, and nothing that follows from it", () => {
+    tell(A, { troubles: [trouble("behind")] });
+    tell(B, { troubles: [trouble("database_adrift", "on-b")] });
+    for (const peer of [B, C]) api.membership.find(peer, "dead");
+    consensus = { ...consensus, quorum: false, missing: [B, C], ageMs: 5000 };
+    expect(kinds()).toEqual(["majority_lost", "host_down", "host_down"]);
+    expect(issuesOf(known())[0]).toMatchObject({ hosts: ["b", "c"], since_ms: NOW - 5000, run_on: "b" });
+  });
+
+  test("expects no answer of a host that is drained, nor of one that it has not heard of yet", () => {
+    change(B, { outOfService: "drained", changedAt: SEED_TIME });
+    api.membership.find(B, "dead");
+    api.membership.find(C, "unknown");
+    expect(issuesOf(known())).toMatchObject([
+      { kind: "host_drained", since_ms: SEED_TIME, command: "muster undrain b" },
+    ]);
+  });
+
+  test("names older hosts, and the package for the next one", () => {
+    change(A, { software_version: "0.10.0" });
+    change(B, { software_version: "0.9.0" });
+    change(C, { software_version: "0.10.0" });
+    const command = "apt-get install -y ./muster_0.10.0_amd64.deb";
+    expect(issuesOf(known())).toMatchObject([
+      { kind: "versions_differ", hosts: ["b"], command, run_on: "b" },
+    ]);
+  });
+
+  test("tells times by the asked agent's clock, and keeps those of what nobody has dated", () => {
+    tell(B, { troubles: [trouble("database_adrift", "on-b", "no link")] });
+    api.membership.views.set(B, { ...api.membership.view(B), clockOffsetMs: 2000, clockAlarm: true });
+    const later = issuesOf({ ...known(), now: epochMs(NOW + 9000) }, issuesOf(known()));
+    expect(later).toMatchObject([
+      {
+        summary: "the copy of shop on b follows nobody: no link",
+        since_ms: SEED_TIME - 2000,
+        command: "muster databases renew b:shop",
+      },
+      { summary: "the clock of b is 2.0 s ahead", since_ms: NOW },
+    ]);
+  });
+
+  test("never advises to make a copy anew while there is no master to take the data from", () => {
+    tell(A, { troubles: [trouble("database_down", "on-a")] });
+    tell(B, { troubles: [trouble("database_adrift", "on-b")] });
+    expect(kinds()).toEqual(["database_no_writer", "database_down"]);
+    expect(JSON.stringify(issuesOf(known()))).not.toContain("renew");
+  });
+
+  test("is content with one host that knows of a backup", () => {
+    for (const [peer, of] of [
+      [A, "on-a"],
+      [B, "on-b"],
+    ] as const)
+      tell(peer, { troubles: [trouble("database_backup_late", of)] });
+    expect(kinds()).toEqual([]);
+    tell(C, { troubles: [trouble("database_backup_late", "on-c")] });
+    expect(kinds()).toEqual(["database_not_backed_up"]);
+  });
+
+  test("has one issue for a port that is closed on several hosts", () => {
+    for (const peer of [B, C]) tell(peer, { closedPorts: [{ port: 10_000, reason: "it is taken" }] });
+    expect(issuesOf(known())).toMatchObject([{ hosts: ["b", "c"], command: "ss -ltnp 'sport = :10000'" }]);
+  });
+
+  test.each(["$(reboot)", "--force", "a b", "7"])("puts no name like %s into a command", (name) => {
+    change(B, { name, uuid: "u-1", outOfService: "drained" });
+    tell(C, { troubles: [trouble("disk_full", "/srv/it's; here")] });
+    expect(issuesOf(known()).map(({ command }) => command)).toEqual([
+      String.raw`du -xah '/srv/it'\''s; here' | sort -h | tail -n 20`,
+      "muster undrain u-1",
+    ]);
+  });
+});
+
+describe("a host", () => {
+  const WELL: OwnAgent = {
+    halted: null,
+    diskFull: null,
+    ageMs: 0,
+    storage: [],
+    certificate: null,
+    backupFailure: null,
+    logins: { reason: null, unreadable: [] },
+  };
+
+  test("tells once of a disk that wavers about the limit", () => {
+    const [disk] = seedFacts().live.storage;
+    let told: Trouble[] = [];
+    const sinces = [11, 9, 11, 9, 13].map((free, now) => {
+      const storage = disk === undefined ? [] : [{ ...disk, size: 100, free }];
+      told = dated(agentTroubles({ ...WELL, storage }, told, now), told, now);
+      return told[0]?.since;
+    });
+    expect(sinces).toEqual([undefined, 1, 1, 1, undefined]);
+  });
+
+  test.each([
+    [15, []],
+    [13, ["certificate_expiring"]],
+    [-1, ["certificate_expired"]],
+  ])("whose certificate has %i days left tells of %j", (days, expected) => {
+    const certificate = { path: "/c.pem", notAfter: NOW + days * 86_400_000 };
+    expect(agentTroubles({ ...WELL, certificate }, [], NOW).map(({ kind }) => kind)).toEqual(expected);
+  });
+
+  const link = { uuid: "on-a", address: null, state: "online", lagS: 0, error: null };
+  test.each([
+    ["follows", { replication: [link] }, []],
+    ["has lost its master", { replication: [{ ...link, error: "down" }] }, ["database_adrift"]],
+    ["follows another one", { replication: [{ ...link, uuid: "on-c" }] }, ["database_adrift"]],
+    ["has other data", { replication: [link], diverged: true }, ["database_adrift"]],
+    ["warns", { replication: [link], warning: "no login" }, ["database_faulty"]],
+  ])("whose replica %s", (_how, report, expected) => {
+    const status: EngineStatus = {
+      uuid: "on-b",
+      applied: 1,
+      error: null,
+      report: report as unknown as EngineReport,
+    };
+    const seen = databaseTroubles(api.registry.state, [status], { askedBackups: null, now: NOW });
+    expect(seen.map(({ kind }) => kind)).toEqual(expected);
+  });
+});
+
+test("a doctor tells a port that is closed one way from a name that is unknown, and is content with one address", () => {
+  const knock = (what: string, host: string, error: string | null) => ({ what, host, port: 9444, error });
+  const there = [
+    knock("mesh", "10.0.0.2", null),
+    knock("mesh", "fd00::2", "ENETUNREACH"),
+    knock("API", "b.example", "ENOTFOUND"),
+  ];
+  const measured: Measured = {
+    host: "a",
+    now: NOW,
+    folder: "/data",
+    syncMs: 400,
+    isSynchronized: true,
+    clocksOff: [],
+    certificate: null,
+    others: [{ host: "b", rttMs: 1, there, back: [knock("mesh", "10.0.0.1", "ETIMEDOUT")] }],
+  };
+  expect(findingsOf(measured).flatMap(({ text, remedy }) => (remedy === null ? [] : [text]))).toEqual([
+    "b does not reach the mesh of a at 10.0.0.1:9444 (ETIMEDOUT)",
+    "a cannot resolve b.example, which b tells for its API",
+    "a synced write in /data takes 400.0 ms",
+  ]);
+});
