@@ -1,6 +1,8 @@
 import type { Command } from "commander";
 
-// The manual page and the completions of shells, made of the command line itself, so that they cannot lag behind.
+import { EXIT_CODES_HELP } from "#agent/cli/exit-codes.ts";
+
+// The manual page, made of the command line itself, so that it cannot lag behind.
 
 /** `muster(1)` in the language of man. */
 export function manualPage(muster: Command, version: string): string {
@@ -26,6 +28,10 @@ export function manualPage(muster: Command, version: string): string {
     ...commands,
     ".SH OPTIONS OF ALL COMMANDS THAT ASK AN AGENT",
     ...common,
+    ".SH EXIT STATUS AND ENVIRONMENT",
+    ".nf",
+    ...EXIT_CODES_HELP.trim().split("\n").map(roff),
+    ".fi",
     ".SH FILES",
     ".TP",
     ".B /etc/muster/muster.json",
@@ -46,56 +52,11 @@ const COMMON: ReadonlyMap<string, string> = new Map([
   ["--url", "the agent to ask: https://…, http://… or unix:PATH"],
   ["--user", "user name"],
   ["--password-file", "file with the user's password; - reads it from the input"],
+  ["--ca", "file with the certificates of authorities that are trusted, or the agent's own"],
+  ["--timeout", "give up after so long, such as 30s or 5m; what was ordered goes on"],
   ["--insecure", "accept a self-signed certificate"],
   ["--json", "print JSON"],
 ]);
-
-export function bashCompletion(muster: Command): string {
-  return `# bash completion for muster
-declare -A _muster_words=(
-${wordsOf(muster)}
-)
-_muster() {
-	local at="muster" word
-	for word in "\${COMP_WORDS[@]:1:COMP_CWORD-1}"; do
-		[ -z "\${_muster_words[$at $word]+x}" ] || at="$at $word"
-	done
-	mapfile -t COMPREPLY < <(compgen -W "\${_muster_words[$at]}" -- "\${COMP_WORDS[COMP_CWORD]}")
-}
-complete -o default -F _muster muster
-`;
-}
-
-export function zshCompletion(muster: Command): string {
-  return `#compdef muster
-typeset -A _muster_words=(
-${wordsOf(muster)}
-)
-_muster() {
-	local at="muster" word
-	for word in \${words[2,CURRENT-1]}; do
-		(( \${+_muster_words[$at $word]} )) && at="$at $word"
-	done
-	compadd -- \${=_muster_words[$at]} || _files
-}
-_muster "$@"
-`;
-}
-
-/** What may follow each command: \`["muster zones"]="list create --json"\`. Both shells read it. */
-function wordsOf(muster: Command): string {
-  const lines: string[] = [];
-  const visit = (command: Command, path: readonly string[]): void => {
-    const words = [
-      ...command.commands.map((child) => child.name()),
-      ...command.options.flatMap(({ long }) => (long === undefined ? [] : [long])),
-    ];
-    lines.push(`\t["${path.join(" ")}"]="${words.join(" ")}"`);
-    for (const child of command.commands) visit(child, [...path, child.name()]);
-  };
-  visit(muster, ["muster"]);
-  return lines.join("\n");
-}
 
 interface Leaf {
   readonly path: readonly string[];

@@ -16,6 +16,7 @@ import { dirname, join, relative } from "node:path";
 import { parseArgs } from "node:util";
 import { gzipSync } from "node:zlib";
 
+import { bashCompletion, zshCompletion } from "#agent/cli/completion.ts";
 import { musterCommand } from "#agent/cli/program.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
@@ -23,7 +24,7 @@ import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 import { bundle } from "./bundle.ts";
 import { nodePackage } from "./bundled-packages.ts";
 import { ARCHITECTURES, billOfMaterials, control, copyright, debianChangelog } from "./debian-control.ts";
-import { bashCompletion, manualPage, zshCompletion } from "./manual.ts";
+import { manualPage } from "./manual.ts";
 import { startTime } from "./start-time.ts";
 
 // `npm run package [-- --arch arm64]`: dist/muster_VERSION_ARCH.deb and a list of what is in it. The same commit gives the same bytes.
@@ -160,7 +161,7 @@ async function build(arch: string): Promise<{ readonly deb: string; readonly sta
   tree.copy("CHANGELOG.md", `${doc}/CHANGELOG.md`);
   tree.copy("packaging/deb/lintian-overrides", "usr/share/lintian/overrides/muster");
   tree.copy("README.md", `${doc}/README.md`);
-  for (const page of ["DATABASES", "MACHINES", "OPERATIONS", "SECURITY", "UPGRADES"])
+  for (const page of ["DATABASES", "MACHINES", "OPERATIONS", "OUTAGE", "SECURITY", "UPGRADES"])
     tree.copy(`docs/${page}.md`, `${doc}/docs/${page}.md`);
   cpSync(join(ROOT, "docs/api"), tree.at(`${doc}/docs/api`), { recursive: true });
 

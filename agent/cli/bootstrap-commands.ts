@@ -16,6 +16,7 @@ import {
 import { NoAnswer, type Target } from "./client.ts";
 import {
   connecting,
+  loginOf,
   print,
   readSecret,
   splitList,
@@ -139,11 +140,7 @@ export async function credentialsOf({
   admin,
   adminPasswordFile,
 }: Administrator): Promise<Extract<Proof, { username: string }> | null> {
-  if (admin === undefined && adminPasswordFile === undefined) return null;
-  if (admin === undefined || adminPasswordFile === undefined) {
-    throw new NoAnswer("--admin and --admin-password-file go together");
-  }
-  return { username: admin, password: await readSecret(adminPasswordFile) };
+  return loginOf(admin, adminPasswordFile, "--admin and --admin-password-file");
 }
 
 function nodeOf({ uid, rackId, overrideRackId }: Place): object {

@@ -13,6 +13,12 @@ export interface Target {
   readonly credentials: Credentials | null;
   /** Accept a certificate that nobody vouches for: what a new agent has. */
   readonly insecure: boolean;
+  /** Certificates of the authorities that are trusted, in place of the system's. */
+  readonly ca?: string;
+  /** When the whole command gives up. Milliseconds since the epoch. */
+  readonly untilMs?: number;
+  /** False: a job is not waited for. */
+  readonly waits?: boolean;
 }
 
 export interface Credentials {
@@ -28,6 +34,7 @@ export interface Answer {
   /** The parsed body; null when it is empty or no JSON. */
   readonly json: unknown;
   readonly etag: string | null;
+  readonly location?: string;
 }
 
 /** The agent gave no answer, or one that cannot be understood. The message is one sentence for the operator. */
@@ -35,8 +42,19 @@ export class NoAnswer extends Error {
   override readonly name = "NoAnswer";
 }
 
+/** The time that the command was given is over. */
+export class TimedOut extends NoAnswer {}
+
+interface Asking {
+  readonly timeoutMs?: number;
+  readonly ifMatch?: string;
+  readonly headers?: Readonly<Record<string, string>>;
+}
+
 /** Leaving may take as long as catching up another voter takes. */
 const ANSWER_MS_MAX = 30_000;
+/** A timer may come a moment early by the wall clock. */
+const TIMER_SLACK_MS = 20;
 /** Longest a file may take to come. Milliseconds. */
 const DOWNLOAD_MS_MAX = 600_000;
 
@@ -46,10 +64,10 @@ export async function call(
   method: Method,
   path: string,
   body?: unknown,
-  { timeoutMs = ANSWER_MS_MAX, ifMatch }: { readonly timeoutMs?: number; readonly ifMatch?: string } = {},
+  { timeoutMs = ANSWER_MS_MAX, ...more }: Asking = {},
 ): Promise<Answer> {
   try {
-    return await read(await request(target, method, path, { body, timeoutMs, ifMatch }));
+    return await read(await request(target, method, path, { body, timeoutMs, ...more }));
   } catch (error) {
     throw noAnswer(target, error, timeoutMs);
   }
@@ -92,14 +110,10 @@ async function* piecesOf(
 
 /** Resolves when the answer begins. */
 function request(
-  { url, credentials, insecure }: Target,
+  { url, credentials, insecure, ca, untilMs = Infinity }: Target,
   method: Method,
   path: string,
-  {
-    body,
-    timeoutMs,
-    ifMatch,
-  }: { readonly body?: unknown; readonly timeoutMs: number; readonly ifMatch?: string | undefined },
+  { body, timeoutMs, ifMatch, headers }: Asking & { readonly body?: unknown; readonly timeoutMs: number },
 ): Promise<IncomingMessage> {
   const payload = body === undefined ? null : Buffer.from(JSON.stringify(body));
   const unixPath = url.startsWith("unix:") ? url.slice("unix:".length) : null;
@@ -111,18 +125,19 @@ function request(
     agent: false,
     headers: {
       accept: "application/json",
+      ...headers,
       ...(payload === null ? {} : { "content-type": "application/json", "content-length": payload.length }),
       ...(credentials === null ? {} : { authorization: basic(credentials) }),
       ...(ifMatch === undefined ? {} : { "if-match": ifMatch }),
     },
-    signal: AbortSignal.timeout(timeoutMs),
+    signal: AbortSignal.timeout(Math.max(0, Math.min(timeoutMs, untilMs + TIMER_SLACK_MS - Date.now()))),
   };
   return new Promise((resolve, reject) => {
     const sent =
       unixPath !== null
         ? httpRequest({ ...options, socketPath: unixPath, path, host: "localhost" }, resolve)
         : url.startsWith("https:")
-          ? httpsRequest(new URL(path, url), { ...options, rejectUnauthorized: !insecure }, resolve)
+          ? httpsRequest(new URL(path, url), { ...options, ca, rejectUnauthorized: !insecure }, resolve)
           : httpRequest(new URL(path, url), options, resolve);
     sent.once("error", reject);
     sent.end(payload ?? undefined);
@@ -169,6 +184,8 @@ export function refusedBy(
     );
   }
   const said = checked(NativeError, json)?.error.message ?? checked(BootstrapRefusal, json)?.description;
+  if (status === 404 && said === `${path.split("?", 1)[0]} does not exist`)
+    return new NoAnswer(`${said}; the agent at ${url} may be too old for that`);
   return new NoAnswer(said ?? `${url} answered ${status} to ${method} ${path}: ${text.slice(0, 500)}`);
 }
 
@@ -186,7 +203,13 @@ async function read(response: IncomingMessage): Promise<Answer> {
   }
   const text = Buffer.concat(chunks).toString("utf8");
   const { statusCode = 0, headers } = response;
-  return { status: statusCode, text, json: parse(text), etag: headers.etag ?? null };
+  return {
+    status: statusCode,
+    text,
+    json: parse(text),
+    etag: headers.etag ?? null,
+    ...(headers.location && { location: headers.location }),
+  };
 }
 
 function parse(text: string): unknown {
@@ -201,7 +224,9 @@ function basic({ username, password }: Credentials): string {
   return `Basic ${Buffer.from(`${username}:${password}`).toString("base64")}`;
 }
 
-function noAnswer({ url }: Target, error: unknown, timeoutMs: number): NoAnswer {
+function noAnswer({ url, untilMs = Infinity }: Target, error: unknown, timeoutMs: number): NoAnswer {
+  if (Date.now() >= untilMs)
+    return new TimedOut("--timeout has run out; whatever was ordered goes on (muster jobs)");
   return error instanceof NoAnswer
     ? error
     : new NoAnswer(`${url} gives no answer: ${reason(error, timeoutMs)}${wayOut(url, error)}`);
@@ -231,11 +256,11 @@ function reason(error: unknown, timeoutMs: number): string {
       return "permission denied";
     case "DEPTH_ZERO_SELF_SIGNED_CERT":
     case "SELF_SIGNED_CERT_IN_CHAIN":
-      return "its certificate is self-signed (--insecure accepts it)";
+      return "its certificate is self-signed (--ca FILE trusts it, --insecure any)";
     case "UNABLE_TO_GET_ISSUER_CERT":
     case "UNABLE_TO_GET_ISSUER_CERT_LOCALLY":
     case "UNABLE_TO_VERIFY_LEAF_SIGNATURE":
-      return "its certificate is of an authority that is not trusted here (--insecure accepts it)";
+      return "its certificate is of an authority that is not trusted here (--ca FILE trusts it, --insecure any)";
     default:
       return error.name === "TimeoutError" || error.name === "AbortError"
         ? `not within ${timeoutMs} ms`

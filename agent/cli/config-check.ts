@@ -67,14 +67,8 @@ export function configCommands(program: Command): void {
     )
     .option("--config <file>", "the file to check; /etc/muster/muster.json when left out")
     .action(async (options: { config?: string }) => {
-      const settings = await settingsIn(options.config);
-      const rights = await rightsOf(UNIT);
-      const advice = [
-        ...(await brokenEngineFiles(settings.engines ?? [], CREDENTIALS)),
-        ...(await brokenBucketKey(settings.database?.backup_s3_key_file, CREDENTIALS)),
-        ...(await lackedByGuests(settings.systems ?? [], existsSync(PRIVILEGED))),
-        ...(rights === null ? [] : adviceFor(wishesOf(settings), rights)),
-      ];
+      const { settings, advice, dropIn } = await checkSettings(options.config);
+      if (dropIn.length > 0) say(["[Service]", ...dropIn].join("\n"));
       if (advice.length > 0) throw new NoAnswer(advice.join("; "));
       const close = besideTheAgent(settings);
       if (close.length > 0)
@@ -83,6 +77,20 @@ export function configCommands(program: Command): void {
         );
       say("the settings can be used");
     });
+}
+
+/** What is left to do, and the lines that are to go into a drop-in. Rejects with NoAnswer that tells what is wrong with the settings. */
+export async function checkSettings(file: string | undefined) {
+  const settings = await settingsIn(file);
+  const rights = await rightsOf(UNIT);
+  const wishes = wishesOf(settings);
+  const advice = [
+    ...(await brokenEngineFiles(settings.engines ?? [], CREDENTIALS)),
+    ...(await brokenBucketKey(settings.database?.backup_s3_key_file, CREDENTIALS)),
+    ...(await lackedByGuests(settings.systems ?? [], existsSync(PRIVILEGED))),
+    ...(rights === null ? [] : adviceFor(wishes, rights)),
+  ];
+  return { settings, advice, dropIn: rights === null ? [] : missingLines(wishes, rights) };
 }
 
 /** Databases that cannot run apart. */
@@ -111,12 +119,10 @@ function ownerOf(path: string): number | null {
   }
 }
 
-/** What is left to do before the service can run with these settings. Prints the lines that are to go into a drop-in. */
+/** What is left to do before the service can run with these settings. */
 function adviceFor(wishes: UnitWishes, rights: UnitRights): readonly string[] {
   const advice: string[] = [];
-  const lines = missingLines(wishes, rights);
-  if (lines.length > 0) {
-    say(["[Service]", ...lines].join("\n"));
+  if (missingLines(wishes, rights).length > 0) {
     advice.push(
       `the service is not allowed what these settings need: add the lines above to ${DROP_IN}, then run systemctl daemon-reload`,
     );
@@ -131,7 +137,7 @@ function adviceFor(wishes: UnitWishes, rights: UnitRights): readonly string[] {
 }
 
 /** The settings in force, as the agent itself reads them. Rejects with NoAnswer that tells what is wrong with them. */
-async function settingsIn(file: string | undefined): Promise<Settings> {
+export async function settingsIn(file: string | undefined): Promise<Settings> {
   const flags = file === undefined ? [] : ["--config", file];
   try {
     const { stdout } = await promisify(execFile)(process.execPath, [MAIN, ...flags, "--print-config"]);

@@ -1,37 +1,69 @@
 import { type Command, InvalidArgumentError, Option } from "commander";
 
+import { durationMs } from "#shared/lib/duration.ts";
 import { isMistypedAddress } from "#shared/lib/number-host.ts";
 
 import { NoAnswer, type Target } from "./client.ts";
+import { askPassword } from "./prompt.ts";
 import { say } from "./terminal.ts";
 import { readText } from "./text-file.ts";
 
 const DEFAULT_SOCKET = "unix:/run/muster/muster.sock";
 /** A password or a token; a larger file is some other one. */
 const SECRET_BYTES_MAX = 64 * 1024;
+const CA_BYTES_MAX = 1024 * 1024;
+/** What stands in for a flag that is left out. The agent leaves these alone: see agent/config/read.ts. */
+const VARIABLES: Readonly<Record<string, string>> = {
+  url: "MUSTER_URL",
+  user: "MUSTER_USER",
+  passwordFile: "MUSTER_PASSWORD_FILE",
+  ca: "MUSTER_CA",
+};
 
 /** What the flags of every command that asks an agent say. */
 export interface Connection {
   readonly url: string;
   readonly user?: string;
   readonly passwordFile?: string;
+  readonly ca?: string;
   readonly insecure?: true;
+  /** Milliseconds. */
+  readonly timeout?: number;
+  readonly wait?: boolean;
   readonly json?: true;
 }
 
 const flags = (): readonly Option[] => [
   new Option("--url <url>", "the agent to ask: https://…, http://… or unix:PATH"),
-  new Option("--user <name>", "user name"),
+  new Option("--user <name>", "user name; a terminal asks for the password"),
   new Option("--password-file <file>", "file with the user's password; - reads it from the input"),
+  new Option("--ca <file>", "certificates of the authorities that are trusted, or the agent's own"),
+  new Option("--timeout <time>", "give up after so long, such as 30s or 5m").argParser(timeIn),
   new Option("--insecure", "accept a self-signed certificate"),
   new Option("--json", "print JSON"),
 ];
 
 /** Adds those flags. */
 export function connecting(command: Command): Command {
-  for (const flag of flags())
+  for (const flag of flags()) {
+    const variable = VARIABLES[flag.attributeName()];
+    // An empty one is none.
+    if (variable !== undefined && process.env[variable] !== "") flag.env(variable);
     command.addOption(flag.attributeName() === "url" ? flag.default(DEFAULT_SOCKET) : flag);
+  }
   return command;
+}
+
+/** For commands that submit one job, and wait for it. */
+export function waiting(command: Command): void {
+  command.option("--wait", "until it is done, as without this flag");
+  command.option("--no-wait", "end as soon as it is ordered");
+}
+
+function timeIn(text: string): number {
+  const ms = durationMs(/^\d+$/.test(text) ? `${text}s` : text) ?? 0;
+  if (ms === 0) throw new InvalidArgumentError("a time such as 30s, 5m or 1h.");
+  return ms;
 }
 
 /** Lets the same flags stand before the command, too. They count for the command that is then run; one that has none refuses them. */
@@ -49,20 +81,39 @@ export function connectingFirst(program: Command): void {
 }
 
 /** Whom to ask, and as whom. Rejects with NoAnswer. */
-export async function targetOf({ url, user, passwordFile, insecure }: Connection): Promise<Target> {
+export async function targetOf(options: Connection): Promise<Target> {
+  const { url, user, passwordFile, ca, insecure, timeout, wait } = options;
   const host = /^https?:\/\/([^/:?#]+)/i.exec(url)?.[1] ?? "";
   // In a URL 010 is 8: another host would be asked.
   if (isMistypedAddress(host))
     throw new NoAnswer(`${host} is no IP address; write its four numbers without zeros in front`);
-  return { url, credentials: await loginOf(user, passwordFile), insecure: insecure === true };
+  const credentials = await loginOf(user, passwordFile, "--user and --password-file");
+  return {
+    url,
+    credentials,
+    insecure: insecure === true,
+    ...(ca !== undefined && { ca: await authoritiesIn(ca) }),
+    ...(timeout !== undefined && { untilMs: Date.now() + timeout }),
+    ...(wait === false && { waits: false }),
+  };
 }
 
-async function loginOf(username?: string, passwordFile?: string): Promise<Target["credentials"]> {
-  if (username === undefined && passwordFile === undefined) return null;
-  if (username === undefined || passwordFile === undefined) {
-    throw new NoAnswer("--user and --password-file go together");
-  }
-  return { username, password: await readSecret(passwordFile) };
+async function authoritiesIn(file: string): Promise<string> {
+  const text = await readText(file, CA_BYTES_MAX);
+  if (!text.includes("-----BEGIN CERTIFICATE-----")) throw new NoAnswer(`${file} has no certificate in PEM`);
+  return text;
+}
+
+/** Without a file a terminal asks. @param both the flags, for whoever has given one of them only */
+export async function loginOf(
+  username: string | undefined,
+  file: string | undefined,
+  both: string,
+): Promise<Target["credentials"]> {
+  if (username === undefined && file === undefined) return null;
+  if (username === undefined || (file === undefined && !process.stdin.isTTY))
+    throw new NoAnswer(`${both} go together`);
+  return { username, password: await (file === undefined ? askPassword(username) : readSecret(file)) };
 }
 
 /** The one secret in a file, or in the input for `-`; never in a flag, where every user of the host could read it. Rejects with NoAnswer. */

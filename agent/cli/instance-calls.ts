@@ -5,13 +5,13 @@ import type { Job } from "#shared/contract/jobs.ts";
 import { call, NoAnswer, refusedBy, type Method, type Target } from "./client.ts";
 import { doneJob } from "./jobs.ts";
 
-// How the commands for instances speak Ganeti's remote API.
+// How the commands for instances, hosts, networks and tags speak Ganeti's remote API.
 
 export const PATH = "/2/instances";
 export const INSTANCE = "its name, the first part of it, or its uuid";
 
 /** Submits a job and waits for its end. Rejects with NoAnswer that says why it has failed. */
-export async function finish(target: Target, method: Method, path: string, body?: object): Promise<Job> {
+export async function finish(target: Target, method: Method, path: string, body?: unknown): Promise<Job> {
   return doneJob(
     target,
     await ask(target, method, path, (said) => (typeof said === "number" ? said : null), body),
@@ -28,6 +28,8 @@ export async function ask<T>(
   const answer = await call(target, method, path, body);
   if (answer.status === 404 && path.startsWith(`${PATH}/`))
     throw new NoAnswer("there is no such instance; muster instances lists those there are");
+  if (answer.status === 404)
+    throw new NoAnswer(`there is no ${decodeURIComponent(path.split(/[/?]/)[3] ?? path)}`);
   const refusal = answer.status === 401 ? null : checked(GanetiRefusal, answer.json);
   if (refusal !== null) throw new NoAnswer(unescaped(refusal.message));
   const found = answer.status === 200 ? read(answer.json) : null;

@@ -17,6 +17,17 @@ const WAIT = "20s";
 const ID = "its number, as the list shows it";
 const jobId = wholeNumber(1, Number.MAX_SAFE_INTEGER);
 
+/** Ends a command that was told not to wait, and well. */
+export class NotAwaited extends Error {
+  /** What is printed as JSON. */
+  readonly value: object;
+
+  constructor(value: object, text: string) {
+    super(text);
+    this.value = value;
+  }
+}
+
 /** `muster jobs` and what is below it. */
 export function jobCommands(program: Command): void {
   const jobs = program
@@ -63,6 +74,8 @@ export function jobCommands(program: Command): void {
 
 /** A job as soon as it has succeeded. Rejects with NoAnswer that says why it has not. */
 export async function doneJob(target: Target, id: number): Promise<Job> {
+  if (target.waits === false)
+    throw new NotAwaited({ job: id }, `job ${id} is ordered; muster jobs wait ${id} waits for it`);
   const job = await endedJob(target, id);
   if (job.status === "success") return job;
   const reasons = job.operations.flatMap(({ error }) => error?.message ?? []);

@@ -1,6 +1,7 @@
 import Table from "cli-table3";
 
 import { visible } from "#shared/lib/visible.ts";
+import { inBytes } from "#shared/lib/wording.ts";
 
 /** A plain table: one row per line, columns aligned, no lines drawn, so that it can also be cut and grepped. */
 export function table(head: readonly string[], rows: readonly (readonly string[])[]): string {
@@ -29,12 +30,12 @@ export function table(head: readonly string[], rows: readonly (readonly string[]
     .join("\n");
 }
 
-const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
+/** A word and what is said of it, line by line. */
+export function pairs(rows: readonly (readonly [string, string])[]): string {
+  return table(["", ""], rows).split("\n").slice(1).join("\n");
+}
 
 /** `25169526784` → `23.4 GiB`; a dash when it is not known. */
 export function bytes(value: number | null): string {
-  if (value === null) return "-";
-  const power = Math.min(UNITS.length - 1, Math.floor(Math.log2(Math.max(1, value)) / 10));
-  const scaled = value / 1024 ** power;
-  return `${power === 0 ? scaled : scaled.toFixed(1)} ${UNITS[power]}`;
+  return value === null ? "-" : inBytes(value);
 }

@@ -1,5 +1,6 @@
 import { Command, Option } from "commander";
 
+import { assert } from "#shared/lib/assert.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 
 import { backupCommands } from "./backup-commands.ts";
@@ -13,20 +14,38 @@ import {
   yieldCluster,
   yieldedTable,
 } from "./cluster.ts";
+import { completionCommand } from "./completion.ts";
 import { configCommands } from "./config-check.ts";
 import { versionCommands } from "./config-versions.ts";
-import { connecting, connectingFirst, print, targetOf, wholeNumber, type Connection } from "./connection.ts";
+import {
+  connecting,
+  connectingFirst,
+  print,
+  targetOf,
+  waiting,
+  wholeNumber,
+  type Connection,
+} from "./connection.ts";
 import { databaseCommands } from "./databases.ts";
+import { debugCommands } from "./debug-bundle.ts";
 import { runDev } from "./dev/run.ts";
+import { doctorCommand } from "./doctor.ts";
+import { elasticCommands } from "./elastic.ts";
+import { EXIT_CODES_HELP } from "./exit-codes.ts";
+import { followCommands } from "./follow.ts";
+import { hostCommands } from "./hosts.ts";
+import { instanceCareCommands } from "./instance-care.ts";
 import { instanceCommands } from "./instances.ts";
 import { jobCommands } from "./jobs.ts";
 import { groupCommands } from "./groups.ts";
 import { listMembers, membersTable, removeMember } from "./members.ts";
+import { networkCommands } from "./networks.ts";
 import { nodeCommands } from "./nodes.ts";
 import { replicaSetCommands } from "./replica-sets.ts";
 import { routerCommands } from "./routers.ts";
 import { shardingCommands } from "./sharding.ts";
-import { readStatusAndLate, statusTable } from "./status.ts";
+import { screenCommands } from "./screen.ts";
+import { tagCommands } from "./tags.ts";
 import { serviceCommands } from "./services.ts";
 import { tokenCommands } from "./tokens.ts";
 import { upCommand } from "./up.ts";
@@ -42,11 +61,19 @@ interface Settings {
   readonly copyAfterMs?: number;
 }
 
+/** Commands that are one job, which may take long. */
+const LONG = {
+  instances: ["create", "start", "stop", "restart", "move", "migrate", "grow", "export", "delete"],
+  databases: ["create", "scale", "switch", "upgrade", "change", "backup", "restore", "renew", "delete"],
+  elastic: ["create", "resize", "recover", "delete"],
+};
+
 /** The whole command line: what it understands, and what it does. */
 export function musterCommand(): Command {
   const program = new Command("muster")
     .description("Turns a set of Linux hosts into one cluster.")
-    .version(SOFTWARE_VERSION);
+    .version(SOFTWARE_VERSION)
+    .addHelpText("after", EXIT_CODES_HELP);
   connectingFirst(program);
 
   // Runs in muster.js, which starts the agent without this file; here it is for the help text only.
@@ -66,12 +93,10 @@ export function musterCommand(): Command {
   upCommand(program);
   bootstrapCommands(program);
 
-  connecting(program.command("status").description("tell how this host's agent is")).action(
-    async (options: Connection) => {
-      const { status, late } = await readStatusAndLate(await targetOf(options));
-      print(options, { ...status, late_databases: late }, () => statusTable(status, late));
-    },
-  );
+  screenCommands(program);
+  followCommands(program);
+  doctorCommand(program);
+  hostCommands(program);
 
   connecting(program.command("members").description("list the members of the cluster")).action(
     async (options: Connection) => {
@@ -157,6 +182,10 @@ export function musterCommand(): Command {
 
   userCommands(program);
   instanceCommands(program);
+  instanceCareCommands(below(program, "instances"));
+  elasticCommands(program);
+  networkCommands(program);
+  tagCommands(program);
   jobCommands(program);
   tokenCommands(program);
   weightCommands(zoneCommands(program));
@@ -169,5 +198,15 @@ export function musterCommand(): Command {
   groupCommands(program);
   serviceCommands(program);
   backupCommands(program);
+  debugCommands(program);
+  completionCommand(program);
+  for (const [group, names] of Object.entries(LONG))
+    for (const name of names) waiting(below(below(program, group), name));
   return program;
+}
+
+function below(command: Command, name: string): Command {
+  const found = command.commands.find((child) => child.name() === name);
+  assert(found !== undefined, `there is no command ${name}`);
+  return found;
 }

@@ -1,8 +1,10 @@
 import { demand, type Target } from "#agent/cli/client.ts";
-import { table } from "#agent/cli/print.ts";
+import { pairs } from "#agent/cli/print.ts";
 import { checked } from "#shared/contract/check.ts";
 import type { LateSet } from "#shared/contract/databases.ts";
+import type { HostRow } from "#shared/contract/issues.ts";
 import { AgentStatus } from "#shared/contract/native.ts";
+import { roughly } from "#shared/lib/wording.ts";
 
 import { lateText, listDatabases } from "./databases.ts";
 
@@ -27,11 +29,31 @@ export async function readStatusAndLate(
   return { status, late };
 }
 
-export function statusTable(
-  { agent, bootstrap, cluster, registry, backups }: AgentStatus,
-  late: readonly LateSet[] = [],
-): string {
-  const rows: (readonly [string, string])[] = [
+type Row = readonly [string, string];
+
+/** The head of the screen. */
+export function agentTable(status: AgentStatus, hosts: readonly HostRow[]): string {
+  const majority: Row[] = status.cluster === null ? [] : [["majority", majorityOf(status.registry, hosts)]];
+  return pairs([...agentRows(status), ...majority]);
+}
+
+function majorityOf({ voters, quorum, missing }: AgentStatus["registry"], hosts: readonly HostRow[]): string {
+  const silent = hosts
+    .filter(({ liveness }) => liveness === "dead" || liveness === "left")
+    .map(({ name }) => name);
+  const there = voters.filter((name) => !silent.includes(name) && (quorum || !missing.includes(name))).length;
+  const needed = Math.floor(voters.length / 2) + 1;
+  const answer =
+    voters.length === 1 && there === 1
+      ? "the only voter answers"
+      : `${there} of ${voters.length} voters answer`;
+  if (there < needed) return `NO: ${answer}, and it takes ${needed}`;
+  if (!quorum) return `${answer}, but none is known to lead`;
+  return `yes: ${answer}; ${there === needed ? "no voter" : there - needed} may fail`;
+}
+
+function agentRows({ agent, bootstrap, cluster, registry }: AgentStatus): Row[] {
+  const rows: Row[] = [
     ["agent", `${agent.name} ${agent.software_version}`],
     ["peer id", agent.peer],
     ["API", agent.api_urls.join(" ")],
@@ -50,6 +72,13 @@ export function statusTable(
       ["writes", writesOf(registry)],
     );
   }
+  return rows;
+}
+
+/** Of an agent that has no list of issues: an older one, or one in no cluster. */
+export function statusTable(status: AgentStatus, late: readonly LateSet[] = []): string {
+  const { cluster, registry, backups } = status;
+  const rows = agentRows(status);
   const other = cluster?.split ?? null;
   if (other !== null) {
     const text = `the cluster lives a second time, as incarnation ${other.incarnation} with ${other.host}; run muster cluster yield on the side that is to give way`;
@@ -61,7 +90,7 @@ export function statusTable(
     rows.push(["LOGINS", `cannot be read here: ${logins.reason}${nodes}`]);
   }
   const clocks = (cluster?.clocks ?? []).map(
-    ({ host, offset_ms }) => `${host} is ${duration(offset_ms)} ${offset_ms > 0 ? "ahead" : "behind"}`,
+    ({ host, offset_ms }) => `${host} is ${roughly(offset_ms)} ${offset_ms > 0 ? "ahead" : "behind"}`,
   );
   if (clocks.length > 0)
     rows.push(["CLOCKS", `${clocks.join(", ")}; run chrony or another NTP client there`]);
@@ -73,7 +102,7 @@ export function statusTable(
     rows.push(["DATABASES", lateText(first) + others]);
   }
   if (registry.halted !== null) rows.push(["HALTED", registry.halted]);
-  return table(["", ""], rows).split("\n").slice(1).join("\n");
+  return pairs(rows);
 }
 
 function reasonOf({ state, error_code, reason }: AgentStatus["bootstrap"]): string {
@@ -94,14 +123,6 @@ function levelOf({ level = 1, next_level: next = null }: NonNullable<AgentStatus
 
 function nameOf({ name, members, incarnation }: NonNullable<AgentStatus["cluster"]>): string {
   return `${name}, ${members} members${incarnation === 1 ? "" : `, incarnation ${incarnation}`}`;
-}
-
-/** Of a clock's difference. */
-function duration(ms: number): string {
-  const seconds = Math.abs(ms) / 1000;
-  if (seconds < 120) return `${seconds.toFixed(1)} s`;
-  const minutes = Math.round(seconds / 60);
-  return minutes < 120 ? `${minutes} min` : `${Math.round(minutes / 60)} h`;
 }
 
 function age(ms: number | null): string {

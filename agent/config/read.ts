@@ -49,6 +49,9 @@ export function readConfig(
   return { type: "run", config: decision.config };
 }
 
+/** They tell `muster` whom to ask, and may be set wherever an agent is started. */
+const OF_THE_COMMAND_LINE = new Set(["MUSTER_URL", "MUSTER_USER", "MUSTER_PASSWORD_FILE", "MUSTER_CA"]);
+
 /** What one source says, and what in it cannot be understood. */
 class Source {
   readonly settings = new Map<SettingKey, RawSetting>();
@@ -103,6 +106,7 @@ function readVariables(env: Readonly<Record<string, string | undefined>>): Sourc
   const keys = new Map(SETTING_KEYS.map((key) => [variableOf(key), key]));
   for (const [variable, value] of Object.entries(env)) {
     if (!variable.startsWith("MUSTER_") || value === undefined || isServiceLink(variable, value)) continue;
+    if (OF_THE_COMMAND_LINE.has(variable)) continue;
     const key = keys.get(variable);
     if (variable === "MUSTER_CONFIG") source.configFile = value;
     else if (key !== undefined && value === "" && !isList(key)) continue;

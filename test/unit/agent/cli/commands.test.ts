@@ -195,11 +195,15 @@ describe("an agent whose certificate nobody vouches for", () => {
   const LOGIN = ["--user", "me", "--password-file", file("password")] as const;
 
   test.each([
-    ["its own", false, "gives no answer: its certificate is self-signed (--insecure accepts it)"],
+    [
+      "its own",
+      false,
+      "gives no answer: its certificate is self-signed (--ca FILE trusts it, --insecure any)",
+    ],
     [
       "of an unknown authority",
       true,
-      "gives no answer: its certificate is of an authority that is not trusted here (--insecure accepts it)",
+      "gives no answer: its certificate is of an authority that is not trusted here (--ca FILE trusts it, --insecure any)",
     ],
   ])("%s: it is told nothing, unless --insecure says that it may", async (_whose, byAuthority, refusal) => {
     const issuer = byAuthority ? { issuer: await issue({ name: "somebody", ca: true }) } : {};

@@ -1,0 +1,118 @@
+import { execFile } from "node:child_process";
+import { writeFile } from "node:fs/promises";
+import { promisify } from "node:util";
+
+import type { Command } from "commander";
+
+import { errorCode } from "#shared/lib/error-code.ts";
+import { HTTP_ANSWER_BYTES_MAX } from "#shared/lib/limits.ts";
+import { epochMs, isoSeconds } from "#shared/lib/time.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { visible } from "#shared/lib/visible.ts";
+
+import { call, NoAnswer, refusedBy, TimedOut, type Target } from "./client.ts";
+import { settingsIn } from "./config-check.ts";
+import { connecting, print, targetOf, type Connection } from "./connection.ts";
+
+/** Nothing else is asked for: no logins, no users, no tokens, no parameters of jobs or instances, nothing that programs print. */
+const PARTS = [
+  "status",
+  "overview",
+  "doctor",
+  "cluster",
+  "members",
+  "databases",
+  "services",
+  "jobs",
+  "metrics",
+];
+/** Settings in which operators write commands, headers and URLs of their own: of these lists only the names are kept. */
+const OWN_WORDS = new Set(["services", "systems", "engines"]);
+/** Fields of answers and of the log that may quote a program or a check. */
+const QUOTING = new Set(["output", "said", "stdout", "stderr"]);
+const JOURNAL_MS_MAX = 20_000;
+
+/** `muster debug bundle`: one file for whoever is to help. */
+export function debugCommands(program: Command): void {
+  const debug = program.command("debug").description("collect what somebody needs who is to help");
+  connecting(
+    debug
+      .command("bundle")
+      .description("write how the cluster and this host are into one file, without secrets"),
+  )
+    .argument("[file]", "muster-debug-TIME.json when left out")
+    .option("--config <file>", "the agent's settings; /etc/muster/muster.json when left out")
+    .action(async (given: string | undefined, options: Connection & { readonly config?: string }) => {
+      const target = await targetOf(options);
+      const at = isoSeconds(epochMs(Date.now()));
+      const isHere = target.url.startsWith("unix:");
+      const sources: (readonly [string, Promise<unknown>])[] = [
+        ...PARTS.map((name) => [name, partOf(target, name)] as const),
+        ...(isHere
+          ? ([
+              ["settings", settingsIn(options.config)],
+              ["log", journal()],
+            ] as const)
+          : []),
+      ];
+      const parts: Record<string, unknown> = {};
+      const missing: Record<string, string> = {};
+      await Promise.all(
+        sources.map(([name, source]) =>
+          source.then(
+            (value) => (parts[name] = value),
+            (error: unknown) => {
+              if (!(error instanceof NoAnswer) || error instanceof TimedOut) throw error;
+              // What is wrong with settings is told with their values.
+              missing[name] =
+                name === "settings" ? "they cannot be read; muster config check says why" : error.message;
+            },
+          ),
+        ),
+      );
+      if (Object.keys(parts).length === 0) throw new NoAnswer(missing["status"]);
+      const file = given ?? `muster-debug-${at.replaceAll(/[-:]/g, "")}.json`;
+      const text = JSON.stringify({ at, version: SOFTWARE_VERSION, missing, ...parts }, withoutSecrets, 1);
+      await writeFile(file, `${text}\n`, { mode: 0o600, flag: "wx" }).catch((error: unknown) => {
+        const code = errorCode(error);
+        throw new NoAnswer(
+          `${file} ${code === "EEXIST" ? "is there already" : `cannot be written (${code})`}`,
+        );
+      });
+      const lacks = Object.entries(missing).map(([name, why]) => `without ${name}: ${why}`);
+      const last = `${file} is written. It has names and addresses; read it before you pass it on`;
+      print(options, { file, missing }, () => [...lacks, last].map(visible).join("\n"));
+    });
+}
+
+async function partOf(target: Target, name: string): Promise<unknown> {
+  const path = `/muster/v1/${name}`;
+  const answer = await call(target, "GET", path);
+  if (answer.status !== 200) throw refusedBy(target, "GET", path, answer);
+  return answer.json ?? answer.text.split("\n");
+}
+
+/** The agent's own lines only: in older versions its programs have printed there, too. */
+async function journal(): Promise<readonly unknown[]> {
+  const asked = ["--unit=muster", "--lines=2000", "--output=cat", "--quiet", "--no-pager"];
+  const limits = { timeout: JOURNAL_MS_MAX, maxBuffer: HTTP_ANSWER_BYTES_MAX };
+  const { stdout } = await promisify(execFile)("journalctl", asked, limits).catch(() => {
+    throw new NoAnswer("the journal cannot be read");
+  });
+  return stdout.split("\n").flatMap((line): unknown[] => {
+    try {
+      return line.startsWith("{") ? [JSON.parse(line)] : [];
+    } catch {
+      return [];
+    }
+  });
+}
+
+/** For JSON.stringify. */
+function withoutSecrets(this: Readonly<Record<string, unknown>>, key: string, value: unknown): unknown {
+  if (QUOTING.has(key)) return undefined;
+  if (OWN_WORDS.has(key) && Array.isArray(value) && "data_dir" in this)
+    return (value as readonly Record<string, unknown>[]).map(({ name, binary }) => name ?? binary);
+  if (key === "summary" && /^(?:instance|service|elastic)_/.test(String(this["kind"]))) return undefined;
+  return typeof value === "string" ? value.replaceAll(/(?<=:\/\/)[^/\s@]+@/g, "") : value;
+}

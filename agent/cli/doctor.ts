@@ -1,0 +1,68 @@
+import type { Command } from "commander";
+
+import { checked } from "#shared/contract/check.ts";
+import { Findings, type Finding } from "#shared/contract/issues.ts";
+import { visible } from "#shared/lib/visible.ts";
+
+import { demand, NoAnswer, TimedOut, type Target } from "./client.ts";
+import { checkSettings } from "./config-check.ts";
+import { connecting, print, targetOf, type Connection } from "./connection.ts";
+import { EXIT } from "./exit-codes.ts";
+
+const INDENT = 20;
+
+/** `muster doctor`: measures what `muster status` cannot know. */
+export function doctorCommand(program: Command): void {
+  connecting(
+    program
+      .command("doctor")
+      .description("examine this host: ports both ways, names, mesh, disk, clock, certificate, settings"),
+  )
+    .option("--config <file>", "the agent's settings; /etc/muster/muster.json when left out")
+    .action(async (options: Connection & { readonly config?: string }) => {
+      const target = await targetOf(options);
+      const isHere = target.url.startsWith("unix:");
+      const parts = await Promise.all([measured(target, isHere), isHere ? settings(options.config) : []]);
+      const findings = parts.flat();
+      print(options, { findings }, () => findings.map(findingText).join("\n"));
+      if (findings.some(({ remedy }) => remedy !== null)) process.exitCode = EXIT.unwell;
+    });
+}
+
+/** An agent of this host that does not answer is a finding: its settings may tell why. */
+async function measured(target: Target, isHere: boolean): Promise<readonly Finding[]> {
+  try {
+    const { host, findings } = await demand(target, "GET", "/muster/v1/doctor", (body) =>
+      checked(Findings, body),
+    );
+    return [{ check: "agent", text: `that of ${host} answers`, remedy: null }, ...findings];
+  } catch (error) {
+    if (!isHere || !(error instanceof NoAnswer) || error instanceof TimedOut) throw error;
+    return [
+      {
+        check: "agent",
+        text: error.message,
+        remedy: "its log may say why: journalctl -u muster -n 30 --no-pager",
+      },
+    ];
+  }
+}
+
+async function settings(file: string | undefined): Promise<readonly Finding[]> {
+  const check = "settings";
+  try {
+    const { advice, dropIn } = await checkSettings(file);
+    if (advice.length === 0)
+      return [{ check, text: "they can be used, and the service is allowed what they need", remedy: null }];
+    const remedy = `${dropIn.length === 0 ? "mend that; then" : "for the lines to add"}: muster config check`;
+    return advice.map((text) => ({ check, text: text.replace("the lines above", dropIn.join(" ")), remedy }));
+  } catch (error) {
+    if (!(error instanceof NoAnswer)) throw error;
+    return [{ check, text: error.message, remedy: "mend that, then: systemctl restart muster" }];
+  }
+}
+
+function findingText({ check, text, remedy }: Finding): string {
+  const line = visible((remedy === null ? "ok" : "WRONG").padEnd(7) + check.padEnd(INDENT - 7) + text);
+  return remedy === null ? line : `${line}\n${" ".repeat(INDENT)}${visible(remedy)}`;
+}

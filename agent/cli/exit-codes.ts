@@ -1,0 +1,12 @@
+/** What `muster` ends with, beside 0. */
+export const EXIT = { failed: 1, unwell: 2, timedOut: 3 } as const;
+
+export const EXIT_CODES_HELP = `
+Exit codes:
+  0  done
+  ${EXIT.failed}  failed, refused, or not understood; the error output says why
+  ${EXIT.unwell}  status --check or doctor has found something wrong
+  ${EXIT.timedOut}  --timeout has run out; what was ordered goes on
+
+Variables, for flags that are left out:
+  MUSTER_URL, MUSTER_USER, MUSTER_PASSWORD_FILE, MUSTER_CA`;

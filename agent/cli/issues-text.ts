@@ -1,0 +1,97 @@
+import type { HostRow, Issue, IssueList } from "#shared/contract/issues.ts";
+import { visible } from "#shared/lib/visible.ts";
+import { roughly } from "#shared/lib/wording.ts";
+
+import { bytes, table } from "./print.ts";
+
+/** What fits on a screen: issues of one kind, and hosts. */
+const ALIKE_SHOWN = 3;
+const HOSTS_SHOWN = 12;
+const INDENT = 13;
+/** Scripts look for these words at the start of a line. Other kinds go by their own first word. */
+const WORDS: Readonly<Record<string, string>> = { clock: "CLOCKS", backup: "BACKUPS", database: "DATABASES" };
+
+/** Each with its cause first, and last the command, alone on its line so that it can be copied. */
+export function issuesText({ issues, more, now_ms }: IssueList, { all = false } = {}): string {
+  if (issues.length === 0) return "Nothing is wrong.";
+  const critical = issues.filter(({ severity }) => severity === "critical").length;
+  const count = issues.length + more;
+  const parts = [...Map.groupBy(issues, ({ kind }) => kind).values()].flatMap((alike) => {
+    const shown = all ? alike : alike.slice(0, ALIKE_SHOWN);
+    const rest = alike.length - shown.length;
+    const others = rest === 0 ? [] : [`${" ".repeat(INDENT)}and ${rest} more like it: muster status --all`];
+    return [...shown.map((issue) => issueText(issue, now_ms)), ...others];
+  });
+  const sum = `${count === 1 ? "1 thing is" : `${count} things are`} wrong, ${critical || "none"} of them critical`;
+  return [...parts, count === 1 ? "" : `${sum}; begin at the top.`]
+    .filter((part) => part !== "")
+    .join("\n\n");
+}
+
+function issueText(issue: Issue, nowMs: number): string {
+  const { kind, severity, since_ms, summary, meaning, remedy, command, run_on: host } = issue;
+  const [first = ""] = kind.split("_");
+  const word = Object.hasOwn(WORDS, first) ? (WORDS[first] ?? "") : first.toUpperCase();
+  const age = nowMs - since_ms < 1000 ? "just noticed" : `for ${roughly(nowMs - since_ms)}`;
+  const lines = [summary, `${severity}, ${age}. ${meaning}`, remedy].flatMap(wrapped);
+  const typed = `${host === null ? "" : `on ${host} `}$ ${command}`;
+  return [...lines, visible(typed)]
+    .map((line, i) => (i === 0 ? `${visible(word)} ` : "").padEnd(INDENT) + line)
+    .join("\n");
+}
+
+/** On a terminal only: a pipe gets each text on one line. */
+function wrapped(text: string): string[] {
+  const width = process.stdout.isTTY ? process.stdout.columns - INDENT - 1 : 0;
+  const safe = visible(text);
+  if (width < 20) return [safe];
+  return [...safe.matchAll(new RegExp(`\\S.{0,${width - 1}}(?= |$)|\\S+`, "g"))].map(([line]) => line);
+}
+
+/** Of many hosts those that something is wrong with, and those that decide. */
+export function hostsText(hosts: readonly HostRow[], issues: readonly Issue[], { all = false } = {}): string {
+  const named = new Set(issues.flatMap((issue) => issue.hosts));
+  const rankOf = ({ name, role }: HostRow): number =>
+    role === "leader" || role === "voter" ? 0 : named.has(name) ? 1 : 2;
+  const shown = new Set(all ? hosts : hosts.toSorted((a, b) => rankOf(a) - rankOf(b)).slice(0, HOSTS_SHOWN));
+  const rows = hosts
+    .filter((host) => shown.has(host))
+    .map((host) => [
+      host.name,
+      host.role,
+      stateOf(host),
+      String(host.cores ?? "-"),
+      bytes(host.total_memory),
+      host.disk_used === null ? "-" : `${Math.round(host.disk_used * 100)}%`,
+      host.software_version,
+      clockOf(host.clock_offset_ms),
+      String(host.lag ?? "-"),
+      String(host.databases.length),
+      String(host.instances.length),
+    ]);
+  const head = [
+    "NAME",
+    "ROLE",
+    "STATE",
+    "CPUS",
+    "MEMORY",
+    "DISK",
+    "VERSION",
+    "CLOCK",
+    "LAG",
+    "DBS",
+    "INSTANCES",
+  ];
+  const rest = hosts.length - shown.size;
+  return table(head, rows) + (rest === 0 ? "" : `\nand ${rest} more: muster status --all`);
+}
+
+export function stateOf({ liveness, failed_since_ms: failed, out_of_service: out }: HostRow): string {
+  return [failed === null ? liveness : "failed", ...(out === null ? [] : [out])].join(",");
+}
+
+export function clockOf(offsetMs: number | null): string {
+  if (offsetMs === null) return "-";
+  const much = Math.abs(offsetMs) < 1000 ? `${Math.round(Math.abs(offsetMs))} ms` : roughly(offsetMs);
+  return much === "0 ms" ? much : `${offsetMs > 0 ? "+" : "-"}${much}`;
+}

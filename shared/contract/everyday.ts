@@ -1,0 +1,42 @@
+import { Type } from "typebox";
+
+// What the command line reads of networks and tags in Ganeti's remote API, and of Senlin's clusters API.
+
+const Text = Type.String();
+const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
+
+export const Tags = Type.Array(Text);
+
+export const GanetiNetworks = Type.Array(
+  Type.Object({
+    name: Text,
+    network: Text,
+    gateway: OrNull(Text),
+    free_count: Type.Number(),
+    /** Each with its group, mode, link and VLAN. */
+    group_list: Type.Array(Type.Array(Text)),
+    inst_list: Type.Array(Text),
+  }),
+);
+
+/** Result of a job that empties a node: a job for each instance. */
+export const MovedInstances = Type.Object({ jobs: Type.Array(Type.Tuple([Type.Boolean(), Type.Integer()])) });
+
+const Status = { status: Text, status_reason: Text };
+const ElasticCluster = Type.Object({
+  id: Text,
+  name: Text,
+  ...Status,
+  desired_capacity: Type.Integer(),
+  min_size: Type.Integer(),
+  max_size: Type.Integer(),
+  nodes: Type.Array(Text),
+});
+export const ElasticClusters = Type.Object({ clusters: Type.Array(ElasticCluster) });
+export const OneElasticCluster = Type.Object({ cluster: ElasticCluster });
+export const ElasticNodes = Type.Object({
+  nodes: Type.Array(Type.Object({ name: Text, ...Status, physical_id: OrNull(Text) })),
+});
+export const MadeProfile = Type.Object({ profile: Type.Object({ id: Text }) });
+export const OneAction = Type.Object({ action: Type.Object(Status) });
+export const SenlinRefusal = Type.Object({ error: Type.Object({ message: Text }) });

@@ -1,0 +1,153 @@
+import { execFileSync } from "node:child_process";
+
+import type { Command } from "commander";
+import { Value } from "typebox/value";
+import { afterEach, beforeEach, expect, test } from "vitest";
+
+import { TimedOut } from "#agent/cli/client.ts";
+import { bashCompletion } from "#agent/cli/completion.ts";
+import { followCommands } from "#agent/cli/follow.ts";
+import { hostCommands } from "#agent/cli/hosts.ts";
+import { jobCommands } from "#agent/cli/jobs.ts";
+import { networkCommands } from "#agent/cli/networks.ts";
+import { musterCommand } from "#agent/cli/program.ts";
+import { screenCommands } from "#agent/cli/screen.ts";
+import { tagCommands } from "#agent/cli/tags.ts";
+import { IssueList } from "#shared/contract/issues.ts";
+import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import type { Member } from "#shared/registry/records/member.ts";
+import { CommandLine } from "#test/support/command-line.ts";
+import { ADMIN, FakeApi, seedFacts, SELF_PEER, VIEWER } from "#test/support/fake-api.ts";
+
+let api: FakeApi;
+let muster: CommandLine;
+
+beforeEach(async () => {
+  api = new FakeApi();
+  await api.createCluster();
+  await api.addViewer();
+  await api.registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
+  await api.registry.submit({ type: "level.raise", to: LEVEL_KNOWN }, { by: "agent" });
+  muster = await CommandLine.over(api, (program: Command) => {
+    for (const add of [
+      screenCommands,
+      followCommands,
+      hostCommands,
+      networkCommands,
+      tagCommands,
+      jobCommands,
+    ])
+      add(program);
+  });
+});
+afterEach(async () => {
+  await muster[Symbol.asyncDispose]();
+  await api[Symbol.asyncDispose]();
+});
+
+const get = (path: string, headers = ADMIN) => api.app.inject({ url: `/muster/v1/${path}`, headers });
+
+async function addHost(name: string, fields: Partial<Member> = {}): Promise<string> {
+  const peer = `12D3KooW${name}`;
+  const { members } = api.registry.state;
+  const uid = members.size + 1;
+  members.set(peer, { ...(members.get(SELF_PEER) as Member), peer, name, uid, uuid: `u-${uid}`, ...fields });
+  api.membership.hear({ peer, name, facts: seedFacts(), apiUrls: [], meshAddrs: [] });
+  return peer;
+}
+
+test("a viewer gets the issues without a majority, and neither logs nor the doctor", async () => {
+  const peer = await addHost("b");
+  const status = api.registry.status();
+  const config = { voters: [SELF_PEER, peer], outgoing: [], learners: [] };
+  api.registry.status = () => ({ ...status, config, quorum: false, missing: [peer] });
+  const body = (await get("issues", VIEWER)).json();
+  expect(Value.Check(IssueList, body)).toBe(true);
+  expect(body.issues).toMatchObject([{ kind: "majority_lost", severity: "critical", hosts: ["b"] }]);
+  for (const path of ["logs/shop", "doctor"]) expect((await get(path, VIEWER)).statusCode).toBe(403);
+  expect((await get("doctor")).statusCode).toBe(200);
+});
+
+test("300 hosts, of which 100 are dead, fit on a screen", async () => {
+  expect(await muster.run("status")).toMatch(/^writes +yes$[^]*\nNothing is wrong\.$/m);
+  for (let n = 2; n <= 300; n += 1) {
+    const peer = await addHost(`h${n}`);
+    if (n > 200) api.membership.find(peer, "dead");
+  }
+  const screen = await muster.run("status");
+  expect(screen.split("\n").length).toBeLessThan(50);
+  expect(screen).toMatch(/^h201 .* dead [^]*^and 288 more[^]*and 97 more like it[^]*^100 things are wrong/m);
+  expect((await muster.run("status", "--all")).match(/ does not answer$/gm)).toHaveLength(100);
+});
+
+test("what a host says stays text, and begins no line of its own", async () => {
+  const peer = await addHost("b");
+  const troubles = [{ kind: "halted", of: "", why: "\u001b[2J\n  $ rm -rf /", since: 0 }];
+  api.membership.hear({ peer, name: "b", facts: seedFacts(), apiUrls: [], meshAddrs: [], troubles });
+  for (const argv of [["status"], ["host", "b"]])
+    expect(await muster.run(...argv)).toMatch(
+      /^HALTED +the registry on b stands still: \\u001b\[2J\\u000a {2}\$ rm/m,
+    );
+});
+
+test("logs are asked of the host that has the copy, and a cursor counts on its own host only", async () => {
+  const engines = [{ uuid: "on-b", name: "shop", engine: "redis" as const }];
+  const host = await addHost("b", { engines });
+  const asked = async (query: string): Promise<unknown> =>
+    JSON.parse((await get(`logs/shop${query}`)).json().text);
+  expect(await asked("?cursor=2:7.9")).toEqual({
+    host,
+    kind: "database",
+    uuid: "on-b",
+    lines: 50,
+    cursor: "7.9",
+  });
+  expect(await asked("?cursor=1:7.9&lines=3")).toMatchObject({ lines: 3, cursor: "" });
+  await expect(muster.run("logs", "shop", "--on", "host-1.example")).rejects.toThrow(
+    "shop on host-1.example does not exist",
+  );
+  await expect(muster.run("logs", "shop", "--kind", "instance")).rejects.toThrow(
+    "the instance shop does not exist",
+  );
+});
+
+test("networks and tags, and the events that tell of them", async () => {
+  await muster.run("networks", "create", "lan", "10.1.0.0/24", "--gateway", "10.1.0.1");
+  await muster.run("networks", "connect", "lan", "--bridge", "br0", "--vlan", "7");
+  expect(await muster.run("networks")).toMatch(/^lan +10.1.0.0\/24 +10.1.0.1 +253 +default \(br0\) +0$/m);
+  await muster.run("tags", "add", "a", "b:c", "--network", "lan");
+  await muster.run("tags", "remove", "a", "--network", "lan");
+  expect([await muster.run("tags", "--network", "lan"), await muster.run("tags")]).toEqual([
+    "b:c",
+    "there is no tag",
+  ]);
+  await expect(muster.run("tags", "--host", "nobody")).rejects.toThrow("there is no nobody");
+  expect(await muster.run("events")).toMatch(/Z {2}changed {2}networks +lan$/m);
+  await expect(muster.run("networks", "delete", "lan")).rejects.toThrow("still in use");
+  await muster.run("networks", "disconnect", "lan");
+  await muster.run("networks", "delete", "lan");
+  expect(await muster.run("events", "-n", "3")).toMatch(/Z {2}deleted {2}networks/);
+});
+
+test("undrain takes no vote from a host that is in service", async () => {
+  const peer = await addHost("b");
+  const record = () => api.registry.state.members.get(peer);
+  await muster.run("undrain", "b");
+  expect(record()?.candidacy).toBeUndefined();
+  await muster.run("role", "b", "offline");
+  expect(record()?.outOfService).toBe("offline");
+  await muster.run("undrain", "b");
+  expect(record()?.outOfService).toBeUndefined();
+});
+
+test("--timeout ends the wait for a job that goes on", async () => {
+  await api.app.inject({ method: "PUT", url: "/2/tags?tag=a", headers: ADMIN });
+  const { jobs } = api.registry.state;
+  for (const [id, job] of jobs) jobs.set(id, { ...job, status: "running", endedAt: null });
+  await expect(muster.run("jobs", "wait", "1", "--timeout", "100ms")).rejects.toThrow(TimedOut);
+});
+
+test("a shell completes commands", () => {
+  const script = `${bashCompletion(musterCommand())}\nCOMP_WORDS=(muster instances res) COMP_CWORD=2; _muster; echo "\${COMPREPLY[@]}"`;
+  expect(execFileSync("bash", ["-c", script], { encoding: "utf8" })).toBe("restart\n");
+});
