@@ -93,6 +93,11 @@ describe.skipIf(deb === "")("a database of the package", () => {
     expect(await hosts.run("h1", PIDS)).toBe(before);
   });
 
+  test("has its log read from the journal, and a doctor finds the host's settings in order", async () => {
+    expect(await hosts.run("h1", "muster logs redis -n 1000")).toContain("Ready to accept connections");
+    expect(await hosts.run("h1", "muster doctor || true")).toMatch(/^ok +disk [^]*^ok +settings /m);
+  });
+
   test("neither sees nor changes what is the agent's, whoever runs programs in it", async () => {
     const said = await hosts.run(
       "h1",

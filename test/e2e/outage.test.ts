@@ -1,0 +1,415 @@
+import { execFile, spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdir, readdir, readFile, rm, stat, writeFile } from "node:fs/promises";
+import { join } from "node:path";
+
+import { createClient } from "redis";
+import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
+
+import type { DatabaseAccess } from "#shared/contract/databases.ts";
+import type { Issue } from "#shared/contract/issues.ts";
+import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import {
+  ADMIN,
+  COMPILED,
+  formCluster,
+  MUSTER,
+  otherClock,
+  TestFleet,
+  untilVoters,
+} from "#test/support/agents.ts";
+import type { AgentProcess } from "#test/support/agents.ts";
+import { issue as certificate } from "#test/support/certificates.ts";
+import { smallDisk } from "#test/support/small-disk.ts";
+
+// Faults made on purpose on real agents. For each the screen names the cause, and its command is typed into a shell as it is printed. The agents are
+// no services here: `systemctl` and `timedatectl` note down what they are asked, and the test does that to the agent. One cluster goes through all.
+
+const LONG = { timeout: 60_000, interval: 200 };
+const SECRET = "s3cret-of-a-check";
+
+const stack = new AsyncDisposableStack();
+let one: AgentProcess;
+let two: AgentProcess;
+let four: AgentProcess;
+let fleet: TestFleet;
+let small: string;
+let shop: DatabaseAccess;
+const at = (...path: string[]): string => join(fleet.root, ...path);
+
+beforeAll(async () => {
+  small = stack.use(await smallDisk("8g")).path;
+  fleet = stack.use(await TestFleet.create());
+  await mkdir(at("bin"));
+  const programs = {
+    muster: `exec ${process.execPath} ${MUSTER} "$@"`,
+    systemctl: `echo "systemctl $*" >${at("asked")}`,
+    timedatectl: `echo "timedatectl $*" >${at("asked")}`,
+  };
+  for (const [name, line] of Object.entries(programs))
+    await writeFile(at("bin", name), `#!/bin/sh\n${line}\n`, { mode: 0o755 });
+  const web = `test -e ${at("web.conf")} || { printf '\\033]0;x\\007no web.conf\\n'; exit 3; }; echo serves; exec tail -n 0 -F ${at("web.conf")}`;
+  const settings = {
+    MUSTER_SYSTEMS: JSON.stringify([{ name: "web", command: ["sh", "-c", web] }]),
+    MUSTER_DATABASE_BACKUP_INTERVAL_H: "0",
+    // Meant for the command line.
+    MUSTER_URL: "unix:/nowhere",
+  };
+  one = await fleet.add(settings);
+  const services = [{ binary: "worker", cluster: "batch", check: { script: ["true"] } }];
+  two = await fleet.add({ ...settings, MUSTER_SERVICES: JSON.stringify(services) });
+  await fleet.add({ ...settings, MUSTER_EPHEMERAL_PATH: small });
+  four = await fleet.add({ ...settings, ...otherClock(2000) });
+  await Promise.all(fleet.agents.map((agent) => agent.start()));
+  await formCluster(fleet.agents);
+  await one.until("there can be databases", async () => {
+    const { json } = await one.get("/muster/v1/status");
+    return json.cluster.level === LEVEL_KNOWN;
+  });
+  shop = JSON.parse(
+    await must("muster databases create shop --copies 3 --memory 16M --json"),
+  ) as DatabaseAccess;
+});
+afterAll(() => stack.disposeAsync());
+
+function envOn(host: AgentProcess): NodeJS.ProcessEnv {
+  const path = `${at("bin")}:${process.env["PATH"]}`;
+  return { ...COMPILED, PATH: path, MUSTER_URL: `unix:${host.socketPath}` };
+}
+
+/** A line, typed into a shell on a host. */
+function typed(line: string, host = one): Promise<{ code: number; out: string; err: string }> {
+  return new Promise((resolve) => {
+    execFile("sh", ["-c", line], { env: envOn(host), cwd: fleet.root }, (error, out, err) =>
+      resolve({ code: Number(error?.code ?? 0), out, err }),
+    );
+  });
+}
+
+async function must(line: string, host = one): Promise<string> {
+  const { code, out, err } = await typed(line, host);
+  expect({ line, code, err }).toEqual({ line, code: 0, err: "" });
+  return out;
+}
+
+const called = (name = ""): AgentProcess => fleet.agents.find((agent) => agent.name === name) ?? one;
+
+async function untilListed(kind: string, isListed: boolean, asked = one): Promise<void> {
+  await vi.waitFor(async () => {
+    const { issues } = (await asked.get("/muster/v1/issues")).json as { issues: Issue[] };
+    // The disks of the machine that runs this may fill, too.
+    const ours = issues.filter((found) => found.kind !== "disk_filling" || found.subject.endsWith(small));
+    expect(
+      ours.some((found) => found.kind === kind),
+      `${kind} in ${JSON.stringify(ours)}`,
+    ).toBe(isListed);
+  }, LONG);
+}
+
+/** Reads the screen, which has to name the cause, and types what it says where it says. `before`: what it asks for in words. Answers with what the command prints. */
+async function obey(
+  kind: string,
+  cause: RegExp,
+  { asked = one, before = async () => {} } = {},
+): Promise<string> {
+  await untilListed(kind, true, asked);
+  const told = await vi.waitFor(async () => {
+    const screen = await must("muster status", asked);
+    const found = screen.split("\n\n").find((part) => cause.test(part.split("\n", 1)[0] ?? ""));
+    expect(found, screen).toBeDefined();
+    return found;
+  }, LONG);
+  const [, name, command = "false"] = /^ +(?:on (\S+) )?\$ (.+)$/m.exec(told ?? "") ?? [];
+  const host = name === undefined ? asked : called(name);
+  await before();
+  await writeFile(at("asked"), "");
+  const out = await must(command, host);
+  const order = (await readFile(at("asked"), "utf8")).trim();
+  if (order === "systemctl reload muster") host.signal("SIGHUP");
+  else if (order !== "") {
+    expect(["systemctl restart muster", "timedatectl set-ntp true"]).toContain(order);
+    if (order.startsWith("timedatectl")) host.env["CLOCK_AHEAD_MS"] = "0";
+    await host.stop();
+    await host.start();
+  }
+  return out;
+}
+
+async function mend(kind: string, cause: RegExp, asked = one): Promise<void> {
+  await obey(kind, cause, { asked });
+  await untilListed(kind, false, asked);
+}
+
+async function putCertificate(host: AgentProcess, days: { from: number; to: number }): Promise<void> {
+  const made = await certificate({ name: host.name, hosts: [host.address], ...days });
+  await writeFile(join(host.dir, "api-key.pem"), made.key);
+  await writeFile(join(host.dir, "api-certificate.pem"), made.certificate);
+}
+
+async function atDatabase(address: string, ...command: string[]): Promise<unknown> {
+  const { user, password } = shop;
+  const client = createClient({
+    url: `redis://${user}:${password}@${address}`,
+    socket: { reconnectStrategy: false },
+  });
+  await client.on("error", () => undefined).connect();
+  try {
+    return await client.sendCommand(command);
+  } finally {
+    client.destroy();
+  }
+}
+
+async function copies(): Promise<DatabaseAccess["nodes"]> {
+  return (await one.get("/muster/v1/databases/sets/shop")).json.nodes as DatabaseAccess["nodes"];
+}
+
+async function untilWhole(): Promise<void> {
+  await vi.waitFor(
+    async () => expect((await copies()).map(({ state }) => state)).toEqual(["writes", "follows", "follows"]),
+    LONG,
+  );
+}
+
+describe("many things at once", () => {
+  let broken: AgentProcess;
+  const write = async (key: string, value: string) =>
+    atDatabase((await copies())[0]?.address ?? "", "SET", key, value);
+
+  beforeAll(async () => {
+    // No host joins with so little.
+    await must(`mount -o remount,size=10m ${small}`);
+    await writeFile(join(small, "forgotten.core"), Buffer.alloc(9.5 * 2 ** 20));
+    await putCertificate(two, { from: -30, to: -1 });
+    two.signal("SIGHUP");
+    await must(
+      "muster instances create web1 --system web --memory 128M --disk-template diskless --on host-3",
+    );
+    await one.until("the services are known", async () =>
+      (await one.get("/muster/v1/service-clusters")).text.includes("batch"),
+    );
+    await must("muster services disable batch --reason 'new disks'");
+    await untilWhole();
+
+    broken = called((await copies())[2]?.host);
+    const folder = join(broken.dir, "databases", "shop");
+    const pid = await vi.waitFor(async () => {
+      const info = String(await atDatabase((await copies())[2]?.address ?? "", "INFO"));
+      expect(info).toMatch(/aof_enabled:1\s+aof_rewrite_in_progress:0\s+aof_rewrite_scheduled:0/);
+      return /process_id:(\d+)/.exec(info)?.[1];
+    }, LONG);
+    process.kill(Number(pid), "SIGSTOP");
+    for (const file of await readdir(folder, { recursive: true }))
+      if (/\.(?:rdb|aof)$/.test(file)) await writeFile(join(folder, file), "rubbish\n".repeat(100));
+    process.kill(Number(pid), "SIGKILL");
+
+    const filling = async (): Promise<void> => {
+      const fill = "for i = 1, 400 do redis.call('SET', ARGV[1] .. i, string.rep('x', 60000)) end";
+      await atDatabase((await copies())[0]?.address ?? "", "EVAL", fill, "0", "k");
+      await write("more", "x");
+    };
+    await expect(filling()).rejects.toThrow(/OOM/);
+  });
+
+  test("the metric counts them, and --check ends with 2", async () => {
+    await untilListed("instance_failing", true, two);
+    const { text } = await two.get("/muster/v1/metrics");
+    expect(text).toMatch(/^muster_issues\{kind="instance_failing",severity="critical"\} 1$/m);
+    expect(text).toMatch(/^muster_issues\{kind="majority_lost",severity="critical"\} 0$/m);
+    const { code, out } = await typed("muster status --check --json", two);
+    const { issues } = JSON.parse(out) as { issues: Issue[] };
+    expect(code).toBe(2);
+    expect(issues).toContainEqual(expect.objectContaining({ subject: "web1", hosts: ["host-3"] }));
+  });
+
+  test("a bundle has what is wrong, and no secret", async () => {
+    const services = [{ binary: "web", check: { http: `http://${one.address}/`, headers: { key: SECRET } } }];
+    await writeFile(at("settings.json"), JSON.stringify({ services }));
+    await must("muster debug bundle bundle.json --config settings.json");
+    const text = await readFile(at("bundle.json"), "utf8");
+    expect(JSON.parse(text)).toMatchObject({
+      settings: { services: ["web"] },
+      status: { agent: { name: "host-1" } },
+    });
+    expect(text).toContain("instance_failing");
+    for (const secret of [SECRET, shop.password, ADMIN.password, "no web.conf"])
+      expect(text).not.toContain(secret);
+    expect((await stat(at("bundle.json"))).mode & 0o777).toBe(0o600);
+  });
+
+  test("1: a copy of a database has broken files", async () => {
+    await untilListed("database_down", true);
+    expect(await must(`muster logs shop --on ${broken.name}`, four)).toMatch(/Bad file format|signature/);
+    await obey(
+      "database_down",
+      new RegExp(
+        `copy of shop on ${broken.name} does not answer: its process ends.*(Bad file format|signature)`,
+      ),
+    );
+    await untilWhole();
+  });
+
+  test("2: a database is full", async () => {
+    await obey("database_full", /shop refuses writes on host-\d: OOM/);
+    expect(await vi.waitFor(() => write("more", "x"), LONG)).toBe("OK");
+  });
+
+  test("3: nobody backs up a database", async () => {
+    await obey("database_not_backed_up", /nobody backs up shop: database.backup_interval_h is 0/);
+  });
+
+  test("4: a disk fills", async () => {
+    const largest = await obey(
+      "disk_filling",
+      new RegExp(`the disk ${small} on host-3 fills: .* of 10.0 MiB`),
+    );
+    expect(largest).toContain("forgotten.core");
+    await rm(join(small, "forgotten.core"));
+  });
+
+  test("5: an instance restarts for ever; any host shows what it prints", async () => {
+    const follower = spawn(at("bin", "muster"), ["logs", "web1", "-f"], {
+      env: envOn(two),
+      stdio: ["ignore", "pipe", "inherit"],
+    });
+    using _ = { [Symbol.dispose]: () => void follower.kill() };
+    let printed = "";
+    follower.stdout.on("data", (piece) => (printed += String(piece)));
+    await vi.waitFor(() => expect(printed).toContain("no web.conf\n"), LONG);
+    // Its host may start it by itself in the meantime: the screen is read before.
+    await obey(
+      "instance_failing",
+      /instance web1 on host-3 ends again and again: .*exit code 3: no web.conf/,
+      {
+        before: () => writeFile(at("web.conf"), ""),
+      },
+    );
+    await vi.waitFor(() => expect(printed).toContain("serves\n"), LONG);
+    expect(printed).not.toContain("\u001b");
+  });
+
+  test("6: a certificate has expired", async () => {
+    const { code, out } = await typed("muster doctor --config settings.json", two);
+    expect([code, out]).toEqual([
+      2,
+      expect.stringMatching(/^WRONG +certificate +that of the API has expired/m),
+    ]);
+    expect(out).toMatch(
+      /^ok +ports +API and mesh are open between this host and host-\d, host-\d, host-\d$/m,
+    );
+    await obey("certificate_expired", /certificate on host-2 has expired/, {
+      before: () => putCertificate(two, { from: -1, to: 90 }),
+    });
+    await untilListed("certificate_expired", false);
+  });
+
+  test("7: services were taken out of use, and forgotten", async () => {
+    await obey("service_disabled", /the services batch are out of use: new disks/);
+  });
+
+  test("8: a clock is off", async () => {
+    await obey("clock_off", /the clock of host-4 is \d\.\d s ahead/);
+  });
+
+  test("all of it has left the list", async () => {
+    const kinds = [
+      "database_down",
+      "database_full",
+      "database_not_backed_up",
+      "disk_filling",
+      "instance_failing",
+    ];
+    for (const kind of [...kinds, "service_disabled", "clock_off"]) await untilListed(kind, false);
+  });
+});
+
+test("a terminal asks for the password and does not show it; --ca trusts a certificate", async () => {
+  const line = `muster members --url ${two.url} --user ${ADMIN.username} --ca ${two.dir}/api-certificate.pem`;
+  const terminal = spawn("script", ["--quiet", "--return", "--command", line, "/dev/null"], {
+    env: envOn(one),
+  });
+  using _ = { [Symbol.dispose]: () => void terminal.kill() };
+  const closed = once(terminal, "close");
+  let shown = "";
+  terminal.stdout.on("data", (piece) => (shown += String(piece)));
+  await vi.waitFor(() => expect(shown).toContain(`password of ${ADMIN.username}: `), LONG);
+  terminal.stdin.write(`${ADMIN.password}\r`);
+  expect([(await closed)[0], shown]).toEqual([0, expect.stringContaining("host-3")]);
+  expect(shown).not.toContain(ADMIN.password);
+  const other = await typed(`muster bootstrap --url ${one.url} --ca ${two.dir}/api-certificate.pem`);
+  expect(other).toMatchObject({ code: 1, err: expect.stringContaining("self-signed") as unknown });
+});
+
+test("everyday work needs no other client", async () => {
+  expect(await must("muster elastic create farm --system web --memory 128M --size 1")).toMatch(
+    /^nodes +1 of 1/m,
+  );
+  expect((await typed("muster elastic create farm --system web")).err).toContain("already exists");
+  expect(await must("muster elastic resize farm 2")).toMatch(/^status +ACTIVE[^]*^nodes +2 of 2/m);
+  expect(await must("muster elastic recover farm && muster elastic")).toMatch(/^farm +ACTIVE +2 +2/m);
+  await must("muster elastic delete farm --force");
+
+  await must(
+    "muster instances create kept --system web --memory 128M --disk 1G --disk-template file --stopped",
+  );
+  const { job } = JSON.parse(await must("muster instances grow kept 2G --no-wait --json")) as { job: number };
+  expect(await must(`muster jobs wait ${job} && muster instances show kept`)).toMatch(/^disks +2.0 GiB$/m);
+  await must("muster instances export kept --to host-1 && muster instances delete kept");
+  expect(await readdir(join(one.dir, "persist", "exports"))).toHaveLength(1);
+});
+
+test("9: a host is drained and forgotten", async () => {
+  await untilWhole();
+  const writer = (await copies())[0]?.host ?? "";
+  if (writer !== "host-3") await must(`muster instances move web1 --to ${writer}`);
+  const said = await must(`muster drain ${writer}`);
+  expect(said).toContain("another copy takes the writes of shop\nmoved to other hosts: web1\n");
+  const shown = await must(`muster host ${writer}`);
+  expect(shown).toMatch(/^state +alive,drained$[^]*^databases +shop\ninstances +none$/m);
+  expect(await must("muster events -n 200")).toMatch(new RegExp(`changed +members +${writer}$`, "m"));
+  await mend("host_drained", new RegExp(`${writer} is drained`));
+});
+
+test("10, 11: a host dies with the master of a database, and failover was left off", async () => {
+  await untilWhole();
+  await untilVoters(fleet.agents, 3);
+  const lost = called((await copies())[0]?.host);
+  const asked = lost === one ? two : one;
+  await must("muster cluster set --automatic-failover off");
+  await lost.stop("SIGKILL");
+  await untilListed("host_down", true, asked);
+  await obey("database_no_writer", /nobody takes the writes of shop/, { asked });
+  await asked.until("another copy takes the writes", async () => {
+    const { nodes } = (await asked.get("/muster/v1/databases/sets/shop")).json as DatabaseAccess;
+    return nodes.some(({ takes_writes: writes, host }) => writes && host !== lost.name);
+  });
+  await mend("host_down", new RegExp(`${lost.name} does not answer`), asked);
+  await untilListed("database_no_writer", false, asked);
+});
+
+test("12: the majority is lost, while somebody watches", async () => {
+  const watcher = spawn(at("bin", "muster"), ["watch"], {
+    env: envOn(one),
+    stdio: ["ignore", "pipe", "inherit"],
+  });
+  using _ = { [Symbol.dispose]: () => void watcher.kill() };
+  let shown = "";
+  watcher.stdout.on("data", (piece) => (shown += String(piece)));
+  await vi.waitFor(() => expect(shown).toMatch(/^majority +yes: 3 of 3 voters answer; 1 may fail$/m), LONG);
+  const { voters } = (await one.get("/muster/v1/status")).json.registry as { voters: string[] };
+  const lost = voters.filter((name) => name !== one.name).slice(0, 2);
+  await Promise.all(lost.map((name) => called(name).stop("SIGKILL")));
+  await vi.waitFor(
+    () => expect(shown).toMatch(/^majority +NO: 1 of 3 voters answer, and it takes 2$/m),
+    LONG,
+  );
+  const { out } = await typed("muster doctor --config settings.json");
+  expect(out).toMatch(
+    new RegExp(`^WRONG +ports +host-1 does not reach the mesh of ${lost[0]} at .*ECONNREFUSED`, "m"),
+  );
+  await mend("majority_lost", /no majority: 2 of 3 voters are needed; missing: host-\d, host-\d/);
+  await one.until(
+    "writes succeed",
+    async () => (await one.post("/muster/v1/groups", { name: "after" })).status === 201,
+  );
+});
