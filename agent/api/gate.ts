@@ -83,7 +83,9 @@ const CERTAIN_MS_MAX = 5000;
 type Dialect = "redis" | "orchestrator" | "ganeti" | "cinder" | "senlin" | "identity" | "native";
 
 /** Where a token may stand for a password, as OpenStack's clients send it. */
-const TAKE_TOKENS: ReadonlySet<Dialect | undefined> = new Set(["cinder", "senlin", "identity"]);
+export function takesTokens(dialect: Dialect | undefined): boolean {
+  return dialect === "cinder" || dialect === "senlin" || dialect === "identity";
+}
 
 declare module "fastify" {
   interface FastifyInstance {
@@ -245,7 +247,7 @@ export class GateKeeper {
   #login(request: FastifyRequest, source: string): Principal | Promise<Principal> {
     const { authorization: header, "x-auth-token": token } = request.headers;
     const { dialect } = request.routeOptions.config;
-    if (header === undefined && typeof token === "string" && TAKE_TOKENS.has(dialect)) {
+    if (header === undefined && typeof token === "string" && takesTokens(dialect)) {
       const found = this.tokenOf(request, token);
       return found instanceof Promise ? found.then(({ principal }) => principal) : found.principal;
     }

@@ -12,6 +12,7 @@ import { GateKeeper } from "#agent/api/gate.ts";
 import { History } from "#agent/api/history.ts";
 import { ApiJobs } from "#agent/api/jobs.ts";
 import type { NativeDeps } from "#agent/api/native/index.ts";
+import { openApiRoutes } from "#agent/api/openapi/routes.ts";
 import { Reads } from "#agent/api/reads.ts";
 import { pathOf } from "#agent/api/request-log.ts";
 import { createServer, urlOf, type Common } from "#agent/api/server.ts";
@@ -106,6 +107,10 @@ export class RestApi {
     const app = createServer(this.#common, (path) => serverOf(path) === name);
     this.#deps.onServer?.(app);
     void DIALECT_SERVERS[name](app, { ...this.#deps, jobs: this.#jobs }, this.#options);
+    if (name === "native") {
+      const names = Object.keys(DIALECT_SERVERS) as ServerName[];
+      void app.register(openApiRoutes, { names, routesOf: async (of) => (await this.#server(of)).declared });
+    }
     await app.ready();
     this.#ready.set(name, app);
     return app;

@@ -1,4 +1,21 @@
-import type { FastifyInstance } from "fastify";
+import type { FastifyContextConfig, FastifyInstance, FastifySchema } from "fastify";
+
+import type { Gate } from "#agent/api/gate.ts";
+
+/** What a route declares of itself. */
+export interface Route {
+  readonly method: string;
+  readonly url: string;
+  readonly schema: FastifySchema;
+  readonly config: FastifyContextConfig & { readonly gate: Gate };
+}
+
+declare module "fastify" {
+  interface FastifyInstance {
+    /** Those with one method: the others only say that nothing is there. */
+    declared: Route[];
+  }
+}
 
 /**
  * Every route's method and path, to tell "no such path" from "no such method here". Fastify's router does not say which
@@ -31,13 +48,15 @@ export class RouteTable {
  */
 export function collectRoutes(app: FastifyInstance, owns: (path: string) => boolean): RouteTable {
   const table = new RouteTable();
+  app.decorate("declared", []);
   app.addHook("onRoute", (route) => {
-    const { url, config } = route;
+    const { method, url, config, schema = {} } = route;
     const named = [route.method].flat();
     if (config?.gate === undefined) throw new Error(`${named.join(", ")} ${url} declares no gate`);
     if (!owns(url)) throw new Error(`${url} is a path of another server`);
     const methods = route.method === "GET" ? ["GET", "HEAD"] : named;
     route.method = methods;
+    if (typeof method === "string") app.declared.push({ method, url, schema, config } as Route);
     if (config.explains !== true) table.add(methods, url);
   });
   return table;

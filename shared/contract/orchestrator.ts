@@ -85,7 +85,7 @@ const NodeStatus = Type.Object({
 export type NodeStatus = Static<typeof NodeStatus>;
 
 /** Whether writes are answered before others have them, and what a failover would lose now. Null: nobody knows. */
-const SetPromise = Type.Object({
+export const SetPromise = Type.Object({
   wanted: Type.String(),
   holds: Type.String(),
   may_lose: Type.Union([Type.Number(), Type.Null()]),
@@ -96,7 +96,7 @@ const SetPromise = Type.Object({
 export type SetPromise = Static<typeof SetPromise>;
 
 /** Of a set's data. `late`: somebody has to look. */
-const SetBackup = Type.Object({
+export const SetBackup = Type.Object({
   newest_ms: Type.Union([Type.Number(), Type.Null()]),
   late: Type.Boolean(),
   error: Type.Union([Type.String(), Type.Null()]),

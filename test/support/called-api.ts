@@ -7,21 +7,25 @@ import { inject, type InjectOptions, type Response } from "light-my-request";
 
 import { DIALECT_SERVERS, type ServerName } from "#agent/api/dialect-servers.ts";
 import { RestApi, type RestApiDeps, type RestApiOptions } from "#agent/api/rest-api.ts";
+import { Witness } from "#test/support/described.ts";
 
 type Preparation = (app: FastifyInstance) => unknown;
 
-/** The REST API as a test calls it, and looks into it. */
+/** The REST API as a test calls it, and looks into it. Closing it fails if an answer was not as its OpenAPI document says. */
 export class CalledApi extends RestApi {
   readonly #preparations: Preparation[];
+  readonly #witness: Witness;
   readonly #stack = new DisposableStack();
 
   constructor(deps: RestApiDeps, options: RestApiOptions) {
-    const preparations: Preparation[] = [];
+    const witness = new Witness();
+    const preparations: Preparation[] = [(app) => witness.watch(app)];
     const onServer = (app: FastifyInstance): void => {
       for (const prepare of preparations) prepare(app);
     };
     super({ ...deps, onServer }, options);
     this.#preparations = preparations;
+    this.#witness = witness;
   }
 
   /** For servers that have not been asked yet. */
@@ -54,5 +58,7 @@ export class CalledApi extends RestApi {
   override async close(): Promise<void> {
     await super.close();
     this.#stack.dispose();
+    const faults = this.#witness.faults();
+    if (faults.length > 0) throw new Error(`not as agent/api/openapi/apis says:\n${faults.join("\n")}`);
   }
 }

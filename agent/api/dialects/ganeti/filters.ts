@@ -26,7 +26,7 @@ const ReasonEntry = Type.Tuple([
 ]);
 
 /** What a rule may say; `reason_trail` is another name of `reason`. */
-const FIELDS = {
+export const FIELDS = {
   priority: Type.Integer({ minimum: 0 }),
   predicates: Type.Array(Predicate, { maxItems: 16 }),
   action: Type.Union([

@@ -32,7 +32,7 @@ const TELLS_CLUSTER = 14;
 const CANCELLABLE = ["INIT", "WAITING", "READY", "RUNNING", "WAITING_LIFECYCLE_COMPLETION"];
 const STATUSES = [...CANCELLABLE, "SUCCEEDED", "FAILED", "CANCELLED", "SUSPENDED"];
 
-const ACTIONS: Listing<Action> = {
+export const ACTIONS: Listing<Action> = {
   id: ({ id }) => id,
   filters: {
     name: { of: ({ name, target }) => `${name.toLowerCase()}_${target.slice(0, 8)}` },
@@ -50,7 +50,7 @@ const ACTIONS: Listing<Action> = {
   },
 };
 
-const EVENTS: Listing<Event> = {
+export const EVENTS: Listing<Event> = {
   id: ({ id }) => id,
   filters: {
     oid: { of: ({ action }) => action.target },

@@ -15,6 +15,7 @@ import { actionIn, operationIn } from "./cluster-actions.ts";
 import type { SenlinDeps } from "./deps.ts";
 import { refusal } from "./errors.ts";
 import { demanded as demand, specified } from "./find.ts";
+import { FORMS } from "./forms.ts";
 import { demandVersion, READ, shows, WRITE } from "./gates.ts";
 import { askedFor, keptLists } from "./kept.ts";
 import { completeLifecycle, tokenIn } from "./lifecycle.ts";
@@ -22,21 +23,7 @@ import { listed, oneOf, queryFlag, wordFlag, type Listing } from "./lists.ts";
 import { toDetails } from "./node-view.ts";
 import { byOf, changed, demandUnused, inUse } from "./profiles.ts";
 import { knows } from "./service.ts";
-import {
-  countIn,
-  FLAG,
-  flagIn,
-  formed,
-  isMap,
-  MAP,
-  mapIn,
-  nameIn,
-  NUMBER,
-  partOf,
-  sizeIn,
-  TEXT,
-  textIn,
-} from "./values.ts";
+import { countIn, flagIn, formed, isMap, mapIn, nameIn, partOf, sizeIn, textIn } from "./values.ts";
 import { type BoundPolicy, boundPolicies, toBinding, toCluster, toNode, UNTOUCHED } from "./views.ts";
 
 interface Path {
@@ -48,7 +35,7 @@ const TIMEOUT_S = 3600;
 const PROFILE_ONLY = 6;
 const SHOWN = ["elasticClusters", "elasticNodes", "profiles"] as const;
 
-const LISTING: Listing<ElasticCluster> = {
+export const CLUSTER_LISTING: Listing<ElasticCluster> = {
   id: ({ id }) => id,
   quotes: true,
   filters: {
@@ -67,7 +54,7 @@ const LISTING: Listing<ElasticCluster> = {
   },
 };
 
-const BINDINGS: Listing<BoundPolicy> = {
+export const BINDINGS: Listing<BoundPolicy> = {
   id: ({ binding }) => binding.id,
   isWhole: true,
   filters: {
@@ -91,7 +78,7 @@ export const clusterRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) =
         [...queries.registry.elasticNodes.values()].sort((a, b) => a.index - b.index),
         ({ cluster }) => cluster,
       );
-      const clusters = listed(request, queries.registry.elasticClusters.values(), LISTING);
+      const clusters = listed(request, queries.registry.elasticClusters.values(), CLUSTER_LISTING);
       return { clusters: clusters.map((one) => toCluster(queries.registry, one, nodes.get(one.id) ?? [])) };
     });
     return reply.type("application/json").send(text);
@@ -101,16 +88,7 @@ export const clusterRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) =
   }));
 
   app.post("/clusters", { config: WRITE }, async (request, reply) => {
-    const given = formed(partOf(request.body, "cluster"), {
-      name: ["string", "!"],
-      profile_id: ["string", "!"],
-      min_size: NUMBER,
-      max_size: NUMBER,
-      desired_capacity: NUMBER,
-      timeout: NUMBER,
-      metadata: MAP,
-      config: MAP,
-    });
+    const given = formed(partOf(request.body, "cluster"), FORMS.newCluster);
     const max = ELASTIC_CLUSTER_NODES_MAX;
     const name = nameIn(given) ?? "";
     const min_size = sizeIn(given, "min_size", { min: 0, max }) ?? 0;
@@ -137,14 +115,7 @@ export const clusterRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) =
   });
 
   app.patch<Path>("/clusters/:id", { config: WRITE }, async (request, reply) => {
-    const given = formed(partOf(request.body, "cluster", true), {
-      name: TEXT,
-      profile_id: TEXT,
-      metadata: MAP,
-      timeout: NUMBER,
-      profile_only: FLAG,
-      config: MAP,
-    });
+    const given = formed(partOf(request.body, "cluster", true), FORMS.clusterChange);
     const wished = {
       name: nameIn(given),
       metadata: mapIn(given, "metadata"),

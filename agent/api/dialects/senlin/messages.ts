@@ -8,8 +8,9 @@ import { orderIn } from "./cluster-actions.ts";
 import type { SenlinDeps } from "./deps.ts";
 import { refusal } from "./errors.ts";
 import { found } from "./find.ts";
+import { FORMS } from "./forms.ts";
 import { inLine } from "./line.ts";
-import { formed, isMap, MAP, mapIn, TEXT, textIn } from "./values.ts";
+import { formed, isMap, mapIn, textIn } from "./values.ts";
 
 /** Messages that may wait for one cluster. */
 const WAITING_MAX = 32;
@@ -22,7 +23,7 @@ export async function notify(
 ): Promise<void> {
   if (receiver.kind !== "message")
     throw refusal("BadRequest", "Notifying non-message receiver is not allowed.");
-  const given = formed(isMap(request.body) ? request.body : {}, { cluster: TEXT, action: TEXT, params: MAP });
+  const given = formed(isMap(request.body) ? request.body : {}, FORMS.message);
   const identity = textIn(given, "cluster") ?? receiver.cluster;
   const name = textIn(given, "action") ?? receiver.action;
   if (identity === null || name === null)

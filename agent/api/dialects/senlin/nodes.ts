@@ -19,6 +19,7 @@ import { forceIn } from "./clusters.ts";
 import type { SenlinDeps } from "./deps.ts";
 import { malformed, refusal } from "./errors.ts";
 import { demanded, found, missing, specified } from "./find.ts";
+import { FORMS } from "./forms.ts";
 import { demandVersion, READ, shows, WRITE } from "./gates.ts";
 import { askedFor, keptLists } from "./kept.ts";
 import { inLine } from "./line.ts";
@@ -27,20 +28,7 @@ import { toDetails } from "./node-view.ts";
 import { operationOf } from "./operations.ts";
 import { byOf, changed, demandUnused } from "./profiles.ts";
 import { knows } from "./service.ts";
-import {
-  FLAG,
-  flagIn,
-  formed,
-  isMap,
-  MAP,
-  mapIn,
-  nameIn,
-  onlyOne,
-  partOf,
-  TEXT,
-  textIn,
-  type Values,
-} from "./values.ts";
+import { flagIn, formed, isMap, mapIn, nameIn, onlyOne, partOf, textIn, type Values } from "./values.ts";
 import { toNode, UNTOUCHED } from "./views.ts";
 
 interface Path {
@@ -53,7 +41,7 @@ const DELETIONS_MAX = 256;
 const TAINTED = 13;
 const SHOWN = ["elasticNodes", "elasticClusters", "profiles", "instances"] as const;
 
-const LISTING: Listing<ElasticNode> = {
+export const NODE_LISTING: Listing<ElasticNode> = {
   id: ({ id }) => id,
   filters: {
     cluster_id: { of: ({ cluster }) => cluster },
@@ -91,7 +79,7 @@ export const nodeRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) => {
         query["cluster_id"] = cluster.id;
       }
       const isTold = knows(request, TAINTED);
-      const nodes = listed(request, queries.registry.elasticNodes.values(), LISTING);
+      const nodes = listed(request, queries.registry.elasticNodes.values(), NODE_LISTING);
       return { nodes: nodes.map((node) => toNode(queries.registry, node, { isTold })) };
     });
     return reply.type("application/json").send(text);
@@ -105,13 +93,7 @@ export const nodeRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) => {
   });
 
   app.post("/nodes", { config: WRITE }, async (request, reply) => {
-    const given = formed(partOf(request.body, "node"), {
-      name: ["string", "!"],
-      profile_id: ["string", "!"],
-      cluster_id: TEXT,
-      role: TEXT,
-      metadata: MAP,
-    });
+    const given = formed(partOf(request.body, "node"), FORMS.newNode);
     const own = {
       name: nameIn(given) ?? "",
       role: textIn(given, "role") ?? "",
@@ -149,13 +131,9 @@ export const nodeRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) => {
   });
 
   app.patch<Path>("/nodes/:id", { config: WRITE }, async (request, reply) => {
-    const given = formed(partOf(request.body, "node", true), {
-      name: TEXT,
-      profile_id: TEXT,
-      role: TEXT,
-      metadata: MAP,
-      ...(knows(request, TAINTED) ? { tainted: FLAG } : {}),
-    });
+    const { tainted: _tainted, ...older } = FORMS.nodeChange;
+    const form = knows(request, TAINTED) ? FORMS.nodeChange : older;
+    const given = formed(partOf(request.body, "node", true), form);
     const wished = {
       name: nameIn(given),
       role: textIn(given, "role"),
@@ -244,15 +222,7 @@ export const nodeRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) => {
   });
 
   const adoptedIn = (body: unknown) => {
-    const given = formed(isMap(body) ? body : {}, {
-      identity: ["string", "!"],
-      type: ["string", "!"],
-      name: TEXT,
-      role: TEXT,
-      metadata: MAP,
-      overrides: MAP,
-      snapshot: FLAG,
-    });
+    const given = formed(isMap(body) ? body : {}, FORMS.adoption);
     const type = textIn(given, "type") ?? "";
     if (profileType(type) === undefined) throw missing("profile_type", type);
     const identity = textIn(given, "identity") ?? "";

@@ -17,16 +17,17 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import type { SenlinDeps } from "./deps.ts";
 import { refusal } from "./errors.ts";
 import { demanded, missing } from "./find.ts";
+import { FORMS } from "./forms.ts";
 import { demandVersion, shows, WRITE } from "./gates.ts";
 import { listed, type Listing } from "./lists.ts";
-import { formed, isMap, MAP, mapIn, nameIn, partOf, TEXT, type Values } from "./values.ts";
+import { formed, isMap, mapIn, nameIn, partOf, type Values } from "./values.ts";
 import { toPolicy, toProfile } from "./views.ts";
 
 interface Path {
   Params: { readonly id: string };
 }
 
-const LISTING: Listing<Policy> = {
+export const SPEC_LISTING: Listing<Policy> = {
   id: ({ id }) => id,
   filters: { name: { of: ({ name }) => name }, type: { of: ({ type }) => type } },
   sorts: {
@@ -40,7 +41,7 @@ const LISTING: Listing<Policy> = {
 /** What nodes are made by, and how clusters behave. */
 export const profileRoutes: FastifyPluginAsync<SenlinDeps> = async (app, { queries, commands, clock }) => {
   app.get("/profiles", { config: shows("profiles") }, async (request) => ({
-    profiles: listed<Profile>(request, queries.registry.profiles.values(), LISTING).map((one) =>
+    profiles: listed<Profile>(request, queries.registry.profiles.values(), SPEC_LISTING).map((one) =>
       toProfile(queries.registry, seenBy(request, one)),
     ),
   }));
@@ -51,7 +52,7 @@ export const profileRoutes: FastifyPluginAsync<SenlinDeps> = async (app, { queri
 
   app.post("/profiles", { config: WRITE }, async (request, reply) => {
     const part = partOf(request.body, "profile");
-    const given = formed(part, { name: ["string", "!"], spec: ["object", "!"], metadata: MAP });
+    const given = formed(part, FORMS.newProfile);
     const own = { id: crypto.randomUUID(), name: nameIn(given) ?? "", by: byOf(request) };
     const made = profileIn(queries.registry, given, `Failed in creating profile ${own.name}: `);
     const metadata = mapIn(given, "metadata") ?? {};
@@ -66,7 +67,7 @@ export const profileRoutes: FastifyPluginAsync<SenlinDeps> = async (app, { queri
 
   app.post("/profiles/validate", { config: WRITE }, async (request) => {
     demandVersion(request, 2);
-    const given = formed(partOf(request.body, "profile"), { spec: ["object", "!"] });
+    const given = formed(partOf(request.body, "profile"), FORMS.trial);
     const fake = {
       id: "",
       name: "validated_profile",
@@ -83,7 +84,7 @@ export const profileRoutes: FastifyPluginAsync<SenlinDeps> = async (app, { queri
   });
 
   app.patch<Path>("/profiles/:id", { config: WRITE }, async (request) => {
-    const given = formed(partOf(request.body, "profile", true), { name: TEXT, metadata: MAP });
+    const given = formed(partOf(request.body, "profile", true), FORMS.profileChange);
     const wished = { name: nameIn(given), metadata: mapIn(given, "metadata") };
     const known = demanded(queries.registry.profiles, "profile", request.params.id);
     const changes = changed(known, wished);
@@ -101,7 +102,7 @@ export const profileRoutes: FastifyPluginAsync<SenlinDeps> = async (app, { queri
   });
 
   app.get("/policies", { config: shows("policies") }, async (request) => ({
-    policies: listed(request, queries.registry.policies.values(), LISTING).map((one) =>
+    policies: listed(request, queries.registry.policies.values(), SPEC_LISTING).map((one) =>
       toPolicy(queries.registry, one),
     ),
   }));
@@ -112,7 +113,7 @@ export const profileRoutes: FastifyPluginAsync<SenlinDeps> = async (app, { queri
 
   app.post("/policies", { config: WRITE }, async (request, reply) => {
     const part = partOf(request.body, "policy");
-    const given = formed(part, { name: ["string", "!"], spec: ["object", "!"] });
+    const given = formed(part, FORMS.newPolicy);
     const own = { id: crypto.randomUUID(), name: nameIn(given) ?? "", by: byOf(request) };
     await commands.submit(
       { type: "policy.create", ...own, ...named(policyIn(given, queries.registry)) },
@@ -125,7 +126,7 @@ export const profileRoutes: FastifyPluginAsync<SenlinDeps> = async (app, { queri
 
   app.post("/policies/validate", { config: WRITE }, async (request) => {
     demandVersion(request, 2);
-    const given = formed(partOf(request.body, "policy"), { spec: ["object", "!"] });
+    const given = formed(partOf(request.body, "policy"), FORMS.trial);
     const fake = {
       id: "",
       name: "validated_policy",
@@ -143,7 +144,7 @@ export const profileRoutes: FastifyPluginAsync<SenlinDeps> = async (app, { queri
   });
 
   app.patch<Path>("/policies/:id", { config: WRITE }, async (request) => {
-    const given = formed(partOf(request.body, "policy", true), { name: ["string", "!"] });
+    const given = formed(partOf(request.body, "policy", true), FORMS.policyChange);
     const wished = { name: nameIn(given) };
     const known = demanded(queries.registry.policies, "policy", request.params.id);
     const { name = known.name } = changed(known, wished);

@@ -13,18 +13,19 @@ import { isActionName, triggered } from "./cluster-actions.ts";
 import type { SenlinDeps } from "./deps.ts";
 import { malformed, refusal } from "./errors.ts";
 import { demanded, found } from "./find.ts";
+import { FORMS } from "./forms.ts";
 import { shows, TRIGGER, WRITE } from "./gates.ts";
 import { listed, oneOf, type Listing } from "./lists.ts";
 import { notify } from "./messages.ts";
 import { byOf, changed } from "./profiles.ts";
-import { choiceIn, formed, isMap, MAP, mapIn, nameIn, partOf, TEXT, textIn, type Values } from "./values.ts";
+import { choiceIn, formed, isMap, mapIn, nameIn, partOf, textIn, type Values } from "./values.ts";
 import { toReceiver } from "./views.ts";
 
 interface Path {
   Params: { readonly id: string };
 }
 
-const LISTING: Listing<Receiver> = {
+export const RECEIVER_LISTING: Listing<Receiver> = {
   id: ({ id }) => id,
   filters: {
     name: { of: ({ name }) => name },
@@ -63,7 +64,7 @@ export const receiverRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) 
       Object.assign(request.query as object, { cluster_id: cluster?.id ?? identity });
     }
     return {
-      receivers: listed(request, queries.registry.receivers.values(), LISTING).map((one) =>
+      receivers: listed(request, queries.registry.receivers.values(), RECEIVER_LISTING).map((one) =>
         shown(request, one),
       ),
     };
@@ -73,14 +74,7 @@ export const receiverRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) 
   }));
 
   app.post("/receivers", { config: WRITE }, async (request, reply) => {
-    const given = formed(partOf(request.body, "receiver"), {
-      name: ["string", "!"],
-      type: ["string", "!"],
-      cluster_id: TEXT,
-      action: TEXT,
-      actor: MAP,
-      params: MAP,
-    });
+    const given = formed(partOf(request.body, "receiver"), FORMS.newReceiver);
     const name = nameIn(given) ?? "";
     const kind = choiceIn(given, "type", ReceiverKind.enum) ?? "webhook";
     const identity = textIn(given, "cluster_id");
@@ -110,7 +104,7 @@ export const receiverRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) 
   });
 
   app.patch<Path>("/receivers/:id", { config: WRITE }, async (request) => {
-    const given = formed(partOf(request.body, "receiver", true), { name: TEXT, action: TEXT, params: MAP });
+    const given = formed(partOf(request.body, "receiver", true), FORMS.receiverChange);
     const wished = { name: nameIn(given), action: actionOf(given), params: mapIn(given, "params") };
     const receiver = known(request.params.id);
     const changes = changed(receiver, wished);

@@ -12,12 +12,7 @@ type JsonType = "object" | "array" | "string" | "integer" | "number" | "boolean"
 type Mark = "!" | "text";
 
 /** Which types of JSON each field may have. */
-type Form = Readonly<Record<string, readonly (JsonType | Mark)[]>>;
-
-export const NUMBER = ["integer", "string", "null"] as const;
-export const FLAG = ["boolean", "string", "integer", "null"] as const;
-export const TEXT = ["string", "null"] as const;
-export const MAP = ["object", "null", "text"] as const;
+export type Form = Readonly<Record<string, readonly (JsonType | Mark)[]>>;
 
 function isType(value: unknown, type: string): boolean {
   if (type === "null") return value === null;

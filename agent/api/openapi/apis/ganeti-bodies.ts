@@ -1,0 +1,93 @@
+import { Type, type TSchema } from "typebox";
+
+import type { Opcode } from "#agent/api/dialects/ganeti/opcode.ts";
+import { CLUSTER_ONLY_THERE, OPCODES, type OpcodeName } from "#agent/api/dialects/ganeti/opcodes.ts";
+import {
+  AnyObject,
+  each,
+  Flag,
+  object,
+  orNull,
+  Text,
+  Texts,
+  told,
+  Whole,
+  type Fields,
+} from "#agent/api/openapi/description.ts";
+
+/** What every opcode takes beside its own. */
+const OF_EVERY_JOB = {
+  depends: told(
+    Type.Array(Type.Tuple([Whole, Texts])),
+    "Jobs to wait for, each with the statuses that it must end in.",
+  ),
+  priority: told(Type.Integer({ minimum: -20, maximum: 19 }), "The lower, the earlier."),
+  comment: Type.String({ maxLength: 1024 }),
+  debug_level: Type.Integer({ minimum: 0 }),
+};
+
+const Size = told(Type.Union([Whole, Text]), "MiB, or a text such as `2G`.");
+
+/** What the opcodes take as any object, and read later. */
+const INNER: Fields = {
+  beparams: object(
+    {},
+    { ...each("memory minmem maxmem", Size), ...each("vcpus spindle_use", Whole), auto_balance: Flag },
+  ),
+};
+const OF_NEW_INSTANCES: Fields = {
+  disks: Type.Array(object({}, { size: Size, name: Text })),
+  nics: Type.Array(
+    object(
+      {},
+      {
+        ...each("network name mac mode link vlan", Text),
+        ip: told(Text, "An address, or `pool` for a free one of `network`."),
+      },
+    ),
+  ),
+};
+
+const MEANINGS: Readonly<Record<string, string>> = {
+  os_type: "One of `GET /2/os`.",
+  hypervisor: "`chroot` for a program, `kvm` for a virtual machine, `lxc` for a container.",
+  disk_template: "Here `diskless`, `file` or `sharedfile`.",
+  pnode: "Its node. Default: the one with most room.",
+  osparams: "Texts that the instance is told. Whoever may look at it sees them.",
+  osparams_private: "Must be empty.",
+  osparams_secret: "Must be empty.",
+  iallocator: "Any name: there is one allocator.",
+  ipolicy: "Parts of an `InstancePolicy`.",
+  ndparams: "`spindle_count`, `exclusive_storage`, `cpu_speed`.",
+  amount: "MiB, or a text such as `2G`.",
+  timeout: "Seconds until it is ended by force.",
+  shutdown_timeout: "Seconds until it is ended by force.",
+  network: "An IPv4 network, such as `10.0.0.0/24`.",
+};
+
+/** The parameters of an opcode as the body has them, made of the table by which they are checked. `fixed`: those that path and query give. */
+export function parametersOf(name: OpcodeName, fixed: readonly string[] = [], more: Fields = {}): TSchema {
+  const { takes, needs = [], renamed = {} }: Opcode = OPCODES[name];
+  const inner = { ...INNER, ...(name === "OP_INSTANCE_CREATE" && OF_NEW_INSTANCES), ...more };
+  const isForeign = (key: string): boolean =>
+    name === "OP_CLUSTER_SET_PARAMS" && CLUSTER_ONLY_THERE.includes(key);
+  const fields: Record<string, TSchema> = {};
+  for (const [key, checked] of Object.entries(takes)) {
+    if (fixed.includes(key) || isForeign(key)) continue;
+    const schema = inner[key] ?? checked;
+    fields[key] = key in MEANINGS ? told(schema, MEANINGS[key] ?? "") : schema;
+  }
+  for (const [other, key] of Object.entries(renamed)) {
+    const instead = needs.includes(key) ? " One of the two is required." : "";
+    fields[other] = told(fields[key] ?? AnyObject, `Another name of \`${key}\`.${instead}`);
+  }
+  const required = needs.filter((key) => !fixed.includes(key) && !Object.values(renamed).includes(key));
+  return { ...object({}, { ...fields, ...more, ...OF_EVERY_JOB }), required };
+}
+
+/** The same; it may be left out unless something in it is needed. */
+export function bodyOf(name: OpcodeName, fixed: readonly string[] = [], more: Fields = {}): TSchema {
+  const { needs = [] }: Opcode = OPCODES[name];
+  const schema = parametersOf(name, fixed, more);
+  return needs.some((key) => !fixed.includes(key)) ? schema : orNull(schema);
+}

@@ -1,0 +1,400 @@
+import { Type, type TSchema } from "typebox";
+
+import { FIELDS } from "#agent/api/dialects/ganeti/filters.ts";
+import { OPCODES, type OpcodeName } from "#agent/api/dialects/ganeti/opcodes.ts";
+import { RESOURCES } from "#agent/api/dialects/ganeti/query-fields.ts";
+import { ROLE_LETTERS } from "#agent/api/dialects/ganeti/roles.ts";
+import {
+  AnyObject,
+  each,
+  Flag,
+  gives,
+  object,
+  orNull,
+  Text,
+  Texts,
+  told,
+  Whole,
+  type Chapter,
+  type Description,
+  type Details,
+  type Fields,
+} from "#agent/api/openapi/description.ts";
+
+import { LogEntries, SHOWN } from "./ganeti-answers.ts";
+import { bodyOf, parametersOf } from "./ganeti-bodies.ts";
+
+const { Reference, Info, Node, Group, Instance, Network, Job, Filter, Field, QueryResult } = SHOWN;
+
+/** A flag in a query. */
+const bit = (means: string): TSchema => told(Whole, `1: ${means}`);
+const Role = Type.Enum(Object.keys(ROLE_LETTERS));
+const JOB_QUERY = { "dry-run": bit("only makes the checks."), reason: told(Text, "Is kept with the job.") };
+
+/** Answered with the id of a job. */
+const job = (more: Details = {}): Details => ({
+  ...more,
+  query: { ...more.query, ...JOB_QUERY },
+  answers: { 200: { means: "The id of its job.", body: Whole } },
+});
+/** The same, with the parameters of an opcode in the body, but for those that path and query give. */
+const work = (name: OpcodeName, fixed = "", query: Fields = {}, more: Details = {}): Details =>
+  job({ body: bodyOf(name, fixed.split(" ")), query, ...more });
+const list = (full: TSchema): Details =>
+  gives(Type.Union([Type.Array(full), Type.Array(Reference)]), {
+    query: { bulk: bit("whole objects in place of references.") },
+  });
+
+function tags(path: string, of: string): Chapter["operations"] {
+  const given = job({
+    query: { tag: told(Texts, "The tags, unless the body lists them.") },
+    body: orNull(Texts),
+  });
+  return {
+    [`GET ${path}/tags`]: [`get${of}Tags`, "Its tags", gives(Texts)],
+    [`PUT ${path}/tags`]: [`add${of}Tags`, "Add tags", given],
+    [`DELETE ${path}/tags`]: [`remove${of}Tags`, "Remove tags", given],
+  };
+}
+
+const NewInstance = parametersOf("OP_INSTANCE_CREATE", [], {
+  __version__: told(Type.Literal(1), "Required, but in a list of several."),
+});
+const FilterRule = { ...object({}, FIELDS), additionalProperties: false };
+const FIELD_NAMES = { fields: told(Text, "Names of fields, with commas between them.") };
+const UNIT = { ...OPCODES.OP_NODE_QUERY_STORAGE.takes, name: told(Text, "Of the storage unit.") };
+const [I, N, G, W] = ["/2/instances/:instance", "/2/nodes/:node", "/2/groups/:group", "/2/networks/:network"];
+const INSTANCE = "instance_name instance_uuid";
+const NODE = "node_name node_uuid";
+
+export const GANETI: Description = {
+  title: "muster's Ganeti remote API",
+  about: `Instances, nodes, node groups, networks and jobs, as clients of Ganeti 3.0 expect. A node is a host; an instance is a program, a container or a virtual machine.
+
+Nearly every change is answered with the id of a job, also one that will fail. Read \`GET /2/jobs/{job}\` until its \`status\` is \`success\`, \`error\` or \`canceled\`; \`opresult\` has the result or the reason.
+
+A body needs \`Content-Type: application/json\`. Parameters that an opcode does not know are refused, and null counts as left out. Sizes are MiB. Users of the file that the setting \`ganeti.users\` names may log in here, too.`,
+  base: "",
+  error: object({ code: told(Whole, "The status."), message: Text, explain: Text }),
+  named: { ...SHOWN, NewInstance, FilterRule },
+  steps: {
+    instance: "Name or uuid of an instance.",
+    node: "Name or uuid of a node.",
+    group: "Name or uuid of a node group.",
+    network: "Name or uuid of a network.",
+    disk: "Index of a disk, from 0.",
+    job: "Id of a job.",
+    filter: "Uuid of a filter.",
+    resource: `One of ${Object.keys(RESOURCES)
+      .map((name) => `\`${name}\``)
+      .join(", ")}.`,
+  },
+  chapters: {
+    Instances: {
+      about: "What the cluster runs.",
+      operations: {
+        "GET /2/instances": ["listInstances", "List instances", list(Instance)],
+        "POST /2/instances": [
+          "createInstance",
+          "Create an instance, or import one",
+          job({
+            body: NewInstance,
+            about:
+              'It must fit the `ipolicy` of the cluster. By default that wants a card, for which `"nics": [{}]` will do.',
+          }),
+        ],
+        "POST /2/instances-multi-alloc": [
+          "createInstances",
+          "Create several instances, each by a job of its own",
+          job({ body: bodyOf("OP_INSTANCE_MULTI_ALLOC", [], { instances: Type.Array(NewInstance) }) }),
+        ],
+        "GET /2/os": ["listSystems", "What hosts let instances run", gives(Texts)],
+        [`GET ${I}`]: ["getInstance", "One instance", gives(Instance)],
+        [`DELETE ${I}`]: ["deleteInstance", "Delete it with its disks", work("OP_INSTANCE_REMOVE")],
+        [`GET ${I}/info`]: [
+          "queryInstance",
+          "All details, as the result of a job",
+          job({ query: { static: bit("without how it is now.") } }),
+        ],
+        [`GET ${I}/console`]: [
+          "getConsole",
+          "How to reach its console; 503 while it does not run",
+          gives(object(each("instance kind", Text), { ...each("host user message", Text), command: Texts })),
+        ],
+        [`PUT ${I}/startup`]: ["startInstance", "Start it", work("OP_INSTANCE_STARTUP", "force")],
+        [`PUT ${I}/shutdown`]: ["stopInstance", "Stop it", work("OP_INSTANCE_SHUTDOWN")],
+        [`POST ${I}/reboot`]: ["rebootInstance", "Stop and start it", work("OP_INSTANCE_REBOOT")],
+        [`POST ${I}/reinstall`]: [
+          "reinstallInstance",
+          "Install its system anew",
+          job({ body: orNull(object({}, { os: Text, start: Flag, osparams: AnyObject })) }),
+        ],
+        [`PUT ${I}/rename`]: ["renameInstance", "Rename it", work("OP_INSTANCE_RENAME")],
+        [`PUT ${I}/modify`]: [
+          "changeInstance",
+          "Change its memory, processors, disks, cards or parameters",
+          work(
+            "OP_INSTANCE_SET_PARAMS",
+            INSTANCE,
+            {},
+            { about: 'Each item of `disks` and `nics` is a change, such as `["add", -1, {"size": "1G"}]`.' },
+          ),
+        ],
+        [`PUT ${I}/migrate`]: [
+          "migrateInstance",
+          "Move it to another node; a virtual machine keeps running",
+          work("OP_INSTANCE_MIGRATE"),
+        ],
+        [`PUT ${I}/failover`]: [
+          "failOverInstance",
+          "Stop it and start it on another node",
+          work("OP_INSTANCE_FAILOVER"),
+        ],
+        [`POST ${I}/disk/:disk/grow`]: [
+          "growDisk",
+          "Grow a disk by `amount`, or with `absolute` to it",
+          work("OP_INSTANCE_GROW_DISK"),
+        ],
+        [`POST ${I}/recreate-disks`]: [
+          "recreateDisks",
+          "Make lost disks anew, empty",
+          work("OP_INSTANCE_RECREATE_DISKS"),
+        ],
+        [`PUT ${I}/activate-disks`]: [
+          "activateDisks",
+          "List its disks, which are always active",
+          work("OP_INSTANCE_ACTIVATE_DISKS"),
+        ],
+        [`PUT ${I}/deactivate-disks`]: [
+          "deactivateDisks",
+          "Changes nothing",
+          work("OP_INSTANCE_DEACTIVATE_DISKS"),
+        ],
+        [`POST ${I}/replace-disks`]: [
+          "replaceDisks",
+          "A job that fails: no disk has a mirror",
+          job({
+            body: orNull({ ...parametersOf("OP_INSTANCE_REPLACE_DISKS"), required: [] }),
+            query: { mode: Text },
+          }),
+        ],
+        [`PUT ${I}/prepare-export`]: [
+          "prepareExport",
+          "Prepare a move to another cluster",
+          work("OP_BACKUP_PREPARE", "mode", OPCODES.OP_BACKUP_PREPARE.takes, { needs: ["mode"] }),
+        ],
+        [`PUT ${I}/export`]: [
+          "exportInstance",
+          "Copy it to a node, or to another cluster",
+          work("OP_BACKUP_EXPORT"),
+        ],
+        ...tags(I, "Instance"),
+      },
+    },
+    Nodes: {
+      about: "The hosts of the cluster.",
+      operations: {
+        "GET /2/nodes": ["listNodes", "List nodes", list(Node)],
+        "POST /2/nodes": [
+          "addNode",
+          "Make a join token, or with `token` let the asked host join",
+          gives(Type.Union([object({ ...each("id token", Text), expires_at_ms: Whole }), Reference]), {
+            body: bodyOf("OP_NODE_ADD"),
+          }),
+        ],
+        [`GET ${N}`]: ["getNode", "One node", gives(Node)],
+        [`DELETE ${N}`]: [
+          "removeNode",
+          "Remove it for good",
+          job({ query: { force: bit("also one that is alive, or has instances.") } }),
+        ],
+        [`GET ${N}/role`]: ["getNodeRole", "Its role", gives(Role)],
+        [`PUT ${N}/role`]: [
+          "setNodeRole",
+          "Give it a role",
+          job({
+            body: Role,
+            query: {
+              force: bit("allows `master`, which hands leadership over."),
+              "auto-promote": bit("lets another node become a candidate."),
+            },
+          }),
+        ],
+        [`POST ${N}/modify`]: [
+          "changeNode",
+          "Change its role by flags, or its `ndparams`",
+          work("OP_NODE_SET_PARAMS", NODE),
+        ],
+        [`POST ${N}/evacuate`]: [
+          "evacuateNode",
+          "Move all its instances, each by a job of its own",
+          job({
+            body: orNull(parametersOf("OP_NODE_EVACUATE", NODE.split(" "))),
+            about: "The body may be left out where the query names the target.",
+            query: each("iallocator remote_node", Text),
+          }),
+        ],
+        [`POST ${N}/migrate`]: [
+          "migrateNode",
+          "Migrate all its instances, each by a job of its own",
+          work("OP_NODE_MIGRATE", NODE),
+        ],
+        [`POST ${N}/powercycle`]: [
+          "powerCycleNode",
+          "A job that fails: hosts are not turned off",
+          work("OP_NODE_POWERCYCLE"),
+        ],
+        [`GET ${N}/storage`]: [
+          "queryStorage",
+          "Its storage units, as the result of a job",
+          job({
+            query: {
+              storage_type: UNIT.storage_type,
+              output_fields: told(Text, "Of `node,type,name,size,used,free,allocatable`."),
+            },
+            needs: ["output_fields"],
+          }),
+        ],
+        [`PUT ${N}/storage/modify`]: [
+          "changeStorage",
+          "Take an `lvm-pv` out of use, or back into it",
+          job({
+            query: { ...UNIT, allocatable: bit("in use.") },
+            needs: ["storage_type", "name", "allocatable"],
+          }),
+        ],
+        [`PUT ${N}/storage/repair`]: [
+          "repairStorage",
+          "Repair an `lvm-vg`",
+          job({ query: UNIT, needs: ["storage_type", "name"] }),
+        ],
+        ...tags(N, "Node"),
+      },
+    },
+    Groups: {
+      about: "Nodes that belong together.",
+      operations: {
+        "GET /2/groups": ["listGroups", "List node groups", list(Group)],
+        "POST /2/groups": ["createGroup", "Create a group", work("OP_GROUP_ADD")],
+        [`GET ${G}`]: ["getGroup", "One group", gives(Group)],
+        [`DELETE ${G}`]: ["deleteGroup", "Delete a group without nodes", job()],
+        [`PUT ${G}/rename`]: ["renameGroup", "Rename it", work("OP_GROUP_RENAME", "group_name")],
+        [`PUT ${G}/modify`]: [
+          "changeGroup",
+          "Change its policies",
+          work("OP_GROUP_SET_PARAMS", "group_name"),
+        ],
+        [`PUT ${G}/assign-nodes`]: [
+          "assignNodes",
+          "Put nodes into it",
+          work("OP_GROUP_ASSIGN_NODES", "group_name"),
+        ],
+        ...tags(G, "Group"),
+      },
+    },
+    Networks: {
+      about: "Pools of addresses for instances.",
+      operations: {
+        "GET /2/networks": ["listNetworks", "List networks", list(Network)],
+        "POST /2/networks": ["createNetwork", "Create a network", work("OP_NETWORK_ADD")],
+        [`GET ${W}`]: ["getNetwork", "One network", gives(Network)],
+        [`DELETE ${W}`]: ["deleteNetwork", "Delete a network that is not connected", job()],
+        [`PUT ${W}/rename`]: ["renameNetwork", "Rename it", work("OP_NETWORK_RENAME")],
+        [`PUT ${W}/modify`]: [
+          "changeNetwork",
+          "Change it; `none` takes a value back",
+          work("OP_NETWORK_SET_PARAMS", "network_name"),
+        ],
+        [`PUT ${W}/connect`]: ["connectNetwork", "Connect a node group to it", work("OP_NETWORK_CONNECT")],
+        [`PUT ${W}/disconnect`]: [
+          "disconnectNetwork",
+          "Disconnect a node group",
+          work("OP_NETWORK_DISCONNECT"),
+        ],
+        ...tags(W, "Network"),
+      },
+    },
+    Jobs: {
+      about: "The jobs of all APIs, and filters that decide which of them run.",
+      operations: {
+        "GET /2/jobs": ["listJobs", "List jobs", list(Job)],
+        "GET /2/jobs/:job": ["getJob", "One job with results and log", gives(Job)],
+        "DELETE /2/jobs/:job": [
+          "cancelJob",
+          "Cancel a job; tells whether that worked, and why not",
+          gives(Type.Tuple([Flag, Text])),
+        ],
+        "GET /2/jobs/:job/wait": [
+          "waitForJob",
+          "Wait up to 10 s for a change; null without one",
+          gives(orNull(object({ job_info: Type.Array(Type.Unknown()), log_entries: LogEntries })), {
+            about: "A client that cannot send a body with GET passes `index` to `GET /2/jobs/{job}` instead.",
+            body: object(
+              { fields: Texts },
+              { previous_job_info: orNull(Type.Array(Type.Unknown())), previous_log_serial: orNull(Whole) },
+            ),
+          }),
+        ],
+        "GET /2/filters": ["listFilters", "List filters", list(Filter)],
+        "POST /2/filters": [
+          "createFilter",
+          "Create a filter; answers with its uuid",
+          gives(Text, { body: FilterRule }),
+        ],
+        "GET /2/filters/:filter": ["getFilter", "One filter", gives(Filter)],
+        "PUT /2/filters/:filter": [
+          "setFilter",
+          "Replace or create a filter; answers with its uuid",
+          gives(Text, { body: FilterRule }),
+        ],
+        "DELETE /2/filters/:filter": ["deleteFilter", "Delete a filter", gives(Type.Null())],
+      },
+    },
+    Cluster: {
+      about: "The cluster as a whole, and queries over all that is in it.",
+      operations: {
+        "GET /": ["listRoot", "What is below the root", gives(Type.Array(Reference))],
+        "GET /2": ["listResources", "What is below `/2`", gives(Type.Array(Reference))],
+        "GET /version": ["getVersion", "The version of this API: 2", gives(Whole)],
+        "GET /2/features": ["listFeatures", "What clients may rely on", gives(Texts)],
+        "GET /2/info": ["getInfo", "The cluster", gives(Info)],
+        "PUT /2/modify": ["changeCluster", "Change its settings", work("OP_CLUSTER_SET_PARAMS")],
+        "PUT /2/redistribute-config": [
+          "checkCopies",
+          "Have every node check its copy of the registry",
+          work("OP_CLUSTER_REDIST_CONF"),
+        ],
+        ...tags("/2", "Cluster"),
+        "GET /2/query/:resource": [
+          "query",
+          "Some fields of all objects of a kind",
+          gives(QueryResult, { query: FIELD_NAMES, needs: ["fields"] }),
+        ],
+        "PUT /2/query/:resource": [
+          "queryFiltered",
+          "The same of those that pass a filter",
+          gives(QueryResult, {
+            query: FIELD_NAMES,
+            body: orNull(
+              object(
+                {},
+                {
+                  fields: Texts,
+                  qfilter: told(
+                    orNull(Type.Array(Type.Unknown())),
+                    'Such as `["&", ["=", "pnode", "a"], ["?", "oper_state"]]`.',
+                  ),
+                },
+              ),
+            ),
+          }),
+        ],
+        "GET /2/query/:resource/fields": [
+          "listFields",
+          "The fields that a kind has",
+          gives(object({ fields: Type.Array(Field) }), { query: FIELD_NAMES }),
+        ],
+      },
+    },
+  },
+};

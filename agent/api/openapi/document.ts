@@ -1,0 +1,202 @@
+import type { Route } from "#agent/api/routes.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+
+import {
+  accessOf,
+  COMMON_TEXT,
+  HEADERS,
+  headersOf,
+  isTagged,
+  LOGINS,
+  loginsOf,
+  PARAMETERS,
+  parametersOf,
+  REFUSALS,
+  refusalsOf,
+} from "./common.ts";
+import type { Answer, Description, Details, Operation } from "./description.ts";
+import { isJson, mapValues, Schemas, type Json } from "./schemas.ts";
+
+const JSON_MEDIA = "application/json";
+/** For routes that no chapter names. */
+const OTHERS = { name: "More", description: "Further operations." };
+const MEANINGS: Readonly<Record<string, string>> = {
+  201: "Created.",
+  202: "Accepted: the work continues in the background.",
+  204: "Done.",
+};
+
+export interface Document {
+  readonly openapi: string;
+  readonly info: Json & { readonly title: string; readonly version: string; readonly description: string };
+  readonly servers: readonly Json[];
+  readonly tags: readonly { readonly name: string; readonly description: string }[];
+  /** Operations by path and method. */
+  readonly paths: Readonly<Record<string, Readonly<Record<string, Json>>>>;
+  readonly components: Readonly<Record<string, Readonly<Record<string, Json>>>>;
+}
+
+/** The path of a route as OpenAPI writes it; null for one that is not told. */
+export function templateOf({ pathOf }: Description, { method, url, config }: Route): string | null {
+  const path = pathOf === undefined ? url : pathOf(method, url);
+  return config.explains === true || path === null ? null : templated(path);
+}
+
+export function templated(path: string): string {
+  return path.replaceAll(/:(\w+)/g, "{$1}").replace(/\*$/, "{path}");
+}
+
+/** The OpenAPI 3.1 document of an API, made of the routes that are served. */
+export function documentOf(description: Description, routes: readonly Route[]): Document {
+  const { title, about, base, chapters, named, error } = description;
+  const writer = new Writer(description, new Schemas({ ...named, Refusal: error }));
+  const left = new Map<string, Route>();
+  for (const route of routes) {
+    const path = templateOf(description, route);
+    if (path !== null && !left.has(`${route.method} ${path}`)) left.set(`${route.method} ${path}`, route);
+  }
+  const paths: Record<string, Record<string, Json>> = {};
+  const tags = new Map<string, string>();
+  const add = (key: string, tag: typeof OTHERS, told?: Operation): void => {
+    const route = left.get(key);
+    if (route === undefined) return;
+    left.delete(key);
+    tags.set(tag.name, tag.description);
+    const path = key.slice(key.indexOf(" ") + 1);
+    const operation = writer.operation(route, path, told ?? untold(route.method, path.replace(base, "")));
+    (paths[path] ??= {})[route.method.toLowerCase()] = { tags: [tag.name], ...operation };
+  };
+  for (const [name, chapter] of Object.entries(chapters))
+    for (const [key, told] of Object.entries(chapter.operations))
+      add(templated(key.replace(" ", ` ${base}`)), { name, description: chapter.about }, told);
+  for (const key of left.keys()) add(key, OTHERS);
+  return {
+    openapi: "3.1.0",
+    info: {
+      title,
+      version: SOFTWARE_VERSION,
+      description: `${about}\n\n${COMMON_TEXT}`,
+      license: { name: "Apache-2.0", identifier: "Apache-2.0" },
+    },
+    servers: [{ url: "/", description: "The agent that serves this document, or any other of its cluster." }],
+    tags: [...tags].map(([name, text]) => ({ name, description: text })),
+    paths,
+    components: writer.components(),
+  };
+}
+
+/** `GET /instances/{name}/logs` is `getInstancesByNameLogs`. */
+function untold(method: string, path: string): Operation {
+  const words = path.replaceAll("{", "by-").match(/[a-z\d]+/gi) ?? [];
+  const id = words.map((word) => word.charAt(0).toUpperCase() + word.slice(1)).join("");
+  return [`${method.toLowerCase()}${id}`, `${method} ${path}`];
+}
+
+/** Writes operations, and keeps what they refer to. */
+class Writer {
+  readonly #description: Description;
+  readonly #schemas: Schemas;
+  readonly #shared: Record<string, Record<string, Json>> = {};
+
+  constructor(description: Description, schemas: Schemas) {
+    this.#description = description;
+    this.#schemas = schemas;
+  }
+
+  components(): Document["components"] {
+    return { ...this.#shared, schemas: this.#schemas.components };
+  }
+
+  operation(route: Route, path: string, [operationId, summary, details = {}]: Operation): Json {
+    const security = loginsOf(route);
+    for (const [name, login] of Object.entries(LOGINS))
+      if (security.some((one) => name in one)) this.#refer("securitySchemes", name, login);
+    const body = details.body ?? route.schema.body;
+    return {
+      operationId,
+      summary,
+      description: [details.about ?? [], accessOf(route.config.gate)].flat().join("\n\n"),
+      security,
+      parameters: this.#parameters(route, path, details),
+      ...(isJson(body) && { requestBody: this.#body(body) }),
+      responses: { ...this.#refusals(route), ...this.#answers(route, details) },
+    };
+  }
+
+  #refer(kind: string, name: string, component: Json): Json {
+    (this.#shared[kind] ??= {})[name] = component;
+    return { $ref: `#/components/${kind}/${name}` };
+  }
+
+  #parameters(route: Route, path: string, details: Details): readonly Json[] {
+    const { params, querystring, headers } = route.schema;
+    const { needs = [] } = details;
+    const one = (place: string, name: string, given: unknown, required: boolean, means?: string): Json => {
+      const { description = means, ...schema } = this.#schemas.of(given);
+      return { name, in: place, required, ...(description !== undefined && { description }), schema };
+    };
+    const all = (place: string, declared: unknown, told: Json = {}): Json[] =>
+      Object.entries({ ...partOf(declared, "properties"), ...told }).map(([name, schema]) => {
+        const isNeeded = [...needs, ...Object.values(partOf(declared, "required"))].includes(name);
+        return one(place, name, schema, isNeeded);
+      });
+    const steps = [...path.matchAll(/\{(\w+)\}/g)].map(([, name = ""]) => {
+      const means = details.steps?.[name] ?? this.#description.steps[name];
+      return one("path", name, partOf(params, "properties")[name] ?? { type: "string" }, true, means);
+    });
+    const always = route.config.gate.auth === "open" || route.config.dialect === "identity";
+    const own = [
+      ...steps,
+      ...all("query", querystring, details.query),
+      ...all("header", headers, { ...(!always && this.#description.headers), ...details.headers }),
+    ];
+    const common = parametersOf(route).filter((name) => !own.some((known) => known["name"] === name));
+    return [...own, ...common.map((name) => this.#refer("parameters", name, PARAMETERS[name]))];
+  }
+
+  #body(schema: Json): Json {
+    const all: readonly unknown[] = Array.isArray(schema["anyOf"]) ? schema["anyOf"] : [schema];
+    const some = all.filter((one) => !isNothing(one));
+    const shown = this.#schemas.of(some.length === 1 ? some[0] : { ...schema, anyOf: some });
+    return { required: some.length === all.length, content: { [JSON_MEDIA]: { schema: shown } } };
+  }
+
+  #answers(route: Route, details: Details): Json {
+    const declared = mapValues(partOf(route.schema, "response"), (body): Answer => {
+      return isJson(body) && !isNothing(body) ? { body } : {};
+    });
+    const known = { ...declared, ...details.answers };
+    const answers = Object.keys(known).length > 0 ? known : { "2XX": { media: "*/*", body: {} } };
+    const common = headersOf(route).map((name) => [name, this.#refer("headers", name, HEADERS[name])]);
+    const written = mapValues<Answer, Json>(answers, ({ means, body, media, headers = {} }, status) => ({
+      description: means ?? MEANINGS[status] ?? (body === undefined ? "Done; no body." : "The answer."),
+      headers: {
+        ...(Object.fromEntries(common) as Json),
+        ...mapValues(headers, (description) => ({ description, schema: { type: "string" } })),
+      },
+      ...(body !== undefined && { content: { [media ?? JSON_MEDIA]: { schema: this.#schemas.of(body) } } }),
+    }));
+    const isCached = route.method === "GET" && isTagged(route.config);
+    return { ...written, ...(isCached && { 304: { description: "Unchanged since `If-None-Match`." } }) };
+  }
+
+  #refusals(route: Route): Json {
+    const content = { [JSON_MEDIA]: { schema: this.#schemas.of(this.#description.error) } };
+    const all = refusalsOf(route).map((status) => {
+      const [name, description] = REFUSALS[status];
+      const headers = (status === 429 || status === 503) && {
+        headers: { "Retry-After": this.#refer("headers", "Retry-After", HEADERS["Retry-After"]) },
+      };
+      return [status, this.#refer("responses", name, { description, ...headers, content })] as const;
+    });
+    return Object.fromEntries(all);
+  }
+}
+
+function partOf(holder: unknown, key: string): Json {
+  return ((isJson(holder) ? holder[key] : undefined) ?? {}) as Json;
+}
+
+function isNothing(schema: unknown): boolean {
+  return isJson(schema) && schema["type"] === "null";
+}

@@ -1,0 +1,35 @@
+import type { ServerName } from "#agent/api/dialect-servers.ts";
+import type { Route } from "#agent/api/routes.ts";
+
+import { CINDER } from "./apis/cinder.ts";
+import { GANETI } from "./apis/ganeti.ts";
+import { NATIVE } from "./apis/native.ts";
+import { ORCHESTRATOR } from "./apis/orchestrator.ts";
+import { REDIS } from "./apis/redis.ts";
+import { SENLIN } from "./apis/senlin.ts";
+import type { Description } from "./description.ts";
+import { documentOf } from "./document.ts";
+import { PAGE_POLICY, pageOf } from "./page.ts";
+
+export const DESCRIPTIONS: Readonly<Record<ServerName, Description>> = {
+  native: NATIVE,
+  redis: REDIS,
+  orchestrator: ORCHESTRATOR,
+  ganeti: GANETI,
+  senlin: SENLIN,
+  cinder: CINDER,
+};
+
+/** What is served of one API. `policy`: the Content-Security-Policy of the page. */
+export interface Published {
+  readonly json: Buffer;
+  readonly page: Buffer;
+  readonly policy: string;
+}
+
+/** `folder`: the path below which all pages are served. */
+export function publish(name: ServerName, routes: readonly Route[], folder: string): Published {
+  const document = documentOf(DESCRIPTIONS[name], routes);
+  const page = pageOf(document, { name, names: Object.keys(DESCRIPTIONS), folder });
+  return { json: Buffer.from(JSON.stringify(document)), page: Buffer.from(page), policy: PAGE_POLICY };
+}

@@ -1,0 +1,42 @@
+import type { FastifyPluginAsync, FastifyReply } from "fastify";
+
+import type { ServerName } from "#agent/api/dialect-servers.ts";
+import { OPEN } from "#agent/api/native/gates.ts";
+import type { Route } from "#agent/api/routes.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+
+import type { Published } from "./published.ts";
+
+const FOLDER = "/muster/v1/openapi";
+
+export interface OpenApiDeps {
+  readonly names: readonly ServerName[];
+  readonly routesOf: (name: ServerName) => Promise<readonly Route[]>;
+}
+
+/**
+ * The OpenAPI document of each API, and its page. They tell nothing of the cluster, so anybody may read them. Each is made once, when it
+ * is first asked for; until then not even the code that makes it is loaded.
+ */
+export const openApiRoutes: FastifyPluginAsync<OpenApiDeps> = async (app, { names, routesOf }) => {
+  const made = new Map<ServerName, Promise<Published>>();
+  const make = async (name: ServerName): Promise<Published> => {
+    const { publish } = await import("./published.ts");
+    return publish(name, await routesOf(name), FOLDER);
+  };
+  const send = async (reply: FastifyReply, asked: string): Promise<FastifyReply> => {
+    const name = names.find((one) => asked === one || asked === `${one}.json`);
+    if (name === undefined)
+      throw new AppError("not_found", { what: `the API ${asked}` }, `the APIs are ${names.join(", ")}`);
+    const published = made.get(name) ?? make(name);
+    made.set(name, published);
+    const { json, page, policy } = await published;
+    if (asked !== name) return reply.type("application/json; charset=utf-8").send(json);
+    return reply.type("text/html; charset=utf-8").header("content-security-policy", policy).send(page);
+  };
+
+  app.get(FOLDER, { config: OPEN }, (_request, reply) => send(reply, "native"));
+  app.get<{ Params: { api: string } }>(`${FOLDER}/:api`, { config: OPEN }, ({ params }, reply) =>
+    send(reply, params.api),
+  );
+};

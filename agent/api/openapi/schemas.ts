@@ -1,0 +1,69 @@
+export type Json = Readonly<Record<string, unknown>>;
+
+export function isJson(value: unknown): value is Json {
+  return typeof value === "object" && value !== null && !Array.isArray(value);
+}
+
+export function mapValues<T, U>(
+  all: Readonly<Record<string, T>>,
+  change: (value: T, key: string) => U,
+): Record<string, U> {
+  return Object.fromEntries(Object.entries(all).map(([key, value]) => [key, change(value, key)]));
+}
+
+/** The pattern of the keys of a TypeBox record that takes any. */
+const ANY_KEY = "^.*$";
+
+/** Turns schemas as the validator has them (draft 7) into those of OpenAPI 3.1 (draft 2020-12), and refers to those with a name. */
+export class Schemas {
+  /** By their text: TypeBox copies a schema to make it optional. */
+  readonly #names = new Map<string, string>();
+  readonly #used = new Map<string, Json>();
+
+  constructor(named: Json) {
+    for (const [name, schema] of Object.entries(named)) {
+      const isWorthIt = isJson(schema) && (schema["type"] === "object" || "anyOf" in schema);
+      if (isWorthIt && !this.#names.has(keyOf(schema))) this.#names.set(keyOf(schema), name);
+    }
+  }
+
+  /** Those that have been referred to. */
+  get components(): Readonly<Record<string, Json>> {
+    return Object.fromEntries([...this.#used].toSorted(([a], [b]) => (a < b ? -1 : 1)));
+  }
+
+  of(given: unknown): Json {
+    if (!isJson(given)) return {};
+    const name = this.#names.get(keyOf(given));
+    if (name === undefined) return this.#spelt(given);
+    const { description, ...schema } = given;
+    if (!this.#used.has(name)) this.#used.set(name, this.#spelt(schema));
+    return { $ref: `#/components/schemas/${name}`, ...(description !== undefined && { description }) };
+  }
+
+  #spelt(schema: Json): Json {
+    const { properties, patternProperties, items, additionalItems: _closed, required, ...rest } = schema;
+    const spelt: Record<string, unknown> = { ...rest };
+    const all = (list: readonly unknown[]) => list.map((one) => this.of(one));
+    for (const key of ["anyOf", "oneOf", "allOf"]) if (Array.isArray(rest[key])) spelt[key] = all(rest[key]);
+    if (isJson(rest["additionalProperties"]))
+      spelt["additionalProperties"] = this.of(rest["additionalProperties"]);
+    if (Array.isArray(required) && required.length > 0) spelt["required"] = required;
+    if (isJson(properties)) spelt["properties"] = mapValues(properties, (one) => this.of(one));
+    if (isJson(patternProperties)) {
+      // Generators know maps by `additionalProperties` only.
+      const [[pattern, values] = [ANY_KEY, {}]] = Object.entries(patternProperties);
+      spelt["additionalProperties"] = this.of(values);
+      if (pattern !== ANY_KEY) spelt["propertyNames"] = { type: "string", pattern };
+    }
+    if (Array.isArray(items)) Object.assign(spelt, { prefixItems: all(items), maxItems: items.length });
+    else if (items !== undefined) spelt["items"] = this.of(items);
+    if (Array.isArray(rest["enum"]) && rest["enum"].every((value) => typeof value === "string"))
+      spelt["type"] = "string";
+    return spelt;
+  }
+}
+
+function keyOf({ description: _description, ...schema }: Json): string {
+  return JSON.stringify(schema);
+}

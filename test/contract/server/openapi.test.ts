@@ -1,0 +1,119 @@
+import { hash } from "node:crypto";
+
+import { createConfig, lintFromString } from "@redocly/openapi-core";
+import { Type } from "typebox";
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+
+import type { ServerName } from "#agent/api/dialect-servers.ts";
+import { READ_CLUSTER, WRITE } from "#agent/api/native/gates.ts";
+import { templated, type Document } from "#agent/api/openapi/document.ts";
+import { DESCRIPTIONS } from "#agent/api/openapi/published.ts";
+import { FakeApi } from "#test/support/fake-api.ts";
+
+// That answers are as the documents say is tested by all tests of the APIs: see test/support/described.ts.
+
+const FOLDER = "/muster/v1/openapi";
+
+/** Redocly's strictest set, and some rules more. */
+async function problemsIn(source: string): Promise<string[]> {
+  const config = await createConfig({
+    extends: ["recommended-strict"],
+    rules: {
+      "operation-tag-defined": "error",
+      "path-params-defined": "error",
+      // The paths are those of other products.
+      "no-ambiguous-paths": "off",
+    },
+  });
+  const problems = await lintFromString({ source, config });
+  return problems.map(({ ruleId, location }) => `${ruleId} ${location[0]?.pointer}`);
+}
+
+/** OpenStack answers its list of versions with 300. */
+const EXPECTED: Partial<Record<ServerName, string[]>> = {
+  senlin: ["operation-2xx-response #/paths/~1clustering/get/responses"],
+  cinder: ["operation-2xx-response #/paths/~1volume/get/responses"],
+};
+
+describe.each(Object.keys(DESCRIPTIONS) as ServerName[])("the API %s", (name) => {
+  let api: FakeApi;
+  let text: string;
+  let document: Document;
+  beforeAll(async () => {
+    api = new FakeApi({ identity: true });
+    await api.createCluster();
+    text = (await api.app.inject(`${FOLDER}/${name}.json`)).body;
+    document = JSON.parse(text) as Document;
+  });
+  afterAll(() => api[Symbol.asyncDispose]());
+
+  test("has a document, for anybody, in which a linter finds nothing", async () => {
+    expect(document.openapi).toBe("3.1.0");
+    expect(await problemsIn(text)).toEqual(EXPECTED[name] ?? []);
+  });
+
+  test("describes no route that is not there", () => {
+    const { base, chapters } = DESCRIPTIONS[name];
+    // This agent has no machines.
+    const { Consoles: _consoles, ...others } = chapters;
+    const keys = Object.values(others).flatMap(({ operations }) => Object.keys(operations));
+    const lost = keys.filter((key) => {
+      const [method = "", path = ""] = key.split(" ");
+      return document.paths[templated(base + path)]?.[method.toLowerCase()] === undefined;
+    });
+    expect(lost).toEqual([]);
+  });
+
+  test.skipIf(name === "native")("describes every route with its answer", () => {
+    expect(document.tags.map((tag) => tag.name)).not.toContain("More");
+    expect(text).not.toContain('"2XX"');
+  });
+
+  test("has a page with every operation, which runs and loads nothing", async () => {
+    const { body, headers } = await api.app.inject(`${FOLDER}/${name}`);
+    expect(headers["content-type"]).toBe("text/html; charset=utf-8");
+    const style = /<style>(.*)<\/style>/s.exec(body)?.[1] ?? "";
+    expect(headers["content-security-policy"]).toBe(
+      `default-src 'none'; style-src 'sha256-${hash("sha256", style, "base64")}'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'`,
+    );
+    expect(body).not.toMatch(/<script|\s(?:src|style)=|href="(?!#|\/muster\/)/);
+    const ids = [...body.matchAll(/ id="([^"]+)"/g)].map(([, id]) => id);
+    expect(new Set(ids).size).toBe(ids.length);
+    const operations = Object.values(document.paths).flatMap((methods) => Object.values(methods));
+    const linked = [...body.matchAll(/href="#([^"]+)"/g)].map(([, id]) => id);
+    expect(ids).toEqual(expect.arrayContaining([...operations.map((one) => one["operationId"]), ...linked]));
+  });
+});
+
+test("a route without a description is told by its schemas and its gate", async () => {
+  await using api = new FakeApi();
+  api.app.onServer((app) => {
+    const body = Type.Object({ size: Type.Integer({ description: "<b>Large</b>" }) });
+    const schema = { body, querystring: Type.Object({ fast: Type.Boolean() }), response: { 201: body } };
+    app.post("/muster/v1/things/:thing/parts", { schema, config: WRITE }, async () => ({ size: 1 }));
+    app.get("/muster/v1/things", { config: READ_CLUSTER }, async () => []);
+  });
+  const { body: text } = await api.app.inject(`${FOLDER}/native.json`);
+  const size = { content: { "application/json": { schema: { properties: { size: { type: "integer" } } } } } };
+  expect((JSON.parse(text) as Document).paths["/muster/v1/things/{thing}/parts"]?.["post"]).toMatchObject({
+    operationId: "postThingsByThingParts",
+    description: "For administrators. Needs a majority.",
+    security: expect.arrayContaining([{ basic: [] }]),
+    parameters: [{ name: "thing", in: "path" }, { name: "fast", in: "query", required: true }, {}, {}],
+    requestBody: { required: true, ...size },
+    responses: { 201: size, 401: {}, 503: {}, 504: {} },
+  });
+  expect(await problemsIn(text)).toEqual([]);
+  expect((await api.app.inject(FOLDER)).body).toContain("&#60;b&#62;Large");
+});
+
+test("a document makes no server but that of its API, and an unknown one names those that there are", async () => {
+  await using api = new FakeApi();
+  let servers = 0;
+  api.app.onServer(() => (servers += 1));
+  const missing = await api.app.inject(`${FOLDER}/constructor.json`);
+  expect([missing.statusCode, servers]).toEqual([404, 1]);
+  expect(missing.json().error.message).toContain("native, redis");
+  await api.app.inject(`${FOLDER}/ganeti.json`);
+  expect(servers).toBe(2);
+});

@@ -1,0 +1,40 @@
+import { execFile } from "node:child_process";
+import { copyFile, mkdir, symlink, writeFile } from "node:fs/promises";
+import { join } from "node:path";
+
+import { generateSource } from "oazapfts";
+import { expect, test } from "vitest";
+
+import { DIALECT_SERVERS } from "#agent/api/dialect-servers.ts";
+import { TestFleet } from "#test/support/agents.ts";
+import { ROOT } from "#test/tidy/files.ts";
+
+const CHECKS = "--noEmit --strict --skipLibCheck --allowImportingTsExtensions --module nodenext --types node";
+
+/** All that a program of Node has printed, however it ended. */
+function said(cwd: string, ...args: string[]): Promise<string> {
+  return new Promise((resolve) => {
+    execFile(process.execPath, args, { cwd, timeout: 120_000 }, (error, out, err) =>
+      resolve(`${out}${err}${error?.message ?? ""}`),
+    );
+  });
+}
+
+test("clients that are generated from what an agent serves compile, create a cluster, and use every API", async () => {
+  await using fleet = await TestFleet.create();
+  const agent = await fleet.add({ MUSTER_SYSTEMS: JSON.stringify([{ name: "nothing", kind: "fake" }]) });
+  await agent.start();
+  const folder = join(fleet.root, "client");
+  await mkdir(folder);
+  for (const name of Object.keys(DIALECT_SERVERS)) {
+    const file = join(folder, `${name}.json`);
+    await writeFile(file, (await agent.call(`/muster/v1/openapi/${name}.json`)).text);
+    await writeFile(join(folder, `${name}.ts`), await generateSource(file, { useUnknown: true }));
+  }
+  await copyFile(join(ROOT, "test/support/generated-client.ts.txt"), join(folder, "main.ts"));
+  await writeFile(join(folder, "package.json"), '{"type": "module"}');
+  await symlink(join(ROOT, "node_modules"), join(folder, "node_modules"));
+
+  expect(await said(folder, "node_modules/typescript/bin/tsc", ...CHECKS.split(" "), "main.ts")).toBe("");
+  expect(await said(folder, "main.ts", agent.plainUrl)).toBe("driven\n");
+});

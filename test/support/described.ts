@@ -1,0 +1,128 @@
+import { Ajv2020 } from "ajv/dist/2020.js";
+import type { FastifyInstance } from "fastify";
+
+import { serverOf } from "#agent/api/dialect-servers.ts";
+import { documentOf, templateOf, type Document } from "#agent/api/openapi/document.ts";
+import { DESCRIPTIONS } from "#agent/api/openapi/published.ts";
+import { isJson, type Json } from "#agent/api/openapi/schemas.ts";
+import type { Route } from "#agent/api/routes.ts";
+
+/** A request and its answer. */
+export interface Exchange {
+  readonly method: string;
+  /** As OpenAPI writes it. */
+  readonly path: string;
+  readonly status: number;
+  /** Of the request. */
+  readonly body?: unknown;
+  readonly answer: string;
+}
+
+/** Says where exchanges differ from an OpenAPI document. */
+export class Judge {
+  readonly #document: Document;
+  readonly #ajv = new Ajv2020({
+    strict: false,
+    validateSchema: false,
+    validateFormats: false,
+    code: { optimize: false },
+    inlineRefs: false,
+  });
+
+  constructor(document: Document) {
+    this.#document = document;
+    this.#ajv.addSchema(document, "document");
+  }
+
+  faultsIn({ method, path, status, body, answer }: Exchange): string[] {
+    const at = ["paths", path, method.toLowerCase()];
+    const responses = this.#at([...at, "responses"]);
+    if (responses === undefined) return [];
+    // Refusals that are not listed have the same form as the others.
+    const key = [String(status), status < 400 ? "2XX" : "400"].find((one) => one in responses);
+    const faults =
+      key === undefined ? ["this status is not told"] : this.#inAnswer([...at, "responses", key], answer);
+    if (status < 300 && body !== undefined && body !== null)
+      faults.push(...this.#inValue("request", [...at, "requestBody", ...JSON_BODY], body));
+    return faults.map((fault) => `${method} ${path} ${status}: ${fault}`);
+  }
+
+  #inAnswer(place: readonly string[], answer: string): string[] {
+    const reference = this.#at(place)?.["$ref"];
+    const at = typeof reference === "string" ? reference.split("/").slice(1) : place;
+    if (answer === "") return [];
+    if (this.#at([...at, "content"]) === undefined) return ["the answer has a body, and none is told"];
+    if (this.#at([...at, ...JSON_BODY]) === undefined || answer.startsWith("<!")) return [];
+    return this.#inValue("answer", [...at, ...JSON_BODY], JSON.parse(answer));
+  }
+
+  #inValue(what: string, at: readonly string[], value: unknown): string[] {
+    if (this.#at(at) === undefined) return [];
+    const pointer = at.map((step) => encodeURIComponent(step.replaceAll("/", "~1"))).join("/");
+    const check = this.#ajv.getSchema(`document#/${pointer}`);
+    if (check?.(value) === true) return [];
+    return [
+      `${this.#ajv.errorsText(check?.errors, { dataVar: what })} in ${JSON.stringify(value).slice(0, 600)}`,
+    ];
+  }
+
+  #at(steps: readonly string[]): Json | undefined {
+    const found = steps.reduce<unknown>(
+      (part, step) => (isJson(part) ? part[step] : undefined),
+      this.#document,
+    );
+    return isJson(found) ? found : undefined;
+  }
+}
+
+const JSON_BODY = ["content", "application/json", "schema"];
+
+/** Of one route and status in one test. */
+const EXCHANGES_MAX = 8;
+const BYTES_MAX = 64 * 1024;
+/** By API and number of routes, which options change. */
+const judges = new Map<string, Judge>();
+
+/** Keeps what servers answer, so that every test of an API also tests its OpenAPI document. */
+export class Witness {
+  readonly #seen = new Map<string, { app: FastifyInstance; route: Route; all: Omit<Exchange, "path">[] }>();
+
+  watch(app: FastifyInstance): void {
+    app.addHook("onSend", (request, { statusCode: status }, payload, done) => {
+      const { method, routeOptions, body } = request;
+      const key = `${method} ${routeOptions.url} ${status}`;
+      const route =
+        this.#seen.get(key)?.route ??
+        app.declared.find((one) => one.method === method && one.url === routeOptions.url);
+      const answer = status === 204 ? "" : (payload ?? "");
+      if (route === undefined || !(typeof answer === "string" || Buffer.isBuffer(answer))) return done();
+      const seen = this.#seen.get(key) ?? { app, route, all: [] };
+      this.#seen.set(key, seen);
+      // Bodies that a route's own schema has checked are as they are told.
+      const told = route.schema.body === undefined && { body: withoutNulls(body) };
+      if (seen.all.length < EXCHANGES_MAX && answer.length <= BYTES_MAX)
+        seen.all.push({ method, status, answer: answer.toString(), ...told });
+      done();
+    });
+  }
+
+  /** Where what was seen differs from the documents. */
+  faults(): string[] {
+    return [...this.#seen.values()].flatMap(({ app, route, all }) => {
+      const name = serverOf(route.url);
+      const path = templateOf(DESCRIPTIONS[name], route);
+      const key = `${name} ${app.declared.length}`;
+      const judge = judges.get(key) ?? new Judge(documentOf(DESCRIPTIONS[name], app.declared));
+      judges.set(key, judge);
+      return path === null ? [] : all.flatMap((exchange) => judge.faultsIn({ ...exchange, path }));
+    });
+  }
+}
+
+/** The documents say in words that null counts as left out. */
+function withoutNulls(value: unknown): unknown {
+  if (Array.isArray(value)) return value.map(withoutNulls);
+  if (!isJson(value)) return value;
+  const given = Object.entries(value).filter(([, part]) => part !== null);
+  return Object.fromEntries(given.map(([key, part]) => [key, withoutNulls(part)]));
+}
