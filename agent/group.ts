@@ -30,7 +30,7 @@ export async function startGroup({ config, clock, stack, part, work }: Base, { k
     transport: mesh,
     engines,
     loginKeys: keys.exchange,
-    stores,
+    stores: { ...stores, log: work.timedLog(stores.log, clock) },
     clock,
     random: () => Math.random(),
     createCore: (options, start) => new RaftCore(options, start),

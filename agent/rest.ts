@@ -15,6 +15,7 @@ import type { Group } from "#agent/group.ts";
 import type { Base, Host } from "#agent/host.ts";
 import { buildBootstrap, buildDeparture } from "#agent/member.ts";
 import { AgentMetrics } from "#agent/metrics/agent-metrics.ts";
+import { workloadMetrics } from "#agent/metrics/workload-metrics.ts";
 import { openIssues, type Running } from "#agent/operator.ts";
 import type { Consoles, Usages } from "#agent/ports/instances.ts";
 import type { Inquiries, Issues, LocalTroubles } from "#agent/ports/issues.ts";
@@ -162,6 +163,9 @@ interface Served extends Entry {
 function buildServer({ config, clock, part, work }: Base, group: Group, served: Served): RestApi {
   const { mesh, replica, cluster, logins } = group;
   const { credentials, bootstrap, departure, backups, services, instances } = served;
+  const own = new EngineAnswers({ reports: group.engines, clock });
+  const databases = async () => (await own.of([mesh.self])).get(mesh.self) ?? [];
+  work.add(workloadMetrics({ ...group, registry: replica, clock, services, databases }));
   const { passwords, proofs, loginGuesses: guesses, ganetiUsers } = credentials;
   const { tokens } = proofs;
   const acting = { registry: replica, logins, voting: replica, bootstrap, departure, passwords, tokens };

@@ -163,6 +163,7 @@ async function build(arch: string): Promise<{ readonly deb: string; readonly sta
   tree.copy("README.md", `${doc}/README.md`);
   for (const page of ["DATABASES", "MACHINES", "OPERATIONS", "OUTAGE", "SECURITY", "UPGRADES"])
     tree.copy(`docs/${page}.md`, `${doc}/docs/${page}.md`);
+  cpSync(join(ROOT, "packaging/monitoring"), tree.at("usr/share/muster/monitoring"), { recursive: true });
   cpSync(join(ROOT, "docs/api"), tree.at(`${doc}/docs/api`), { recursive: true });
 
   const files = tree.files();

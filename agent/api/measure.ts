@@ -8,11 +8,12 @@ const METHODS = new Set(["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIO
 /** Counts every answered request. How long a stream lasted, or a read that was asked to wait, says nothing and is left out. */
 export function registerMeasure(app: FastifyInstance, metrics: Metrics): void {
   app.addHook("onResponse", (request, reply, done) => {
-    const { dialect = "none", routine } = request.routeOptions.config;
+    const { url: route, config } = request.routeOptions;
+    const { dialect = "none", routine } = config;
     if (routine !== "stream" && !request.waited) {
       const method = METHODS.has(request.method) ? request.method : "other";
       const seconds = reply.elapsedTime / 1000;
-      metrics.answered({ dialect, method, status: reply.statusCode, seconds });
+      metrics.answered({ dialect, method, route, status: reply.statusCode, seconds });
     }
     done();
   });

@@ -17,6 +17,8 @@ import { heldBackBy } from "#shared/registry/queries/level.ts";
 
 /** Upper bounds of the histogram of answers. An agent answers most reads within a millisecond, most writes within ten. */
 const SECONDS_BUCKETS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10];
+/** Few, for there are hundreds of routes. */
+const ROUTE_BUCKETS = [0.005, 0.025, 0.1, 0.5, 2.5];
 /** So many answered requests are counted at once. */
 const ANSWERED_MAX = 100;
 const BOOTSTRAP_STATES = ["idle", "initiated", "running", "error", "completed"] as const;
@@ -45,6 +47,19 @@ export class AgentMetrics implements Metrics {
   readonly #all = new PromRegistry();
   readonly #requests: Counter<"dialect" | "method" | "status">;
   readonly #seconds: Histogram<"dialect">;
+  readonly #routeSeconds = new Histogram({
+    name: "muster_http_route_duration_seconds",
+    help: "Time of the answered requests of each route that has been asked.",
+    labelNames: ["method", "route"],
+    buckets: ROUTE_BUCKETS,
+    registers: [this.#all],
+  });
+  readonly #routeErrors = new Counter({
+    name: "muster_http_route_errors_total",
+    help: "Requests of a route that were answered with 4xx, and with 5xx.",
+    labelNames: ["method", "route", "class"],
+    registers: [this.#all],
+  });
   /** Not counted yet: one after the other they cost a fraction of what each does between other work. */
   #answered: AnsweredRequest[] = [];
 
@@ -97,9 +112,12 @@ export class AgentMetrics implements Metrics {
   }
 
   #count(): void {
-    for (const { dialect, method, status, seconds } of this.#answered) {
+    for (const { dialect, method, route, status, seconds } of this.#answered) {
       this.#requests.inc({ dialect, method, status: String(status) });
       this.#seconds.observe({ dialect }, seconds);
+      if (route === undefined) continue;
+      this.#routeSeconds.observe({ method, route }, seconds);
+      if (status >= 400) this.#routeErrors.inc({ method, route, class: status < 500 ? "4xx" : "5xx" });
     }
     this.#answered = [];
   }

@@ -1,7 +1,9 @@
 import { Counter, Histogram, type Metric } from "prom-client";
 
+import type { Clock } from "#agent/ports/clock.ts";
 import type { Timings } from "#agent/ports/metrics.ts";
 import type { Registry } from "#agent/ports/registry.ts";
+import type { LogStore } from "#agent/ports/store.ts";
 import { hasEnded } from "#shared/registry/records/job.ts";
 
 /** Upper bounds. Steps that change the registry alone take no time; copies of disks take hours. */
@@ -9,9 +11,23 @@ const JOB_BUCKETS = [0.1, 0.5, 1, 2.5, 5, 10, 30, 60, 300, 1800, 7200];
 /** The leader does nothing else during a run. */
 const RUN_BUCKETS = [0.001, 0.005, 0.025, 0.1, 0.5];
 const CALL_BUCKETS = [0.01, 0.1, 0.5, 1, 5, 30, 120];
+/** A fast disk syncs in a fraction of a millisecond; a write is given up after some seconds. */
+const WRITE_BUCKETS = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5];
 
-/** How long jobs, the duties of the leader, and the drivers of databases and instances take. */
+/** How long writes, jobs, the duties of the leader, and the drivers of databases and instances take. */
 export class WorkMetrics implements Timings {
+  readonly #commits = histogram({
+    name: "muster_registry_commit_duration_seconds",
+    help: "Time from when this agent submits a command until it is applied here, or given up.",
+    labelNames: ["outcome"],
+    buckets: WRITE_BUCKETS,
+  });
+  readonly #syncs = histogram({
+    name: "muster_store_fsync_duration_seconds",
+    help: "Time in which a batch of the log was written and synced to this host's disk.",
+    labelNames: [],
+    buckets: WRITE_BUCKETS,
+  });
   readonly #jobs = histogram({
     name: "muster_job_duration_seconds",
     help: "Time from a job's receipt to its end. Counted by the agent that leads then.",
@@ -53,7 +69,7 @@ export class WorkMetrics implements Timings {
 
   get all(): readonly Metric[] {
     const own = [this.#jobs, this.#steps, this.#runs, this.#changes, this.#calls, this.#failures];
-    return [...own, ...this.#others];
+    return [this.#commits, this.#syncs, ...own, ...this.#others];
   }
 
   /** Those that another part keeps. */
@@ -72,6 +88,24 @@ export class WorkMetrics implements Timings {
         for (const { do: kind, ms = 0 } of times) this.#steps.observe({ kind }, ms / 1000);
       }
     });
+  }
+
+  /** The same store, whose synced batches are timed. */
+  timedLog(log: LogStore, clock: Pick<Clock, "monotonicMs">): LogStore {
+    return {
+      load: () => log.load(),
+      compact: (upTo) => log.compact(upTo),
+      reset: (hardState) => log.reset(hardState),
+      append: async (batch) => {
+        const sinceMs = clock.monotonicMs();
+        await log.append(batch);
+        if (batch.sync) this.#syncs.observe((clock.monotonicMs() - sinceMs) / 1000);
+      },
+    };
+  }
+
+  committed(outcome: string, seconds: number): void {
+    this.#commits.observe({ outcome }, seconds);
   }
 
   ran(duty: string, seconds: number): void {

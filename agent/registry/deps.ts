@@ -3,6 +3,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Duty } from "#agent/ports/duties.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { HostView, Membership } from "#agent/ports/membership.ts";
+import type { Timings } from "#agent/ports/metrics.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { Stores } from "#agent/ports/store.ts";
 import type { Transport } from "#agent/ports/transport.ts";
@@ -26,6 +27,8 @@ interface Shared {
   };
   /** How snapshots are compressed; zstd when left out. */
   readonly packing?: Packing;
+  /** Left out: nobody wants to know how long commands take. */
+  readonly timings?: Pick<Timings, "committed">;
 }
 
 /** What the replica is built on; the composition root gives it. */

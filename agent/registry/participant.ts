@@ -111,8 +111,21 @@ export class Participant {
       return Promise.reject(new AppError("limit_reached", { what: "MiB in the whole registry", limit }));
     }
     this.#beat?.rouse();
+    const answer = this.#parts.submitter.enqueue(command, options, this.#options.submitMs);
+    this.#time(answer);
     // The reducer's answer, which comes back from the log as plain data.
-    return this.#parts.submitter.enqueue(command, options, this.#options.submitMs) as Promise<Submitted<C>>;
+    return answer as Promise<Submitted<C>>;
+  }
+
+  #time(answer: Promise<{ readonly result: { readonly ok: boolean } }>): void {
+    const { timings, clock } = this.#deps;
+    if (timings === undefined) return;
+    const sinceMs = clock.monotonicMs();
+    const seconds = (): number => (clock.monotonicMs() - sinceMs) / 1000;
+    answer.then(
+      ({ result }) => timings.committed(result.ok ? "done" : "refused", seconds()),
+      () => timings.committed("failed", seconds()),
+    );
   }
 
   async readBarrier(options: { readonly timeoutMs: number; readonly signal?: AbortSignal }): Promise<number> {

@@ -28,3 +28,12 @@ test("requests are counted by dialect and status, and made-up methods as one", a
   expect(body).toContain('muster_http_requests_total{dialect="orchestrator",method="GET",status="401"} 1');
   expect(body).toContain('muster_http_requests_total{dialect="none",method="GET",status="404"} 1');
 });
+
+test("routes are counted by their patterns, so that no caller can make up labels", async () => {
+  for (const url of ["/api/v1/zone/7", "/api/v1/zone/8", "/nowhere", "/api/v1/nowhere"]) await get(url);
+  const { body } = await get("/muster/v1/metrics");
+  const labels = 'method="GET",route="/api/v1/zone/:zone"';
+  expect(body).toContain(`muster_http_route_duration_seconds_count{${labels}} 2`);
+  expect(body).toContain(`muster_http_route_errors_total{${labels},class="4xx"} 2`);
+  expect(body).not.toContain("nowhere");
+});
