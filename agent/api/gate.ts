@@ -27,9 +27,10 @@ export interface Gate {
   /**
    * `open`: no credentials, ever. `once_member`: no credentials before this agent is in a cluster (a header that is sent all the
    * same is ignored), valid ones afterwards. `read`: any user. `ask`: any but those who may only look. `write`: a user with the role
-   * admin. Before there is a cluster there are no users: all three then admit callers on this host only.
+   * admin; it becomes `operate`, which admits operators too, on the routes of operators.ts. Before there is a cluster there are no users: these
+   * four then admit callers on this host only.
    */
-  readonly auth: "open" | "once_member" | "read" | "ask" | "write";
+  readonly auth: "open" | "once_member" | "read" | "ask" | "operate" | "write";
   /** `quorum`: a write; refused at once with 503 when this agent knows that it cannot succeed. */
   readonly needs: "quorum" | "nothing";
   /**
@@ -269,6 +270,8 @@ export class GateKeeper {
   #enter(request: FastifyRequest, gate: Gate, principal: Principal | null): void {
     const adminsOnly = gate.auth === "write" || (gate.callers === "bootstrap" && principal !== null);
     if (adminsOnly && principal?.role !== "admin") throw new AppError("forbidden", { needs: "write" });
+    if (gate.auth === "operate" && principal?.role !== "admin" && principal?.role !== "operator")
+      throw new AppError("forbidden", { needs: "write" });
     if (gate.lasting === true && principal?.hostOnly === true)
       throw new AppError(
         "forbidden",

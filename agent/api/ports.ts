@@ -25,7 +25,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 /** Who is asking, as the gate found out. */
 export interface Principal {
   readonly name: string;
-  readonly role: "admin" | "viewer";
+  readonly role: "admin" | "operator" | "viewer";
   /** May only look at what there is, and ask for no more than that. Absent: may ask anything. */
   readonly looksOnly?: true;
   /** Named by a file on this host, and no user of the cluster. */

@@ -1,6 +1,7 @@
 import type { FastifyContextConfig, FastifyInstance, FastifySchema } from "fastify";
 
 import type { Gate } from "#agent/api/gate.ts";
+import { OPERATOR_ROUTES } from "#agent/api/operators.ts";
 
 /** What a route declares of itself. */
 export interface Route {
@@ -56,7 +57,9 @@ export function collectRoutes(app: FastifyInstance, owns: (path: string) => bool
     if (!owns(url)) throw new Error(`${url} is a path of another server`);
     const methods = route.method === "GET" ? ["GET", "HEAD"] : named;
     route.method = methods;
-    if (typeof method === "string") app.declared.push({ method, url, schema, config } as Route);
+    if (config.gate.auth === "write" && OPERATOR_ROUTES.has(`${named.join()} ${url}`))
+      route.config = { ...config, gate: { ...config.gate, auth: "operate" } };
+    if (typeof method === "string") app.declared.push({ method, url, schema, config: route.config } as Route);
     if (config.explains !== true) table.add(methods, url);
   });
   return table;

@@ -11,7 +11,7 @@ import { table } from "./print.ts";
 import { revokeCommand } from "./revoke.ts";
 
 const PATH = "/v1/users";
-const ROLES = ["admin", "viewer"] as const;
+const ROLES = ["admin", "operator", "viewer"] as const;
 
 /** `muster users` and what is below it. */
 export function userCommands(program: Command): void {
@@ -27,7 +27,7 @@ export function userCommands(program: Command): void {
   withPassword(connecting(users.command("create").description("let somebody log in")))
     .argument("<name>", "what they log in with, such as ann@example.com")
     .addOption(
-      new Option("--role <role>", "admin may do everything, viewer look at everything")
+      new Option("--role <role>", "admin may do everything, operator run and repair what exists, viewer look")
         .choices(ROLES)
         .default("viewer"),
     )
@@ -52,7 +52,7 @@ export function userCommands(program: Command): void {
 
   connecting(users.command("role").description("give a user another role"))
     .argument("<name>")
-    .argument("<role>", ROLES.join(" or "))
+    .argument("<role>", ROLES.join(", "))
     .action(async (name: string, role: string, options: Connection) => {
       const changed = await demand(await targetOf(options), "PUT", pathOf(name), asUser, { role });
       print(options, changed, () => `${visible(changed.email)} is ${changed.role}`);

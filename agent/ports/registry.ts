@@ -42,7 +42,7 @@ export interface Submitted<C extends Command = Command> {
 
 export interface SubmitOptions {
   readonly by: string;
-  /** With which `by` asked for it; it takes effect only while that is good and they are an administrator. */
+  /** With which `by` asked for it; it takes effect only while that is good and their role allows it. */
   readonly login?: Login;
   readonly key?: string;
   /** The change takes place only while this record has this version; else it is refused as precondition_failed. */

@@ -22,7 +22,7 @@ export type Deed = Static<typeof Deed>;
 /** GET made?since_ms=…, in the order of time. `role`: null when there is no such user any more. */
 export const Deeds = Type.Object({
   user: Type.String(),
-  role: Nullable(Type.Enum(["admin", "viewer"])),
+  role: Nullable(Type.Enum(["admin", "operator", "viewer"])),
   made: Type.Array(Deed),
 });
 export type Deeds = Static<typeof Deeds>;

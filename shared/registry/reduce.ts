@@ -99,7 +99,7 @@ function advance(state: RegistryState, entry: LogEntry): void {
 
 /** Refuses before keys are looked at: they neither tell a former user anything nor keep the refusal. */
 function permitted(state: RegistryState, decoded: Extract<Decoded, { kind: "command" }>): Effect {
-  const refusal = endedRight(state, decoded.envelope);
+  const refusal = endedRight(state, decoded.envelope, decoded.command.type);
   return refusal === null ? once(state, decoded) : { result: { ok: false, refusal } };
 }
 

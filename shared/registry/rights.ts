@@ -23,16 +23,25 @@ export function changesUsers(data: string): boolean {
   return data.includes('"type":"user.');
 }
 
+/** Commands that let users or hosts in or out, or change the cluster's own settings. */
+const ADMINISTERS = /^(?:user|token|receiver|cluster|level|login_key|logins)\.|^member\.(?:add|remove)$/;
+
+/** Whether the log takes a command of this type from this user. The API allows operators less: see agent/api/operators.ts. */
+export function mayOrder({ role }: User, type: string): boolean {
+  return role === "admin" || (role === "operator" && !ADMINISTERS.test(type));
+}
+
 /**
  * Why who asked for this may not write any more; null when they may. The agent that took the request judged by its own copy, which may
- * not have known yet that the user is deleted or no administrator.
+ * not have known yet that the user is deleted or has a lesser role.
  */
 export function endedRight(
   state: Readonly<RegistryState>,
   { by, login }: Pick<Envelope, "by" | "login">,
+  type: string,
 ): Refusal | null {
   if (login === undefined || state.level < SINCE) return null;
   const user = state.users.get(by);
-  if (!holds(login, user)) return { kind: "unauthenticated", facts: {} };
-  return user?.role === "admin" ? null : { kind: "forbidden", facts: { needs: "write" } };
+  if (user === undefined || !holds(login, user)) return { kind: "unauthenticated", facts: {} };
+  return mayOrder(user, type) ? null : { kind: "forbidden", facts: { needs: "write" } };
 }

@@ -26,7 +26,7 @@ export function randomCommand(prng: Prng, state?: Readonly<RegistryState>): Comm
   const want = { want_uid: 1 + prng.below(6), override_rack_id: prng.chance(0.3) };
   const id = `token ${prng.below(2)}`;
   const account = `user ${prng.below(3)}`;
-  const role = prng.pick(["admin", "viewer"] as const);
+  const role = prng.pick(["admin", "admin", "operator", "viewer"] as const);
   const group = `group-${prng.below(3)}`;
   const tags = ["a", "b", "a"].slice(0, prng.below(4));
   const version = prng.chance(0.8) ? "0.3.0" : prng.pick(["0.1.0", "0.2.0"]);
@@ -125,7 +125,7 @@ export function randomRights(prng: Prng): Command {
   const id = `token ${prng.below(4)}`;
   return prng.pick<() => Command>([
     () => ({ type: "user.create", name, role: prng.pick(["admin", "admin", "viewer"]), verifier: VERIFIER }),
-    () => ({ type: "user.update", name, role: "admin" }),
+    () => ({ type: "user.update", name, role: prng.pick(["admin", "admin", "operator"]) }),
     () => ({ type: "user.update", name, verifier: VERIFIER }),
     () => ({ type: "token.create", id, keys: KEYS, ttl_ms: 5000, created_by: name, note: "" }),
     () => ({

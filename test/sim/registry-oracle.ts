@@ -51,6 +51,8 @@ interface Account {
   readonly uid: number;
   readonly name: string;
   readonly admin: boolean;
+  /** May only look. Who is neither this nor an administrator is an operator. */
+  readonly looks: boolean;
   readonly born: number;
   /** Has no password that anybody knows. */
   readonly shut: boolean;
@@ -261,6 +263,7 @@ export class RegistryOracle {
   expect(command: Command): Expected {
     if (this.level < 2 && LATER.test(command.type)) return no("bad_request");
     if (this.level < 3 && LATEST.test(command.type)) return no("bad_request");
+    if (this.level < 3 && "role" in command && command.role === "operator") return no("bad_request");
     if (isElastic(command)) throw new Error(`${command.type} is drawn in elastic.test.ts`);
     switch (command.type) {
       case "cluster.create": {
@@ -274,7 +277,7 @@ export class RegistryOracle {
         const founder = { ...hostOf(command.member), ...NOTHING_SAID };
         this.hosts.push({ ...founder, uid: this.uids, status: "active", settled: true });
         const others = this.accounts.filter(({ name }) => name !== command.admin.name);
-        const first = { uid: this.accountIds, name: command.admin.name, admin: true };
+        const first = { uid: this.accountIds, name: command.admin.name, admin: true, looks: false };
         this.accounts = [...others, { ...first, born: this.now, shut: false, trail: [] }];
         return say({ uid: this.uids });
       }
@@ -354,7 +357,7 @@ export class RegistryOracle {
         if (this.accounts.some(({ name }) => name === command.name)) return no("user_exists");
         this.accountIds += 1;
         const admin = command.role === "admin";
-        const own = { uid: this.accountIds, name: command.name, admin };
+        const own = { uid: this.accountIds, name: command.name, admin, looks: command.role === "viewer" };
         this.accounts.push({ ...own, born: this.now, shut: false, trail: this.#trail() });
         return say({ uid: this.accountIds });
       }
@@ -363,7 +366,8 @@ export class RegistryOracle {
         const [known] = this.accounts.filter(({ name }) => name === command.name);
         if (known === undefined) return no("user_not_found");
         const others = this.accounts.filter((account) => account !== known);
-        const loses = command.type === "user.delete" || command.role === "viewer";
+        const loses =
+          command.type === "user.delete" || command.role === "viewer" || command.role === "operator";
         if (loses && known.admin && !others.some(({ admin }) => admin)) return no("change_refused");
         this.accounts = others;
         if (command.type === "user.delete" || (loses && known.admin)) {
@@ -372,9 +376,11 @@ export class RegistryOracle {
         if (command.type === "user.delete") return say();
         const admin = command.role === undefined ? known.admin : command.role === "admin";
         const opens = command.verifier !== undefined;
-        const isGift = this.by !== known.name && this.level > 2 && (opens || (admin && !known.admin));
+        const looks = command.role === undefined ? known.looks : command.role === "viewer";
+        const rises = (admin && !known.admin) || (known.looks && !looks);
+        const isGift = this.by !== known.name && this.level > 2 && (opens || rises);
         const trail = isGift ? this.#trail() : known.trail;
-        this.accounts.push({ ...known, admin, shut: known.shut && !opens, trail });
+        this.accounts.push({ ...known, admin, looks, shut: known.shut && !opens, trail });
         return say({ uid: known.uid });
       }
       case "user.revoke": {
@@ -395,7 +401,7 @@ export class RegistryOracle {
           .filter((one) => !theirs.includes(one) || one.born < since)
           .map((one) => {
             if (one === owner) return { ...one, shut: false };
-            return theirs.includes(one) ? { ...one, admin: false, shut: true } : one;
+            return theirs.includes(one) ? { ...one, admin: false, looks: true, shut: true } : one;
           });
         return say();
       }
@@ -1501,6 +1507,7 @@ export function factsOf(state: RegistryState): object {
       uid,
       name,
       admin: role === "admin",
+      looks: role === "viewer",
       born: createdAt,
       shut: verifier.stored_key === "",
       trail: from.map(({ by, at }) => [by, at] as const),
@@ -1605,7 +1612,9 @@ function facts(of: Facts): object {
     ].join(),
     groups: of.groups.map(({ uuid, name, tags }) => [uuid, name, ...tags].join()).sort(),
     accounts: of.accounts
-      .map(({ uid, name, admin, born, shut, trail }) => [uid, name, admin, born, shut, trail].join())
+      .map(({ uid, name, admin, looks, born, shut, trail }) =>
+        [uid, name, admin, looks, born, shut, trail].join(),
+      )
       .sort(),
     permits: of.permits.map(({ id, until, user }) => [id, until, user].join()).sort(),
     tickets: of.tickets.map(({ id, of: user, until, from }) => [id, user, until, from].join()).sort(),

@@ -38,6 +38,7 @@ const WHO: Readonly<Record<Gate["auth"], string>> = {
   once_member: "anybody while this host is in no cluster, then any user",
   read: "any user",
   ask: "any user of the cluster",
+  operate: "operators and administrators",
   write: "administrators",
 };
 

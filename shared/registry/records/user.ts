@@ -19,7 +19,11 @@ export const PasswordVerifier = Type.Object({
 });
 export type PasswordVerifier = Static<typeof PasswordVerifier>;
 
-export const UserRole = Type.Enum(["admin", "viewer"]);
+/** The level that the role `operator` came with. */
+export const OPERATORS_SINCE = 3;
+
+/** The mightiest first. */
+export const UserRole = Type.Enum(["admin", "operator", "viewer"]);
 
 export const User = Type.Object({
   uid: Count,
@@ -32,7 +36,7 @@ export const User = Type.Object({
   passwordAt: At,
   displayName: Type.String(),
   emailAlerts: Type.Boolean(),
-  /** Who last gave this user a password or the role of an administrator. Absent: nobody else, or nobody knows. */
+  /** Who last gave this user a password or a higher role. Absent: nobody else, or nobody knows. */
   from: Type.Optional(Origin),
 });
 export type User = Readonly<Static<typeof User>>;

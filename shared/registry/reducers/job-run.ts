@@ -14,6 +14,7 @@ import {
 import { causeOf, spending, spent, tookStep, withParts } from "#shared/registry/reducers/job-times.ts";
 import type { Touched } from "#shared/registry/reducers/outcome.ts";
 import type { Moment, Rule } from "#shared/registry/reducers/rule.ts";
+import { mayOrder } from "#shared/registry/rights.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { trialOf } from "#shared/registry/trial.ts";
 
@@ -103,7 +104,9 @@ function take(shift: Shift, job: Job, step: JobStep): Taken {
 function perform(shift: Shift, job: Job, commands: readonly { readonly type: string }[]): Taken {
   const { state, moment, ruleOf } = shift;
   const user = state.users.get(job.by);
-  if (job.uid !== null && (user?.uid !== job.uid || user.role !== "admin"))
+  const may =
+    user?.uid === job.uid && user.role !== "viewer" && commands.every(({ type }) => mayOrder(user, type));
+  if (job.uid !== null && !may)
     return { kind: "failed", error: { kind: "forbidden", facts: { needs: "write" } } };
   const trial = trialOf(state);
   const touched: Touched[] = [];

@@ -6,23 +6,26 @@ import { USER_NAME_CHARS_MAX, USERS_MAX } from "#shared/registry/limits.ts";
 import { originOf, ORIGINS_SINCE } from "#shared/registry/queries/made-by.ts";
 import { tokensById } from "#shared/registry/queries/tokens.ts";
 import { UserName } from "#shared/registry/records/fields.ts";
-import { PasswordVerifier, UserRole, type User } from "#shared/registry/records/user.ts";
+import { OPERATORS_SINCE, PasswordVerifier, UserRole, type User } from "#shared/registry/records/user.ts";
+import { valuesSince } from "#shared/registry/reducers/later-values.ts";
 import { done, refuse, type Touched } from "#shared/registry/reducers/outcome.ts";
 import { rule } from "#shared/registry/reducers/rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const DisplayName = Type.String({ maxLength: USER_NAME_CHARS_MAX });
 
+const Role = valuesSince({ operator: OPERATORS_SINCE }, Type.Enum([...UserRole.enum]));
+
 const NewUser = {
   name: UserName,
-  role: UserRole,
+  role: Role,
   verifier: PasswordVerifier,
   display_name: Type.Optional(DisplayName),
   email_alerts: Type.Optional(Type.Boolean()),
 };
 const Update = {
   name: UserName,
-  role: Type.Optional(UserRole),
+  role: Type.Optional(Role),
   verifier: Type.Optional(PasswordVerifier),
   display_name: Type.Optional(DisplayName),
   email_alerts: Type.Optional(Type.Boolean()),
@@ -57,8 +60,10 @@ const updateUser = rule(Update, (state, command, { at, by }) => {
   const { name, role, verifier, display_name, email_alerts } = command;
   const known = state.users.get(name);
   if (known === undefined) return refuse("user_not_found", { name });
-  if (role === "viewer" && isLastAdmin(state, name)) return refuseLast("make a viewer of", name);
-  const isGiven = verifier !== undefined || (role === "admin" && known.role !== "admin");
+  if (role !== undefined && role !== "admin" && isLastAdmin(state, name))
+    return refuseLast(role === "viewer" ? "make a viewer of" : "make an operator of", name);
+  const isRaised = UserRole.enum.indexOf(role ?? known.role) < UserRole.enum.indexOf(known.role);
+  const isGiven = verifier !== undefined || isRaised;
   const changed: User = {
     ...known,
     ...(isGiven && by !== name && state.level >= ORIGINS_SINCE ? { from: originOf(state, by, at) } : {}),

@@ -229,6 +229,8 @@ const OTHERS = [
   "/muster/v1/local/services",
   "/muster/v1/logs/:name",
   "/muster/v1/mesh",
+  "/muster/v1/openapi",
+  "/muster/v1/openapi/:api",
   "/muster/v1/overview",
   "/muster/v1/users/:name/made",
   "/v1/bdbs/:uid/availability",

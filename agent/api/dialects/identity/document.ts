@@ -12,7 +12,7 @@ export function toToken(
   { name, role }: Principal,
   base: string | null,
 ): object {
-  const called = role === "admin" ? "admin" : "reader";
+  const called = { admin: "admin", operator: "member", viewer: "reader" }[role];
   return {
     methods: ["password"],
     user: { id: name, name, domain: DOMAIN, password_expires_at: null },

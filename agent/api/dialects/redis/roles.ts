@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import type { User } from "#shared/registry/records/user.ts";
+import { OPERATORS_SINCE, type User } from "#shared/registry/records/user.ts";
 
 import { NotAcceptable } from "./errors.ts";
 
@@ -9,23 +9,41 @@ type Role = User["role"];
 /** A role object, by whose number clients give it to a user. */
 export const RoleView = Type.Object({ uid: Type.Integer(), name: Type.String(), management: Type.String() });
 
-/** Those of the vendor's that users can have here and keep: the others that are understood come back as one of these. */
-export const ROLES_SHOWN: readonly Static<typeof RoleView>[] = [
+/** The vendor has no role like that of an operator: its number is ours. */
+const OPERATOR_UID = 100;
+
+/** Those that users can have here and keep: the others that are understood come back as one of these. */
+const ROLES_SHOWN: readonly Static<typeof RoleView>[] = [
   { uid: 1, name: "Admin", management: "admin" },
   { uid: 3, name: "Cluster Viewer", management: "cluster_viewer" },
+  { uid: OPERATOR_UID, name: "Operator", management: "operator" },
 ];
 
+/** Those that can be given at this level of the rules. */
+export function rolesAt(level: number): Static<typeof RoleView>[] {
+  return ROLES_SHOWN.filter(({ uid }) => uid !== OPERATOR_UID || level >= OPERATORS_SINCE);
+}
+
 /** The vendor's numbers of its own roles that come closest: Admin and Cluster Viewer. */
-export const ROLE_UIDS = { admin: 1, viewer: 3 } as const satisfies Record<Role, number>;
+export const ROLE_UIDS = { admin: 1, operator: OPERATOR_UID, viewer: 3 } as const satisfies Record<
+  Role,
+  number
+>;
 
 /** The vendor's roles that grant no more than looking, and ours. */
 const ROLES: Readonly<Record<string, Role>> = {
   admin: "admin",
+  operator: "operator",
   viewer: "viewer",
   cluster_viewer: "viewer",
   db_viewer: "viewer",
 };
-const UIDS: Readonly<Record<number, Role>> = { 1: "admin", 3: "viewer", 5: "viewer" };
+const UIDS: Readonly<Record<number, Role>> = {
+  1: "admin",
+  3: "viewer",
+  5: "viewer",
+  [OPERATOR_UID]: "operator",
+};
 
 /**
  * The role that a request names, by its word or its number; null when by neither. A role that would grant something in between is refused

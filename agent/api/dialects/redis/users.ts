@@ -16,7 +16,7 @@ import { clusterOf, minLengthIn } from "./cluster.ts";
 import type { RedisDeps } from "./deps.ts";
 import { NotAcceptable } from "./errors.ts";
 import { READ, READ_USERS, WRITE } from "./gates.ts";
-import { ROLE_UIDS, roleOf, ROLES_SHOWN, RoleView } from "./roles.ts";
+import { ROLE_UIDS, roleOf, rolesAt, RoleView } from "./roles.ts";
 
 /** A user; never its password, nor what is kept of that. */
 export const UserView = Type.Object({
@@ -24,7 +24,7 @@ export const UserView = Type.Object({
   /** What they log in with. */
   email: Type.String(),
   name: Type.String(),
-  role: Type.Enum(["admin", "viewer"]),
+  role: Type.Enum(["admin", "operator", "viewer"]),
   role_uids: Type.Array(Type.Integer()),
   auth_method: Type.Literal("regular"),
   status: Type.Literal("active"),
@@ -122,10 +122,10 @@ export const userRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { co
   });
 
   const roles = { response: { 200: Type.Array(RoleView) } };
-  app.get("/v1/roles", { schema: roles, config: READ }, async () => [...ROLES_SHOWN]);
+  app.get("/v1/roles", { schema: roles, config: READ }, async () => rolesAt(queries.registry.level));
   const role = { params: UserPath, response: { 200: RoleView } };
   app.get("/v1/roles/:uid", { schema: role, config: READ }, async ({ params }) => {
-    const found = ROLES_SHOWN.find(({ uid }) => String(uid) === params.uid);
+    const found = rolesAt(queries.registry.level).find(({ uid }) => String(uid) === params.uid);
     if (found === undefined) throw new AppError("not_found", { what: `the role ${params.uid}` });
     return found;
   });

@@ -167,7 +167,10 @@ A request that is well-formed and cannot be done is refused with 406. In a body,
       about: "Who may log in, at every API. `email` is the login name, and need not be an address.",
       operations: {
         "GET /users": ["listUsers", "List users"],
-        "POST /users": ["createUser", "Create a user; without a `role`, a viewer"],
+        "POST /users": [
+          "createUser",
+          "Create a user whose `role` is `admin`, `operator` or, by default, `viewer`",
+        ],
         "GET /users/:uid": ["getUser", "One user, by uid or login name"],
         "PUT /users/:uid": ["changeUser", "Change what is passed of a user"],
         "DELETE /users/:uid": ["deleteUser", "Delete a user", EMPTY],

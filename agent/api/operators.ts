@@ -1,0 +1,23 @@
+const under = (base: string, ...routes: readonly string[]): string[] =>
+  routes.map((route) => route.replace(" ", ` ${base}`));
+
+/**
+ * All that an operator may do beyond reading: run and repair what exists. It is one list so that it can be reviewed as a whole, and a new route
+ * is for administrators until it stands here. Nothing in it shows a secret, says which program runs, or lets a host or a user in.
+ */
+export const OPERATOR_ROUTES: ReadonlySet<string> = new Set([
+  ...under("/muster/v1", "POST /leader", "DELETE /jobs/:id", "PATCH /service-clusters/:id"),
+  ...under("/muster/v1/databases/:node", "POST /backup", "POST /renew"),
+  ...under("/muster/v1/databases/sets/:set", "POST /scale", "POST /switch", "POST /upgrade"),
+  "POST /api/v1/replicaset/:replicaset/master",
+  ...under("/2/instances/:instance", "PUT /startup", "PUT /shutdown", "POST /reboot", "GET /info"),
+  ...under("/2/instances/:instance", "PUT /migrate", "PUT /failover", "POST /recreate-disks"),
+  ...under("/2/nodes/:node", "PUT /role", "POST /modify", "POST /evacuate", "POST /migrate"),
+  ...under("/2/nodes/:node/storage", "GET ", "PUT /modify", "PUT /repair"),
+  ...under("/2", "PUT /redistribute-config", "DELETE /jobs/:job", "GET /jobs/:job/wait"),
+  ...under("/clustering/v1", "POST /clusters/:id/actions", "POST /clusters/:id/ops"),
+  ...under("/clustering/v1", "POST /nodes/:id/actions", "POST /nodes/:id/ops", "PATCH /actions/:id"),
+  ...["/v3", "/v3/:project", "/volume/v3", "/volume/v3/:project"].flatMap((base) =>
+    under(base, "PUT /clusters/disable", "PUT /clusters/enable"),
+  ),
+]);
