@@ -46,6 +46,17 @@ export function apiCommands(deps: ApiCommandsDeps): Commands {
       if (!result.ok) throw AppError.of(result.refusal);
       return tokenText(drawn);
     },
+    issueLoginToken: async ({ ttlMs, ...wish }, context) => {
+      let drawn = deps.tokens.draw();
+      // A command line would take such an id for a flag.
+      while (drawn.id.startsWith("-")) drawn = deps.tokens.draw();
+      const { id, keys } = drawn;
+      const { login: _inCommand, ...options } = optionsOf(context);
+      const command = { type: "login_token.issue", id, keys, ttl_ms: ttlMs, ...wish } as const;
+      const { result } = await deps.registry.submit(command, options);
+      if (!result.ok) throw AppError.of(result.refusal);
+      return { id, token: tokenText(drawn), expiresAt: result.value.expires_at };
+    },
     lead: (to) => voting.lead(to),
     leave: ({ force, ...context }) => departure.leave({ force, ...optionsOf(context) }),
     giveWay: () => departure.giveWay(),

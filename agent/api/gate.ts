@@ -81,6 +81,9 @@ export type Shown =
 /** Longest wait for the newest state of the users. Milliseconds. */
 const CERTAIN_MS_MAX = 5000;
 
+/** RFC 6750, section 2.1. */
+const BEARER = /^Bearer +(\S+)$/i;
+
 type Dialect = "redis" | "orchestrator" | "ganeti" | "cinder" | "senlin" | "identity" | "native";
 
 /** Where a token may stand for a password, as OpenStack's clients send it. */
@@ -166,7 +169,7 @@ export class GateKeeper {
   }
 
   /**
-   * For a request that has waited since it was let in: throws what `admit` would say now, when the user was deleted or changed, or this
+   * For a request that has waited since it was let in: throws what `admit` would say now, when the user was deleted or changed, the token has ended, or this
    * host has left its cluster.
    */
   admitStill(request: FastifyRequest): void {
@@ -175,8 +178,13 @@ export class GateKeeper {
     const member = isMember(this.#queries.bootstrap.state);
     if (gate.before === "member" && !member) throw new AppError("not_in_cluster", {});
     const { principal } = request;
-    if (member && principal?.login !== undefined)
-      this.#enter(request, gate, this.#verifier.stillGood(principal.name, principal.login));
+    if (!member || principal?.login === undefined) return;
+    const { name, login, token } = principal;
+    this.#enter(
+      request,
+      gate,
+      token === undefined ? this.#verifier.stillGood(name, login) : this.#tokens.stillGood(token),
+    );
   }
 
   /** Who has this name and password, which came in a body. Throws or rejects as `admit` does. */
@@ -248,15 +256,15 @@ export class GateKeeper {
   #login(request: FastifyRequest, source: string): Principal | Promise<Principal> {
     const { authorization: header, "x-auth-token": token } = request.headers;
     const { dialect } = request.routeOptions.config;
-    if (header === undefined && typeof token === "string" && takesTokens(dialect)) {
-      const found = this.tokenOf(request, token);
-      return found instanceof Promise ? found.then(({ principal }) => principal) : found.principal;
-    }
+    if (header === undefined && typeof token === "string" && takesTokens(dialect))
+      return this.#holderOf(request, token);
     if (header === undefined) throw new AppError("unauthenticated", {});
     const { socket: connection } = request.raw;
     const isLoaded = this.#queries.registry.cluster !== null;
     const known = isLoaded ? this.#verifier.recall(connection, header) : null;
     if (known !== null) return known;
+    const bearer = BEARER.exec(header)?.[1];
+    if (bearer !== undefined) return this.#holderOf(request, bearer, { ofScript: true });
     const credentials = parseBasic(header);
     if (credentials === null) throw new AppError("unauthenticated", {});
     this.#demandUsers();
@@ -265,6 +273,20 @@ export class GateKeeper {
     return users === undefined
       ? this.#verifier.check(credentials, origin)
       : this.#verifier.checkBeside(users, credentials, origin);
+  }
+
+  /** A token of OpenStack's clients counts in those APIs alone, so it is no bearer token. */
+  #holderOf(
+    request: FastifyRequest,
+    text: string,
+    { ofScript = false } = {},
+  ): Principal | Promise<Principal> {
+    const holder = ({ token, principal }: GoodToken): Principal => {
+      if (ofScript && token.note === undefined) throw new AppError("unauthenticated", {});
+      return principal;
+    };
+    const found = this.tokenOf(request, text);
+    return found instanceof Promise ? found.then(holder) : holder(found);
   }
 
   #enter(request: FastifyRequest, gate: Gate, principal: Principal | null): void {

@@ -32,6 +32,8 @@ export interface Principal {
   readonly hostOnly?: true;
   /** Absent for callers who need none. */
   readonly login?: Login;
+  /** Id of the token that they sent in place of a password. */
+  readonly token?: string;
 }
 
 /** A token that stands for a login and is good, and who has it. */
@@ -85,6 +87,11 @@ export interface Commands {
     wish: { readonly ttlMs: number; readonly parent?: string },
     context: WriteContext,
   ): Promise<string>;
+  /** The same for a script, of any login. */
+  issueLoginToken(
+    wish: { readonly user: string; readonly login: Login; readonly note: string; readonly ttlMs: number },
+    context: WriteContext,
+  ): Promise<{ readonly id: string; readonly token: string; readonly expiresAt: number }>;
   /** Hands leadership over and answers who leads now: see Voting.lead. */
   lead(to: MemberId | null): Promise<MemberId>;
   /** Takes this host out of its cluster: see Departure.leave. */

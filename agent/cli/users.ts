@@ -6,6 +6,7 @@ import { visible } from "#shared/lib/visible.ts";
 
 import { demand, succeed } from "./client.ts";
 import { connecting, print, targetOf, type Connection } from "./connection.ts";
+import { loginTokenCommands } from "./login-tokens.ts";
 import { passwordOf, told, withPassword, type NewPassword } from "./new-password.ts";
 import { table } from "./print.ts";
 import { revokeCommand } from "./revoke.ts";
@@ -66,6 +67,7 @@ export function userCommands(program: Command): void {
     });
 
   revokeCommand(users);
+  loginTokenCommands(users);
 }
 
 function usersTable(users: readonly User[]): string {

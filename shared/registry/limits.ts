@@ -101,6 +101,9 @@ export const LOGIN_TOKENS_MAX = 256;
 /** Longest such a token may be valid, and how long it is known to have expired. */
 export const LOGIN_TOKEN_TTL_MS_MAX = 86_400_000;
 export const LOGIN_TOKEN_KEPT_MS = 3_600_000;
+/** Login tokens that one user has for scripts, and the longest that one may be valid. */
+export const SCRIPT_TOKENS_MAX = 32;
+export const SCRIPT_TOKEN_TTL_MS_MAX = 366 * 86_400_000;
 
 /** Jobs that are kept, and their size in characters; of those that have ended the oldest are forgotten first. */
 export const JOBS_MAX = 4096;

@@ -129,6 +129,15 @@ export function randomRights(prng: Prng): Command {
     () => ({ type: "user.update", name, verifier: VERIFIER }),
     () => ({ type: "token.create", id, keys: KEYS, ttl_ms: 5000, created_by: name, note: "" }),
     () => ({
+      type: "login_token.issue",
+      id: `login ${1 + prng.below(5)}`,
+      keys: KEYS,
+      user: name,
+      login: { uid: 1 + prng.below(2), salt: VERIFIER.salt },
+      ttl_ms: 300 * (1 + prng.below(5)),
+      note: "a script",
+    }),
+    () => ({
       type: "user.revoke",
       name,
       since: 1000 + 20 * prng.below(300),

@@ -234,6 +234,8 @@ export class RegistryOracle {
   permits: Permit[] = [];
   /** Tokens of logins. */
   tickets: {
+    /** Of one for a script: the number of its account. */
+    readonly script?: number;
     readonly id: string;
     readonly of: string;
     readonly until: number;
@@ -423,6 +425,20 @@ export class RegistryOracle {
         const kept = this.tickets.filter(({ until }) => until + HOUR_MS > this.now);
         this.tickets = [...kept, { id, of, until: Math.min(lasts, this.now + command.ttl_ms), from }];
         return say();
+      }
+      case "login_token.issue": {
+        const { id, user: of, login } = command;
+        const isIn = (who: string, number: number): boolean =>
+          this.accounts.some(({ name, uid, shut }) => name === who && uid === number && !shut);
+        if (!isIn(of, login.uid)) return no("unauthenticated");
+        if (this.tickets.some((one) => one.id === id)) return no("bad_request");
+        const over = this.tickets.filter(
+          (one) => one.script !== undefined && (one.until <= this.now || !isIn(one.of, one.script)),
+        );
+        this.#ends(over.map((one) => one.id));
+        const until = this.now + command.ttl_ms;
+        this.tickets.push({ id, of, until, from: null, script: login.uid });
+        return say({ expires_at: until });
       }
       case "login_token.revoke": {
         if (!this.tickets.some(({ id }) => id === command.id)) return no("token_not_found");
@@ -1746,7 +1762,7 @@ const LATER =
 
 /** What came with the third one. */
 const LATEST =
-  /^(?:master\.(?:synced|writes|restore)|replicaset\.reserve_uid|user\.revoke|instance\.(?:migrate|migrated|stays))$/;
+  /^(?:master\.(?:synced|writes|restore)|replicaset\.reserve_uid|user\.revoke|login_token\.issue|instance\.(?:migrate|migrated|stays))$/;
 
 /** Whether it goes back to this one without a step from before that time. */
 function blames(trail: Trail, name: string, since: number): boolean {

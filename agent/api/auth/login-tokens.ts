@@ -1,4 +1,4 @@
-import type { GoodToken } from "#agent/api/ports.ts";
+import type { GoodToken, Principal } from "#agent/api/ports.ts";
 import { guesserAt, type Verifier } from "#agent/api/auth/verifier.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { GuessLimit, TokenSecrets } from "#agent/ports/credentials.ts";
@@ -46,6 +46,13 @@ export class LoginTokens {
     return known === null ? this.#search(id, secret, source) : this.#judged(known);
   }
 
+  /** Who has the token of this id, which was good before. Throws unauthenticated once it has ended. */
+  stillGood(id: string): Principal {
+    const token = this.#deps.registry.state.loginTokens.get(id);
+    if (token === undefined) throw new AppError("unauthenticated", {});
+    return this.#judged(token).principal;
+  }
+
   /** This agent may not have heard of it yet. */
   async #search(id: string, secret: string, source: string): Promise<GoodToken> {
     const { guesses, catchUp } = this.#deps;
@@ -67,6 +74,6 @@ export class LoginTokens {
     const { clock, registry, verifier, leaderAheadMs } = this.#deps;
     if (Math.max(registry.state.at, clock.now() + leaderAheadMs()) >= token.expiresAt)
       throw new AppError("unauthenticated", {});
-    return { token, principal: verifier.stillGood(token.user, token.login) };
+    return { token, principal: { ...verifier.stillGood(token.user, token.login), token: token.id } };
   }
 }

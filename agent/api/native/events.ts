@@ -43,7 +43,7 @@ export const eventRoutes: FastifyPluginAsyncTypebox<{ registry: Registry; clock:
   const places = new Shares(EVENT_STREAMS_MAX);
   // Ahead of the feed: who may not read any more is not told even of that.
   const usersChange = registry.onChange((changes) => {
-    if (changes.some(({ topic }) => topic === "users")) endForbidden();
+    if (changes.some(({ topic }) => topic === "users" || topic === "loginTokens")) endForbidden();
   });
   feed.start();
   // Behind the feed, which has told the readers to begin anew.
@@ -52,6 +52,7 @@ export const eventRoutes: FastifyPluginAsyncTypebox<{ registry: Registry; clock:
     for (const stream of streams.keys()) stream.advance();
   });
   const keepAlive = clock.every(KEEP_ALIVE_MS, () => {
+    endForbidden(); // Tokens expire.
     for (const stream of streams.keys()) stream.keepAlive();
   });
   app.addHook("preClose", async () => {

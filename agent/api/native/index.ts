@@ -22,6 +22,7 @@ import { issueRoutes } from "./issues.ts";
 import { jobRoutes } from "./jobs.ts";
 import { leaderRoutes } from "./leader.ts";
 import { leaveRoutes } from "./leave.ts";
+import { loginTokenRoutes } from "./login-tokens.ts";
 import { logRoutes } from "./logs.ts";
 import { memberRoutes } from "./members.ts";
 import { meshRoutes } from "./mesh.ts";
@@ -69,6 +70,7 @@ export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }>
   await app.register(eventRoutes, options);
   await app.register(backupRoutes, options);
   await app.register(tokenRoutes, options);
+  await app.register(loginTokenRoutes, options);
   await app.register(jobRoutes, options);
   await app.register(revocationRoutes, options);
   await app.register(databaseRoutes, options);

@@ -15,6 +15,11 @@ Callers on the agent's unix socket are administrators and send no login.`;
 
 export const LOGINS = {
   basic: { type: "http", scheme: "basic", description: "Name and password of a user of the cluster." },
+  token: {
+    type: "http",
+    scheme: "bearer",
+    description: "A login token of `POST /muster/v1/login-tokens`, which stands for its user.",
+  },
   openstackToken: {
     type: "apiKey",
     in: "header",
@@ -28,6 +33,7 @@ export function loginsOf({ config: { gate, dialect } }: Route): readonly Json[] 
   if (gate.auth === "open" || gate.callers === "socket") return [];
   return [
     { basic: [] },
+    { token: [] },
     ...(takesTokens(dialect) ? [{ openstackToken: [] }] : []),
     ...(gate.auth === "once_member" ? [{}] : []),
   ];
@@ -104,7 +110,7 @@ export const PARAMETERS = {
     "header",
     "Idempotency-Key",
     { ...text, minLength: 1, maxLength: 128 },
-    "A write that is repeated with the same key within an hour, through any agent, takes effect once. Not with a new password.",
+    "A write that is repeated with the same key within an hour, through any agent, takes effect once. Not with a new password or login token.",
   ),
 };
 

@@ -16,5 +16,7 @@ export const LoginToken = Type.Object({
   expiresAt: At,
   /** Id of the token that it was made from, and with which it ends. Absent: it was made by a password. */
   parent: Type.Optional(Id),
+  /** What a script has it for. Absent: it is of OpenStack's clients. */
+  note: Type.Optional(Type.String()),
 });
 export type LoginToken = Readonly<Static<typeof LoginToken>>;

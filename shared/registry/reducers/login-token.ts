@@ -2,7 +2,13 @@ import { Type } from "typebox";
 
 import { byText } from "#shared/lib/order.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import { LOGIN_TOKEN_KEPT_MS, LOGIN_TOKEN_TTL_MS_MAX, LOGIN_TOKENS_MAX } from "#shared/registry/limits.ts";
+import {
+  LOGIN_TOKEN_KEPT_MS,
+  LOGIN_TOKEN_TTL_MS_MAX,
+  LOGIN_TOKENS_MAX,
+  SCRIPT_TOKEN_TTL_MS_MAX,
+  SCRIPT_TOKENS_MAX,
+} from "#shared/registry/limits.ts";
 import { UserName } from "#shared/registry/records/fields.ts";
 import { TokenKeys } from "#shared/registry/records/token.ts";
 import type { LoginToken } from "#shared/registry/records/login-token.ts";
@@ -36,7 +42,7 @@ const create = ruleSince(
     const all = [...loginTokens.values()];
     const old = all.filter(({ expiresAt }) => expiresAt + LOGIN_TOKEN_KEPT_MS <= at);
     const own = all
-      .filter((one) => one.user === user && !old.includes(one))
+      .filter((one) => one.user === user && one.note === undefined && !old.includes(one))
       .toSorted((a, b) => a.createdAt - b.createdAt || byText(a.id, b.id));
     const surplus = Math.max(0, own.length + 1 - LOGIN_TOKENS_MAX);
     const oldest = own.filter((one) => !line.includes(one)).slice(0, surplus);
@@ -47,6 +53,33 @@ const create = ruleSince(
     const made = { id, keys, user, login, createdAt: at, expiresAt };
     loginTokens.set(id, parent === undefined ? made : { ...made, parent });
     return done([...gone, { topic: "loginTokens", op: "set", id }]);
+  },
+);
+
+/** One for a script: no other token takes its place. Forgets those of scripts that have expired, or ended with their login. */
+const issue = ruleSince(
+  3,
+  {
+    id: TokenId,
+    keys: TokenKeys,
+    user: UserName,
+    login: Login,
+    ttl_ms: Type.Integer({ minimum: 1, maximum: SCRIPT_TOKEN_TTL_MS_MAX }),
+    note: Type.String({ minLength: 1, maxLength: 128 }),
+  },
+  ({ loginTokens, users }, { id, keys, user, login, ttl_ms, note }, { at }) => {
+    if (!holds(login, users.get(user))) return refuse("unauthenticated", {});
+    if (loginTokens.has(id)) return refuse("bad_request", { field: "id", rule: "is in use" });
+    const { good = [], ended = [] } = Object.groupBy(
+      loginTokens.values().filter((one) => one.note !== undefined),
+      (one) => (one.expiresAt > at && holds(one.login, users.get(one.user)) ? "good" : "ended"),
+    );
+    if (good.filter((one) => one.user === user).length >= SCRIPT_TOKENS_MAX)
+      return refuse("limit_reached", { what: "login tokens of one user", limit: SCRIPT_TOKENS_MAX });
+    const gone = endTokens(loginTokens, ended);
+    const expiresAt = epochMs(at + ttl_ms);
+    loginTokens.set(id, { id, keys, user, login, createdAt: at, expiresAt, note });
+    return done([{ topic: "loginTokens", op: "set", id }, ...gone], { expires_at: expiresAt });
   },
 );
 
@@ -77,5 +110,6 @@ const revoke = ruleSince(2, { id: TokenId }, ({ loginTokens }, { id }) => {
 
 export const loginTokenRules = {
   "login_token.create": create,
+  "login_token.issue": issue,
   "login_token.revoke": revoke,
 };

@@ -227,6 +227,7 @@ const OTHERS = [
   "/muster/v1/health/ready",
   "/muster/v1/issues",
   "/muster/v1/local/services",
+  "/muster/v1/login-tokens",
   "/muster/v1/logs/:name",
   "/muster/v1/mesh",
   "/muster/v1/openapi",

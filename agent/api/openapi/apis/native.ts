@@ -4,6 +4,7 @@ import { AnyObject, object, Text, told, type Description } from "#agent/api/open
 import * as databases from "#shared/contract/databases.ts";
 import * as instances from "#shared/contract/instances.ts";
 import * as jobs from "#shared/contract/jobs.ts";
+import * as loginTokens from "#shared/contract/login-tokens.ts";
 import * as native from "#shared/contract/native.ts";
 import * as revocation from "#shared/contract/revocation.ts";
 import * as services from "#shared/contract/services.ts";
@@ -25,7 +26,7 @@ Fields that end in \`_ms\` are milliseconds, points in time since the epoch; siz
 In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`quorum_lost\`, \`error.facts\` has its data, and \`error.message\` is for people.`,
   base: "/muster/v1",
   error: NativeError,
-  named: { ...contract, ...databases, ...instances, ...jobs, ...revocation, ...services },
+  named: { ...contract, ...databases, ...instances, ...jobs, ...loginTokens, ...revocation, ...services },
   steps: {
     name: "Name, peer id, uuid or uid of a host.",
     id: "Its id, as the list has it.",
@@ -161,6 +162,19 @@ In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`
         ],
         "GET /tokens": ["listJoinTokens", "List join tokens and what became of them"],
         "DELETE /tokens/:id": ["revokeJoinToken", "Revoke a join token"],
+        "POST /login-tokens": [
+          "createLoginToken",
+          "Make a token with which a script logs in as you",
+          {
+            about:
+              "It takes your password, not another token. The token has your role, and ends with your password.",
+          },
+        ],
+        "GET /login-tokens": [
+          "listLoginTokens",
+          "List your valid login tokens; for administrators, everybody's",
+        ],
+        "DELETE /login-tokens/:id": ["revokeLoginToken", "Revoke a login token"],
         "GET /users/:name/made": [
           "listMadeByUser",
           "What a user, and those they let in, made since a time",

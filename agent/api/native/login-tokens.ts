@@ -1,0 +1,106 @@
+import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
+import type { FastifyContextConfig, FastifyRequest } from "fastify";
+import { Type } from "typebox";
+
+import { callerOf } from "#agent/api/callers.ts";
+import { CHANGES_CLUSTER, CHANGES_REGISTRY } from "#agent/api/gate.ts";
+import type { ApiDeps, Principal, Queries } from "#agent/api/ports.ts";
+import { writeContext } from "#agent/api/wire.ts";
+import { LoginTokenList, LoginTokenRequest, NewLoginToken } from "#shared/contract/login-tokens.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { byText } from "#shared/lib/order.ts";
+import type { LoginToken } from "#shared/registry/records/login-token.ts";
+import { holds, loginOf } from "#shared/registry/rights.ts";
+
+import { READ_CLUSTER } from "./gates.ts";
+
+const TTL_S_DEFAULT = 90 * 86_400;
+
+/** Every user has tokens of their own. */
+const CHANGE_OWN: FastifyContextConfig = { dialect: "native", gate: { ...CHANGES_REGISTRY, auth: "read" } };
+/** A majority says first which there are: it may have been made through another agent a moment ago. */
+const REVOKE: FastifyContextConfig = { dialect: "native", gate: { ...CHANGES_CLUSTER, auth: "read" } };
+const Params = Type.Object({ id: Type.String({ maxLength: 64 }) });
+
+/** Tokens with which scripts log in as a user. */
+export const loginTokenRoutes: FastifyPluginAsyncTypebox<
+  Pick<ApiDeps, "commands" | "queries" | "clock">
+> = async (app, { commands, queries, clock }) => {
+  const create = {
+    schema: { body: LoginTokenRequest, response: { 201: NewLoginToken } },
+    config: CHANGE_OWN,
+  };
+  app.post("/login-tokens", create, async (request, reply) => {
+    const { note, ttl_s = TTL_S_DEFAULT, user: name } = request.body;
+    const context = writeContext(request);
+    if (context.key !== undefined) {
+      const rule = "has no meaning for a token, whose text is told once; repeat the request without it";
+      throw new AppError("bad_request", { field: "Idempotency-Key", rule });
+    }
+    const { user, login } = ownerOf(request, queries, context.by, name);
+    const made = await commands.issueLoginToken({ user, login, note, ttlMs: ttl_s * 1000 }, context);
+    reply.code(201);
+    return { id: made.id, token: made.token, user, expires_at_ms: made.expiresAt };
+  });
+
+  app.get(
+    "/login-tokens",
+    { schema: { response: { 200: LoginTokenList } }, config: READ_CLUSTER },
+    async ({ principal }) => {
+      const { loginTokens, users, at } = queries.registry;
+      const now = Math.max(at, clock.now());
+      const tokens = [...loginTokens.values()]
+        .filter(
+          (token) =>
+            isShown(token, principal) && token.expiresAt > now && holds(token.login, users.get(token.user)),
+        )
+        .toSorted((a, b) => a.createdAt - b.createdAt || byText(a.id, b.id));
+      return {
+        tokens: tokens.map(({ id, user, note = "", createdAt, expiresAt }) => ({
+          id,
+          user,
+          note,
+          created_at_ms: createdAt,
+          expires_at_ms: expiresAt,
+        })),
+      };
+    },
+  );
+
+  const revoke = { schema: { params: Params, response: { 204: Type.Null() } }, config: REVOKE };
+  app.delete("/login-tokens/:id", revoke, async (request, reply) => {
+    const { id } = request.params;
+    const context = writeContext(request);
+    const token = queries.registry.loginTokens.get(id);
+    if (token === undefined || !isShown(token, context.by))
+      throw new AppError("not_found", { what: "that login token" });
+    // The right to this is that the token is their own, whatever their role.
+    const { login: _login, ...owner } = context.by;
+    const by = token.user === owner.name ? owner : context.by;
+    await commands.submit({ type: "login_token.revoke", id }, { ...context, by });
+    reply.code(204);
+    return null;
+  });
+};
+
+function isShown({ note, user }: LoginToken, to: Principal | null): boolean {
+  return note !== undefined && (to?.role === "admin" || to?.name === user);
+}
+
+/**
+ * Whose token it will be. It takes their password, or the unix socket: a token that could make tokens would never end, and one for somebody else would
+ * outlast its maker's password.
+ */
+function ownerOf(request: FastifyRequest, { registry }: Queries, by: Principal, name: string | undefined) {
+  if (callerOf(request).kind === "unix") {
+    if (name === undefined)
+      throw new AppError("bad_request", { field: "user", rule: "is required on the unix socket" });
+    const user = registry.users.get(name);
+    if (user === undefined) throw new AppError("user_not_found", { name });
+    return { user: name, login: loginOf(user) };
+  }
+  if (by.login !== undefined && by.token === undefined && (name ?? by.name) === by.name)
+    return { user: by.name, login: by.login };
+  const why = "a login token is made with its user's own password, or on the unix socket of a host";
+  throw new AppError("forbidden", { needs: "make a login token" }, why);
+}

@@ -1,0 +1,65 @@
+import { InvalidArgumentError, type Command } from "commander";
+
+import { checked } from "#shared/contract/check.ts";
+import { LOGIN_TOKEN_TTL_S_MAX, LoginTokenList, NewLoginToken } from "#shared/contract/login-tokens.ts";
+import { durationMs } from "#shared/lib/duration.ts";
+import { epochMs, isoSeconds } from "#shared/lib/time.ts";
+
+import { demand, succeed } from "./client.ts";
+import { connecting, print, targetOf, type Connection } from "./connection.ts";
+import { table } from "./print.ts";
+
+const PATH = "/muster/v1/login-tokens";
+
+/** `muster users tokens` and what is below it. */
+export function loginTokenCommands(users: Command): void {
+  const tokens = users
+    .command("tokens")
+    .description("make, list and revoke the tokens with which scripts log in");
+
+  connecting(
+    tokens.command("list", { isDefault: true }).description("list the tokens that are valid"),
+  ).action(async (options: Connection) => {
+    const found = await demand(await targetOf(options), "GET", PATH, (body) => checked(LoginTokenList, body));
+    print(options, found.tokens, () => tokensTable(found));
+  });
+
+  connecting(
+    tokens.command("create").description("make a token that stands for a user; it is shown this once"),
+  )
+    .argument("<user>", "whose it is: your own name, unless you ask on a member's host")
+    .requiredOption("--note <text>", "what it is for, shown in the list")
+    .option("--ttl <time>", "how long it is valid: 12h, 30d (default: 90d)", seconds)
+    .action(async (user: string, options: Connection & { readonly note: string; readonly ttl?: number }) => {
+      const wish = { user, note: options.note, ttl_s: options.ttl };
+      const made = await demand(
+        await targetOf(options),
+        "POST",
+        PATH,
+        (body) => checked(NewLoginToken, body),
+        wish,
+      );
+      // Nothing but the token on the output, so that it can go straight into a file.
+      print(options, made, () => made.token);
+    });
+
+  connecting(tokens.command("revoke").description("end a token at once"))
+    .argument("<id>", "its id, as the list shows it")
+    .action(async (id: string, options: Connection) => {
+      await succeed(await targetOf(options), "DELETE", `${PATH}/${encodeURIComponent(id)}`);
+      print(options, { revoked: id }, () => `the token ${id} is revoked`);
+    });
+}
+
+function tokensTable({ tokens }: LoginTokenList): string {
+  return table(
+    ["ID", "USER", "EXPIRES", "NOTE"],
+    tokens.map(({ id, user, expires_at_ms, note }) => [id, user, isoSeconds(epochMs(expires_at_ms)), note]),
+  );
+}
+
+function seconds(text: string): number {
+  const value = (durationMs(text) ?? 0) / 1000;
+  if (value >= 1 && Number.isInteger(value) && value <= LOGIN_TOKEN_TTL_S_MAX) return value;
+  throw new InvalidArgumentError(`a time such as 12h or 30d, at most ${LOGIN_TOKEN_TTL_S_MAX / 86_400}d.`);
+}

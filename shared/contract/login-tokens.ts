@@ -1,0 +1,38 @@
+import { Type, type Static } from "typebox";
+
+// Login tokens for scripts: /muster/v1/login-tokens.
+
+export const LOGIN_TOKEN_TTL_S_MAX = 366 * 86_400;
+
+export const LoginTokenRequest = Type.Object({
+  note: Type.String({ minLength: 1, maxLength: 128, description: "What it is for." }),
+  ttl_s: Type.Optional(
+    Type.Integer({ minimum: 1, maximum: LOGIN_TOKEN_TTL_S_MAX, description: "Default: 90 days." }),
+  ),
+  user: Type.Optional(
+    Type.String({
+      maxLength: 256,
+      description: "Whose it is. Required on the unix socket; elsewhere the caller.",
+    }),
+  ),
+});
+
+export const NewLoginToken = Type.Object({
+  id: Type.String(),
+  token: Type.String({ description: "Shown only here. Send it as `Authorization: Bearer TOKEN`." }),
+  user: Type.String(),
+  expires_at_ms: Type.Integer(),
+});
+
+export const LoginTokenList = Type.Object({
+  tokens: Type.Array(
+    Type.Object({
+      id: Type.String(),
+      user: Type.String(),
+      note: Type.String(),
+      created_at_ms: Type.Integer(),
+      expires_at_ms: Type.Integer(),
+    }),
+  ),
+});
+export type LoginTokenList = Static<typeof LoginTokenList>;
