@@ -17,6 +17,7 @@ import type { EngineStatus } from "#shared/model/engines.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import type { AnswerOf, Command } from "#shared/registry/commands.ts";
 import type { Expectation } from "#shared/registry/envelope.ts";
+import type { Via } from "#shared/registry/records/audit.ts";
 import type { Job, JobStatus } from "#shared/registry/records/job.ts";
 import type { LoginToken } from "#shared/registry/records/login-token.ts";
 import type { Login, PasswordVerifier } from "#shared/registry/records/user.ts";
@@ -48,6 +49,8 @@ export type Target = Pick<Expectation, "topic" | "id">;
 /** Options that every write takes from its request: see Registry.submit. */
 export interface WriteContext {
   readonly by: Principal;
+  /** For the audit. */
+  readonly via?: Via;
   /** The caller's Idempotency-Key header. */
   readonly key?: string;
   /** What the caller's If-Match says of the record that it changes. */

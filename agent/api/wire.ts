@@ -8,6 +8,7 @@ import type { History } from "#agent/api/history.ts";
 import type { Principal, Target, WriteContext } from "#agent/api/ports.ts";
 import { expectationOf, preconditionFailed } from "#agent/api/preconditions.ts";
 import { pathOf } from "#agent/api/request-log.ts";
+import { viaOf } from "#agent/api/via.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { ErrorClass } from "#shared/errors/classes.ts";
 import type { BadField } from "#shared/errors/kinds.ts";
@@ -112,8 +113,10 @@ export function writeContext(request: FastifyRequest, target: Target | null = nu
   const expect = expectationOf(request, history, target);
   // Judged before anything is done, where that is safe; a repeated key is answered as the first time.
   if (expect !== undefined && key === undefined && history.isPast(expect)) throw preconditionFailed(expect);
+  const via = viaOf(request);
   return {
     by,
+    ...(via === null ? {} : { via }),
     ...(key === undefined ? {} : { key }),
     ...(expect === undefined ? {} : { expect }),
     signal: hangUpSignal(request),

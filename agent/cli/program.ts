@@ -3,6 +3,7 @@ import { Command, Option } from "commander";
 import { assert } from "#shared/lib/assert.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 
+import { auditCommand } from "./audit.ts";
 import { backupCommands } from "./backup-commands.ts";
 import { bootstrapCommands } from "./bootstrap-commands.ts";
 import {
@@ -181,6 +182,7 @@ export function musterCommand(): Command {
   });
 
   userCommands(program);
+  auditCommand(program);
   instanceCommands(program);
   instanceCareCommands(below(program, "instances"));
   elasticCommands(program);

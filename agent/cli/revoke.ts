@@ -97,7 +97,7 @@ function word(name: string): string {
 }
 
 /** Milliseconds since the epoch. A day begins where the operator is. */
-function moment(text: string): number {
+export function moment(text: string): number {
   const ago = durationMs(text.replace(/ ago$/, ""));
   const at =
     ago === null ? Date.parse(/^\d{4}-\d\d-\d\d$/.test(text) ? `${text}T00:00` : text) : Date.now() - ago;

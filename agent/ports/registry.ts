@@ -5,6 +5,7 @@ import type { ErrorFacts } from "#shared/errors/kinds.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { AnswerOf, Command } from "#shared/registry/commands.ts";
 import type { Expectation } from "#shared/registry/envelope.ts";
+import type { Via } from "#shared/registry/records/audit.ts";
 import type { Login } from "#shared/registry/records/user.ts";
 import type { Change, CommandResult, RegistryState } from "#shared/registry/state.ts";
 import type { Topic } from "#shared/registry/tables.ts";
@@ -44,6 +45,8 @@ export interface SubmitOptions {
   readonly by: string;
   /** With which `by` asked for it; it takes effect only while that is good and their role allows it. */
   readonly login?: Login;
+  /** With it, the change is noted in the audit. */
+  readonly via?: Via;
   readonly key?: string;
   /** The change takes place only while this record has this version; else it is refused as precondition_failed. */
   readonly expect?: Expectation;

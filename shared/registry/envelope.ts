@@ -1,6 +1,7 @@
 import { Type, type Static } from "typebox";
 
 import { USER_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
+import { Via } from "#shared/registry/records/audit.ts";
 import { Peer } from "#shared/registry/records/fields.ts";
 import { Login } from "#shared/registry/records/user.ts";
 import { TOPICS, type Topic } from "#shared/registry/tables.ts";
@@ -30,6 +31,8 @@ export const Envelope = Type.Object({
   by: Type.String({ maxLength: USER_NAME_CHARS_MAX }),
   /** That user's login, which must still be good when the entry is applied; absent for agents and for callers on the unix socket. */
   login: Type.Optional(Login),
+  /** For the audit; absent where no caller of the API asked. Programs before its level pass it over, as all do until then. */
+  via: Type.Optional(Via),
   /** Wall clock of the agent that leads when it appends; the log's own time never goes back (reducers take the maximum). */
   at: Type.Integer({ minimum: 0 }),
   /** The record must have this version (see RegistryState.versions), 0: must not exist; else precondition_failed. */

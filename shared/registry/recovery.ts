@@ -94,8 +94,9 @@ function advance(state: RegistryState, at: EpochMs): void {
   state.index += RECOVERY_INDEX_GAP;
   state.term += 1;
   // A level's snapshot has no counters of later ones.
-  for (const { counter } of collectionsAt(state.level)) {
-    if (counter !== null) state[counter] += RECOVERY_ID_GAP;
+  for (const { name, counter } of collectionsAt(state.level)) {
+    // Nothing refers to the notes of the audit, and they are forgotten by counting.
+    if (counter !== null && name !== "audit") state[counter] += RECOVERY_ID_GAP;
   }
 }
 

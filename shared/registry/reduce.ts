@@ -1,5 +1,6 @@
 import { assert } from "#shared/lib/assert.ts";
 import { epochMs } from "#shared/lib/time.ts";
+import { audit } from "#shared/registry/audit.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import { decodeCommand, type Decoded } from "#shared/registry/decode.ts";
 import type { Envelope } from "#shared/registry/envelope.ts";
@@ -126,7 +127,8 @@ function once(state: RegistryState, decoded: Extract<Decoded, { kind: "command" 
   return effect;
 }
 
-function run(state: RegistryState, { expect, by }: Envelope, command: Command, { reduce }: Rule): Effect {
+function run(state: RegistryState, envelope: Envelope, command: Command, { reduce }: Rule): Effect {
+  const { expect, by } = envelope;
   const { index, at } = state;
   if (expect !== undefined && versionOf(state, expect.topic, expect.id) !== expect.version) {
     const { refusal } = refuse("precondition_failed", { what: `${expect.topic} ${expect.id}`.trimEnd() });
@@ -138,6 +140,7 @@ function run(state: RegistryState, { expect, by }: Envelope, command: Command, {
   timesAfter(state, outcome.touched, at);
   remark(state, outcome.touched);
   if (outcome.rewritten !== undefined) remark(state, outcome.rewritten);
+  audit(state, envelope, command, outcome.touched);
   const changes = outcome.touched.map((touched): Change => ({ index, at, ...touched }));
   return { result: { ok: true, value: outcome.value }, changes };
 }

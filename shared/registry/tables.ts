@@ -1,6 +1,7 @@
 import type { Static, TObject } from "typebox";
 
 import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { AUDIT_SINCE, AuditEntry } from "#shared/registry/records/audit.ts";
 import { ConfigVersion } from "#shared/registry/records/config-version.ts";
 import { Departure } from "#shared/registry/records/departure.ts";
 import { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
@@ -109,6 +110,13 @@ const TABLES = {
   receivers: { record: Receiver, key: "key", unique: ["id"], since: 2 },
   departures: { record: Departure, key: "id", unique: [], since: 2 },
   loginTokens: { record: LoginToken, key: "id", unique: [], since: 2 },
+  audit: {
+    record: AuditEntry,
+    key: "id",
+    counter: { name: "nextAuditId", field: "id" },
+    unique: [],
+    since: AUDIT_SINCE,
+  },
 } as const satisfies Record<string, Table>;
 
 type Tables = typeof TABLES;

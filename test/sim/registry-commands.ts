@@ -26,7 +26,7 @@ export function randomCommand(prng: Prng, state?: Readonly<RegistryState>): Comm
   const want = { want_uid: 1 + prng.below(6), override_rack_id: prng.chance(0.3) };
   const id = `token ${prng.below(2)}`;
   const account = `user ${prng.below(3)}`;
-  const role = prng.pick(["admin", "admin", "operator", "viewer"] as const);
+  const role = prng.chance(0.1) ? "operator" : prng.pick(["admin", "viewer"] as const);
   const group = `group-${prng.below(3)}`;
   const tags = ["a", "b", "a"].slice(0, prng.below(4));
   const version = prng.chance(0.8) ? "0.3.0" : prng.pick(["0.1.0", "0.2.0"]);

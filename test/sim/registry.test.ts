@@ -90,6 +90,7 @@ test.each(seeds)("replicas are equal and do what the oracle says (SIM_SEED=%i)",
       seq: step,
       ack: Math.max(1, step - 5),
       by,
+      ...(step % 2 === 0 && { via: { api: "native", request: `POST /${step}` } }),
       at,
       command,
     };

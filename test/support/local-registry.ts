@@ -85,6 +85,7 @@ export class LocalRegistry implements Registry {
       ...expect,
       by: options.by,
       ...(options.login === undefined ? {} : { login: options.login }),
+      ...(options.via === undefined ? {} : { via: options.via }),
       at: this.#at,
       command,
     };

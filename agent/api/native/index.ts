@@ -9,6 +9,7 @@ import type { LocalServices } from "#agent/ports/services.ts";
 import type { BackupHead } from "#shared/contract/backup.ts";
 
 import { toNativeError } from "./errors.ts";
+import { auditRoutes } from "./audit.ts";
 import { backupRoutes } from "./backup.ts";
 import { clusterRoutes } from "./cluster.ts";
 import { consoleRoutes } from "./consoles.ts";
@@ -71,6 +72,7 @@ export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }>
   await app.register(backupRoutes, options);
   await app.register(tokenRoutes, options);
   await app.register(loginTokenRoutes, options);
+  await app.register(auditRoutes, options);
   await app.register(jobRoutes, options);
   await app.register(revocationRoutes, options);
   await app.register(databaseRoutes, options);

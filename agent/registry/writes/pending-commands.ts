@@ -3,6 +3,7 @@ import { PENDING_COMMANDS_MAX } from "#shared/lib/limits.ts";
 import { Shares } from "#shared/lib/shares.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import type { Expectation } from "#shared/registry/envelope.ts";
+import type { Via } from "#shared/registry/records/audit.ts";
 import type { Login } from "#shared/registry/records/user.ts";
 import type { GivenResult } from "#shared/registry/state.ts";
 
@@ -15,6 +16,7 @@ export interface Submission {
   readonly chars: number;
   readonly by: string;
   readonly login: Login | undefined;
+  readonly via: Via | undefined;
   readonly key: string | undefined;
   readonly expect: Expectation | undefined;
   readonly deadlineMs: number;

@@ -76,6 +76,7 @@ export class Submitter {
         chars,
         by: options.by,
         login: options.login,
+        via: options.via,
         key: options.key,
         expect: options.expect,
         deadlineMs: this.#deps.clock.monotonicMs() + (options.timeoutMs ?? defaultMs),
@@ -246,7 +247,7 @@ export class Submitter {
     this.#waiting.push(submission);
   }
 
-  #envelope({ seq, key, expect, by, login, command }: Submission): Forwarded {
+  #envelope({ seq, key, expect, by, login, via, command }: Submission): Forwarded {
     return {
       v: expect === undefined ? 1 : 2,
       origin: this.#deps.transport.self,
@@ -257,6 +258,7 @@ export class Submitter {
       ...(expect === undefined ? {} : { expect }),
       by,
       ...(login === undefined ? {} : { login }),
+      ...(via === undefined ? {} : { via }),
       command,
     };
   }

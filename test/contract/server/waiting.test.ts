@@ -219,6 +219,7 @@ const OTHERS = [
   "/clustering/v1/profile-types/:type/ops",
   "/clustering/v1/services",
   "/clustering/versions",
+  "/muster/v1/audit",
   "/muster/v1/backup",
   "/muster/v1/doctor",
   "/muster/v1/events",

@@ -1,6 +1,7 @@
 import { Type } from "typebox";
 
 import { AnyObject, object, Text, told, type Description } from "#agent/api/openapi/description.ts";
+import * as audit from "#shared/contract/audit.ts";
 import * as databases from "#shared/contract/databases.ts";
 import * as instances from "#shared/contract/instances.ts";
 import * as jobs from "#shared/contract/jobs.ts";
@@ -8,6 +9,7 @@ import * as loginTokens from "#shared/contract/login-tokens.ts";
 import * as native from "#shared/contract/native.ts";
 import * as revocation from "#shared/contract/revocation.ts";
 import * as services from "#shared/contract/services.ts";
+import { AUDIT_ENTRIES_MAX } from "#shared/registry/limits.ts";
 
 const { NativeError, ...contract } = native;
 const JOB = "The answer names a job: read `GET /muster/v1/jobs/{id}` until it has ended.";
@@ -26,7 +28,16 @@ Fields that end in \`_ms\` are milliseconds, points in time since the epoch; siz
 In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`quorum_lost\`, \`error.facts\` has its data, and \`error.message\` is for people.`,
   base: "/muster/v1",
   error: NativeError,
-  named: { ...contract, ...databases, ...instances, ...jobs, ...loginTokens, ...revocation, ...services },
+  named: {
+    ...contract,
+    ...audit,
+    ...databases,
+    ...instances,
+    ...jobs,
+    ...loginTokens,
+    ...revocation,
+    ...services,
+  },
   steps: {
     name: "Name, peer id, uuid or uid of a host.",
     id: "Its id, as the list has it.",
@@ -175,6 +186,11 @@ In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`
           "List your valid login tokens; for administrators, everybody's",
         ],
         "DELETE /login-tokens/:id": ["revokeLoginToken", "Revoke a login token"],
+        "GET /audit": [
+          "listAudit",
+          "Who changed what, the oldest first",
+          { about: `The cluster keeps the newest ${AUDIT_ENTRIES_MAX} changes.` },
+        ],
         "GET /users/:name/made": [
           "listMadeByUser",
           "What a user, and those they let in, made since a time",

@@ -15,6 +15,7 @@ function submission(seq: number, name: string): Submission {
     chars: 0,
     by: "admin",
     login: undefined,
+    via: undefined,
     key: undefined,
     expect: undefined,
     deadlineMs: 0,

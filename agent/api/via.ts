@@ -1,0 +1,19 @@
+import type { FastifyRequest } from "fastify";
+
+import { pathOf } from "#agent/api/request-log.ts";
+import { VIA_CHARS_MAX, type Via } from "#shared/registry/records/audit.ts";
+
+/** Routes whose paths may hold a secret: the id of a receiver, or a token in place of its id. Their patterns are noted instead. */
+const WITH_SECRETS = /receivers|webhooks|tokens/;
+
+/** What the audit keeps of a request. Null for a read, though some of Ganeti's make a job. */
+export function viaOf({ method, originalUrl, routeOptions, principal }: FastifyRequest): Via | null {
+  if (method === "GET" || method === "HEAD") return null;
+  const { url = "", config } = routeOptions;
+  const path = WITH_SECRETS.test(url) ? url : pathOf(originalUrl);
+  return {
+    api: config.dialect ?? "native",
+    request: `${method} ${path}`.slice(0, VIA_CHARS_MAX),
+    ...(principal?.token !== undefined && { token: principal.token }),
+  };
+}

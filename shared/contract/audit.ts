@@ -1,0 +1,29 @@
+import { Type, type Static } from "typebox";
+
+// Who changed what: GET /muster/v1/audit.
+
+const text = (description: string) => Type.String({ description });
+const textOrNull = (description: string) => Type.Union([Type.String(), Type.Null()], { description });
+
+export const AuditQuery = Type.Object({
+  user: Type.Optional(text("Only of this user.")),
+  about: Type.Optional(text("Only those with this text in their request, action or objects.")),
+  since_ms: Type.Optional(Type.Integer({ minimum: 0 })),
+  limit: Type.Optional(Type.Integer({ minimum: 1, description: "The newest so many. Default: 100." })),
+});
+
+export const AuditEntry = Type.Object({
+  id: Type.Integer(),
+  at_ms: Type.Integer(),
+  user: text("`local` for a caller on the unix socket."),
+  token: textOrNull("Id of the login token that was sent."),
+  host: text("Whose agent took the request."),
+  api: textOrNull("Null for a host that joined."),
+  request: textOrNull("Method and path."),
+  action: text("The command, or the first operation of a job."),
+  objects: Type.Array(Type.String(), { description: "The first few things that it touched." }),
+});
+export type AuditEntry = Static<typeof AuditEntry>;
+
+/** The oldest first. */
+export const AuditList = Type.Object({ entries: Type.Array(AuditEntry) });

@@ -1,0 +1,59 @@
+import type { Command } from "#shared/registry/commands.ts";
+import type { Envelope } from "#shared/registry/envelope.ts";
+import { remark } from "#shared/registry/fingerprint.ts";
+import { AUDIT_ENTRIES_MAX } from "#shared/registry/limits.ts";
+import { AUDIT_SINCE } from "#shared/registry/records/audit.ts";
+import type { Touched } from "#shared/registry/reducers/outcome.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { isNumbered, recordsOf } from "#shared/registry/tables.ts";
+
+const OBJECTS_MAX = 4;
+const NAME_CHARS_MAX = 80;
+/** Parameters by which the operations of jobs name what they are about. */
+const SUBJECTS = ["instance_name", "network_name", "group_name", "node_name", "of", "name"];
+
+/**
+ * Notes a command of a caller that has just changed something, in the same entry of the log, and forgets the oldest note. Notes are part of the
+ * state's hash. They have no versions and are no changes, so nobody is woken by one.
+ */
+export function audit(
+  state: RegistryState,
+  { by, origin, via }: Envelope,
+  command: Command,
+  touched: readonly Touched[],
+): void {
+  const isOfCaller = via !== undefined || command.type === "member.add";
+  if (!isOfCaller || state.level < AUDIT_SINCE || touched.length === 0) return;
+  const op = command.type === "job.submit" ? command.ops[0] : undefined;
+  const subject = SUBJECTS.map((key) => op?.params[key]).find((value) => typeof value === "string");
+  const objects = new Set(subject === undefined ? [] : [subject.slice(0, NAME_CHARS_MAX)]);
+  for (const one of touched) {
+    if (objects.size === OBJECTS_MAX) break;
+    objects.add(nameOf(state, one).slice(0, NAME_CHARS_MAX));
+  }
+  const id = state.nextAuditId;
+  state.nextAuditId += 1;
+  state.audit.set(id, {
+    id,
+    at: state.at,
+    by,
+    host: state.members.get(origin)?.name ?? origin,
+    via:
+      via === undefined
+        ? null
+        : { api: via.api, request: via.request, ...(via.token !== undefined && { token: via.token }) },
+    action: op?.name ?? command.type,
+    objects: [...objects],
+  });
+  const noted: Touched[] = [{ topic: "audit", op: "set", id: String(id) }];
+  const oldest = id - AUDIT_ENTRIES_MAX;
+  if (state.audit.delete(oldest)) noted.push({ topic: "audit", op: "delete", id: String(oldest) });
+  remark(state, noted);
+}
+
+/** By its name, while it is there and has one. */
+function nameOf(state: Readonly<RegistryState>, { topic, id }: Touched): string {
+  if (topic === "cluster" || topic === "weights") return topic;
+  const name = recordsOf(state, topic).get(isNumbered(topic) ? Number(id) : id)?.["name"];
+  return `${topic}/${typeof name === "string" ? name : id}`;
+}

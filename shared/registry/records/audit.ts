@@ -1,0 +1,34 @@
+import { Type, type Static } from "typebox";
+
+import { At, Count } from "#shared/registry/records/fields.ts";
+
+/** The level since which the registry notes who changed what. */
+export const AUDIT_SINCE = 3;
+export const VIA_CHARS_MAX = 160;
+
+/** How a caller asked for a command. */
+export const Via = Type.Object({
+  api: Type.String({ maxLength: 16 }),
+  /** Method and path, without query and secrets. */
+  request: Type.String({ maxLength: VIA_CHARS_MAX }),
+  /** Id of the login token that stood for a password. */
+  token: Type.Optional(Type.String({ maxLength: 64 })),
+});
+export type Via = Readonly<Static<typeof Via>>;
+
+/** One change that a caller has made. It names things and holds none of their values, so no secret gets into it. */
+export const AuditEntry = Type.Object({
+  /** Counts them. */
+  id: Count,
+  at: At,
+  by: Type.String(),
+  /** Name of the host whose agent took the request. */
+  host: Type.String(),
+  /** Null: a host has joined, which it does over the mesh. */
+  via: Type.Union([Via, Type.Null()]),
+  /** Type of the command; of a job, the name of its first operation. */
+  action: Type.String(),
+  /** The first few records that it touched, as `topic/name`. */
+  objects: Type.Array(Type.String()),
+});
+export type AuditEntry = Readonly<Static<typeof AuditEntry>>;

@@ -1,0 +1,120 @@
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
+
+import { auditCommand } from "#agent/cli/audit.ts";
+import type { AuditEntry } from "#shared/contract/audit.ts";
+import { AUDIT_ENTRIES_MAX } from "#shared/registry/limits.ts";
+import { recovered } from "#shared/registry/recovery.ts";
+import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
+import { CommandLine } from "#test/support/command-line.ts";
+import { ADMIN, FakeApi, SELF_PEER, VIEWER } from "#test/support/fake-api.ts";
+
+let api: FakeApi;
+beforeEach(async () => {
+  api = new FakeApi();
+  await api.createCluster();
+  await api.addViewer();
+  await api.registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
+  await call("POST", "/api/v1/zone", { name: "before its level" });
+  await api.registry.submit({ type: "level.raise", to: 3 }, { by: "agent" });
+  api.clock.jumpWall(api.registry.state.at - api.clock.now());
+});
+afterEach(() => api[Symbol.asyncDispose]());
+
+const call = (
+  method: "GET" | "POST" | "PUT" | "DELETE",
+  url: string,
+  payload?: object,
+  headers: object = ADMIN,
+) => api.app.inject({ method, url, headers: { ...headers }, ...(payload && { payload }) });
+const entries = async (query = ""): Promise<AuditEntry[]> =>
+  (await call("GET", `/muster/v1/audit?${query}`)).json().entries;
+
+test("changes through every API are noted with who, where and what", async () => {
+  const made = (await call("POST", "/muster/v1/login-tokens", { note: "a script" })).json();
+  await call("POST", "/api/v1/zone?x=1", { name: "hall" }, { authorization: `Bearer ${made.token}` });
+  await call("POST", "/2/groups", { name: "spare" });
+  await call("DELETE", "/v1/users/eve");
+  await api.addMember();
+  const own = { user: "admin", host: api.agent.name, token: null };
+  expect(await entries()).toMatchObject([
+    { ...own, id: 1, api: "native", action: "login_token.issue" },
+    { ...own, token: made.id, api: "orchestrator", request: "POST /api/v1/zone", objects: ["zones/hall"] },
+    { ...own, api: "ganeti", action: "OP_GROUP_ADD", objects: expect.arrayContaining(["spare", "jobs/1"]) },
+    { ...own, api: "redis", request: "DELETE /v1/users/eve", action: "user.delete", objects: ["users/eve"] },
+    { id: 5, api: null, action: "member.add", objects: ["members/host-2"], at_ms: api.registry.state.at },
+  ]);
+});
+
+test("refusals, repetitions and reads are not, and viewers do not see it", async () => {
+  const once = { ...ADMIN, "idempotency-key": "once" };
+  for (const headers of [once, once, ADMIN, VIEWER])
+    await call("POST", "/api/v1/zone", { name: "hall" }, headers);
+  await call("GET", "/2/instances/any/info");
+  expect(await entries()).toHaveLength(1);
+  expect((await call("GET", "/muster/v1/audit", undefined, VIEWER)).statusCode).toBe(403);
+});
+
+test("it holds no password, token or id of a receiver", async () => {
+  await call("POST", "/v1/users", { email: "ann", password: "her own password" });
+  const { token } = (await call("POST", "/muster/v1/tokens", {})).json();
+  const spec = { type: "muster.instance", version: "1.0", properties: { system: "web" } };
+  await call("POST", "/v1/profiles", { profile: { name: "p", spec } });
+  const cluster = { id: "farm", name: "farm", min_size: 0, max_size: -1, desired_capacity: 0, timeout_s: 60 };
+  const [profile = ""] = api.registry.state.profiles.keys();
+  await api.registry.submit(
+    { type: "elasticcluster.create", ...cluster, profile, metadata: {}, config: {}, by: "admin" },
+    { by: "agent" },
+  );
+  const wish = { name: "hook", type: "webhook", cluster_id: "farm", action: "CLUSTER_CHECK" };
+  const { receiver } = (await call("POST", "/v1/receivers", { receiver: wish })).json();
+  const triggered = call("POST", `/v1/webhooks/${receiver.id}/trigger?V=2`, {}, {});
+  // Its answer waits a moment for a leader who plans, and there is none.
+  await vi.waitFor(() => expect(api.registry.state.jobs.size).toBe(1), { timeout: 60_000 });
+  await api.clock.advance(1000);
+  expect((await triggered).statusCode).toBe(202);
+  expect((await call("DELETE", `/v1/receivers/${receiver.id}`)).statusCode).toBe(204);
+  const all = await entries();
+  expect(all).toHaveLength(6);
+  for (const secret of ["her own password", token, receiver.id])
+    expect(JSON.stringify(all)).not.toContain(secret);
+});
+
+test("it keeps the newest ones, through snapshots and a recovery", async () => {
+  const rename = async (times: number): Promise<void> => {
+    for (let done = 0; done < times; done += 1) {
+      const name = `zone ${api.registry.state.index}`;
+      await api.registry.submit(
+        { type: "zone.rename", id: 1, name },
+        { by: "admin", via: { api: "native", request: "PUT /" } },
+      );
+    }
+  };
+  await rename(AUDIT_ENTRIES_MAX + 5);
+  const { state } = api.registry;
+  const member = state.members.get(SELF_PEER);
+  if (member === undefined) throw new Error("this host is no member");
+  api.registry.replace(
+    recovered(decodeState(encodeState(state)), { member, uid: null, at: state.at, incarnation: 2 }),
+  );
+  await rename(5);
+  const ids = (await entries("limit=9999")).map(({ id }) => id);
+  expect([ids.length, ids[0], ids.at(-1)]).toEqual([AUDIT_ENTRIES_MAX, 11, AUDIT_ENTRIES_MAX + 10]);
+  expect(decodeState(encodeState(state)).audit).toEqual(state.audit);
+});
+
+test("the command line shows those that are asked for", async () => {
+  for (const name of ["hall 1", "cellar", "hall 2", "hall 3"]) await call("POST", "/api/v1/zone", { name });
+  await using line = await CommandLine.over(api, auditCommand);
+  const rows = (
+    await line.run("audit", "hall", "--by", "admin", "--limit", "2", "--since", "2020-01-01")
+  ).split("\n");
+  expect(rows.map((row) => row.split(/ {2,}/).slice(1))).toEqual([
+    ["USER", "HOST", "API", "REQUEST", "ACTION", "OBJECTS"],
+    ["admin", api.agent.name, "orchestrator", "POST /api/v1/zone", "zone.create", "zones/hall 2"],
+    ["admin", api.agent.name, "orchestrator", "POST /api/v1/zone", "zone.create", "zones/hall 3"],
+  ]);
+  expect([await entries("user=eve"), await entries(`since_ms=${api.registry.state.at + 1}`)]).toEqual([
+    [],
+    [],
+  ]);
+});
