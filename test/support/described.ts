@@ -8,7 +8,7 @@ import { isJson, type Json } from "#agent/api/openapi/schemas.ts";
 import type { Route } from "#agent/api/routes.ts";
 
 /** A request and its answer. */
-export interface Exchange {
+interface Exchange {
   readonly method: string;
   /** As OpenAPI writes it. */
   readonly path: string;
@@ -19,7 +19,7 @@ export interface Exchange {
 }
 
 /** Says where exchanges differ from an OpenAPI document. */
-export class Judge {
+class Judge {
   readonly #document: Document;
   readonly #ajv = new Ajv2020({
     strict: false,

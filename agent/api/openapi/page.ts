@@ -125,7 +125,7 @@ function typeOf(schema: unknown, below: string[]): string {
     return `<li><code>${escaped(name)}</code>${mark} ${schemaOf(field)}</li>`;
   });
   if (own.length > 0) below.push(fields(own));
-  return type === undefined ? "anything" : escaped([type].flat().join(" | "));
+  return type === undefined ? "anything" : [type].flat().map(escaped).join(" | ");
 }
 
 function resolved({ components }: Document, given: unknown): Json {

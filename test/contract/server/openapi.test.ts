@@ -40,7 +40,8 @@ describe.each(Object.keys(DESCRIPTIONS) as ServerName[])("the API %s", (name) =>
   let text: string;
   let document: Document;
   beforeAll(async () => {
-    api = new FakeApi({ identity: true });
+    // Their routes are served where there are any; nothing here calls them.
+    api = new FakeApi({ identity: true }, { consoles: {} as never, usages: {} as never });
     await api.createCluster();
     text = (await api.app.inject(`${FOLDER}/${name}.json`)).body;
     document = JSON.parse(text) as Document;
@@ -54,9 +55,7 @@ describe.each(Object.keys(DESCRIPTIONS) as ServerName[])("the API %s", (name) =>
 
   test("describes no route that is not there", () => {
     const { base, chapters } = DESCRIPTIONS[name];
-    // This agent has no machines.
-    const { Consoles: _consoles, ...others } = chapters;
-    const keys = Object.values(others).flatMap(({ operations }) => Object.keys(operations));
+    const keys = Object.values(chapters).flatMap(({ operations }) => Object.keys(operations));
     const lost = keys.filter((key) => {
       const [method = "", path = ""] = key.split(" ");
       return document.paths[templated(base + path)]?.[method.toLowerCase()] === undefined;

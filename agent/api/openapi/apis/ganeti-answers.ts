@@ -93,9 +93,10 @@ const Instance = object(
   {
     last_end: told(
       object({ reason: Text, exit_code: orNull(Whole), time: Type.Number(), output: Texts }),
-      "How its program last ended unasked. Not in lists, like the next two.",
+      "How its program last ended unasked. Not in lists, like those below.",
     ),
     trouble: told(Text, "What is wrong with it now."),
+    replica: told(Text, "`up to date` or `behind`, where it has one."),
     port: told(Whole, "Where it answers on its node."),
   },
 );

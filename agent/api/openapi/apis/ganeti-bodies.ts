@@ -51,7 +51,8 @@ const OF_NEW_INSTANCES: Fields = {
 const MEANINGS: Readonly<Record<string, string>> = {
   os_type: "One of `GET /2/os`.",
   hypervisor: "`chroot` for a program, `kvm` for a virtual machine, `lxc` for a container.",
-  disk_template: "Here `diskless`, `file` or `sharedfile`.",
+  disk_template: "Here `diskless`, `file`, `sharedfile` or `drbd`.",
+  snode: "With `drbd`, the node of its replica.",
   pnode: "Its node. Default: the one with most room.",
   osparams: "Texts that the instance is told. Whoever may look at it sees them.",
   osparams_private: "Must be empty.",

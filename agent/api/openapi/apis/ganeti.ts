@@ -172,10 +172,10 @@ A body needs \`Content-Type: application/json\`. Parameters that an opcode does 
         ],
         [`POST ${I}/replace-disks`]: [
           "replaceDisks",
-          "A job that fails: no disk has a mirror",
+          "Copy its disks to its replica anew, or to another node",
           job({
             body: orNull({ ...parametersOf("OP_INSTANCE_REPLACE_DISKS"), required: [] }),
-            query: { mode: Text },
+            query: { mode: told(Text, "Required, here or in the body.") },
           }),
         ],
         [`PUT ${I}/prepare-export`]: [

@@ -304,11 +304,21 @@ In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`
         "DELETE /local/services/:name": ["unregisterService", "Stop watching a registered service", SERVICE],
       },
     },
-    Consoles: {
-      about:
-        "The serial port or the screen (VNC) of a virtual machine, through any agent. Data is in base64.",
+    Instances: {
+      about: "What instances use, and their consoles, through any agent. The data of consoles is in base64.",
       operations: {
-        "POST /instances/:instance/console": ["openConsole", "Open a console"],
+        "GET /instances/usage": ["listUsage", "What each instance uses"],
+        "GET /instances/:instance/usage": [
+          "getUsage",
+          "What one instance uses; without `usage`, `reason` says why",
+        ],
+        "POST /instances/:instance/console": [
+          "openConsole",
+          "Open a console",
+          {
+            about: "The serial port or the screen of a virtual machine; of other instances, what they print.",
+          },
+        ],
         "GET /consoles/:session": [
           "readConsole",
           "Read what a console has put out",
