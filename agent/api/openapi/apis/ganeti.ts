@@ -45,6 +45,13 @@ const list = (full: TSchema): Details =>
     query: { bulk: bit("whole objects in place of references.") },
   });
 
+/** One that has an ETag. */
+const longList = (full: TSchema): Details => {
+  const { answers, ...details } = list(full);
+  const headers = { "If-None-Match": told(Text, "With `bulk`: the `ETag` of an earlier answer.") };
+  return { ...details, headers, answers: { ...answers, 304: { means: "Unchanged." } } };
+};
+
 function tags(path: string, of: string): Chapter["operations"] {
   const given = job({
     query: { tag: told(Texts, "The tags, unless the body lists them.") },
@@ -93,7 +100,7 @@ A body needs \`Content-Type: application/json\`. Parameters that an opcode does 
     Instances: {
       about: "What the cluster runs.",
       operations: {
-        "GET /2/instances": ["listInstances", "List instances", list(Instance)],
+        "GET /2/instances": ["listInstances", "List instances", longList(Instance)],
         "POST /2/instances": [
           "createInstance",
           "Create an instance, or import one",
@@ -194,7 +201,7 @@ A body needs \`Content-Type: application/json\`. Parameters that an opcode does 
     Nodes: {
       about: "The hosts of the cluster.",
       operations: {
-        "GET /2/nodes": ["listNodes", "List nodes", list(Node)],
+        "GET /2/nodes": ["listNodes", "List nodes", longList(Node)],
         "POST /2/nodes": [
           "addNode",
           "Make a join token, or with `token` let the asked host join",

@@ -117,7 +117,7 @@ const Receiver = object({
 const Action = object(
   {
     ...OWNED,
-    ...each("id action cause target status_reason", Text),
+    ...each("id action target status_reason", Text),
     status: Type.Enum([
       "READY",
       "RUNNING",
@@ -128,11 +128,10 @@ const Action = object(
       "CANCELLED",
     ]),
     ...each("start_time end_time", told(orNull(Type.Number()), "Seconds since the epoch.")),
-    timeout: Whole,
-    ...each("inputs outputs data", AnyObject),
+    ...each("outputs data", AnyObject),
     ...each("depends_on depended_by", Texts),
   },
-  { cluster_id: told(Text, "Since 1.14.") },
+  { cause: Text, inputs: AnyObject, timeout: Whole, cluster_id: told(Text, "Since 1.14.") },
 );
 const Event = object({
   ...each("id action oid oname otype project user status_reason timestamp", Text),
