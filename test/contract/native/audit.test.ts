@@ -45,11 +45,12 @@ test("changes through every API are noted with who, where and what", async () =>
   ]);
 });
 
-test("refusals, repetitions and reads are not, and viewers do not see it", async () => {
+test("refusals, repetitions and reads are not, and viewers neither see nor fill it", async () => {
   const once = { ...ADMIN, "idempotency-key": "once" };
   for (const headers of [once, once, ADMIN, VIEWER])
     await call("POST", "/api/v1/zone", { name: "hall" }, headers);
   await call("GET", "/2/instances/any/info");
+  expect((await call("POST", "/muster/v1/login-tokens", { note: "hers" }, VIEWER)).statusCode).toBe(201);
   expect(await entries()).toHaveLength(1);
   expect((await call("GET", "/muster/v1/audit", undefined, VIEWER)).statusCode).toBe(403);
 });
