@@ -2,6 +2,20 @@
 groups:
   - name: muster
     rules:
+      - alert: MusterCriticalIssue
+        expr: max by (job, kind) (muster_issues{severity="critical"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The cluster has an issue of the kind {{ $labels.kind }}"
+          description: "muster status tells what it is, and the command that mends it."
+      - alert: MusterIssue
+        expr: max by (job, kind) (muster_issues{severity="warning"}) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The cluster has an issue of the kind {{ $labels.kind }}"
+          description: "muster status tells what it is, and the command that mends it."
       - alert: MusterAgentDown
         expr: up == 0 and on (job, instance) last_over_time(muster_build_info[1d])
         for: 2m

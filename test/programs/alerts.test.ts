@@ -55,6 +55,8 @@ const WELL: Series = {
   'muster_instances{state="stopped"}': YES,
   'muster_instances{state="failed"}': NO,
   'muster_service_up{name="web"}': YES,
+  'muster_issues{kind="a",severity="critical"}': NO,
+  'muster_issues{kind="b",severity="warning"}': NO,
 };
 
 /** What differs from a host that is well, and the one alert that fires then. */
@@ -69,6 +71,8 @@ const CASES: readonly (readonly [name: string, alert: string | null, Series])[] 
   ["something else is down", null, { "up{}": NO, 'muster_build_info{version="1"}': "_" }],
   ["a database in no replica set", null, { 'muster_database_up{node="3"}': YES }],
   ["a dead agent", "AgentDown", { "up{}": "1 0x29", 'muster_build_info{version="1"}': "1 stale" }],
+  ["a critical issue", "CriticalIssue", { 'muster_issues{kind="a",severity="critical"}': YES }],
+  ["another issue", "Issue", { 'muster_issues{kind="b",severity="warning"}': YES }],
   ["no majority", "WritesRefused", { "muster_registry_writable{}": NO }],
   ["a full disk", "DiskFull", { "muster_registry_disk_full{}": YES }],
   ["a halt", "Halted", { "muster_registry_halted{}": YES }],
