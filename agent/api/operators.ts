@@ -6,7 +6,14 @@ const under = (base: string, ...routes: readonly string[]): string[] =>
  * is for administrators until it stands here. Nothing in it shows a secret, says which program runs, or lets a host or a user in.
  */
 export const OPERATOR_ROUTES: ReadonlySet<string> = new Set([
-  ...under("/muster/v1", "GET /audit", "POST /leader", "DELETE /jobs/:id", "PATCH /service-clusters/:id"),
+  ...under(
+    "/muster/v1",
+    "GET /audit",
+    "GET /doctor",
+    "POST /leader",
+    "DELETE /jobs/:id",
+    "PATCH /service-clusters/:id",
+  ),
   ...under("/muster/v1/databases/:node", "POST /backup", "POST /renew"),
   ...under("/muster/v1/databases/sets/:set", "POST /scale", "POST /switch", "POST /upgrade"),
   "POST /api/v1/replicaset/:replicaset/master",

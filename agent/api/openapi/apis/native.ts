@@ -4,6 +4,7 @@ import { AnyObject, object, Text, told, type Description } from "#agent/api/open
 import * as audit from "#shared/contract/audit.ts";
 import * as databases from "#shared/contract/databases.ts";
 import * as instances from "#shared/contract/instances.ts";
+import * as issues from "#shared/contract/issues.ts";
 import * as jobs from "#shared/contract/jobs.ts";
 import * as loginTokens from "#shared/contract/login-tokens.ts";
 import * as native from "#shared/contract/native.ts";
@@ -33,6 +34,7 @@ In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`
     ...audit,
     ...databases,
     ...instances,
+    ...issues,
     ...jobs,
     ...loginTokens,
     ...revocation,
@@ -120,6 +122,37 @@ In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`
             },
             answers: { 200: { body: AnyObject } },
           },
+        ],
+      },
+    },
+    Troubles: {
+      about: "What is wrong, and what to do. None of it needs a majority.",
+      operations: {
+        "GET /issues": [
+          "listIssues",
+          "List what is wrong, causes before their effects",
+          {
+            about:
+              "`kind` and `subject` tell one issue from all others. `command` mends it, typed on the host `run_on`, or on any.",
+          },
+        ],
+        "GET /overview": ["getOverview", "The issues, and how each host is"],
+        "GET /doctor": [
+          "examineHost",
+          "Measure the asked host and its ways to others; `remedy` is null where all is well",
+        ],
+        "GET /logs/:name": [
+          "readLog",
+          "What a database or an instance has printed",
+          {
+            about:
+              "The last `lines`; with the `cursor` of an answer, what has come since. `host` chooses a copy.",
+            steps: { name: "Name or uuid of a database or an instance." },
+          },
+        ],
+        "GET /events/recent": [
+          "listRecentEvents",
+          "The newest changes of the registry, or those after the index `after`",
         ],
       },
     },
