@@ -65,7 +65,7 @@ export function randomCommand(prng: Prng, state?: Readonly<RegistryState>): Comm
     () => ({ type: "login_token.revoke", id: `login ${n()}` }),
     () => randomNetwork(prng, group),
     () => ({ type: "user.create", name: account, role, verifier: VERIFIER }),
-    () => ({ type: "user.update", name: prng.chance(0.3) ? "admin@example.com" : account, role }),
+    () => ({ type: "user.update", name: prng.chance(0.6) ? "admin@example.com" : account, role }),
     () => ({ type: "user.update", name: account, display_name: `${n()}`, verifier: VERIFIER }),
     () => randomRights(prng),
     () => ({ type: "user.delete", name: prng.chance(0.3) ? "admin@example.com" : account }),
@@ -114,7 +114,7 @@ export function randomCommand(prng: Prng, state?: Readonly<RegistryState>): Comm
     () => randomNetwork(prng, group),
     () => randomJob(prng),
     () => randomJob(prng),
-    () => ({ type: "job.cancel", id: prng.below(9) }),
+    () => ({ type: "job.cancel", id: prng.below(4) }),
   ]);
   return command();
 }

@@ -422,6 +422,7 @@ test.skipIf(one !== undefined || many < 100)(
       "member.add insufficient_node_flash",
       "master.synced done",
       "master.writes done",
+      "login_token.issue done",
       "recover member_removed",
     ];
     expect(seldom(rarest, 0)).toEqual([]);
