@@ -1,3 +1,4 @@
+import { ClusterAuthority } from "#agent/api/authority.ts";
 import { calledBy, CertificateKeeper } from "#agent/api/certificate-keeper.ts";
 import type { TlsIdentity } from "#agent/api/certificate.ts";
 import { EngineAnswers } from "#agent/api/engine-answers.ts";
@@ -102,7 +103,24 @@ export async function buildApi(
   const entry = buildEntry(base, host, group, self);
   const { keeper } = certificate;
   const told = openIssues(base, host, group, { ...parts, backups: entry.backups, certificate: keeper });
-  const app = buildServer(base, group, { ...entry, ...parts, ...told, self, inventory, certificate: keeper });
+  const authority = base.stack.use(
+    new ClusterAuthority({
+      registry: group.replica,
+      secrets: group.logins.secrets,
+      keeper,
+      clock,
+      log: part("api"),
+    }),
+  );
+  const app = buildServer(base, group, {
+    ...entry,
+    ...parts,
+    ...told,
+    self,
+    inventory,
+    certificate: keeper,
+    authority,
+  });
   let tls = await certificate.first;
   const listeners = new Listeners(
     { app, clock, log: part("api") },
@@ -112,6 +130,7 @@ export async function buildApi(
     tls = next;
     listeners.secure(next);
   });
+  if (tls !== null) authority.start();
   const reload = (): Promise<void> => (tls === null ? Promise.resolve() : keeper.reload());
   const onCertificate = (listener: (tls: TlsIdentity) => void): void => {
     certificate.listeners.push(listener);
@@ -158,6 +177,7 @@ interface Served extends Entry {
   readonly instances: { readonly consoles: Consoles; readonly usages: Usages };
   readonly inventory: Host["inventory"];
   readonly certificate: CertificateKeeper;
+  readonly authority: ClusterAuthority;
 }
 
 function buildServer({ config, clock, part, work }: Base, group: Group, served: Served): RestApi {
@@ -186,6 +206,7 @@ function buildServer({ config, clock, part, work }: Base, group: Group, served: 
       inquiries: served.inquiries,
       consoles: instances.consoles,
       usages: instances.usages,
+      authorities: served.authority,
       incarnation: () => cluster.identity?.incarnation ?? null,
       packBackup: async () => {
         if (cluster.identity === null) throw new AppError("not_in_cluster", {});

@@ -11,8 +11,9 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { ServedCertificate } from "#agent/ports/credentials.ts";
 import type { ApiListener } from "#agent/ports/listen.ts";
 import type { Log } from "#agent/ports/log.ts";
-import { isoSeconds, type EpochMs } from "#shared/lib/time.ts";
+import { epochMs, isoSeconds, type EpochMs } from "#shared/lib/time.ts";
 import { validityAt } from "#shared/model/api-certificate.ts";
+import type { Authority } from "#shared/registry/records/cluster.ts";
 
 const DAY_MS = 86_400_000;
 
@@ -37,6 +38,7 @@ export class CertificateKeeper implements ServedCertificate, Disposable {
   #served: { readonly certificate: string; readonly notAfter: EpochMs } | null = null;
   #turn: Promise<void> = Promise.resolve();
   #daily: Disposable | null = null;
+  #issuer: Authority | null = null;
 
   constructor(deps: Deps, options: Options) {
     this.#deps = deps;
@@ -60,6 +62,12 @@ export class CertificateKeeper implements ServedCertificate, Disposable {
     return this.#turn;
   }
 
+  /** Has the certificate issued by this authority from now on; null: by none. Its key is in clear text. Never rejects. */
+  useIssuer(issuer: Authority | null): Promise<void> {
+    this.#issuer = issuer;
+    return this.reload();
+  }
+
   [Symbol.dispose](): void {
     this.#daily?.[Symbol.dispose]();
   }
@@ -81,7 +89,12 @@ export class CertificateKeeper implements ServedCertificate, Disposable {
     const { log, clock } = this.#deps;
     const { directory, calledBy } = this.#options;
     const now = clock.now();
-    const tls = await ensureCertificate({ ...this.#options, addresses: this.#options.addresses(), now });
+    const tls = await ensureCertificate({
+      ...this.#options,
+      addresses: this.#options.addresses(),
+      now,
+      issuer: this.#issuer,
+    });
     const facts = factsOf(tls.certificate, calledBy);
     const validity = validityAt(facts, now);
     if (validity !== "valid") {
@@ -89,7 +102,13 @@ export class CertificateKeeper implements ServedCertificate, Disposable {
       const path = join(directory, CERTIFICATE_FILE);
       log.warn({ path, not_before, not_after }, `the api's certificate is ${validity}`);
     }
-    this.#served = { certificate: tls.certificate, notAfter: facts.notAfter };
+    // It is of no use once its authority has expired.
+    const issuer =
+      this.#issuer !== null && tls.certificate.endsWith(this.#issuer.certificate) ? this.#issuer : null;
+    const notAfter = epochMs(
+      Math.min(facts.notAfter, issuer === null ? Infinity : factsOf(issuer.certificate, []).notAfter),
+    );
+    this.#served = { certificate: tls.certificate, notAfter };
     return tls;
   }
 }

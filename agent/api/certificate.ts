@@ -13,7 +13,16 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { NotText, textOf } from "#shared/lib/text-bytes.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import { epochMs, type EpochMs } from "#shared/lib/time.ts";
-import { type ApiCertificate, isOwn, isToRenew, validityFrom } from "#shared/model/api-certificate.ts";
+import {
+  type ApiCertificate,
+  isIssuedFor,
+  isOwn,
+  issuedValidityFrom,
+  isToIssue,
+  isToRenew,
+  validityFrom,
+} from "#shared/model/api-certificate.ts";
+import type { Authority } from "#shared/registry/records/cluster.ts";
 
 /** What a TLS listener shows and proves. PEM texts. */
 export interface TlsIdentity {
@@ -30,10 +39,13 @@ export interface CertificateOptions {
   /** This host's IP addresses as they are when the certificate is made. */
   readonly addresses: readonly string[];
   readonly now: EpochMs;
+  /** The cluster's authority, with its key in clear text. Left out: there is none, or its key is not here. */
+  readonly issuer?: Authority | null;
 }
 
 export const CERTIFICATE_FILE = "api-certificate.pem";
 const KEY_FILE = "api-key.pem";
+const MARK = "OU=muster agent";
 
 /** The one place that knows where the child's code is. */
 const CHILD = fileURLToPath(new URL("./certificate-child.ts", import.meta.url));
@@ -44,7 +56,7 @@ const STDERR_CHARS_MAX = 2000;
 
 /**
  * This agent's certificate for its REST API. The first start makes a self-signed one (ECDSA P-256), which is renewed for the same key when
- * it must be (see isToRenew). Files that an operator has put there are used as they are and never changed. Throws path_error when
+ * it must be (see isToRenew), and by the cluster's authority once there is one. Files that an operator has put there are used as they are and never changed. Throws path_error when
  * one of the two is missing, or they do not fit.
  */
 export async function ensureCertificate(options: CertificateOptions): Promise<TlsIdentity> {
@@ -53,16 +65,17 @@ export async function ensureCertificate(options: CertificateOptions): Promise<Tl
     key: join(options.directory, KEY_FILE),
   };
   const { certificate, key } = await readFiles(paths);
+  let signing: Signing | null = { as: "agent", ...(options.issuer && { issuer: options.issuer }) };
   if (certificate !== null && key !== null) {
-    const facts = checkedPair({ certificate, key }, paths, options.calledBy);
-    if (!isToRenew(facts, options.now)) return { certificate, key };
+    signing = signingFor(certificate, checkedPair({ certificate, key }, paths, options.calledBy), options);
+    if (signing === null) return { certificate, key };
   } else if (key !== null) {
     throw missing(paths.certificate, paths.key);
   } else if (certificate !== null && !isOwn(readFacts(certificate, paths, options.calledBy))) {
     throw missing(paths.key, paths.certificate);
   }
 
-  const made = await makeCertificate(options, key === null ? null : createPrivateKey(key));
+  const made = await makeCertificate(options, signing, key === null ? null : createPrivateKey(key));
   const now = await readFiles(paths);
   // An operator has put other files there meanwhile.
   if (now.certificate !== certificate || now.key !== key) return ensureCertificate(options);
@@ -72,6 +85,23 @@ export async function ensureCertificate(options: CertificateOptions): Promise<Tl
   return { certificate: made.certificate, key: key ?? made.key };
 }
 
+type Signing = Pick<CertificateSubject, "as" | "issuer">;
+
+/** How the one is made that takes its place; null: it stays. */
+function signingFor(certificate: string, facts: ApiCertificate, options: CertificateOptions): Signing | null {
+  const { issuer, now, hostname, addresses } = options;
+  const forAll = issuer?.forAll === true;
+  if (!issuer || !isIssuedFor(facts, { forAll }))
+    return isToRenew(facts, now) ? { ...(facts.marked === true && { as: "agent" }) } : null;
+  const hasIssued =
+    certificate.endsWith(issuer.certificate) &&
+    factsOf(certificate, [hostname, ...addresses.filter(isEverywhere)]).complete;
+  return isToIssue(facts, { forAll, hasIssued }, now) ? { as: "agent", issuer } : null;
+}
+
+/** Interfaces (`%eth0`) mean something on this host only. */
+const isEverywhere = (address: string): boolean => !address.includes("%");
+
 /** Throws path_error when it cannot be read. */
 export function factsOf(certificate: string, calledBy: readonly string[]): ApiCertificate {
   const x509 = new X509Certificate(certificate);
@@ -80,6 +110,7 @@ export function factsOf(certificate: string, calledBy: readonly string[]): ApiCe
     notAfter: epochMs(x509.validToDate.getTime()),
     selfSigned:
       x509.publicKey.asymmetricKeyDetails?.namedCurve === "prime256v1" && x509.verify(x509.publicKey),
+    marked: x509.subject.split("\n").includes(MARK),
     complete: calledBy.every(
       (name) => (isIP(name) === 0 ? x509.checkHost(name) : x509.checkIP(name)) !== undefined,
     ),
@@ -119,16 +150,20 @@ function missing(path: string, other: string): AppError {
   return new AppError("path_error", { path, cause });
 }
 
-function makeCertificate(options: CertificateOptions, key: KeyObject | null): Promise<TlsIdentity> {
+function makeCertificate(
+  options: CertificateOptions,
+  signing: Signing,
+  key: KeyObject | null,
+): Promise<TlsIdentity> {
   const { hostname, calledBy, addresses, now } = options;
-  const { notBefore, notAfter } = validityFrom(now);
+  const { notBefore, notAfter } = signing.issuer === undefined ? validityFrom(now) : issuedValidityFrom(now);
   const isAddress = (name: string): boolean => isIP(name) !== 0;
   return askChild({
+    ...signing,
     commonName: hostname,
     dnsNames: [...new Set([hostname, "localhost", ...calledBy.filter((name) => !isAddress(name))])],
     addresses: [...new Set(["127.0.0.1", "::1", ...calledBy.filter(isAddress), ...addresses])].filter(
-      // Interfaces (`%eth0`) mean something on this host only.
-      (address) => !address.includes("%"),
+      isEverywhere,
     ),
     notBefore: new Date(notBefore),
     notAfter: new Date(notAfter),
@@ -137,7 +172,7 @@ function makeCertificate(options: CertificateOptions, key: KeyObject | null): Pr
 }
 
 /** The subject goes in and the pair comes out by pipes: the key is never in a file of the child's, nor in a process list. */
-async function askChild(subject: CertificateSubject): Promise<TlsIdentity> {
+export async function askChild(subject: CertificateSubject): Promise<TlsIdentity> {
   const working = runTool([process.execPath, CHILD], { timeout: CHILD_MS_MAX, killSignal: "SIGKILL" });
   working.child.stdin?.on("error", () => undefined).end(toWire(subject)); // A child that is gone says so below.
   const { stdout } = await working.catch(

@@ -1,6 +1,6 @@
 // The first module is what the second one builds on.
 import "reflect-metadata";
-import { createPublicKey, webcrypto } from "node:crypto";
+import { createPrivateKey, createPublicKey, webcrypto } from "node:crypto";
 
 import * as x509 from "@peculiar/x509";
 
@@ -14,42 +14,86 @@ export interface CertificateSubject {
   readonly notAfter: Date;
   /** The key that it is for: ECDSA P-256, PKCS #8 in PEM. Null: a new one. */
   readonly key: string | null;
+  /** What it is, as its name says: an authority, or an agent that knows of those. Left out: it says nothing. */
+  readonly as?: "authority" | "agent";
+  /** Who signs it, with his chain and his key in PEM. Left out: its own key does. */
+  readonly issuer?: { readonly certificate: string; readonly key: string };
 }
 
 const ALGORITHM = { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" } as const;
 
-/** A certificate signed by its own key (RFC 5280), and that key. Both in PEM. */
-export async function makeSelfSigned(
+/** Longest name that a certificate may have (RFC 5280, appendix A). */
+const NAME_CHARS_MAX = 64;
+
+/** A certificate (RFC 5280) with the chain of its issuer, and its key. Both in PEM. */
+export async function makeCertificate(
   subject: CertificateSubject,
 ): Promise<{ readonly certificate: string; readonly key: string }> {
   const keys =
     subject.key === null
       ? await webcrypto.subtle.generateKey(ALGORITHM, true, ["sign", "verify"])
       : await readKeys(subject.key);
-  const certificate = await x509.X509CertificateGenerator.createSelfSigned(
+  const { as, issuer, notBefore, notAfter } = subject;
+  const unit = as === undefined ? [] : [{ OU: [`muster ${as}`] }];
+  // Its letters are no syntax.
+  const common = { utf8String: Array.from(subject.commonName).slice(0, NAME_CHARS_MAX).join("") };
+  const name = new x509.Name([...unit, { CN: [common] }]);
+  const own = { issuer: name, signingKey: keys.privateKey, signingAlgorithm: ALGORITHM, extensions: [] };
+  const { extensions, ...signer } = issuer === undefined ? own : await signerOf(issuer);
+  const certificate = await x509.X509CertificateGenerator.create(
     {
-      name: [{ CN: [subject.commonName] }],
-      notBefore: subject.notBefore,
-      notAfter: subject.notAfter,
-      keys,
-      signingAlgorithm: ALGORITHM,
+      subject: name,
+      publicKey: keys.publicKey,
+      notBefore,
+      notAfter,
+      ...signer,
       extensions: [
-        new x509.BasicConstraintsExtension(false, undefined, true),
-        new x509.KeyUsagesExtension(x509.KeyUsageFlags.digitalSignature, true),
-        new x509.ExtendedKeyUsageExtension([x509.ExtendedKeyUsage.serverAuth]),
-        new x509.SubjectAlternativeNameExtension([
-          ...subject.dnsNames.map((value) => ({ type: "dns" as const, value })),
-          ...subject.addresses.map((value) => ({ type: "ip" as const, value })),
-        ]),
+        ...usesOf(subject),
+        await x509.SubjectKeyIdentifierExtension.create(keys.publicKey, false, webcrypto),
+        ...extensions,
       ],
     },
     webcrypto,
   );
   const pkcs8 = await webcrypto.subtle.exportKey("pkcs8", keys.privateKey);
   return {
-    certificate: `${certificate.toString("pem")}\n`,
+    certificate: `${certificate.toString("pem")}\n${issuer?.certificate ?? ""}`,
     key: `${x509.PemConverter.encode(pkcs8, "PRIVATE KEY")}\n`,
   };
+}
+
+function usesOf({ as, dnsNames, addresses }: CertificateSubject): x509.Extension[] {
+  const { digitalSignature, keyCertSign } = x509.KeyUsageFlags;
+  const forServers = new x509.ExtendedKeyUsageExtension([x509.ExtendedKeyUsage.serverAuth]);
+  if (as === "authority")
+    return [
+      new x509.BasicConstraintsExtension(true, 0, true),
+      new x509.KeyUsagesExtension(keyCertSign, true),
+      forServers,
+    ];
+  return [
+    new x509.BasicConstraintsExtension(false, undefined, true),
+    new x509.KeyUsagesExtension(digitalSignature, true),
+    forServers,
+    new x509.SubjectAlternativeNameExtension([
+      ...dnsNames.map((value) => ({ type: "dns" as const, value })),
+      ...addresses.map((value) => ({ type: "ip" as const, value })),
+    ]),
+  ];
+}
+
+async function signerOf({ certificate, key }: NonNullable<CertificateSubject["issuer"]>) {
+  const own = new x509.X509Certificate(x509.PemConverter.decodeFirst(certificate));
+  const curve = createPrivateKey(key).asymmetricKeyDetails?.namedCurve;
+  const signingAlgorithm =
+    curve === undefined
+      ? { name: "RSASSA-PKCS1-v1_5", hash: "SHA-256" }
+      : { ...ALGORITHM, ...(curve === "secp384r1" && { namedCurve: "P-384", hash: "SHA-384" }) };
+  const pkcs8 = x509.PemConverter.decodeFirst(key);
+  const signingKey = await webcrypto.subtle.importKey("pkcs8", pkcs8, signingAlgorithm, false, ["sign"]);
+  const id = own.getExtension(x509.SubjectKeyIdentifierExtension)?.keyId;
+  const extensions = id === undefined ? [] : [new x509.AuthorityKeyIdentifierExtension(id)];
+  return { issuer: own.subjectName, signingKey, signingAlgorithm, extensions };
 }
 
 async function readKeys(pem: string): Promise<webcrypto.CryptoKeyPair> {

@@ -11,6 +11,8 @@ import { HTTP_ANSWER_BYTES_MAX } from "#shared/lib/limits.ts";
 export interface Target {
   readonly url: string;
   readonly credentials: Credentials | null;
+  /** A login token, in their place. */
+  readonly token?: string;
   /** Accept a certificate that nobody vouches for: what a new agent has. */
   readonly insecure: boolean;
   /** Certificates of the authorities that are trusted, in place of the system's. */
@@ -110,7 +112,7 @@ async function* piecesOf(
 
 /** Resolves when the answer begins. */
 function request(
-  { url, credentials, insecure, ca, untilMs = Infinity }: Target,
+  { url, credentials, token, insecure, ca, untilMs = Infinity }: Target,
   method: Method,
   path: string,
   { body, timeoutMs, ifMatch, headers }: Asking & { readonly body?: unknown; readonly timeoutMs: number },
@@ -127,6 +129,7 @@ function request(
       accept: "application/json",
       ...headers,
       ...(payload === null ? {} : { "content-type": "application/json", "content-length": payload.length }),
+      ...(token !== undefined && { authorization: `Bearer ${token}` }),
       ...(credentials === null ? {} : { authorization: basic(credentials) }),
       ...(ifMatch === undefined ? {} : { "if-match": ifMatch }),
     },

@@ -17,6 +17,7 @@ const VARIABLES: Readonly<Record<string, string>> = {
   url: "MUSTER_URL",
   user: "MUSTER_USER",
   passwordFile: "MUSTER_PASSWORD_FILE",
+  loginTokenFile: "MUSTER_LOGIN_TOKEN_FILE",
   ca: "MUSTER_CA",
 };
 
@@ -25,6 +26,7 @@ export interface Connection {
   readonly url: string;
   readonly user?: string;
   readonly passwordFile?: string;
+  readonly loginTokenFile?: string;
   readonly ca?: string;
   readonly insecure?: true;
   /** Milliseconds. */
@@ -37,7 +39,8 @@ const flags = (): readonly Option[] => [
   new Option("--url <url>", "the agent to ask: https://…, http://… or unix:PATH"),
   new Option("--user <name>", "user name; a terminal asks for the password"),
   new Option("--password-file <file>", "file with the user's password; - reads it from the input"),
-  new Option("--ca <file>", "certificates of the authorities that are trusted, or the agent's own"),
+  new Option("--login-token-file <file>", "file with a login token, in place of a user"),
+  new Option("--ca <file>", "what muster authority prints, or the agent's own certificate"),
   new Option("--timeout <time>", "give up after so long, such as 30s or 5m").argParser(timeIn),
   new Option("--insecure", "accept a self-signed certificate"),
   new Option("--json", "print JSON"),
@@ -82,7 +85,7 @@ export function connectingFirst(program: Command): void {
 
 /** Whom to ask, and as whom. Rejects with NoAnswer. */
 export async function targetOf(options: Connection): Promise<Target> {
-  const { url, user, passwordFile, ca, insecure, timeout, wait } = options;
+  const { url, user, passwordFile, loginTokenFile, ca, insecure, timeout, wait } = options;
   const host = /^https?:\/\/([^/:?#]+)/i.exec(url)?.[1] ?? "";
   // In a URL 010 is 8: another host would be asked.
   if (isMistypedAddress(host))
@@ -91,11 +94,18 @@ export async function targetOf(options: Connection): Promise<Target> {
   return {
     url,
     credentials,
+    ...(credentials === null && loginTokenFile !== undefined && { token: await tokenIn(loginTokenFile) }),
     insecure: insecure === true,
     ...(ca !== undefined && { ca: await authoritiesIn(ca) }),
     ...(timeout !== undefined && { untilMs: Date.now() + timeout }),
     ...(wait === false && { waits: false }),
   };
+}
+
+async function tokenIn(file: string): Promise<string> {
+  const token = (await readSecret(file)).trim();
+  if (!/^[!-~]+$/.test(token)) throw new NoAnswer(`${file} has no login token`);
+  return token;
 }
 
 async function authoritiesIn(file: string): Promise<string> {

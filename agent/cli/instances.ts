@@ -141,7 +141,8 @@ export function instanceCommands(program: Command): void {
       const { status, admin_state: wanted } = await ask(target, "GET", path, asInstance);
       if (status === "running") throw new NoAnswer("it runs: none of its disks is lost");
       const elsewhere = isAway(status) ? { iallocator: "." } : {};
-      if (wanted === "up") await finish(target, "PUT", `${path}/shutdown`);
+      // That job fails for the missing disks, and has stopped it all the same.
+      if (wanted === "up") await finish(target, "PUT", `${path}/shutdown`).catch(() => undefined);
       const job = await finish(
         target,
         "POST",

@@ -4,6 +4,7 @@ import { assert } from "#shared/lib/assert.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 
 import { auditCommand } from "./audit.ts";
+import { authorityCommands } from "./authority.ts";
 import { backupCommands } from "./backup-commands.ts";
 import { bootstrapCommands } from "./bootstrap-commands.ts";
 import {
@@ -183,6 +184,7 @@ export function musterCommand(): Command {
 
   userCommands(program);
   auditCommand(program);
+  authorityCommands(program);
   instanceCommands(program);
   instanceCareCommands(below(program, "instances"));
   elasticCommands(program);

@@ -50,7 +50,13 @@ export function readConfig(
 }
 
 /** They tell `muster` whom to ask, and may be set wherever an agent is started. */
-const OF_THE_COMMAND_LINE = new Set(["MUSTER_URL", "MUSTER_USER", "MUSTER_PASSWORD_FILE", "MUSTER_CA"]);
+const OF_THE_COMMAND_LINE = new Set([
+  "MUSTER_URL",
+  "MUSTER_USER",
+  "MUSTER_PASSWORD_FILE",
+  "MUSTER_LOGIN_TOKEN_FILE",
+  "MUSTER_CA",
+]);
 
 /** What one source says, and what in it cannot be understood. */
 class Source {

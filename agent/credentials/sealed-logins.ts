@@ -1,5 +1,5 @@
 import type { Clock } from "#agent/ports/clock.ts";
-import type { LoginKeys, Logins, LoginsStatus } from "#agent/ports/logins.ts";
+import type { LoginKeys, Logins, LoginsStatus, Secrets } from "#agent/ports/logins.ts";
 import type { Registry, SubmitOptions, Submitted } from "#agent/ports/registry.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { Command } from "#shared/registry/commands.ts";
@@ -13,7 +13,7 @@ import {
   type SealedLogin,
 } from "#shared/registry/records/node.ts";
 import type { LoginKeyFiles } from "./login-key-files.ts";
-import type { LoginKey } from "./login-key.ts";
+import { keyIdOf, type LoginKey } from "./login-key.ts";
 import { hasLogins, keysOf, openLogin, sealedCommand, sealLogin } from "./node-logins.ts";
 
 /** How long a command waits for the key of a cluster that is just getting one, or of a host that has just joined. Milliseconds. */
@@ -76,6 +76,22 @@ export class SealedLogins implements Logins {
     const key = await this.#keyInUse(signal);
     if (key === null) throw unavailable("the cluster has no key for them yet");
     return sealLogin(login, node, "user", key);
+  };
+
+  readonly secrets: Secrets = {
+    canSeal: () => this.#deps.files.keys.has(loginKeyOf(this.#deps.registry.state)?.id ?? ""),
+    seal: async (secret, what) => {
+      const key = await this.#keyInUse(undefined);
+      if (key === null) throw unavailable("the cluster has no key for them yet");
+      return key.seal(secret, { node: what, field: "user" });
+    },
+    open: (sealed, what) => {
+      const key = this.#deps.files.keys.get(keyIdOf(sealed));
+      if (key === undefined) this.#deps.exchange.want(keyIdOf(sealed));
+      return key?.open(sealed, { node: what, field: "user" }) ?? null;
+    },
+    isCurrent: (sealed) => keyIdOf(sealed) === loginKeyOf(this.#deps.registry.state)?.id,
+    onKey: (listener) => this.#deps.files.onAdded(listener),
   };
 
   status(): LoginsStatus {

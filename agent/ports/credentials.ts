@@ -1,3 +1,4 @@
+import type { Authority } from "#shared/registry/records/cluster.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import type { PasswordVerifier } from "#shared/registry/records/user.ts";
 import type { TokenKeys } from "#shared/registry/records/token.ts";
@@ -170,4 +171,10 @@ export interface JoinProofs {
 export interface ServedCertificate {
   /** When it expires; null while none is served. */
   readonly notAfter: EpochMs | null;
+}
+
+/** Certificate authorities for the cluster. */
+export interface Authorities {
+  /** As the registry keeps it. Null: a new one. Rejects with bad_request for one that cannot be used. */
+  sealed(given: { readonly certificate: string; readonly key: string } | null): Promise<Authority>;
 }

@@ -24,6 +24,20 @@ export interface Logins {
   status(): LoginsStatus;
 }
 
+/** Other secrets of the cluster, encrypted with the same keys. `what` says which: one cannot be passed off as another. */
+export interface Secrets {
+  /** Whether this host has the key that is in use. */
+  canSeal(): boolean;
+  /** Rejects with logins_unavailable. */
+  seal(secret: string, what: string): Promise<string>;
+  /** Null while its key is not here; the other members are asked for that. */
+  open(sealed: string, what: string): string | null;
+  /** Whether it was sealed with the key that is in use. */
+  isCurrent(sealed: string): boolean;
+  /** Calls back when this host has got a key. */
+  onKey(listener: () => void): Disposable;
+}
+
 /** Logins of one node, encrypted anew. */
 export type SealedLogins = { readonly [F in LoginField]?: SealedLogin };
 

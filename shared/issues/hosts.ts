@@ -168,7 +168,7 @@ function told(
         kind,
         summary: `the API's certificate on ${name} ${isOver ? "has expired" : "expires"} at ${why}`,
         meaning: `Clients that check it ${isOver ? "refuse" : "will refuse"} that host. The agents among themselves do not use it.`,
-        remedy: `Put a new one at ${of}, with its key beside it, then:`,
+        remedy: `If it is the authority that expires: muster authority renew. Else put a new one at ${of}, with its key beside it, then:`,
         command: "systemctl reload muster",
       };
     }

@@ -33,10 +33,16 @@ function instancesOn(known: Known, { peer, name: host }: Member): Found[] {
           kind: "instance_disks_lost",
           summary: `disks of the instance ${name} are missing on ${host}`,
           meaning: "It is not started without them.",
-          remedy:
-            "Mount or restore them, and it starts by itself. If they are lost for good, give it EMPTY ones:",
-          // Stopping it is reported as failed while its disks are missing, and takes effect all the same.
-          command: `muster instances stop ${typed}; muster instances remake ${typed} && muster instances start ${typed}`,
+          ...((instance.replica?.state ?? "behind") === "behind"
+            ? {
+                remedy:
+                  "Mount or restore them, and it starts by itself. If they are lost for good, give it EMPTY ones:",
+                command: `muster instances remake ${typed}`,
+              }
+            : {
+                remedy: "Its replica has all of them. Let it run there:",
+                command: `muster instances move ${typed}`,
+              }),
         },
       ];
     if (report?.troubles === undefined ? state !== "failed" : since === null) return [];

@@ -1,5 +1,6 @@
 import type { Static } from "typebox";
 
+import { authorityRules } from "#shared/registry/reducers/authority.ts";
 import { clusterRules } from "#shared/registry/reducers/cluster.ts";
 import { configurationRules } from "#shared/registry/reducers/configuration.ts";
 import { departureRules } from "#shared/registry/reducers/departure.ts";
@@ -34,6 +35,7 @@ import { zoneRules } from "#shared/registry/reducers/zone.ts";
 /** Everything that may change cluster-owned facts. A command carries all it needs (ids, verifiers, times): reducers draw nothing. */
 export const RULES = {
   ...clusterRules,
+  ...authorityRules,
   ...memberRules,
   ...userRules,
   ...revocationRules,

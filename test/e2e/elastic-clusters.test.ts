@@ -6,7 +6,7 @@ import { json } from "node:stream/consumers";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
-import { AUTH, formCluster, TestFleet, type AgentProcess } from "#test/support/agents.ts";
+import { AUTH, formCluster, TestFleet, untilCertified, type AgentProcess } from "#test/support/agents.ts";
 
 import { call } from "#test/support/http.ts";
 
@@ -53,6 +53,7 @@ beforeAll(async () => {
   agents[2].env["MUSTER_SENLIN_DELETE_IN_USE"] = "detach";
   await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);
+  await untilCertified(agents);
 });
 afterAll(async () => {
   await fleet[Symbol.asyncDispose]();
@@ -101,7 +102,7 @@ test("the page's own commands work as they stand there", async () => {
     .replaceAll("https://127.0.0.1:9443", agent.url)
     .replace("me@example.com", USER)
     .replace("choose a long one", PASSWORD)
-    .replace("api-certificate.pem", join(agent.dir, "api-certificate.pem"));
+    .replace("ca.pem", join(agent.dir, "api-certificate.pem"));
   const said = await run("sh", ["-eu", "-c", `cd ${fleet.root}\n${script}`]);
   expect([said.code, said.err]).toEqual([0, ""]);
   const { nodes } = await until(other, "farm", (shown) => isActive(shown) && shown.nodes.length === 3);

@@ -7,7 +7,14 @@ import { promisify } from "node:util";
 import { afterAll, beforeAll, expect, test } from "vitest";
 
 import { LEVEL_KNOWN } from "#shared/registry/level.ts";
-import { formCluster, leaderOf, otherClock, TestFleet, type AgentProcess } from "#test/support/agents.ts";
+import {
+  formCluster,
+  leaderOf,
+  otherClock,
+  TestFleet,
+  untilCertified,
+  type AgentProcess,
+} from "#test/support/agents.ts";
 import { GanetiClient } from "#test/support/ganeti-client.ts";
 import { GANETI, python } from "#test/support/ganeti-tools.ts";
 
@@ -48,6 +55,7 @@ beforeAll(async () => {
   agents = await Promise.all([1, 2, 3].map(() => fleet.add(settings)));
   await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);
+  await untilCertified(agents);
   for (const agent of agents)
     await agent.until("goes by the newest rules", async () => {
       return (await agent.get("/muster/v1/status")).json.cluster.level === LEVEL_KNOWN;
@@ -235,6 +243,7 @@ test("Ganeti's own tool moves an instance to another cluster", async () => {
   const there = await fleet.add(settings);
   await there.start();
   await formCluster([there]);
+  await untilCertified([there]);
   const disks = [{ size: "1G" }, { size: "1G", name: "data" }];
   const named = { os: "idle", beparams: { memory: 128 }, osparams: { PORT: "80" } };
   const made = await client.job("CreateInstance", ["create", "far.test", "file", disks, [{}]], named);

@@ -3,7 +3,7 @@ import { join } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
-import { AUTH, TestFleet, type AgentProcess } from "#test/support/agents.ts";
+import { AUTH, TestFleet, untilCertified, type AgentProcess } from "#test/support/agents.ts";
 import { call } from "#test/support/http.ts";
 
 import { cell, row, run, type Said } from "./openstack-command.ts";
@@ -18,6 +18,7 @@ let agents: AgentProcess[];
 beforeAll(async () => {
   fleet = await TestFleet.create();
   agents = await fleet.formed(3);
+  await untilCertified(agents);
   for (const agent of agents.slice(0, 2)) await runVolumeService(agent);
 });
 afterAll(async () => {
@@ -116,7 +117,7 @@ describe("a cluster of services that two hosts have", () => {
       .replaceAll("https://127.0.0.1:9443", agent.url)
       .replace("me@example.com", USER)
       .replace("choose a long one", PASSWORD)
-      .replace("api-certificate.pem", join(agent.dir, "api-certificate.pem"));
+      .replace("ca.pem", join(agent.dir, "api-certificate.pem"));
     const said = await run("sh", ["-eu", "-c", script]);
     expect([said.code, said.err]).toEqual([0, ""]);
     expect(said.out).toMatch(row(CLUSTER, "cinder-volume", "up", "enabled"));

@@ -201,6 +201,7 @@ export class RegistryOracle {
   }[] = [];
   /** With which logins are encrypted. */
   loginKey: string | null = null;
+  issuer: string | null = null;
   /** Null: no cluster. */
   pool: number | null = null;
   lets: "replace" | "open" = "replace";
@@ -520,6 +521,11 @@ export class RegistryOracle {
         this.loginKey = command.id;
         return say();
       }
+      case "authority.set":
+        if (!this.created) return no("not_in_cluster");
+        if (this.issuer !== command.instead_of) return no("change_refused");
+        this.issuer = command.key;
+        return say();
       case "logins.seal":
         return say();
       case "group.create": {
@@ -1561,6 +1567,7 @@ export function factsOf(state: RegistryState): object {
     distances: distancesOf(state.weights),
     nodes: [...state.nodes.values()].map(nodeOf),
     loginKey: [...state.loginKeys.keys()].join(" ") || null,
+    issuer: state.cluster?.authority?.key ?? null,
   });
 }
 

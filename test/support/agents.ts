@@ -358,6 +358,14 @@ export async function formCluster(agents: readonly AgentProcess[]): Promise<void
   await untilVoters(agents, voters);
 }
 
+/** Until each shows the certificate that its cluster has issued, and has that in its file with the authority's. */
+export async function untilCertified(agents: readonly AgentProcess[]): Promise<void> {
+  for (const agent of agents)
+    await agent.until("it has its certificate", async () =>
+      agent.output.includes("the api serves another certificate"),
+    );
+}
+
 /** Waits until every agent sees that many voters and all agree on who leads. */
 export async function untilVoters(agents: readonly AgentProcess[], voters: number): Promise<void> {
   for (const agent of agents) {

@@ -2,6 +2,7 @@ import type { FastifyPluginAsync } from "fastify";
 
 import type { ApiDeps, Jobs } from "#agent/api/ports.ts";
 import { registerErrorForm, trimBodies } from "#agent/api/wire.ts";
+import type { Authorities } from "#agent/ports/credentials.ts";
 import type { Consoles, Usages } from "#agent/ports/instances.ts";
 import type { Inquiries, Issues } from "#agent/ports/issues.ts";
 import type { Metrics } from "#agent/ports/metrics.ts";
@@ -10,6 +11,7 @@ import type { BackupHead } from "#shared/contract/backup.ts";
 
 import { toNativeError } from "./errors.ts";
 import { auditRoutes } from "./audit.ts";
+import { authorityRoutes } from "./authority.ts";
 import { backupRoutes } from "./backup.ts";
 import { clusterRoutes } from "./cluster.ts";
 import { consoleRoutes } from "./consoles.ts";
@@ -46,6 +48,8 @@ export interface NativeDeps extends ApiDeps {
   readonly inquiries: Inquiries;
   /** Absent: no machine has any. */
   readonly consoles?: Consoles;
+  /** Absent: none can be made. */
+  readonly authorities?: Authorities;
   /** Absent: nobody tells. */
   readonly usages?: Usages;
   /** This agent's copy of the registry, as of now, as a backup. Throws not_in_cluster. */
@@ -73,6 +77,7 @@ export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }>
   await app.register(tokenRoutes, options);
   await app.register(loginTokenRoutes, options);
   await app.register(auditRoutes, options);
+  await app.register(authorityRoutes, options);
   await app.register(jobRoutes, options);
   await app.register(revocationRoutes, options);
   await app.register(databaseRoutes, options);

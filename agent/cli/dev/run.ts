@@ -1,5 +1,7 @@
-import { mkdir } from "node:fs/promises";
-import { resolve } from "node:path";
+import { mkdir, readFile, writeFile } from "node:fs/promises";
+import { join, resolve } from "node:path";
+
+import { shellWord } from "#shared/lib/wording.ts";
 
 import type { Credentials } from "#agent/cli/client.ts";
 import { listMembers, membersTable } from "#agent/cli/members.ts";
@@ -21,6 +23,8 @@ const SAME_KEY_MS = 1000;
 /** Longest we wait for the agents to find their roles before the table is printed. */
 const ROLES_MS_MAX = 20_000;
 const POLL_MS = 100;
+/** The file that proves all agents to curl. */
+const TRUSTED = "ca.pem";
 
 /**
  * A cluster on one machine, for trying things out: each agent its own process, bootstrapped through the public API, until
@@ -64,6 +68,7 @@ export async function runDev(options: DevOptions): Promise<number> {
     await record.save(agents.flatMap(({ name }) => children.pid(name) ?? []));
     const { isNew } = await form(agents, credentials, forming.signal);
     const members = await untilRoles(agents, credentials, forming.signal);
+    await writeTrusted(agents, join(dir, TRUSTED), { isNew, signal: forming.signal });
     phase = "running";
     say(`${isNew ? "A new cluster" : "The same cluster as before"}:\n\n${membersTable(members)}\n`);
     say(instructions(agents, credentials, children, dir));
@@ -105,13 +110,31 @@ async function untilRoles(
   }
 }
 
+/** Those of a new cluster get their certificates from its authority in a moment; each file has that one's, too. */
+async function writeTrusted(
+  agents: readonly DevAgent[],
+  path: string,
+  { isNew, signal }: { readonly isNew: boolean; readonly signal: AbortSignal },
+): Promise<void> {
+  const deadline = Date.now() + (isNew ? ROLES_MS_MAX : 0);
+  for (;;) {
+    signal.throwIfAborted();
+    const chains = await Promise.all(
+      agents.map((agent) => readFile(join(agent.dir, "api-certificate.pem"), "utf8")),
+    );
+    const areIssued = chains.every((chain) => chain.split("BEGIN CERTIFICATE").length > 2);
+    if (areIssued || Date.now() >= deadline) return writeFile(path, chains.join(""));
+    await new Promise((go) => setTimeout(go, POLL_MS));
+  }
+}
+
 function instructions(
   agents: readonly DevAgent[],
   { username, password }: Credentials,
   children: Children,
   dir: string,
 ): string {
-  const login = `-u '${username}:${password}'`;
+  const login = `--cacert ${shellWord(join(dir, TRUSTED))} -u '${username}:${password}'`;
   const url = (index: number): string => (agents[index % agents.length] as DevAgent).url;
   const killed = agents[agents.length - 1] as DevAgent;
   return [
@@ -119,9 +142,9 @@ function instructions(
     "",
     "Create a zone through one agent, read it from another, list the members:",
     "",
-    `  curl -sk ${login} -X POST -d '{"name":"zone 1"}' ${url(0)}/api/v1/zone`,
-    `  curl -sk ${login} ${url(1)}/api/v1/zone`,
-    `  curl -sk ${login} ${url(2)}/muster/v1/members`,
+    `  curl -s ${login} -X POST -d '{"name":"zone 1"}' ${url(0)}/api/v1/zone`,
+    `  curl -s ${login} ${url(1)}/api/v1/zone`,
+    `  curl -s ${login} ${url(2)}/muster/v1/members`,
     "",
     `Kill one and go on writing: kill -9 ${String(children.pid(killed.name))} ends ${killed.name}.`,
     "Ctrl-C stops all agents; the next start on the same folder brings the same cluster back.",

@@ -1,5 +1,6 @@
 import { Type, type Static } from "typebox";
 
+import { CERTIFICATE_CHARS_MAX } from "#shared/registry/limits.ts";
 import { Address, At, Count, Id } from "#shared/registry/records/fields.ts";
 import { OwnHostParameters, OwnInstancePolicy } from "#shared/registry/records/instance-policy.ts";
 
@@ -38,6 +39,17 @@ const ClusterSettings = Type.Object({
 });
 export type ClusterSettings = Readonly<Static<typeof ClusterSettings>>;
 
+/** Who issues the certificates of the agents' APIs. */
+export const Authority = Type.Object({
+  /** PEM: its own first, then those of who has issued that. */
+  certificate: Type.String({ maxLength: CERTIFICATE_CHARS_MAX }),
+  /** Encrypted with a key for logins. */
+  key: Type.String({ maxLength: CERTIFICATE_CHARS_MAX }),
+  /** Also to hosts whose certificates are older than authorities, and may be all that their clients trust. */
+  forAll: Type.Optional(Type.Literal(true)),
+});
+export type Authority = Readonly<Static<typeof Authority>>;
+
 export const ClusterInfo = Type.Object({
   id: Id,
   name: Type.String(),
@@ -63,6 +75,7 @@ export const ClusterInfo = Type.Object({
   /** What differs from the defaults; absent: nothing. */
   instancePolicy: Type.Optional(OwnInstancePolicy),
   hostParameters: Type.Optional(OwnHostParameters),
+  authority: Type.Optional(Authority),
 });
 export type ClusterInfo = Readonly<Static<typeof ClusterInfo>>;
 

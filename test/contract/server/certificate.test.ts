@@ -9,7 +9,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { calledBy, CertificateKeeper } from "#agent/api/certificate-keeper.ts";
 import { type CertificateOptions, ensureCertificate, type TlsIdentity } from "#agent/api/certificate.ts";
-import { makeSelfSigned } from "#agent/api/x509.ts";
+import { makeCertificate } from "#agent/api/x509.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { issue } from "#test/support/certificates.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
@@ -105,7 +105,7 @@ describe("the certificate that an agent makes", () => {
     ["the API is called by another address", Date.now(), { calledBy: ["10.0.0.7"] }],
     ["the API is called by another name", Date.now(), { calledBy: ["new.example"] }],
   ])("is renewed for the same key when %s", async (_, madeAt, changes) => {
-    const former = await makeSelfSigned({
+    const former = await makeCertificate({
       commonName: "host-1.example",
       dnsNames: ["api.example"],
       addresses: ["10.0.0.9"],

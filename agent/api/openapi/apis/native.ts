@@ -2,6 +2,7 @@ import { Type } from "typebox";
 
 import { AnyObject, object, Text, told, type Description } from "#agent/api/openapi/description.ts";
 import * as audit from "#shared/contract/audit.ts";
+import * as authority from "#shared/contract/authority.ts";
 import * as databases from "#shared/contract/databases.ts";
 import * as instances from "#shared/contract/instances.ts";
 import * as issues from "#shared/contract/issues.ts";
@@ -32,6 +33,7 @@ In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`
   named: {
     ...contract,
     ...audit,
+    ...authority,
     ...databases,
     ...instances,
     ...issues,
@@ -219,6 +221,19 @@ In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`
           "List your valid login tokens; for administrators, everybody's",
         ],
         "DELETE /login-tokens/:id": ["revokeLoginToken", "Revoke a login token"],
+        "GET /authority": [
+          "getAuthority",
+          "The certificate of the authority that issues those of the agents",
+        ],
+        "PUT /authority": [
+          "replaceAuthority",
+          "Replace the authority",
+          { about: "By the one that is given, or by a new one. All agents show certificates of it at once." },
+        ],
+        "PATCH /authority": [
+          "extendAuthority",
+          "Have it replace the certificates that older agents have made",
+        ],
         "GET /audit": [
           "listAudit",
           "Who changed what, the oldest first",

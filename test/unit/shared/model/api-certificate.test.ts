@@ -3,7 +3,10 @@ import { describe, expect, test } from "vitest";
 import { epochMs } from "#shared/lib/time.ts";
 import {
   type ApiCertificate,
+  isIssuedFor,
   isOwn,
+  issuedValidityFrom,
+  isToIssue,
   isToRenew,
   validityAt,
   validityFrom,
@@ -62,4 +65,17 @@ test.each<[string, ApiCertificate, string, boolean]>([
   ],
 ])("%s: renewed %4$s", (_, certificate, now, renewed) => {
   expect(isToRenew(certificate, at(now))).toBe(renewed);
+});
+
+test("one of the cluster's authority is issued anew after two thirds of its time, and for another authority", () => {
+  const [now, day] = [1_800_000_000_000, 86_400_000];
+  const issued = { ...issuedValidityFrom(epochMs(now)), selfSigned: false, complete: true, marked: true };
+  const isDue = (days: number, hasIssued = true) =>
+    isToIssue(issued, { forAll: false, hasIssued }, epochMs(now + days * day));
+  expect([isDue(59), isDue(60), isDue(0, false), isDue(-2)]).toEqual([false, true, true, true]);
+  // An operator's may be for just as long.
+  expect([true, false].map((marked) => isIssuedFor({ ...issued, marked }, { forAll: true }))).toEqual([
+    true,
+    false,
+  ]);
 });

@@ -1,0 +1,160 @@
+import { createPrivateKey, X509Certificate } from "node:crypto";
+
+import type { CertificateKeeper } from "#agent/api/certificate-keeper.ts";
+import { askChild, type TlsIdentity } from "#agent/api/certificate.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import type { Authorities } from "#agent/ports/credentials.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Secrets } from "#agent/ports/logins.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { authorityValidityFrom } from "#shared/model/api-certificate.ts";
+import type { Authority } from "#shared/registry/records/cluster.ts";
+
+/** What its key is sealed as. */
+const SECRET = "authority";
+/** The leader makes it; so long others wait before they do, as the leader's API may do without TLS. Milliseconds. */
+const OTHERS_WAIT_MS = 5000;
+/** Until what has failed is tried again. Milliseconds. */
+const RETRY_MS = 2000;
+const PEM = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
+
+interface Deps {
+  readonly registry: Pick<Registry, "state" | "submit" | "watch" | "status">;
+  readonly secrets: Secrets;
+  readonly keeper: Pick<CertificateKeeper, "useIssuer">;
+  readonly clock: Clock;
+  readonly log: Log;
+}
+
+/**
+ * The cluster's certificate authority. The registry has its key, encrypted as logins are: so each agent issues its own certificate, also while there
+ * is no majority.
+ */
+export class ClusterAuthority implements Authorities, AsyncDisposable {
+  readonly #deps: Deps;
+  readonly #stack = new DisposableStack();
+  #turn: Promise<void> = Promise.resolve();
+  /** What was seen to last. */
+  #seen = "";
+  #mayMakeMs: number | null = null;
+  #waits = false;
+
+  constructor(deps: Deps) {
+    this.#deps = deps;
+  }
+
+  /** Where the API speaks TLS. */
+  start(): void {
+    const { registry, secrets } = this.#deps;
+    this.#stack.use(registry.watch(["cluster", "loginKeys"], () => this.#wake()));
+    this.#stack.use(secrets.onKey(() => this.#wake()));
+    this.#wake();
+  }
+
+  async sealed(given: TlsIdentity | null): Promise<Authority> {
+    const { secrets, clock } = this.#deps;
+    const { certificate, key } = given === null ? await this.#make() : usable(given, clock.now());
+    return { certificate, key: await secrets.seal(key, SECRET) };
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#stack.dispose();
+    await this.#turn;
+  }
+
+  get #authority(): Authority | undefined {
+    return this.#deps.registry.state.cluster?.authority;
+  }
+
+  #wake(): void {
+    this.#turn = this.#turn.then(() =>
+      this.#look().catch((err: unknown) => {
+        if (!this.#stack.disposed)
+          this.#deps.log.warn({ err }, "the cluster's authority is not as it is to be yet");
+        this.#later(RETRY_MS);
+      }),
+    );
+  }
+
+  #later(ms: number): void {
+    if (this.#waits) return;
+    this.#waits = true;
+    void this.#deps.clock.sleep(ms).then(() => {
+      this.#waits = false;
+      this.#wake();
+    });
+  }
+
+  async #look(): Promise<void> {
+    const { registry, secrets, keeper } = this.#deps;
+    if (this.#stack.disposed) return;
+    const authority = this.#authority;
+    const key = authority === undefined ? null : secrets.open(authority.key, SECRET);
+    const issuer = authority === undefined || key === null ? null : { ...authority, key };
+    const seen = issuer === null ? "" : `${issuer.certificate} ${issuer.forAll}`;
+    if (seen !== this.#seen) await keeper.useIssuer(issuer);
+    this.#seen = seen;
+    if (registry.state.level < 3 || !secrets.canSeal()) return;
+    const isDue = authority === undefined || (key !== null && !secrets.isCurrent(authority.key));
+    if (!isDue) this.#mayMakeMs = null;
+    if (!isDue || !this.#isOwnTurn()) return;
+    const made = issuer ?? (await this.#make());
+    if (this.#stack.disposed) return;
+    const sealed = { ...made, key: await secrets.seal(made.key, SECRET) };
+    // Refused: another agent was first.
+    await registry.submit(
+      { type: "authority.set", ...sealed, instead_of: authority?.key ?? null },
+      { by: "agent" },
+    );
+  }
+
+  #isOwnTurn(): boolean {
+    const { registry, clock } = this.#deps;
+    const { role, quorum } = registry.status();
+    this.#mayMakeMs ??= clock.monotonicMs() + OTHERS_WAIT_MS;
+    if (role === "leader" || (quorum && clock.monotonicMs() >= this.#mayMakeMs)) return true;
+    this.#later(OTHERS_WAIT_MS);
+    return false;
+  }
+
+  #make(): Promise<TlsIdentity> {
+    const { registry, clock } = this.#deps;
+    const { notBefore, notAfter } = authorityValidityFrom(clock.now());
+    const names = { commonName: registry.state.cluster?.name ?? "", dnsNames: [], addresses: [] };
+    return askChild({
+      ...names,
+      notBefore: new Date(notBefore),
+      notAfter: new Date(notAfter),
+      key: null,
+      as: "authority",
+    });
+  }
+}
+
+/** The same in the form that agents read: the certificate of that key comes first. Throws bad_request. */
+function usable(given: TlsIdentity, now: number): TlsIdentity {
+  const wrong = (field: string, rule: string) => new AppError("bad_request", { field, rule });
+  const key = orNull(() => createPrivateKey(given.key));
+  if (key === null) throw wrong("key", "must be a private key in PEM, without a pass phrase");
+  const curve = key.asymmetricKeyDetails?.namedCurve;
+  if (key.asymmetricKeyType !== "rsa" && curve !== "prime256v1" && curve !== "secp384r1")
+    throw wrong("key", "must be RSA, or ECDSA with P-256 or P-384");
+  const chain =
+    orNull(() => (given.certificate.match(PEM) ?? []).map((one) => new X509Certificate(one))) ?? [];
+  if (chain.length === 0) throw wrong("certificate", "must be one or more certificates in PEM");
+  const own = chain.find((one) => one.checkPrivateKey(key));
+  if (own === undefined) throw wrong("key", "is not that of the certificate");
+  if (!own.ca) throw wrong("certificate", "is none of an authority: it may not sign others");
+  if (own.validToDate.getTime() < now) throw wrong("certificate", "has expired");
+  const certificate = [own, ...chain.filter((one) => one !== own)].join("");
+  return { certificate, key: key.export({ type: "pkcs8", format: "pem" }).toString() };
+}
+
+function orNull<T>(read: () => T): T | null {
+  try {
+    return read();
+  } catch {
+    return null;
+  }
+}

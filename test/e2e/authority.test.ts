@@ -1,0 +1,112 @@
+import { execFile } from "node:child_process";
+import { mkdir, readFile, writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import { promisify } from "node:util";
+
+import { afterAll, beforeAll, expect, test, vi } from "vitest";
+
+import { makeCertificate } from "#agent/api/x509.ts";
+import { validityFrom } from "#shared/model/api-certificate.ts";
+import { epochMs } from "#shared/lib/time.ts";
+import { ADMIN, formCluster, MUSTER, TestFleet, type AgentProcess } from "#test/support/agents.ts";
+
+// Three agents: a new one, one with the certificate that an older agent has made, and one with its operator's. Tests run in order.
+
+const run = promisify(execFile);
+const SOON = { timeout: 60_000, interval: 100 };
+let fleet: TestFleet;
+let [fresh, older, operated] = [] as unknown as [AgentProcess, AgentProcess, AgentProcess];
+
+const at = (name: string) => join(fleet.root, name);
+const muster = async (agent: AgentProcess, ...args: string[]) =>
+  (await run(process.execPath, [MUSTER, ...args, "--url", `unix:${agent.socketPath}`])).stdout;
+/** Rejects unless OpenSSL, at its strictest, takes the agent's certificate for its address. */
+const proves = ({ address, apiPort }: AgentProcess, ca: string) => {
+  const checks = ["-verify_return_error", "-x509_strict", "-verify_ip", address, "-CAfile", at(ca)];
+  const asked = run("openssl", ["s_client", "-connect", `${address}:${apiPort}`, ...checks]);
+  asked.child.stdin?.end();
+  return asked;
+};
+const untilProven = (ca: string, ...agents: AgentProcess[]) =>
+  vi.waitFor(() => Promise.all(agents.map((agent) => proves(agent, ca))), SOON);
+
+async function give(
+  agent: AgentProcess,
+  copy: string,
+  more: { readonly notAfter?: Date } = {},
+): Promise<void> {
+  const { notBefore, notAfter } = validityFrom(epochMs(Date.now()));
+  const { certificate, key } = await makeCertificate({
+    commonName: agent.name,
+    dnsNames: [],
+    addresses: [agent.address],
+    notBefore: new Date(notBefore),
+    notAfter: new Date(notAfter),
+    key: null,
+    ...more,
+  });
+  await mkdir(agent.dir, { recursive: true, mode: 0o700 });
+  for (const path of [at(copy), join(agent.dir, "api-certificate.pem")]) await writeFile(path, certificate);
+  await writeFile(join(agent.dir, "api-key.pem"), key, { mode: 0o600 });
+}
+
+beforeAll(async () => {
+  fleet = await TestFleet.create();
+  [fresh, older, operated] = [await fleet.add(), await fleet.add(), await fleet.add()];
+  await give(older, "older.pem");
+  await give(operated, "operated.pem", { notAfter: new Date(Date.now() + 1e10) });
+  await Promise.all([fresh, older, operated].map((agent) => agent.start()));
+  await formCluster([fresh, older, operated]);
+});
+afterAll(() => fleet[Symbol.asyncDispose]());
+
+test("a new cluster has an authority, and clients of older certificates go on", async () => {
+  await writeFile(at("ca.pem"), await muster(operated, "authority"));
+  await untilProven("ca.pem", fresh);
+  await untilProven("older.pem", older);
+  await expect(proves(older, "ca.pem")).rejects.toThrow();
+  expect(await muster(older, "authority", "extend")).toContain("issues to all hosts");
+  await untilProven("ca.pem", older);
+});
+
+test("a script needs nothing but that file and a token", async () => {
+  await writeFile(at("password"), ADMIN.password);
+  const remote = [MUSTER, "--url", older.url, "--ca", at("ca.pem")];
+  const login = ["--user", ADMIN.username, "--password-file", at("password")];
+  const { stdout } = await run(process.execPath, [
+    ...remote,
+    "users",
+    "tokens",
+    "create",
+    "deploy",
+    "--note",
+    "test",
+    ...login,
+  ]);
+  await writeFile(at("token"), stdout);
+  const env = { ...process.env, MUSTER_LOGIN_TOKEN_FILE: at("token") };
+  expect((await run(process.execPath, [...remote, "members"], { env })).stdout).toContain(fresh.name);
+});
+
+test("one's own takes its place, with its chain, and its key is shown nowhere", async () => {
+  const script = `
+    openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-384 -nodes -keyout root.key -out root.pem -subj /CN=root -addext keyUsage=keyCertSign
+    openssl req -newkey rsa:2048 -nodes -keyout own.key -out own.pem -subj '/O=Müller, Söhne/CN=hosts' -CA root.pem -CAkey root.key -addext keyUsage=keyCertSign
+    openssl rsa -traditional -in own.key | sed 's/$/\\r/' >saved.key
+    cat root.pem own.pem >chain.pem`;
+  await run("sh", ["-ec", script], { cwd: fleet.root });
+  const set = (certificate: string, key: string) =>
+    muster(older, "authority", "set", at(certificate), at(key));
+  await expect(set("own.pem", "root.key")).rejects.toThrow("is not that of the certificate");
+  await expect(set("operated.pem", join(operated.name, "api-key.pem"))).rejects.toThrow(
+    "none of an authority",
+  );
+  await set("chain.pem", "saved.key");
+  await untilProven("root.pem", fresh, older);
+  await proves(operated, "operated.pem");
+  const [, , line = "?"] = (await readFile(at("own.key"), "utf8")).split("\n");
+  for (const path of ["authority", "audit", "cluster"])
+    expect((await fresh.get(`/muster/v1/${path}`)).text).not.toContain(line);
+  const found = await run("grep", ["-rlF", "-e", line, fresh.dir, older.dir]).catch(() => ({ stdout: "" }));
+  expect([found.stdout, (fresh.output + older.output).includes(line)]).toEqual(["", false]);
+});
