@@ -11,7 +11,7 @@ import { REDIS_FILES } from "#shared/lib/redis-files.ts";
 
 import { NoAnswer } from "./client.ts";
 import { brokenBucketKey, brokenEngineFiles, type EngineFiles } from "./engine-files.ts";
-import { lackedByGuests, type SystemFiles } from "./guest-needs.ts";
+import { lackedByGuests, lackedByVolumes, type SystemFiles } from "./guest-needs.ts";
 import { say } from "./terminal.ts";
 import { foldersElsewhere, missingLines, type UnitRights, type UnitWishes } from "./unit-needs.ts";
 import { rightsOf } from "./unit-rights.ts";
@@ -52,6 +52,7 @@ interface Settings {
     readonly managed?: boolean;
   })[];
   readonly systems?: readonly SystemFiles[];
+  readonly volume_group?: string;
   readonly balancer_listen?: string;
   readonly ganeti?: { readonly users?: string };
   readonly database?: { readonly backup_path?: string; readonly backup_s3_key_file?: string };
@@ -88,6 +89,7 @@ export async function checkSettings(file: string | undefined) {
     ...(await brokenEngineFiles(settings.engines ?? [], CREDENTIALS)),
     ...(await brokenBucketKey(settings.database?.backup_s3_key_file, CREDENTIALS)),
     ...(await lackedByGuests(settings.systems ?? [], existsSync(PRIVILEGED))),
+    ...(await lackedByVolumes(settings.volume_group, existsSync(PRIVILEGED))),
     ...(rights === null ? [] : adviceFor(wishes, rights)),
   ];
   return { settings, advice, dropIn: rights === null ? [] : missingLines(wishes, rights) };

@@ -3,6 +3,7 @@ import { access, constants } from "node:fs/promises";
 import { findRuntimes } from "#agent/programs/containers.ts";
 import { demandRunnable } from "#agent/programs/definitions.ts";
 import { findQemu, whyEmulated } from "#agent/programs/qemu.ts";
+import { demandVolumes, volumeOrders } from "#agent/programs/volumes.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import { isUnder } from "#shared/lib/paths.ts";
 
@@ -55,4 +56,20 @@ export async function lackedByGuests(
         lacked.push(`the service does not see the ${key} of ${system.name} in ${hidden}: move it to /srv`);
     }
   return lacked;
+}
+
+/** What this host lacks for disks in the volume group that its settings name. Only root can ask LVM. */
+export async function lackedByVolumes(
+  group: string | undefined,
+  isService: boolean,
+): Promise<readonly string[]> {
+  if (group === undefined) return [];
+  try {
+    demandVolumes(group, isService);
+    if (process.getuid?.() === 0) await volumeOrders(null)({ do: "volume", to: "room", group });
+    else say(`only root can check the volume group ${group}`);
+    return [];
+  } catch (error) {
+    return [(error as Error).message.replaceAll(/\s*\n\s*/g, ": ")];
+  }
 }

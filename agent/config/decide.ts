@@ -60,6 +60,8 @@ export interface Config {
     readonly homeMb: number;
     /** Null: this host shares none. */
     readonly shared: string | null;
+    /** Of LVM; null: there is none. */
+    readonly volumeGroup: string | null;
   };
   /** Where this host balances the load of elastic clusters; null: it does not. */
   readonly balancer: string | null;
@@ -215,6 +217,7 @@ export function decide(raw: RawSettings, hostname: string): Decision {
       homeMb: whole("instances_home_mb"),
       exports: path("exports_path", join(path("persistent_path", join(dataDir, "persist")), "exports")),
       shared: values.shared_path === undefined ? null : path("shared_path", ""),
+      volumeGroup: (values.volume_group as string | undefined) ?? null,
     },
     balancer: (values.balancer_listen as string | undefined) ?? null,
     sentinel: {
@@ -452,6 +455,7 @@ function settle(values: Settled, config: Config): Settled {
     exports_path: config.instances.exports,
     "database.backup_path": config.database.backups.place,
     ...(config.instances.shared === null ? {} : { shared_path: config.instances.shared }),
+    ...(config.instances.volumeGroup === null ? {} : { volume_group: config.instances.volumeGroup }),
     ...(config.sentinel.passwordFile === null
       ? {}
       : { "sentinel.password_file": config.sentinel.passwordFile }),

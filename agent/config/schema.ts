@@ -172,6 +172,12 @@ const TABLE = {
     "exports in the persistent path",
   ),
   shared_path: path("folder for disks of instances that other hosts have, too, as by NFS", "none"),
+  volume_group: {
+    kind: "text",
+    schema: Type.String({ pattern: String.raw`^[\w+][\w+.-]{0,63}$` }),
+    about: "volume group of LVM for disks of virtual machines (disk template plain): docs/VOLUMES.md",
+    otherwise: "none",
+  },
   balancer_listen: {
     kind: "text",
     schema: Type.String({ minLength: 1, maxLength: 45 }),

@@ -35,6 +35,7 @@ import { KnownKind } from "#shared/registry/records/instance.ts";
 import { laterValues } from "#shared/registry/reducers/later-values.ts";
 import { MeshConsoles } from "./consoles.ts";
 import { Definitions } from "./definitions/definitions.ts";
+import { openVolumes, type Volumes } from "./disks/volumes.ts";
 import { DiskWatch, disksOf } from "./disk-watch.ts";
 import { openDrivers, type DriversOfHost } from "./drivers-of-host.ts";
 import { Exports } from "./exports.ts";
@@ -93,6 +94,8 @@ interface Options {
   readonly exports: string;
   /** Where those are that several hosts share; null: there is none. */
   readonly shared: string | null;
+  /** Of LVM, for disks that are volumes; null, or left out: there is none. */
+  readonly volumeGroup?: string | null;
   /** File with the secret of clusters that send instances to each other; null: there is none. */
   readonly secretPath: string | null;
   /** Where this host balances the load of elastic clusters; left out: it does not. */
@@ -112,6 +115,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
   readonly #definitions: Definitions;
   readonly #leases: InstanceLeases;
   readonly #storage: Storage;
+  readonly #volumes: Volumes | undefined;
   readonly #transfers: Transfers;
   readonly #exports: Exports;
   readonly #sender: RemoteSender;
@@ -125,6 +129,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
   #measuring: Beat | null = null;
   #usage: readonly NamedUsage[] = [];
   #room: number | null = null;
+  #volumeRoom: number | null = null;
   #exported: readonly InstanceExport[] = [];
   readonly #changes: Gathering;
   /** Uuids of instances whose disks were on their way here when the former life of the agent ended. */
@@ -141,11 +146,15 @@ export class Instances implements LocalInstances, AsyncDisposable {
     };
     this.#changes = new Gathering(deps, tell, { afterMs: SOON_MS, everyMs: GATHER_MS });
     this.#offer = offer;
-    this.#storage = new Storage({ local, shared });
+    const { signal: stopped } = this.#stopped;
+    this.#volumes = openVolumes({ ...deps, stopped }, options.volumeGroup ?? null);
+    this.#storage = new Storage({ local, shared, volumes: this.#volumes, stopped });
+    const stored = (uuid: string) =>
+      registry.state.instances.get(uuid) ?? ({ uuid, diskTemplate: "file" } as const);
     this.#output = folder;
     const disks = {
-      folderOf: (uuid: string): string =>
-        this.#storage.folderOf(registry.state.instances.get(uuid) ?? { uuid, diskTemplate: "file" }),
+      folderOf: (uuid: string): string => this.#storage.folderOf(stored(uuid)),
+      pack: (uuid: string, signal: AbortSignal) => this.#storage.pack(stored(uuid), signal),
       hold: (uuid: string, signal: AbortSignal) => this.#keep(uuid).hold(signal),
       ownerOf: (system: string) => {
         const user = systems.find(({ name }) => name === system)?.user ?? null;
@@ -244,6 +253,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
       systems: this.#offer.systems.filter(({ kind }) => this.#mayOffer(kind)),
       used: Math.round(this.#usage.reduce((sum, { memory = 0 }) => sum + memory, 0) / 2 ** 20),
       ...(this.#room === null ? {} : { room: this.#room }),
+      ...(this.#volumeRoom === null ? {} : { volumes: this.#volumeRoom }),
       output: this.#output,
       exports: [...this.#exported],
       instances: reports.slice(0, INSTANCES_PER_HOST_MAX),
@@ -431,8 +441,11 @@ export class Instances implements LocalInstances, AsyncDisposable {
     try {
       const exported = await this.#exports.list();
       const room = this.#offer.systems.length > 0 ? await this.#storage.room() : null;
-      const isNews = JSON.stringify(exported) !== JSON.stringify(this.#exported);
+      const volumes = (await this.#volumes?.room()) ?? null;
+      const isNews =
+        JSON.stringify([exported, volumes]) !== JSON.stringify([this.#exported, this.#volumeRoom]);
       this.#exported = exported;
+      this.#volumeRoom = volumes;
       const hasChanged = room !== null && Math.abs(room - (this.#room ?? 0)) > room * ROOM_STEP;
       if (hasChanged) this.#room = room;
       if (isNews || hasChanged) this.#changes.add();

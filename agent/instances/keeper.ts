@@ -50,7 +50,7 @@ interface Deps {
   readonly self: MemberId;
   readonly drivers: Drivers;
   readonly leases: Pick<InstanceLeases, "take" | "drop" | "has">;
-  readonly storage: Pick<Storage, "make" | "remove" | "folderOf">;
+  readonly storage: Pick<Storage, "make" | "change" | "remove" | "folderOf">;
   /** Sees to its replica, if it has one. */
   readonly primary: Pick<Primary, keyof Primary>;
   readonly transfers: Pick<Transfers, "fetch">;
@@ -373,7 +373,7 @@ export class InstanceKeeper implements AsyncDisposable {
       try {
         if (instance.migration !== undefined) return going;
         const wanted = wantedOf(registry.state, self, instance);
-        await driver.adjust?.(wanted, instance.disks, () => storage.make(instance));
+        await driver.adjust?.(wanted, instance.disks, () => storage.change(instance));
       } finally {
         this.primary.follow(instance);
       }

@@ -9,6 +9,7 @@ import type { Transport, Wire } from "#agent/ports/transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { Machine } from "#shared/instances/machine.ts";
 import { parametersOf } from "#shared/model/hypervisor-parameters.ts";
+import { inVolumesOf } from "#shared/registry/queries/disks.ts";
 import { isPinned } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -25,6 +26,8 @@ const SENT = "instances.sent";
 const AT_ONCE = 2;
 /** Longest that the other host may take to build a machine. Milliseconds. */
 const AWAIT_MS_MAX = 60_000;
+/** And beyond that for each MiB of its volumes, which are zeroed first. */
+const ZEROING_MS_MAX = 50;
 /** Longest that a majority may take to answer, and until it is asked again. Milliseconds. */
 const ANSWER_MS_MAX = 5000;
 const RETRY_MS = 200;
@@ -102,7 +105,8 @@ export class Migrations {
       const machine = await driver.machineOf(wantedOf(registry.state, transport.self, instance), disks);
       const key = randomBytes(32).toString("hex");
       const coming = { uuid, index, machine, key } as Wire;
-      const answer = await transport.request(to, "bulk", AWAIT, coming, { timeoutMs: AWAIT_MS_MAX, signal });
+      const timeoutMs = AWAIT_MS_MAX + inVolumesOf(instance) * ZEROING_MS_MAX;
+      const answer = await transport.request(to, "bulk", AWAIT, coming, { timeoutMs, signal });
       // What awaits it takes the writes to its replica from now on.
       if (instance.replica !== undefined)
         await keeperOf(uuid).primary.untilCaughtUp(signal, (done) => watch("disks", done));

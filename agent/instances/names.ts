@@ -23,3 +23,9 @@ export function formed<S extends TSchema>(schema: S, given: unknown): Static<S> 
   const field = fault?.instancePath.slice(1).replaceAll("/", ".") ?? "";
   throw new AppError("bad_request", { field: field === "" ? "body" : field, rule: "is malformed" });
 }
+
+/** The uuid, which is about to be part of a path. */
+export function plainUuid(uuid: string): string {
+  if (!isPlainUuid(uuid)) throw new AppError("bad_request", { field: "uuid", rule: "is malformed" });
+  return uuid;
+}

@@ -1,19 +1,19 @@
-import { constants, lstat, mkdir, open, readdir, readFile, rename, rm } from "node:fs/promises";
+import { copyFile, link, lstat, mkdir, mkdtemp, readdir, readFile, rename, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
 
 import { makeFolder } from "#agent/files/make-folder.ts";
 import { spaceUnder } from "#agent/files/space.ts";
 import { syncFolder, writeWhole } from "#agent/files/whole-file.ts";
-import { AppError } from "#shared/errors/app-error.ts";
-import { DISK_TEMPLATES, type DiskTemplate } from "#shared/model/instances.ts";
+import { DISK_TEMPLATES, formOf, type DiskForm, type DiskTemplate } from "#shared/model/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
+import { pack, type Packing } from "./archive.ts";
+import { qcow2Files } from "./disks/qcow2-files.ts";
+import { DISK, RAW_FILES, rawFileOf, takenBy } from "./disks/raw-files.ts";
+import { SCRATCH, type DiskStore, type Holder } from "./disks/store.ts";
 import type { Place } from "./drivers/driver.ts";
-import { isPlainUuid } from "./names.ts";
+import { plainUuid } from "./names.ts";
 
 const MIB = 1024 * 1024;
-/** Of a block, as files are measured. Bytes. */
-const BLOCK_BYTES = 512;
-const DISK = "disk-";
 const HOME = "home";
 /** Says of which installation the disks are (see Instance), and which ones were made: a line for each. */
 const MARK = "installed";
@@ -21,7 +21,19 @@ const MARK = "installed";
 /** At the end of a folder's name: disks that are still on their way here. */
 export const ARRIVING = ".arriving";
 
-type Stored = Pick<Instance, "uuid" | "diskTemplate" | "disks" | "installed" | "made">;
+type Kept = Pick<Instance, "uuid" | "diskTemplate" | "diskFormat">;
+type Stored = Kept & Pick<Instance, "disks" | "installed" | "made">;
+
+interface Options {
+  /** Where this host keeps what no other one has. */
+  readonly local: string;
+  /** A folder that other hosts have, too. */
+  readonly shared: string | null;
+  /** Left out: this host has no volume group. */
+  readonly volumes?: DiskStore | undefined;
+  /** Ends what takes long. */
+  readonly stopped?: AbortSignal;
+}
 
 interface Mark {
   readonly installed: number;
@@ -39,48 +51,47 @@ export class DisksLost extends Error {
   }
 }
 
-/**
- * The folders and disks of instances. A disk is a file, which takes room as it fills.
- */
+/** The folders of instances, and which disks they have. Where those lie is for a DiskStore to know. */
 export class Storage {
-  /** Where this host keeps what no other one has. */
   readonly local: string;
   readonly #shared: string | null;
+  readonly #stores: Readonly<Record<DiskForm, DiskStore | undefined>>;
 
-  /** @param options `shared`: a folder that other hosts have, too */
-  constructor(options: { readonly local: string; readonly shared: string | null }) {
-    this.local = options.local;
-    this.#shared = options.shared;
+  constructor({ local, shared, volumes, stopped = new AbortController().signal }: Options) {
+    this.local = local;
+    this.#shared = shared;
+    this.#stores = { raw: RAW_FILES, qcow2: qcow2Files(stopped), volume: volumes };
   }
 
   /**
    * Makes what is missing, and makes disks as large as they are to be. Rejects with DisksLost when what was there is gone.
    *
-   * @param install is called when all of them are new; they count as made once it has resolved
+   * @param install is called when all of them are new, with raw files; they count as made once it has resolved
    */
   async make(instance: Stored, install?: (place: Place) => Promise<void>): Promise<Place> {
-    const { diskTemplate, disks, installed, made } = instance;
-    const folder = this.folderOf(instance);
-    const mark = await readMark(folder);
-    const lost = await this.#lostOf(instance, mark);
-    const isGone = mark === null && made && DISK_TEMPLATES[diskTemplate].hasDisks;
-    if (isGone || lost.length > 0) throw new DisksLost(folder, lost);
-    const isNew = mark === null || mark.installed < installed;
-    if (isNew) await rm(folder, { recursive: true, force: true });
-    await makeHome(folder);
-    const wanted = new Set(disks.map((disk) => fileOf(disk.uuid)));
-    for (const name of await readdir(folder))
-      if (name.startsWith(DISK) && !wanted.has(name)) await rm(join(folder, name));
-    const known = isNew ? new Set() : mark.disks;
-    for (const { uuid, size } of disks) {
-      const path = join(folder, fileOf(uuid));
-      // One that goes just now is lost, too: nobody gets an empty one in its place unasked.
-      if (!(await grow(path, size * MIB, !known.has(uuid)))) throw new DisksLost(folder, [uuid]);
+    const { uuid, diskTemplate, disks, installed } = instance;
+    const holder = this.#holderOf(instance);
+    const mark = await readMark(holder.folder);
+    if (
+      mark === null ? !instance.made || !DISK_TEMPLATES[diskTemplate].hasDisks : mark.installed < installed
+    ) {
+      await this.remove(uuid, diskTemplate);
+      await makeHome(holder.folder);
+      if (install !== undefined) {
+        for (const disk of disks) await RAW_FILES.make(holder, disk, { isNew: true, isInUse: false });
+        await install(placeIn(RAW_FILES, holder, disks));
+      }
+      return this.#complete(instance, null, false);
     }
-    const place = this.placeOf(instance);
-    if (isNew) await install?.(place);
-    await writeMark(folder, instance, mark);
-    return place;
+    return this.#keep(instance, mark, false);
+  }
+
+  /** The same for one that runs. */
+  async change(instance: Stored): Promise<Place> {
+    const mark = await readMark(this.folderOf(instance));
+    if (mark !== null && mark.installed < instance.installed)
+      throw new Error("it is to be installed anew; restart it");
+    return this.#keep(instance, mark, true);
   }
 
   /** For one that comes while it runs: empty disks to copy its own to; or those that it is writing to, which are left alone. */
@@ -92,9 +103,32 @@ export class Storage {
   }
 
   placeOf(instance: Stored): Place {
-    const folder = this.folderOf(instance);
-    const disks = instance.disks.map(({ uuid, size }) => ({ uuid, path: join(folder, fileOf(uuid)), size }));
-    return { home: join(folder, HOME), disks };
+    const form = formOf(instance);
+    const place = placeIn(this.#storeOf(instance), this.#holderOf(instance), instance.disks);
+    return form === "raw" ? place : { ...place, form };
+  }
+
+  /** Its folder as an archive, with raw files for its disks. Nobody may write to them meanwhile. */
+  async pack(instance: Kept, signal: AbortSignal): Promise<Packing> {
+    const [store, holder] = [this.#storeOf(instance), this.#holderOf(instance)];
+    const { folder } = holder;
+    if (store.raw === undefined) return pack(folder);
+    const copy = await mkdtemp(join(folder, SCRATCH));
+    const remove = (): Promise<void> => rm(copy, { recursive: true, force: true }).catch(() => undefined);
+    try {
+      await mkdir(join(copy, HOME));
+      if ((await readMark(folder)) !== null) await copyFile(join(folder, MARK), join(copy, MARK));
+      const arrived = await RAW_FILES.list(holder);
+      for (const disk of arrived.keys()) await link(rawFileOf(folder, disk), rawFileOf(copy, disk));
+      for (const disk of (await store.list(holder)).keys())
+        if (!arrived.has(disk)) await store.raw.write(holder, disk, rawFileOf(copy, disk), signal);
+      signal.throwIfAborted();
+    } catch (error) {
+      await remove();
+      throw error;
+    }
+    const packing = pack(copy);
+    return { ...packing, isWhole: packing.isWhole.finally(remove) };
   }
 
   /** Makes disks that are lost anew, empty: all of them, or those that are named. Resolves with the uuids of those that it has made. */
@@ -103,10 +137,13 @@ export class Storage {
     const mark = await readMark(folder);
     const isNew = mark === null ? !instance.made : mark.installed < instance.installed;
     if (isNew) return []; // They will be made anyhow.
-    const lost = (await this.#lostOf(instance, mark)).filter((uuid) => only?.includes(uuid) !== false);
+    const [store, holder] = [this.#storeOf(instance), this.#holderOf(instance)];
+    const there = await store.list(holder);
+    const lost = (await this.#lostOf(instance, mark, there)).filter((uuid) => only?.includes(uuid) !== false);
     await makeHome(folder);
-    for (const { uuid, size } of instance.disks)
-      if (lost.includes(uuid)) await grow(join(folder, fileOf(uuid)), size * MIB, true);
+    for (const disk of instance.disks)
+      if (lost.includes(disk.uuid))
+        await store.make(holder, disk, { isNew: !there.has(disk.uuid), isInUse: false });
     await writeMark(folder, instance, mark);
     return lost;
   }
@@ -125,7 +162,7 @@ export class Storage {
 
   /** Removes what has come of its disks. */
   async discard(uuid: string): Promise<void> {
-    await rm(join(this.local, `${plain(uuid)}${ARRIVING}`), { recursive: true, force: true });
+    await rm(join(this.local, `${plainUuid(uuid)}${ARRIVING}`), { recursive: true, force: true });
   }
 
   /** What disks may take on this host together: what is free, and what they take already. MiB. */
@@ -139,34 +176,116 @@ export class Storage {
     return Math.floor(bytes / MIB);
   }
 
-  /** What an instance has on its disks of what these may take. Bytes. */
-  async onDisksOf(instance: Pick<Instance, "uuid" | "diskTemplate" | "disks">): Promise<number> {
+  /** What the disks of an instance take in its folder, of what they may. Bytes. */
+  async onDisksOf(instance: Kept & Pick<Instance, "disks">): Promise<number> {
+    const [store, holder] = [this.#stores[formOf(instance)], this.#holderOf(instance)];
     let bytes = 0;
     for (const { uuid, size } of instance.disks)
-      bytes += Math.min(size * MIB, await takenBy(join(this.folderOf(instance), fileOf(uuid))));
+      bytes += Math.min(size * MIB, (await store?.taken(holder, uuid)) ?? 0);
     return bytes;
   }
 
   async remove(uuid: string, diskTemplate: DiskTemplate): Promise<void> {
-    await rm(this.folderOf({ uuid, diskTemplate }), { recursive: true, force: true });
+    const holder = this.#holderOf({ uuid, diskTemplate });
+    // Files go with the folder. That goes last: by it this host knows that it has volumes to remove.
+    const isKnown = async (): Promise<boolean> => (await this.known()).includes(uuid);
+    if (DISK_TEMPLATES[diskTemplate].inVolumes && (this.#stores.volume !== undefined || (await isKnown()))) {
+      const store = this.#storeOf({ diskTemplate });
+      for (const disk of (await store.list(holder)).keys()) await store.remove(holder, disk);
+    }
+    await rm(holder.folder, { recursive: true, force: true });
   }
 
   folderOf({ uuid, diskTemplate }: Pick<Instance, "uuid" | "diskTemplate">): string {
-    const name = plain(uuid);
+    const name = plainUuid(uuid);
     if (!DISK_TEMPLATES[diskTemplate].isShared) return join(this.local, name);
     if (this.#shared === null) throw new Error("this host has no shared folder");
     return join(this.#shared, name);
   }
 
-  /** Without its mark all of an instance is lost, unless it was never made. */
-  async #lostOf(instance: Stored, mark: Mark | null): Promise<readonly string[]> {
-    const { disks, installed, made } = instance;
-    if (mark === null) return made ? disks.map(({ uuid }) => uuid) : [];
-    if (mark.installed < installed) return [];
-    const names = await readdir(this.folderOf(instance));
-    const gone = disks.filter(({ uuid }) => mark.disks.has(uuid) && !names.includes(`${DISK}${uuid}`));
-    return gone.map(({ uuid }) => uuid);
+  #holderOf(instance: Kept): Holder {
+    return { uuid: instance.uuid, folder: this.folderOf(instance) };
   }
+
+  #storeOf(instance: Omit<Kept, "uuid">): DiskStore {
+    const store = this.#stores[formOf(instance)];
+    if (store === undefined) throw new Error("this host's settings name no volume_group");
+    return store;
+  }
+
+  /** Of one whose disks were made before. */
+  async #keep(instance: Stored, mark: Mark | null, isInUse: boolean): Promise<Place> {
+    const { folder } = this.#holderOf(instance);
+    if (mark !== null) return this.#complete(instance, mark, isInUse);
+    if (!DISK_TEMPLATES[instance.diskTemplate].hasDisks) return this.placeOf(instance);
+    throw new DisksLost(
+      folder,
+      instance.disks.map(({ uuid }) => uuid),
+    );
+  }
+
+  /** @param mark null: all are new */
+  async #complete(instance: Stored, mark: Mark | null, isInUse: boolean): Promise<Place> {
+    const [store, holder] = [this.#storeOf(instance), this.#holderOf(instance)];
+    const { folder } = holder;
+    const there = await store.list(holder);
+    const lost = mark === null ? [] : await this.#lostOf(instance, mark, there);
+    if (lost.length > 0) throw new DisksLost(folder, lost);
+    await makeHome(folder);
+    for (const name of await readdir(folder))
+      if (name.startsWith(SCRATCH)) await rm(join(folder, name), { recursive: true, force: true });
+    const isWanted = (disk: string): boolean => instance.disks.some(({ uuid }) => uuid === disk);
+    for (const disk of there.keys()) if (!isWanted(disk)) await store.remove(holder, disk);
+    const taken = isInUse ? [] : await takeIn(store, holder, instance.disks);
+    for (const disk of instance.disks) {
+      const usable = there.get(disk.uuid);
+      if (!taken.includes(disk.uuid) && (usable ?? 0) < Math.max(1, disk.size))
+        await store.make(holder, disk, { isNew: usable === undefined, isInUse });
+    }
+    await writeMark(folder, instance, mark);
+    return this.placeOf(instance);
+  }
+
+  /** Without its mark all of an instance is lost, unless it was never made. @param there what its store has */
+  async #lostOf(
+    instance: Stored,
+    mark: Mark | null,
+    there: ReadonlyMap<string, number>,
+  ): Promise<readonly string[]> {
+    const all = instance.disks.map(({ uuid }) => uuid);
+    if (mark === null) return instance.made ? all : [];
+    const arrived = await RAW_FILES.list(this.#holderOf(instance));
+    return all.filter((uuid) => mark.disks.has(uuid) && !there.has(uuid) && !arrived.has(uuid));
+  }
+}
+
+function placeIn(store: DiskStore, holder: Holder, disks: Instance["disks"]): Place {
+  return {
+    home: join(holder.folder, HOME),
+    disks: disks.map(({ uuid, size }) => ({ uuid, path: store.pathOf(holder, uuid), size })),
+  };
+}
+
+/** Makes disks of the raw files that were installed, or have arrived, and resolves with their uuids. Each file stays until its disk is whole. */
+async function takeIn(
+  store: DiskStore,
+  holder: Holder,
+  disks: Instance["disks"],
+): Promise<readonly string[]> {
+  if (store.raw === undefined) return [];
+  const taken: string[] = [];
+  for (const uuid of (await RAW_FILES.list(holder)).keys()) {
+    const [disk, file] = [disks.find((one) => one.uuid === uuid), rawFileOf(holder.folder, uuid)];
+    // Never a link: the file that it leads to is none of the instance's.
+    if (disk !== undefined && (await lstat(file)).isFile()) {
+      await store.raw.read(holder, disk, file);
+      taken.push(uuid);
+    }
+    await RAW_FILES.remove(holder, uuid);
+    // Back after a power cut, it would take the place of all that the guest has written since.
+    await syncFolder(holder.folder);
+  }
+  return taken;
 }
 
 /** Gives disks in a folder that came from somewhere else the names of an instance's own; `before` has those of there, in the same order. */
@@ -178,10 +297,10 @@ export async function renameDisks(
   for (const [i, { uuid, size }] of disks.entries()) {
     const had = before[i];
     if (had === undefined) continue;
-    const bytes = (await lstat(join(folder, fileOf(had)))).size;
+    const bytes = (await lstat(rawFileOf(folder, had))).size;
     if (bytes > size * MIB)
       throw new Error(`disk ${i} has ${Math.ceil(bytes / MIB)} MiB, and needs as much room`);
-    await rename(join(folder, fileOf(had)), join(folder, fileOf(uuid)));
+    await rename(rawFileOf(folder, had), rawFileOf(folder, uuid));
   }
 }
 
@@ -196,16 +315,6 @@ export async function adopt(
   await rm(folder, { recursive: true, force: true });
   await rename(arrived, folder);
   await syncFolder(dirname(folder));
-}
-
-/** The uuid, which is about to be part of a path. */
-function plain(uuid: string): string {
-  if (!isPlainUuid(uuid)) throw new AppError("bad_request", { field: "uuid", rule: "is malformed" });
-  return uuid;
-}
-
-function fileOf(disk: string): string {
-  return `${DISK}${plain(disk)}`;
 }
 
 async function makeHome(folder: string): Promise<void> {
@@ -235,27 +344,4 @@ async function writeMark(
   if (isSame) return;
   const lines = [newest, ...disks.map(({ uuid }) => uuid)];
   await writeWhole(join(folder, MARK), lines.map((line) => `${line}\n`).join(""), 0o600);
-}
-
-/** What a file with holes in it takes. Bytes. */
-function takenBy(path: string): Promise<number> {
-  return lstat(path).then(
-    ({ blocks }) => blocks * BLOCK_BYTES,
-    () => 0,
-  );
-}
-
-/** Resolves with false where there is no such file, and none is to be made. */
-async function grow(path: string, bytes: number, makes: boolean): Promise<boolean> {
-  const size = await lstat(path).then(
-    (found) => found.size,
-    () => -1,
-  );
-  if (size === -1 && !makes) return false;
-  if (size >= bytes) return true;
-  // Never a link: the file that it leads to is none of the instance's.
-  const { O_WRONLY, O_CREAT, O_NOFOLLOW } = constants;
-  await using file = await open(path, O_WRONLY | (makes ? O_CREAT : 0) | O_NOFOLLOW, 0o600);
-  await file.truncate(bytes);
-  return true;
 }

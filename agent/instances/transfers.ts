@@ -23,6 +23,7 @@ const METHOD = "instances.disks";
 /** What one answer holds, before it is written as text. Bytes. */
 const PIECE_BYTES = 512 * 1024;
 const ANSWER_MS_MAX = 30_000;
+const BEGIN_MS_MAX = ANSWER_MS_MAX / 2;
 /** That long this host waits for news of the registry before it refuses. Milliseconds. */
 const CATCH_UP_MS_MAX = 5000;
 /** How often a piece is asked for before the transfer begins anew, and the time between. Milliseconds. */
@@ -56,6 +57,8 @@ interface Deps {
   readonly clock: Clock;
   /** Where this host has the disks of an instance. */
   readonly folderOf: (uuid: string) => string;
+  /** The same as an archive. That may take long to begin. */
+  readonly pack: (uuid: string, signal: AbortSignal) => Promise<Packing>;
   /** Where it has an export of that name. */
   readonly exportOf: (name: string) => string;
   /** Ends an instance until that is disposed of: its disks are to stand still. */
@@ -198,9 +201,17 @@ export class Transfers implements Disposable {
     current.isAsked = true;
     if (piece > current.piece) {
       current.piece = piece;
-      current.said = nextOf(current.archive);
+      current.said = this.#nextOf(current.archive);
     }
     return current.said;
+  }
+
+  /** An empty piece while the archive has not begun: who asks would give up. */
+  async #nextOf(archive: Promise<Archive>): Promise<Piece> {
+    const over = new AbortController();
+    const late = this.#deps.clock.sleep(BEGIN_MS_MAX, over.signal).then(() => null);
+    const begun = await Promise.race([archive, late]).finally(() => over.abort());
+    return begun === null ? { data: "", last: false } : nextOf(begun);
   }
 
   async #catchUp(): Promise<void> {
@@ -226,6 +237,7 @@ export class Transfers implements Disposable {
     this.#drop(key);
     const over = new AbortController();
     const archive = this.#open({ kind, of }, over.signal);
+    archive.catch(() => undefined); // It may fail between two questions.
     const said = Promise.resolve({ data: "", last: false });
     const outgoing: Outgoing = { transfer, archive, over, piece: -1, said, isAsked: true };
     this.#outgoing.set(key, outgoing);
@@ -234,17 +246,22 @@ export class Transfers implements Disposable {
   }
 
   async #open({ kind, of }: Wanted, signal: AbortSignal): Promise<Archive> {
-    const { folderOf, exportOf, hold } = this.#deps;
-    const folder = kind === "export" ? exportOf(of) : folderOf(of);
+    const { exportOf, hold } = this.#deps;
     const held = kind === "instance" ? await hold(of, signal) : null;
     const end = (): void => held?.[Symbol.dispose]();
     if (signal.aborted) end();
     signal.throwIfAborted();
-    const { content, isWhole, stop } = pack(folder);
+    const packing = async (): Promise<Packing> =>
+      kind === "export" ? pack(exportOf(of)) : this.#deps.pack(of, signal);
+    const { content, isWhole, stop } = await packing().catch((error: unknown) => {
+      end();
+      throw error;
+    });
     const stopAll = (): void => {
       stop();
       end();
     };
+    if (signal.aborted) stopAll();
     signal.addEventListener("abort", stopAll, { once: true });
     return { isWhole, chunks: content[Symbol.asyncIterator]() as AsyncIterator<Buffer>, end };
   }
@@ -262,8 +279,7 @@ export class Transfers implements Disposable {
   }
 }
 
-async function nextOf(archive: Promise<Archive>): Promise<Piece> {
-  const { isWhole, chunks, end } = await archive;
+async function nextOf({ isWhole, chunks, end }: Archive): Promise<Piece> {
   const found: Buffer[] = [];
   let bytes = 0;
   while (bytes < PIECE_BYTES) {

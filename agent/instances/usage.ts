@@ -1,6 +1,6 @@
 import type { Clock } from "#agent/ports/clock.ts";
 import type { InstanceUsage } from "#agent/ports/instances.ts";
-import { INSTANCE_KINDS } from "#shared/model/instances.ts";
+import { formOf, INSTANCE_KINDS } from "#shared/model/instances.ts";
 import { hasOwnDisks } from "#shared/registry/queries/instances.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { Drivers } from "./drivers/driver.ts";
@@ -42,7 +42,9 @@ export async function usageOnHost(
       const known = all.get(uuid) ?? {
         name: instance?.name ?? uuid,
         // A shared folder may hang, and each look would take another thread with it.
-        ...(instance && hasOwnDisks(instance) && { stored: await storage.onDisksOf(instance) }),
+        ...(instance &&
+          hasOwnDisks(instance) &&
+          formOf(instance) !== "volume" && { stored: await storage.onDisksOf(instance) }),
       };
       // Until a machine has told its own traffic there is only that of QEMU, and counters must not fall.
       const isUntold = instance && INSTANCE_KINDS[instance.kind].isMachine && driver.kind !== instance.kind;

@@ -62,6 +62,8 @@ export interface StartOrder {
   readonly lowPorts?: boolean;
   /** Whether it may use KVM, and tap devices that are its own. */
   readonly isMachine?: boolean;
+  /** Devices of its own volumes, which such a one may open. */
+  readonly volumes?: readonly string[];
   /** Command and variables count in there. */
   readonly container?: Container;
 }
@@ -121,6 +123,21 @@ export interface LvmOrder {
   readonly command: readonly string[];
 }
 
+/** Looks after the disks of virtual machines in a volume group that root has allowed: see agent/privileged/volume.sh. Sizes in MiB. */
+export type VolumeOrder = { readonly do: "volume"; readonly group: string } & (
+  | { readonly to: "room" }
+  | { readonly to: "list"; readonly instance: string }
+  | (Volume & { readonly to: "remove" })
+  | (Volume & { readonly to: "make"; readonly size: number })
+  | (Volume & { readonly to: "fill" | "dump"; readonly file: string; readonly from: number })
+);
+
+/** By uuids. */
+interface Volume {
+  readonly instance: string;
+  readonly disk: string;
+}
+
 /** Makes a tap device on a bridge of the host, or removes one. */
 export interface TapOrder {
   readonly do: "tap";
@@ -162,6 +179,7 @@ export type PrivilegedOrder =
   | LimitOrder
   | FenceOrder
   | TapOrder
+  | VolumeOrder
   | LvmOrder;
 
 export interface PrivilegedAnswer {

@@ -56,7 +56,7 @@ export function readDefinition(folder: string): Definition {
 }
 
 /** Without comments; none where there is no such file. */
-function linesOf(path: string): readonly string[] {
+export function linesOf(path: string): readonly string[] {
   const lines = existsSync(path) ? readFileSync(path, "utf8").split("\n") : [];
   return lines.map((line) => line.trim()).filter((line) => line !== "" && !line.startsWith("#"));
 }
@@ -76,7 +76,7 @@ export function demandUntouchable(folder: string): void {
 }
 
 /** The same of a file, and of each folder and link on the way to it. */
-function demandRoots(path: string): void {
+export function demandRoots(path: string): void {
   realpathSync(path); // Links that lead nowhere, or in a circle.
   let way = "";
   for (const name of path.split("/").filter((one) => one !== "")) {

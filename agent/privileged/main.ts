@@ -25,6 +25,7 @@ import {
   type MachineHost,
 } from "./orders.ts";
 import { tapCommands } from "./taps.ts";
+import { demandAllowedGroup, volumeCommand } from "./volumes.ts";
 
 // The only part of muster with the rights of root. systemd starts it for each order on a socket that nobody but the agent's user can open: see
 // systemd/muster-privileged.socket. One line comes in, and one goes out. It has no memory of its own.
@@ -42,6 +43,12 @@ const run = promisify(execFile);
 async function carryOut(order: PrivilegedOrder): Promise<PrivilegedAnswer> {
   if (order.do === "lvm") return { output: (await run("systemd-run", toolArguments(order.command))).stdout };
   const { uid, gid } = lstatSync(SOCKET);
+  if (order.do === "volume") {
+    const unitOf = (unit: string) => [userOf(unit), serviceOf(unit)] as const;
+    const command = volumeCommand(order, { agent: { uid, gid }, unitOf });
+    demandAllowedGroup(order.group);
+    return { output: (await run("systemd-run", toolArguments(command))).stdout };
+  }
   if (order.do === "tap") {
     for (const command of tapCommands(order, order.unit === undefined ? uid : userOf(order.unit)))
       await run("systemd-run", toolArguments(command, "network"));

@@ -11,12 +11,26 @@ import type {
   StartOrder,
   TapOrder,
   UnitLimits,
+  VolumeOrder,
 } from "#agent/ports/privileged.ts";
 import { launcherOf, RUNTIMES } from "./containers.ts";
 import type { Installation } from "./definitions.ts";
 import { BRIDGE, TAP } from "./taps.ts";
+import { isVolumeOf } from "./volumes.ts";
 
-const KINDS = ["start", "signal", "take", "tell", "weigh", "limit", "fence", "lvm", "tap", "install"];
+const KINDS = [
+  "start",
+  "signal",
+  "take",
+  "tell",
+  "weigh",
+  "limit",
+  "fence",
+  "lvm",
+  "volume",
+  "tap",
+  "install",
+];
 const SIGNALS = ["SIGTERM", "SIGKILL"];
 const UNIT = /^[a-z]+-[A-Za-z0-9][A-Za-z0-9._-]{0,99}$/;
 const VARIABLE = /^[A-Za-z_][A-Za-z0-9_]*$/;
@@ -49,6 +63,7 @@ export function readOrder(text: string): PrivilegedOrder | InstallOrder {
     );
     return order as unknown as LvmOrder;
   }
+  if (kind === "volume") return order as unknown as VolumeOrder; // See `volumeCommand`.
   if (kind === "tap") return readTap(order);
   if (kind === "install") return readInstall(order);
   demand(typeof unit === "string" && UNIT.test(unit), "no name of a unit");
@@ -63,7 +78,8 @@ export function readOrder(text: string): PrivilegedOrder | InstallOrder {
   demand(typeof after === "string" && /^[\w=;]{0,256}$/.test(after), "no place in the journal");
   if (kind === "fence") demand(isShared({ path: order["folder"] }), "no folder");
   if (kind === "start") {
-    const { command, workDir, variables = {}, room = 0 } = order;
+    const { command, workDir, variables = {}, room = 0, volumes = [] } = order;
+    demand(isTexts(volumes) && volumes.every((one) => isVolumeOf(unit, one)), "no volumes of its own");
     demand(Number.isSafeInteger(room) && (room as number) >= 0, "no size");
     demand(isTexts(command) && command.length > 0, "no command");
     demand(
@@ -271,11 +287,15 @@ export function startArguments(
   ];
 }
 
-function asItsUser({ unit, lowPorts = false, isMachine = false }: StartOrder, host: MachineHost) {
+function asItsUser(
+  { unit, lowPorts = false, isMachine = false, volumes = [] }: StartOrder,
+  host: MachineHost,
+) {
+  const devices = [...MACHINE_DEVICES, ...volumes.map((path) => `DeviceAllow=${path} rw`)];
   const user = userOf(unit);
   const properties = [
     ...OF_PROGRAMS,
-    ...(isMachine ? [...MACHINE_DEVICES, ...guestReach(host)] : ["PrivateDevices=yes"]),
+    ...(isMachine ? [...devices, ...guestReach(host)] : ["PrivateDevices=yes"]),
     `CapabilityBoundingSet=${RIGHTS}${lowPorts ? " CAP_NET_BIND_SERVICE" : ""}`,
   ];
   const kept = lowPorts ? "-all,+net_bind_service" : "-all";

@@ -1,6 +1,7 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 import { DISK_TEMPLATES, type DiskTemplate, type InstanceKind } from "#shared/model/instances.ts";
 import { REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";
+import { inVolumesOf } from "#shared/registry/queries/disks.ts";
 import { groupOf } from "#shared/registry/queries/groups.ts";
 import { policyOf } from "#shared/registry/queries/instance-policy.ts";
 import {
@@ -177,6 +178,8 @@ function judge(
     return "does not share the folder of its disks";
   const room = roomOf(scene, host);
   if (room === null) return "does not answer";
+  const { inVolumes } = DISK_TEMPLATES[guest.diskTemplate];
+  if (inVolumes && room.volumes === null) return "has no volume group (muster config check says why)";
   const group = groupOf(scene.registry, host);
   // Whoever names the host may put it into a closed group.
   if (group?.allocPolicy === "unallocable" && wishes.among === undefined) return "is in an unallocable group";
@@ -188,6 +191,7 @@ function judge(
     others.length === load.instances.length ? load : loadOf(others, load.replicas),
     guest,
   );
+  if (inVolumes && after.volumes > (room.volumes ?? 0)) return "has too little room in its volume group";
   const short = shortOf(room, after, policy);
   if (short !== null) return `has too little ${short}`;
   const full = fullness(room, after, policy["vcpu-ratio"]);
@@ -256,14 +260,17 @@ function withGuest(load: HostLoad, guest: Guest): HostLoad {
     ...load,
     memory: load.memory + (live ? guest.memory.max : 0),
     disk: load.disk + (isStored ? 0 : sizeOf(guest)),
+    volumes: load.volumes + inVolumesOf(guest),
     vcpus: load.vcpus + (live ? guest.vcpus : 0),
     spindles: load.spindles + (live ? guest.spindles : 0),
   };
 }
 
-/** What it takes of its host's own disks. */
+/** What it takes of its host's own disks in files. */
 function sizeOf(guest: Guest): number {
-  return hasOwnDisks(guest) ? guest.disks.reduce((sum, { size }) => sum + size, 0) : 0;
+  return hasOwnDisks(guest) && !DISK_TEMPLATES[guest.diskTemplate].inVolumes
+    ? guest.disks.reduce((sum, { size }) => sum + size, 0)
+    : 0;
 }
 
 function byScore(a: Candidate, b: Candidate): number {

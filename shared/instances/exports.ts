@@ -8,7 +8,8 @@ export function exportOf(instance: Instance): InstanceExport {
   const { name, system, kind, diskTemplate, memory, vcpus, spindles, disks, nics } = instance;
   const sizes = disks.map(({ size }) => size);
   const networks = nics.map(({ network }) => network);
-  return { name, system, kind, diskTemplate, memory, vcpus, spindles, disks: sizes, networks };
+  const format = instance.diskFormat && { diskFormat: instance.diskFormat };
+  return { name, system, kind, diskTemplate, ...format, memory, vcpus, spindles, disks: sizes, networks };
 }
 
 /** The copies that a host keeps, while it answers. */

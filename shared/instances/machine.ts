@@ -1,6 +1,7 @@
 import { Type, type Static } from "typebox";
 
 import type { HypervisorParameters } from "#shared/model/hypervisor-parameters.ts";
+import type { DiskForm } from "#shared/model/instances.ts";
 import { PLAIN_UUID } from "#shared/registry/records/fields.ts";
 
 // A virtual machine in the words of QEMU (qemu(1), and its "QMP Reference Manual").
@@ -146,13 +147,25 @@ export const fileName = ({ slot }: { readonly slot: number }): string => `file${
 
 type Options = Readonly<Record<string, unknown>>;
 
+/** What reads a disk, and what that reads from. No file that a header names as its base is opened. */
+const DRIVERS = {
+  raw: { format: { driver: "raw" }, driver: "file" },
+  qcow2: { format: { driver: "qcow2", backing: null }, driver: "file" },
+  volume: { format: { driver: "raw" }, driver: "host_device" },
+} as const satisfies Record<DiskForm, unknown>;
+
 /** Never guessed: a guest could write the head of another format, with the name of any file of the host in it. */
-export function diskBackend(disk: MachineDisk, on: string | { readonly node: string }): Options {
+export function diskBackend(
+  disk: MachineDisk,
+  on: string | { readonly node: string },
+  form: DiskForm = "raw",
+): Options {
+  const { format, driver } = DRIVERS[form];
   const file =
     typeof on === "string"
-      ? { driver: "file", "node-name": fileName(disk), filename: on, discard: "unmap" }
+      ? { driver, "node-name": fileName(disk), filename: on, discard: "unmap" }
       : on.node;
-  return { driver: "raw", "node-name": backendName(disk), discard: "unmap", file };
+  return { ...format, "node-name": backendName(disk), discard: "unmap", file };
 }
 
 export function diskDevice(disk: MachineDisk): Options {
@@ -185,6 +198,8 @@ export interface Surroundings {
   readonly name: string;
   readonly uuid: string;
   readonly fileOf: (disk: MachineDisk) => string;
+  /** Of its disks; left out: raw files. */
+  readonly form?: DiskForm | undefined;
   readonly connectionOf: (card: MachineCard) => Connection;
   /** Files in the folder where it works. */
   readonly files: Readonly<Record<"monitor" | "mirror" | "serial" | "vnc" | "seed", string>>;
@@ -232,7 +247,7 @@ export function argumentsOf(machine: Machine, around: Surroundings): readonly st
       ["device", cardDevice(card)] as const,
     ]),
     ...machine.disks.flatMap((disk, place) => [
-      ["blockdev", diskBackend(disk, around.fileOf(disk))] as const,
+      ["blockdev", diskBackend(disk, around.fileOf(disk), around.form)] as const,
       ["device", { ...diskDevice(disk), ...(place === 0 && { bootindex: 1 }) }] as const,
     ]),
     ["blockdev", { ...seed, "node-name": "seed" }],

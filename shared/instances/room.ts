@@ -11,6 +11,8 @@ export interface HostRoom {
   readonly memory: number;
   /** The same of its disk. */
   readonly disk: number;
+  /** And of its volume group; null: it has none. */
+  readonly volumes: number | null;
   readonly cores: number;
   readonly spindles: number;
 }
@@ -24,6 +26,7 @@ export function roomOf(scene: Scene, member: Member): HostRoom | null {
   return {
     memory: Math.floor(facts.live.memory_free / MIB) + (instances?.used ?? 0),
     disk: instances?.room ?? Math.floor((storage?.free ?? 0) / MIB),
+    volumes: instances?.volumes ?? null,
     cores: facts.static.cpu.cores,
     spindles: hostParametersOf(scene.registry, { member }).spindle_count,
   };
@@ -34,6 +37,7 @@ export function fullness(room: HostRoom, load: HostLoad, vcpuRatio: number): num
   const parts = [
     [load.memory, room.memory],
     [load.disk, room.disk],
+    [room.volumes === null ? 0 : load.volumes, room.volumes ?? 0],
     [load.vcpus, room.cores * vcpuRatio],
   ] as const;
   return Math.max(...parts.map(([used, all]) => (used === 0 ? 0 : used / Math.max(all, 1))));

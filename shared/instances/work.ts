@@ -1,7 +1,8 @@
 import type { StepWish } from "#shared/jobs/wish.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { Command, CommandOf } from "#shared/registry/commands.ts";
-import { hasOwnDisks, isIrreplaceable } from "#shared/registry/queries/instances.ts";
+import { inVolumesOf } from "#shared/registry/queries/disks.ts";
+import { hasOwnDisks, hostLoads, isIrreplaceable } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { allocate, type Allocation, type Guest, type NoRoom, type Wishes } from "./allocation.ts";
@@ -162,6 +163,19 @@ export function changeInstance(
   const cards = nics === undefined ? {} : { nics: withMacs(scene.registry, nics) };
   const change: Command = { type: "instance.change", uuid, ...others, ...cards };
   const host = hostOf(scene, instance);
+  const more = inVolumesOf({ ...instance, disks: changes.disks ?? instance.disks }) - inVolumesOf(instance);
+  if (host !== null && more > 0) {
+    // A disk never shrinks again, and its machine would not start without all of it.
+    const taken = hostLoads(scene.registry).get(host.peer)?.volumes ?? 0;
+    const free = Math.max(0, (heardFrom(scene, host.peer)?.instances?.volumes ?? 0) - taken);
+    if (!answers(scene, host)) return unreachable(host);
+    const reason = `the volume group of ${host.name} has ${free} MiB left`;
+    if (more > free)
+      return failing({
+        kind: "change_refused",
+        facts: { what: `give ${instance.name} ${more} MiB more`, reason },
+      });
+  }
   if (host === null || !answers(scene, host)) return workOn(uuid, host, [commands(change)]);
   return orderTo(scene, instance, change, MAKE_MS_MAX);
 }

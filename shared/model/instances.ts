@@ -18,9 +18,16 @@ export const INSTANCES_QUOTED_MAX = 64;
 export const InstanceKind = Type.Enum(["process", "vm", "container", "fake"]);
 export type InstanceKind = Static<typeof InstanceKind>;
 
-/** Where its disks are: nowhere, on its host, in a folder that several hosts share, or on two hosts (Ganeti remote API: `disk_template`). */
-export const DiskTemplate = Type.Enum(["diskless", "file", "sharedfile", "drbd"]);
+/** Where its disks are: nowhere, in files of its host, in a folder that several hosts share, on two hosts, or in volumes of its host (Ganeti remote API: `disk_template`). */
+export const DiskTemplate = Type.Enum(["diskless", "file", "sharedfile", "drbd", "plain"]);
 export type DiskTemplate = Static<typeof DiskTemplate>;
+
+/** Of the files that are the disks of a virtual machine, where they are not raw. */
+export const DiskFormat = Type.Literal("qcow2");
+/** What a disk is on its host. */
+export type DiskForm = "raw" | Static<typeof DiskFormat> | "volume";
+/** A volume is a multiple of this: an extent, as LVM makes them unless it is told otherwise. */
+export const EXTENT_MIB = 4;
 
 interface InstanceKindTraits {
   readonly prints: boolean;
@@ -44,14 +51,27 @@ interface DiskTemplateTraits {
   readonly isShared: boolean;
   /** A second host has a replica. */
   readonly isMirrored: boolean;
+  /** Each is a logical volume of LVM, where others are files. */
+  readonly inVolumes: boolean;
+  /** They can have a DiskFormat. */
+  readonly hasFormats: boolean;
 }
 
 export const DISK_TEMPLATES: Readonly<Record<DiskTemplate, DiskTemplateTraits>> = {
-  diskless: { hasDisks: false, isShared: false, isMirrored: false },
-  file: { hasDisks: true, isShared: false, isMirrored: false },
-  sharedfile: { hasDisks: true, isShared: true, isMirrored: false },
-  drbd: { hasDisks: true, isShared: false, isMirrored: true },
+  diskless: { hasDisks: false, isShared: false, isMirrored: false, inVolumes: false, hasFormats: false },
+  file: { hasDisks: true, isShared: false, isMirrored: false, inVolumes: false, hasFormats: true },
+  sharedfile: { hasDisks: true, isShared: true, isMirrored: false, inVolumes: false, hasFormats: true },
+  drbd: { hasDisks: true, isShared: false, isMirrored: true, inVolumes: false, hasFormats: false },
+  plain: { hasDisks: true, isShared: false, isMirrored: false, inVolumes: true, hasFormats: false },
 };
+
+/** By what the registry says, never by what is in them. */
+export function formOf(instance: {
+  readonly diskTemplate: DiskTemplate;
+  readonly diskFormat?: Static<typeof DiskFormat>;
+}): DiskForm {
+  return DISK_TEMPLATES[instance.diskTemplate].inVolumes ? "volume" : (instance.diskFormat ?? "raw");
+}
 
 const Text = Type.String({ maxLength: 128 });
 const Count = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
@@ -109,6 +129,8 @@ export const InstanceExport = Type.Object({
   system: Text,
   kind: InstanceKind,
   diskTemplate: DiskTemplate,
+  /** That its disks had. In the copy they are raw. */
+  diskFormat: Type.Optional(DiskFormat),
   memory: Type.Object({ min: Count, max: Count }),
   vcpus: Count,
   spindles: Count,
@@ -129,6 +151,8 @@ export const HostInstances = Type.Object({
   used: Count,
   /** What their disks may take here together, whether they take it already or not. Left out: nobody has looked. */
   room: Type.Optional(Count),
+  /** The same of its volume group. Left out: it has none that can be used. */
+  volumes: Type.Optional(Count),
   /** The folder that has one for each instance, with what that prints. Left out: nothing prints. */
   output: Type.Optional(Type.String({ maxLength: 4096 })),
   /** Where it balances the load of elastic clusters; `0.0.0.0` or `::` is all its addresses. Left out: it does not. */

@@ -18,7 +18,8 @@ export class Units implements Disposable {
   readonly #units = new Map<string, Unit>();
 
   readonly carryOut = async (order: PrivilegedOrder): Promise<PrivilegedAnswer> => {
-    if (order.do === "lvm" || order.do === "tap") throw new Error(`no unit does that: ${order.do}`);
+    if (order.do === "lvm" || order.do === "volume" || order.do === "tap")
+      throw new Error(`no unit does that: ${order.do}`);
     const unit = this.#units.get(order.unit);
     const pid = unit === undefined || unit.ended !== null ? undefined : unit.pid;
     switch (order.do) {

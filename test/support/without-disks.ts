@@ -2,7 +2,12 @@ const nothing = async (): Promise<void> => undefined;
 
 /** What the keeper of an instance without disks is given for them. */
 export const WITHOUT_DISKS = {
-  storage: { make: async () => ({ home: "/", disks: [] }), remove: nothing, folderOf: () => "/" },
+  storage: {
+    make: async () => ({ home: "/", disks: [] }),
+    change: async () => ({ home: "/", disks: [] }),
+    remove: nothing,
+    folderOf: () => "/",
+  },
   transfers: { fetch: nothing },
   primary: {
     guard: nothing,

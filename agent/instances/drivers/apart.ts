@@ -106,7 +106,8 @@ export class ApartDriver implements Runner {
     await this.#drop(uuid);
     await mkdir(join(folder, uuid), { recursive: true, mode: 0o700 });
     const port = wishedPort(launch) ?? (await ports.take(uuid));
-    const folders = [{ path: own, names: [basename(home), ...disks.map(({ path }) => basename(path))] }];
+    const [files, volumes] = launch.form === "volume" ? [[], disks] : [disks, []];
+    const folders = [{ path: own, names: [basename(home), ...files.map(({ path }) => basename(path))] }];
     const isLocal = isUnder(own, local);
     if (untilMs !== null) await privileged({ do: "fence", unit: "fence-instances", folder });
     const until = untilMs === null ? "-" : String(Math.floor(untilMs / 1000));
@@ -121,7 +122,8 @@ export class ApartDriver implements Runner {
       limits: { memory, vcpus },
       ...(isMachine && { isMachine }),
       ...(container && { container }),
-      room: homeMb === 0 || !isLocal ? 0 : disks.reduce((sum, { size }) => sum + size, homeMb),
+      ...(volumes.length > 0 && { volumes: volumes.map(({ path }) => path) }),
+      room: homeMb === 0 || !isLocal ? 0 : files.reduce((sum, { size }) => sum + size, homeMb),
     });
     // It may have ended already.
     const boot = currentBoot();

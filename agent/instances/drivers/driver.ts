@@ -2,7 +2,7 @@ import type { InstanceUsage } from "#agent/ports/instances.ts";
 import type { Container } from "#agent/ports/privileged.ts";
 import type { ConnectedCard } from "#shared/instances/cards.ts";
 import type { MigrationPart } from "#shared/instances/migration.ts";
-import type { InstanceKind } from "#shared/model/instances.ts";
+import type { DiskForm, InstanceKind } from "#shared/model/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
 /** What an instance may use. Memory in MiB. */
@@ -16,6 +16,8 @@ export interface Place {
   /** The folder that it works in. */
   readonly home: string;
   readonly disks: readonly { readonly uuid: string; readonly path: string; readonly size: number }[];
+  /** Left out: they are raw files. */
+  readonly form?: DiskForm;
 }
 
 /** What the registry says of an instance. */

@@ -168,7 +168,9 @@ export class MachineDriver implements Driver {
       this.#traffic.set(uuid, { uuid, ...(await diskTrafficOf(monitor)), ...cards });
       await changeDevices(monitor, note.machine, devices, {
         makeDisks: make,
-        share: (path) => home.share(path),
+        // Root has given a volume to its unit.
+        share: async (path, form) =>
+          form === "volume" && process.getuid?.() !== 0 ? undefined : home.share(path),
         connect: async (card) => {
           await this.#connect({ ...wanted, home: note.home }, card);
           return this.#connectionOf(card, null);
@@ -388,6 +390,7 @@ export class MachineDriver implements Driver {
         uuid,
         files: this.#files,
         fileOf: (disk) => fileOf(launch, disk),
+        form: launch.form,
         connectionOf: (card) => this.#connectionOf(card, card === forwarded ? [port, guestPort] : null),
         kernel: boot.kernel && { ...boot.kernel, append },
         isAwaited: note.migration !== undefined,

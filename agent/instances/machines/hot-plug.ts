@@ -14,6 +14,7 @@ import {
   type Devices,
   type Machine,
   type MachineCard,
+  type MachineDisk,
 } from "#shared/instances/machine.ts";
 import type { Monitor } from "./monitor.ts";
 
@@ -37,7 +38,7 @@ type Kind = keyof typeof BACKENDS;
 interface Host {
   readonly makeDisks: () => Promise<Place>;
   /** Lets QEMU open a file. */
-  readonly share: (path: string) => Promise<void>;
+  readonly share: (path: string, form: Place["form"]) => Promise<void>;
   readonly connect: (card: MachineCard) => Promise<Connection>;
   readonly disconnect: (card: MachineCard) => Promise<void>;
   readonly noteDown: (machine: Machine) => Promise<void>;
@@ -69,13 +70,15 @@ export async function changeDevices(
   // Only now: it removes the files of those that are gone.
   const place = await host.makeDisks();
   for (const disk of changes.grown) {
-    await monitor.tell("block_resize", { "node-name": backendName(disk), size: disk.size * MIB });
+    await resize(monitor, disk);
     await noteDown({ disks: machine.disks.map((one) => (one.slot === disk.slot ? disk : one)) });
   }
   for (const disk of changes.added.disks) {
     const path = fileOf(place, disk);
-    await host.share(path);
-    await plug(monitor, "disk", disk, diskBackend(disk, path), diskDevice(disk));
+    await host.share(path, place.form);
+    await plug(monitor, "disk", disk, diskBackend(disk, path, place.form), diskDevice(disk));
+    // It may have been made for a smaller size, and only who has such a file open can grow it.
+    if (place.form === "qcow2") await resize(monitor, disk);
     await noteDown({ disks: [...machine.disks, disk] });
   }
   for (const card of changes.added.cards) {
@@ -89,6 +92,10 @@ export function fileOf({ disks }: Place, disk: { readonly uuid: string }): strin
   const found = disks.find(({ uuid }) => uuid === disk.uuid);
   if (found === undefined) throw new Error("it has a disk that the registry does not know");
   return found.path;
+}
+
+async function resize(monitor: Monitor, disk: MachineDisk): Promise<void> {
+  await monitor.tell("block_resize", { "node-name": backendName(disk), size: disk.size * MIB });
 }
 
 async function plug(

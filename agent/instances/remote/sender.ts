@@ -13,7 +13,7 @@ import type { Registry } from "#agent/ports/registry.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { pack } from "#agent/instances/archive.ts";
+import type { Packing } from "#agent/instances/archive.ts";
 import { formed, PlainUuid } from "#agent/instances/names.ts";
 import { DISKS_HEADER, SILENT_MS_MAX } from "./door.ts";
 import { DomainSecret, type Place } from "./domain-secret.ts";
@@ -39,7 +39,7 @@ interface Deps {
   readonly registry: Pick<Registry, "state" | "submit">;
   readonly clock: Clock;
   readonly log: Log;
-  readonly folderOf: (uuid: string) => string;
+  readonly pack: (uuid: string, signal: AbortSignal) => Promise<Packing>;
   /** Ends an instance until that is disposed of: see InstanceKeeper. */
   readonly hold: (uuid: string, signal: AbortSignal) => Promise<Disposable>;
 }
@@ -110,7 +110,7 @@ export class RemoteSender {
       });
       tell(`${name} is ended, and sent to ${peer.host}:${peer.port}`);
       using _held = await this.#deps.hold(uuid, signal);
-      await this.#deliver(delivery, answer, peer, uuid);
+      await this.#deliver(delivery, answer, peer, await this.#deps.pack(uuid, signal));
       tell("the other cluster has all of its disks");
       signal.throwIfAborted();
       await this.#giveUp(uuid, { leaves, peer, signal });
@@ -119,8 +119,12 @@ export class RemoteSender {
     }
   }
 
-  async #deliver(delivery: ClientRequest, answer: Promise<Answer>, peer: Peer, uuid: string): Promise<void> {
-    const archive = pack(this.#deps.folderOf(uuid));
+  async #deliver(
+    delivery: ClientRequest,
+    answer: Promise<Answer>,
+    peer: Peer,
+    archive: Packing,
+  ): Promise<void> {
     try {
       await pipeline(archive.content, delivery, { end: false });
       if (!(await archive.isWhole)) throw new Error("its disks cannot be read");

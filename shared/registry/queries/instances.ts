@@ -1,6 +1,7 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 import { byText } from "#shared/lib/order.ts";
 import { DISK_TEMPLATES } from "#shared/model/instances.ts";
+import { inVolumesOf } from "#shared/registry/queries/disks.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
@@ -69,13 +70,22 @@ export interface HostLoad {
   /** Those of other hosts of which it has a replica. */
   readonly replicas: readonly Instance[];
   readonly memory: number;
-  /** Of the host's own disks. */
+  /** Of the host's own disks: in files, and in its volume group. */
   readonly disk: number;
+  readonly volumes: number;
   readonly vcpus: number;
   readonly spindles: number;
 }
 
-export const NO_LOAD: HostLoad = { instances: [], replicas: [], memory: 0, disk: 0, vcpus: 0, spindles: 0 };
+export const NO_LOAD: HostLoad = {
+  instances: [],
+  replicas: [],
+  memory: 0,
+  disk: 0,
+  volumes: 0,
+  vcpus: 0,
+  spindles: 0,
+};
 
 /** What each host has, by the instances that count for it, or are on their way there. Those that are offline take no more than their disks. */
 export function hostLoads(state: State): ReadonlyMap<MemberId, HostLoad> {
@@ -91,6 +101,7 @@ export function hostLoads(state: State): ReadonlyMap<MemberId, HostLoad> {
 
 export function loadOf(instances: readonly Instance[], replicas: readonly Instance[]): HostLoad {
   const stored = [...new Set([...instances.filter(hasOwnDisks), ...replicas])];
+  const inFiles = stored.filter(({ diskTemplate }) => !DISK_TEMPLATES[diskTemplate].inVolumes);
   const live = instances.filter(({ wanted }) => wanted !== "offline");
   const sum = (of: readonly Instance[], take: (one: Instance) => number): number =>
     of.reduce((total, one) => total + take(one), 0);
@@ -98,7 +109,8 @@ export function loadOf(instances: readonly Instance[], replicas: readonly Instan
     instances,
     replicas,
     memory: sum(live, ({ memory }) => memory.max),
-    disk: sum(stored, ({ disks }) => disks.reduce((total, { size }) => total + size, 0)),
+    disk: sum(inFiles, ({ disks }) => disks.reduce((total, { size }) => total + size, 0)),
+    volumes: sum(stored, inVolumesOf),
     vcpus: sum(live, ({ vcpus }) => vcpus),
     spindles: sum(live, ({ spindles }) => spindles),
   };

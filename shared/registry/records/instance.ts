@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { DiskTemplate, InstanceKind } from "#shared/model/instances.ts";
+import { DiskFormat, DiskTemplate, InstanceKind } from "#shared/model/instances.ts";
 import {
   INSTANCE_DISKS_MAX,
   INSTANCE_LONG_PARAM_CHARS_MAX,
@@ -63,7 +63,7 @@ export const INSTANCE_FIELDS = {
 
 /** As commands say it. */
 export const KnownKind = valuesSince({ vm: 3, container: 3 }, Type.Enum([...InstanceKind.enum]));
-export const KnownTemplate = valuesSince({ drbd: 3 }, Type.Enum([...DiskTemplate.enum]));
+export const KnownTemplate = valuesSince({ drbd: 3, plain: 3 }, Type.Enum([...DiskTemplate.enum]));
 
 const Host = OrNull(Id);
 
@@ -95,6 +95,8 @@ export const Instance = Type.Object({
   kind: InstanceKind,
   ...INSTANCE_FIELDS,
   diskTemplate: DiskTemplate,
+  /** Of all its disks, for good. Left out: they are raw. */
+  diskFormat: Type.Optional(DiskFormat),
   /** Of a virtual machine: see hypervisor-parameters.ts. Left out: nothing was said. */
   hvparams: Type.Optional(InstanceTexts),
   /** Whether it is started elsewhere when its host fails. */

@@ -2,7 +2,7 @@ import { Type } from "typebox";
 
 import type { MemberId } from "#shared/lib/ids.ts";
 import { byText, canonicalJson } from "#shared/lib/order.ts";
-import { DISK_TEMPLATES, INSTANCE_KINDS } from "#shared/model/instances.ts";
+import { DISK_TEMPLATES, DiskFormat, INSTANCE_KINDS } from "#shared/model/instances.ts";
 import {
   INSTANCE_GRACE_S_MAX,
   INSTANCE_NAME_CHARS_MAX,
@@ -17,6 +17,7 @@ import {
   placeOf,
   whyWithoutDisks,
 } from "#shared/registry/queries/instances.ts";
+import { diskFault, fitted } from "#shared/registry/queries/disks.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { addressFault } from "#shared/registry/queries/networks.ts";
 import { Count, Peer, PLAIN_UUID, Uuid } from "#shared/registry/records/fields.ts";
@@ -52,6 +53,7 @@ const create = ruleSince(
     hvparams: hvparams(),
     ...INSTANCE_FIELDS,
     disk_template: KnownTemplate,
+    disk_format: newSince(3, Type.Optional(Type.Literal(DiskFormat.const))),
     auto_balance: Type.Boolean(),
     tags: Tags,
     wanted: Type.Enum(["up", "down", "offline"]),
@@ -63,7 +65,10 @@ const create = ruleSince(
   },
   (state, command, moment) => {
     const { uuid, name, kind, host, wanted, auto_balance, memory_room } = command;
-    const wish = { ...fieldsOf(command), diskTemplate: command.disk_template };
+    const format = command.disk_format && { diskFormat: command.disk_format };
+    const wish = fitted({ ...fieldsOf(command), diskTemplate: command.disk_template, ...format });
+    const rule = diskFault({ kind, ...wish });
+    if (rule !== null) return refuse("bad_request", { field: "disk_template", rule });
     const twin = state.instances.get(uuid) ?? instanceNamed(state, name);
     if (twin !== undefined) return refuse("instance_exists", { instance: twin.name });
     if (state.instances.size >= INSTANCES_MAX)
@@ -128,7 +133,11 @@ const change = ruleSince(
     const known = state.instances.get(uuid);
     if (known === undefined) return missing(uuid);
     const { autoBalance } = known;
-    const next: Instance = { ...known, ...fieldsOf(command), autoBalance: auto_balance ?? autoBalance };
+    const next: Instance = fitted({
+      ...known,
+      ...fieldsOf(command),
+      autoBalance: auto_balance ?? autoBalance,
+    });
     const fault = faultIn(state, next) ?? (command.nics === undefined ? null : misplacedIn(state, next));
     if (fault !== null) return fault;
     for (const { uuid: disk, size } of known.disks) {

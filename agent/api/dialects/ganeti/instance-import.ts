@@ -70,10 +70,13 @@ function withAllOf(found: InstanceExport, params: Parameters): Parameters {
   const cards = networks.map((network) => (network === null ? {} : { network, ip: "pool" }));
   const said = params["beparams"] as Parameters | undefined;
   const sizes = said?.["memory"] === undefined ? { minmem: memory.min, maxmem: memory.max } : {};
+  const template = params["disk_template"] ?? found.diskTemplate;
+  const keepsFormat = found.diskFormat !== undefined && template === found.diskTemplate;
   return {
     os_type: found.system,
     hypervisor: HYPERVISORS[found.kind],
     disk_template: found.diskTemplate,
+    ...(keepsFormat && { file_driver: found.diskFormat }),
     ...params,
     mode: "create",
     beparams: { ...sizes, vcpus, spindle_use: spindles, ...said },

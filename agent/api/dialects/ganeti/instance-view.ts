@@ -115,6 +115,7 @@ export function toInstanceInfo(queries: Known, instance: Instance, isStatic: boo
       iv_name: `disk/${place}`,
       dev_type: full.disk_template,
       logical_id: null,
+      ...(instance.diskFormat && { format: instance.diskFormat }),
       physical_id: null,
       pstatus: null,
       sstatus: null,

@@ -5,7 +5,14 @@ import type { Where } from "#shared/instances/orders.ts";
 import type { NewInstance } from "#shared/instances/work.ts";
 import type { StepWish } from "#shared/jobs/wish.ts";
 import { sizeIn } from "#shared/lib/sizes.ts";
-import { DISK_TEMPLATES, DiskTemplate, INSTANCE_KINDS, InstanceKind } from "#shared/model/instances.ts";
+import {
+  DISK_TEMPLATES,
+  DiskFormat,
+  DiskTemplate,
+  INSTANCE_KINDS,
+  InstanceKind,
+} from "#shared/model/instances.ts";
+import { diskFault } from "#shared/registry/queries/disks.ts";
 import { policyOf } from "#shared/registry/queries/instance-policy.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
@@ -39,6 +46,9 @@ export function wishOf(
   const { isMirrored } = DISK_TEMPLATES[template];
   if (isMirrored && !INSTANCE_KINDS[kind].isMachine)
     return { fails: wrongInput(`Disk template '${template}' is for virtual machines (kvm)`) };
+  const format = params["file_driver"] === DiskFormat.const && { diskFormat: DiskFormat.const };
+  const unfit = diskFault({ kind, diskTemplate: template, ...format });
+  if (unfit !== null) return { fails: wrongInput(`Such disks cannot be made: ${unfit}`) };
   if (isMirrored && params["snode"] !== undefined && params["snode"] === params["pnode"])
     return { fails: wrongInput("The secondary node cannot be the primary node") };
   const where = placeIn(queries, isMirrored ? params : { ...params, snode: undefined });
@@ -62,6 +72,7 @@ export function wishOf(
       metadata: {},
       ...(Object.keys(hvparams).length > 0 && { hvparams }),
       disk_template: template,
+      ...(format && { disk_format: format.diskFormat }),
       auto_balance: beparams.auto_balance ?? true,
       tags: (params["tags"] ?? []) as string[],
       wanted: params["start"] === false ? "down" : "up",

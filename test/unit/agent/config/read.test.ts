@@ -69,6 +69,7 @@ describe("defaults", () => {
         systems: [],
         folder: "/var/lib/muster/persist/instances",
         homeMb: 0,
+        volumeGroup: null,
         exports: "/var/lib/muster/persist/exports",
         shared: null,
       },
@@ -670,6 +671,7 @@ describe("systems", () => {
       ],
       folder: "/srv/instances",
       homeMb: 0,
+      volumeGroup: null,
       exports: "/srv/exports",
       shared: null,
     });

@@ -5,6 +5,7 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, expect, test } from "vitest";
 
+import { pack } from "#agent/instances/archive.ts";
 import { Transfers } from "#agent/instances/transfers.ts";
 import type { Transport, Wire } from "#agent/ports/transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -44,6 +45,7 @@ function host(peer: string): Transfers {
     },
     clock,
     folderOf: (uuid) => join(root, peer, uuid),
+    pack: async (uuid) => pack(join(root, peer, uuid)),
     exportOf: (name) => join(root, peer, "exports", name),
     hold: async (uuid) => {
       holds.push(`${uuid} stands still`);

@@ -1,0 +1,81 @@
+import { chmod, constants, mkdtemp, open, rename, rm } from "node:fs/promises";
+import { dirname, join } from "node:path";
+
+import { syncFolder } from "#agent/files/whole-file.ts";
+import { qemuImg } from "#agent/instances/machines/disk-image.ts";
+import { disksIn, rawFileOf, takenBy } from "./raw-files.ts";
+import { SCRATCH, type DiskStore, type Holder } from "./store.ts";
+
+const MIB = 1024 * 1024;
+/** No archive can have a file of such a name: see Unpacking. */
+const ENDING = ".qcow2";
+/** Where its header has what: QEMU's docs/interop/qcow2.txt. */
+const HEADER = { bytes: 104, version: 4, backingFile: 8, size: 24, incompatible: 72 };
+const MAGIC = 0x51_46_49_fb;
+/** Of the incompatible features. */
+const DATA_FILE = 0b100n;
+
+const pathOf = ({ folder }: Holder, disk: string): string => `${rawFileOf(folder, disk)}${ENDING}`;
+
+/** A disk is a file in QEMU's own format, which is as long as what was written to it. Each was made on this host, or on one that shares its folder. */
+export function qcow2Files(stopped: AbortSignal): DiskStore {
+  /** Half of one never has the name of a disk. */
+  const makeBy = async (path: string, write: (unfinished: string) => Promise<unknown>): Promise<void> => {
+    const scratch = await mkdtemp(join(dirname(path), SCRATCH));
+    const unfinished = join(scratch, "disk");
+    try {
+      await write(unfinished);
+      await chmod(unfinished, 0o600);
+      await using file = await open(unfinished);
+      await file.sync();
+      await rename(unfinished, path);
+      await syncFolder(dirname(path));
+    } finally {
+      await rm(scratch, { recursive: true, force: true });
+    }
+  };
+  const grow = async (path: string, size: number): Promise<void> => {
+    if ((await sizeOf(path)) < size) await qemuImg(["resize", "-f", "qcow2", path, `${size}M`]);
+  };
+  return {
+    pathOf,
+    async list(of) {
+      const found = new Map<string, number>();
+      // What is wrong with one is told when it is to be made.
+      for (const disk of await disksIn(of.folder, ENDING))
+        found.set(disk, await sizeOf(pathOf(of, disk)).catch(() => 0));
+      return found;
+    },
+    async make(of, { uuid, size }, { isNew, isInUse }) {
+      const path = pathOf(of, uuid);
+      if (isNew) await makeBy(path, (file) => qemuImg(["create", "-f", "qcow2", file, `${size}M`]));
+      // Only who has it open may write to it.
+      else if (!isInUse) await grow(path, size);
+    },
+    remove: (of, disk) => rm(pathOf(of, disk), { force: true }),
+    taken: (of, disk) => takenBy(pathOf(of, disk)),
+    raw: {
+      read: (of, { uuid, size }, from) =>
+        makeBy(pathOf(of, uuid), async (file) => {
+          await qemuImg(["convert", "-f", "raw", "-O", "qcow2", from, file], stopped);
+          await grow(file, size);
+        }),
+      async write(of, disk, file, signal) {
+        await sizeOf(pathOf(of, disk));
+        await qemuImg(["convert", "-f", "qcow2", "-O", "raw", pathOf(of, disk), file], signal);
+      },
+    },
+  };
+}
+
+/** As its guest sees it; MiB. Rejects when its header names another file, as a guest that has broken out of its machine could make it: QEMU would open that. */
+async function sizeOf(path: string): Promise<number> {
+  await using file = await open(path, constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK);
+  const { buffer: header } = await file.read(Buffer.alloc(HEADER.bytes), 0, HEADER.bytes, 0);
+  if (header.readUInt32BE() !== MAGIC || header.readUInt32BE(HEADER.version) !== 3)
+    throw new Error(`${path} is not qcow2 of version 3; bring the disk back, or remove that file`);
+  const hasDataFile = (header.readBigUInt64BE(HEADER.incompatible) & DATA_FILE) !== 0n;
+  if (hasDataFile || header.readBigUInt64BE(HEADER.backingFile) !== 0n)
+    throw new Error(`a disk names another file in its header, and is not opened: ${path}`);
+  return Math.floor(Number(header.readBigUInt64BE(HEADER.size)) / MIB);
+}

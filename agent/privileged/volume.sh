@@ -1,0 +1,159 @@
+#!/bin/bash
+# Keeps the disks of virtual machines as logical volumes, as root: see volumes.ts. All sizes in MiB.
+#
+#   volume.sh NODES GROUP room                            prints what muster's volumes may take together
+#   volume.sh NODES GROUP list BEGIN                      prints for each whose name begins so: name, and how much of it can be used at once
+#   volume.sh NODES GROUP make NAME SIZE USER UNIT        prints how far it is; at SIZE that user can open NODES/NAME, also in that unit
+#   volume.sh NODES GROUP remove NAME
+#   volume.sh NODES GROUP fill|dump NAME FROM FILE UID GID     copies from, or to, a file of that user; prints how far it is, or `done`
+#
+# It sees no volume without the tag `muster`. A second tag says up to where one was zeroed: nothing beyond that is ever handed out.
+# What takes long is done for some seconds, and asked for again.
+set -euo pipefail
+nodes=$1 group=$2 verb=$3 name=${4-}
+volume=$group/muster.$name
+STEP=256 TURN_S=10
+RULES=/run/udev/rules.d/57-muster-volumes.rules
+
+fail() {
+	echo "$1" >&2
+	exit 1
+}
+
+# A line for each: name, bytes, tags, device.
+all() { lvm lvs --noheadings --units b --nosuffix -o lv_name,lv_size,lv_tags,lv_path --select 'lv_tags = {muster}' -- "$group"; }
+
+zeroedIn() { [[ ,$1, =~ ,muster\.zeroed=([0-9]+), ]] && echo "${BASH_REMATCH[1]}"; }
+
+# Sets size, zeroed and device; false where there is none.
+look() {
+	local lines one bytes tags
+	lines=$(all) || exit
+	while read -r one bytes tags device; do
+		[ "$one" = "muster.$name" ] || continue
+		size=$((bytes >> 20)) zeroed=$(zeroedIn "$tags") || fail "$volume has lost its tag muster.zeroed"
+		return 0
+	done <<<"$lines"
+	return 1
+}
+
+numbersOf() { stat --dereference --format='0x%t 0x%T' -- "$1" 2>/dev/null; }
+
+# udev would read what a guest has written, and offer its file systems and arrays to the host by their labels.
+shield() {
+	[[ $nodes == /dev/* && -d /run/udev && ! -e $RULES ]] || return 0
+	mkdir -p "${RULES%/*}"
+	echo 'ENV{DM_LV_NAME}=="muster.*", ENV{DM_UDEV_DISABLE_DISK_RULES_FLAG}="1", ENV{DM_UDEV_DISABLE_OTHER_RULES_FLAG}="1", OPTIONS:="nowatch"' >$RULES
+	udevadm control --reload || true
+}
+
+# An order of an agent that has died may still be at work.
+hold() {
+	look || fail "there is no volume $volume"
+	if [ ! -e "$device" ]; then
+		shield
+		lvm lvchange --activate y --ignoreactivationskip -- "$volume" >&2
+	fi
+	exec 9<"$device"
+	flock 9
+	look
+}
+
+zero() {
+	local at=$zeroed length
+	while ((at < size)); do
+		length=$((size - at < STEP ? size - at : STEP))
+		blkdiscard --force --zeroout --offset $((at << 20)) --length $((length << 20)) "$device" 2>/dev/null || fail "$volume cannot be zeroed"
+		at=$((at + length))
+		((SECONDS < TURN_S)) || break
+	done
+	((at > zeroed)) || return 0
+	sync "$device"
+	lvm lvchange --deltag "muster.zeroed=$zeroed" --addtag "muster.zeroed=$at" -- "$volume" >&2
+	zeroed=$at
+}
+
+# A node of its own: udev takes back the one that it has made.
+offer() {
+	local node=$nodes/$name
+	(umask 066 && mkdir -p "$nodes")
+	if [ "$(numbersOf "$node")" != "$(numbersOf "$device")" ]; then
+		rm -f "$node"
+		# shellcheck disable=SC2046
+		mknod --mode=600 "$node" b $(numbersOf "$device")
+	fi
+	[ "$2" != - ] || return 0
+	chown "$1:$1" "$node"
+	if systemctl is-active --quiet "$2"; then systemctl set-property --runtime "$2" "DeviceAllow=$node rw"; fi
+}
+
+case $verb in
+room)
+	[ "$(lvm lvmconfig --typeconfig full devices/scan_lvs)" = scan_lvs=0 ] ||
+		fail "LVM would take what guests write for volumes of this host: set scan_lvs = 0 in /etc/lvm/lvm.conf"
+	said=$(lvm vgs --noheadings --units b --nosuffix -o vg_free,vg_extent_size -- "$group")
+	read -r room extent <<<"$said"
+	(((4 << 20) % extent == 0)) || fail "the extents of $group have to be of 4 MiB: vgchange --physicalextentsize 4m $group"
+	[[ $(lvm version 2>/dev/null) == *"Driver version"* ]] || fail "this host's kernel has no device-mapper, which volumes need"
+	lines=$(all)
+	while read -r _ bytes _; do room=$((room + ${bytes:-0})); done <<<"$lines"
+	echo $((room >> 20))
+	;;
+list)
+	lines=$(all)
+	while read -r one bytes tags device; do
+		[[ $one == "muster.$name"* ]] || continue
+		one=${one#muster.} usable=$((bytes >> 20))
+		[ "$(zeroedIn "$tags")" = $usable ] && [ -e "$device" ] && [ "$(numbersOf "$nodes/$one")" = "$(numbersOf "$device")" ] || usable=0
+		echo "$one $usable"
+	done <<<"$lines"
+	;;
+make)
+	if ! look; then
+		shield
+		lvm lvcreate --yes --zero n --wipesignatures n --setactivationskip y --ignoreactivationskip \
+			--addtag muster --addtag muster.zeroed=0 --size "$5m" --name "muster.$name" -- "$group" >&2
+	fi
+	hold
+	if ((size < $5)); then
+		lvm lvextend --size "$5m" -- "$volume" >&2
+		look
+	fi
+	zero
+	if ((zeroed < size)); then
+		echo $((zeroed < $5 ? zeroed : $5 - 1))
+	else
+		offer "$6" "$7"
+		echo "$5"
+	fi
+	;;
+remove)
+	# LVM refuses while it is open.
+	if look; then lvm lvremove --yes -- "$volume" >&2; fi
+	rm -f "$nodes/$name"
+	;;
+fill | dump)
+	hold
+	at=$5 file=$6 as=()
+	# Root opens the volume, and no file that somebody else has named.
+	[ "$7" = "$EUID" ] || as=(setpriv --reuid="$7" --regid="$8" --clear-groups --no-new-privs)
+	end=$zeroed
+	if [ "$verb" = fill ]; then
+		bytes=$("${as[@]}" stat --format=%s -- "$file")
+		end=$(((bytes + (1 << 20) - 1) >> 20))
+		((end <= zeroed)) || fail "$volume is too small for $end MiB"
+	fi
+	while ((at < end)); do
+		length=$((end - at < STEP ? end - at : STEP))
+		part=(dd status=none bs=64K "skip=$((at * 16))" "seek=$((at * 16))" "count=$((length * 16))" conv=sparse,notrunc,nocreat,fsync)
+		if [ "$verb" = fill ]; then
+			"${as[@]}" "${part[@]}" iflag=fullblock,nofollow "if=$file" 1<>"$device" 9<&-
+		else
+			"${as[@]}" "${part[@]}" iflag=fullblock oflag=nofollow "of=$file" <"$device" 9<&-
+		fi
+		at=$((at + length))
+		((SECONDS < TURN_S)) || break
+	done
+	if ((at < end)); then echo "$at"; else echo done; fi
+	;;
+esac

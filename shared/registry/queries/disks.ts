@@ -1,0 +1,26 @@
+import { DISK_TEMPLATES, EXTENT_MIB, INSTANCE_KINDS } from "#shared/model/instances.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+
+type Disks = Pick<Instance, "diskTemplate" | "disks">;
+
+/** Why an instance of that kind cannot have such disks; null: it can. */
+export function diskFault(wish: Pick<Instance, "kind" | "diskTemplate" | "diskFormat">): string | null {
+  const { kind, diskTemplate, diskFormat } = wish;
+  const { inVolumes, hasFormats } = DISK_TEMPLATES[diskTemplate];
+  if (diskFormat !== undefined && !hasFormats) return `${diskFormat} is for file and sharedfile`;
+  if (INSTANCE_KINDS[kind].isMachine || (!inVolumes && diskFormat === undefined)) return null;
+  return `${diskFormat ?? diskTemplate} is for virtual machines`;
+}
+
+/** With the sizes that its disks will have: a guest sees all of a volume. */
+export function fitted<T extends Disks>(instance: T): T {
+  if (!DISK_TEMPLATES[instance.diskTemplate].inVolumes) return instance;
+  const whole = (size: number): number => Math.max(1, Math.ceil(size / EXTENT_MIB)) * EXTENT_MIB;
+  return { ...instance, disks: instance.disks.map((disk) => ({ ...disk, size: whole(disk.size) })) };
+}
+
+/** What an instance takes of its host's volume group. MiB. */
+export function inVolumesOf(instance: Disks): number {
+  if (!DISK_TEMPLATES[instance.diskTemplate].inVolumes) return 0;
+  return fitted(instance).disks.reduce((sum, { size }) => sum + size, 0);
+}
