@@ -1,5 +1,5 @@
 import { spawn, type ChildProcess } from "node:child_process";
-import type { Readable } from "node:stream";
+import { PassThrough, pipeline, type Readable } from "node:stream";
 
 import { variablesFor } from "#agent/programs/surroundings.ts";
 
@@ -22,7 +22,9 @@ export function pack(folder: string): Packing {
     stdio: ["ignore", "pipe", "ignore"],
     env: variablesFor("tool"),
   });
-  return { content: child.stdout, isWhole: endsWell(child), stop: () => void child.kill("SIGKILL") };
+  // Node throws away what a child has printed if that ends before anybody reads.
+  const content = pipeline(child.stdout, new PassThrough(), () => undefined);
+  return { content, isWhole: endsWell(child), stop: () => void child.kill("SIGKILL") };
 }
 
 /** False also when it was killed, or could not be started. */

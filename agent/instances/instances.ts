@@ -129,7 +129,6 @@ export class Instances implements LocalInstances, AsyncDisposable {
   #measuring: Beat | null = null;
   #usage: readonly NamedUsage[] = [];
   #room: number | null = null;
-  #volumeRoom: number | null = null;
   #exported: readonly InstanceExport[] = [];
   readonly #changes: Gathering;
   /** Uuids of instances whose disks were on their way here when the former life of the agent ended. */
@@ -253,7 +252,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
       systems: this.#offer.systems.filter(({ kind }) => this.#mayOffer(kind)),
       used: Math.round(this.#usage.reduce((sum, { memory = 0 }) => sum + memory, 0) / 2 ** 20),
       ...(this.#room === null ? {} : { room: this.#room }),
-      ...(this.#volumeRoom === null ? {} : { volumes: this.#volumeRoom }),
+      ...this.#volumes?.offer,
       output: this.#output,
       exports: [...this.#exported],
       instances: reports.slice(0, INSTANCES_PER_HOST_MAX),
@@ -437,15 +436,14 @@ export class Instances implements LocalInstances, AsyncDisposable {
   /** Never rejects. */
   async #measure(): Promise<void> {
     if (this.#keepers.size === 0) this.#measuring?.rest(IDLE_MEASURE_MS);
+    // LVM may hang on a disk that fails.
+    void this.#volumes?.measure().then((isNews) => isNews && this.#changes.add());
     for (const clean of [() => this.#sweep(), () => this.#tidy()]) await clean().catch(() => undefined); // Later: nobody can be asked now.
     try {
       const exported = await this.#exports.list();
       const room = this.#offer.systems.length > 0 ? await this.#storage.room() : null;
-      const volumes = (await this.#volumes?.room()) ?? null;
-      const isNews =
-        JSON.stringify([exported, volumes]) !== JSON.stringify([this.#exported, this.#volumeRoom]);
+      const isNews = JSON.stringify(exported) !== JSON.stringify(this.#exported);
       this.#exported = exported;
-      this.#volumeRoom = volumes;
       const hasChanged = room !== null && Math.abs(room - (this.#room ?? 0)) > room * ROOM_STEP;
       if (hasChanged) this.#room = room;
       if (isNews || hasChanged) this.#changes.add();

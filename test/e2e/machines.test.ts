@@ -1,6 +1,7 @@
-import { execFile, spawn } from "node:child_process";
+import { execFile, execFileSync, spawn } from "node:child_process";
+import { hash } from "node:crypto";
 import { once } from "node:events";
-import { mkdir, mkdtemp, readdir, rm } from "node:fs/promises";
+import { mkdir, mkdtemp, readdir, readFile, rm } from "node:fs/promises";
 import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -244,6 +245,50 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
       custom_hvparams: { kernel_args: "quiet", migration_downtime: 50 },
     });
     await first.delete();
+    await copy.delete();
+  });
+
+  test("with qcow2 it gets and grows disks, moves while it writes, and keeps them through a failover and an export", async () => {
+    const [guest, copy] = [new ClusterGuest("thin", agents), new ClusterGuest("thin-copy", agents)];
+    const [from, to] = others();
+    const filesOf = async (one: ClusterGuest): Promise<readonly string[]> => {
+      const [{ uuid }, { dir }] = [await one.now(), await one.host()];
+      const all = await readdir(dir, { recursive: true });
+      return all.filter((path) => path.includes(`${uuid}/disk-`)).map((path) => join(dir, path));
+    };
+    await guest.allow(["file"]);
+    await guest.create({ disk_template: "file", file_driver: "qcow2", pnode: from.name });
+    await guest.does("modify", { disks: [["add", { size: 16 }]] });
+    await guest.does("disk/0/grow", { amount: 32 }, "POST");
+    await guest.throughout(() => guest.does("migrate", { target_node: to.name, mode: "non-live" }));
+    const said = await (await guest.shell()).run("blockdev --getsize64 /dev/vda; md5sum </copy");
+    await guest.does("shutdown", { timeout: 0 });
+    await guest.does("failover", { target_node: from.name });
+    await guest.does("export", { mode: "local", destination: copy.asked.name });
+    const wish = {
+      __version__: 1,
+      mode: "import",
+      name: copy.name,
+      src_path: guest.name,
+      disks: [],
+      nics: [],
+    };
+    const { json: id } = await copy.asked.post("/2/instances", {
+      ...wish,
+      start: false,
+      ignore_ipolicy: true,
+    });
+    expect(await copy.ended(id as number)).toMatchObject({ status: "success" });
+    await copy.does("modify", { beparams: { vcpus: 2 } });
+    const kept: string[] = [];
+    for (const file of await filesOf(copy)) {
+      execFileSync("qemu-img", ["convert", "-f", "qcow2", "-O", "raw", file, join(folder, "raw")]);
+      const bytes = await readFile(join(folder, "raw"));
+      kept.push(`${bytes.length}\n${hash("md5", bytes.subarray(0, 2 ** 20))}  -`);
+    }
+    expect(kept).toHaveLength(2);
+    expect(kept).toContain(said);
+    await guest.delete();
     await copy.delete();
   });
 

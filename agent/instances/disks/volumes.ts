@@ -6,6 +6,7 @@ import type { Log } from "#agent/ports/log.ts";
 import { NODES } from "#agent/privileged/volumes.ts";
 import { volumeOrders, type VolumeOrders } from "#agent/programs/volumes.ts";
 import { findPrivileged } from "#agent/supervision/privileged.ts";
+import type { HostInstances } from "#shared/model/instances.ts";
 import type { Disk, DiskStore, Holder, Making } from "./store.ts";
 
 /** Its room changes only by what others do to the group. Milliseconds. */
@@ -30,7 +31,9 @@ export class Volumes implements DiskStore {
   readonly #deps: Deps;
   readonly #group: string;
   readonly #nodes: string;
-  #measured: { readonly atMs: number; readonly room: number | string } | null = null;
+  /** What they may take together, MiB: what is free, and what they take already. Or why there can be none. */
+  #room: number | string | null = null;
+  #dueMs = 0;
 
   constructor(deps: Deps, { group, nodes = NODES }: Options) {
     this.#deps = deps;
@@ -38,21 +41,24 @@ export class Volumes implements DiskStore {
     this.#nodes = nodes;
   }
 
-  /** What they may take together: what is free, and what they take already. MiB; null: the group cannot be used, and the log says why. */
-  async room(): Promise<number | null> {
+  /** What its host tells of it: nothing while the group cannot be used. */
+  get offer(): Pick<HostInstances, "volumes"> {
+    return typeof this.#room === "number" ? { volumes: this.#room } : {};
+  }
+
+  /** Resolves with whether there is news of that. Never rejects. */
+  async measure(): Promise<boolean> {
     const { orders, clock, log } = this.#deps;
-    const before = this.#measured;
-    const atMs = clock.monotonicMs();
-    let room = before?.room;
-    if (before === null || atMs - before.atMs >= MEASURE_EVERY_MS) {
-      room = await orders({ do: "volume", to: "room", group: this.#group })
-        .then(countIn)
-        .catch((error: unknown) => (error as Error).message);
-      this.#measured = { atMs, room };
-      if (typeof room === "string" && room !== before?.room)
-        log.warn({ reason: room }, "the volume group cannot be used; no instance that needs it comes here");
-    }
-    return typeof room === "number" ? room : null;
+    if (clock.monotonicMs() < this.#dueMs) return false;
+    this.#dueMs = clock.monotonicMs() + MEASURE_EVERY_MS;
+    const room = await orders({ do: "volume", to: "room", group: this.#group })
+      .then(countIn)
+      .catch((error: unknown) => (error as Error).message);
+    if (room === this.#room) return false;
+    this.#room = room;
+    if (typeof room === "string")
+      log.warn({ reason: room }, "the volume group cannot be used; no instance that needs it comes here");
+    return true;
   }
 
   pathOf({ uuid }: Holder, disk: string): string {

@@ -1,0 +1,46 @@
+import { mkdir, symlink } from "node:fs/promises";
+import { join } from "node:path";
+
+import { Volumes } from "#agent/instances/disks/volumes.ts";
+import { volumeCommand } from "#agent/privileged/volumes.ts";
+import { runTool, whyFailed } from "#agent/programs/tool.ts";
+import { RecordingLog } from "#test/support/recording-log.ts";
+
+interface Group {
+  readonly group: string;
+  /** Where the devices of its volumes go. */
+  readonly nodes: string;
+  /** What the programs of LVM are told. */
+  readonly env: Readonly<Record<string, string>>;
+}
+
+/** Volumes by root's own script, which runs as whoever runs the test. */
+export function volumesIn({ group, nodes, env }: Group, log = new RecordingLog()): Volumes {
+  const agent = { uid: process.getuid?.() ?? 0, gid: process.getgid?.() ?? 0 };
+  return new Volumes(
+    {
+      orders: (order) =>
+        runTool(volumeCommand(order, { agent }, nodes), { env }).then(
+          ({ stdout }) => stdout,
+          (error: unknown) => Promise.reject(new Error(whyFailed(error))),
+        ),
+      clock: { monotonicMs: () => 0 },
+      log,
+      stopped: new AbortController().signal,
+    },
+    { group, nodes },
+  );
+}
+
+/** One of 64 MiB, whose volumes are files in `group` of that folder. */
+export async function simulatedGroup(folder: string): Promise<Group> {
+  const [bin, group] = [join(folder, "bin"), join(folder, "group")];
+  for (const one of [bin, group]) await mkdir(one);
+  for (const name of ["lvm", "blkdiscard", "mknod"])
+    await symlink(join(import.meta.dirname, "simulated-lvm.sh"), join(bin, name));
+  return {
+    group: "guests",
+    nodes: join(folder, "nodes"),
+    env: { PATH: `${bin}:/usr/bin:/bin`, GROUP: group },
+  };
+}

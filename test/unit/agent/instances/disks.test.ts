@@ -1,0 +1,77 @@
+import { mkdtemp, readdir, readFile, realpath, rm, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+
+import { afterEach, beforeEach, describe, expect, test } from "vitest";
+
+import { diskSuite, writeAt } from "#test/suites/disks.ts";
+import { RecordingLog } from "#test/support/recording-log.ts";
+import { simulatedGroup, volumesIn } from "#test/support/volumes.ts";
+
+// With qcow2, and with real LVM: test/programs/disks.test.ts.
+
+describe("raw files", () => {
+  diskSuite({ diskTemplate: "file", read: (path) => readFile(path), write: writeAt, lose: rm });
+});
+
+describe("volumes of a simulated LVM", () => {
+  diskSuite({
+    diskTemplate: "plain",
+    volumes: async (folder) => volumesIn(await simulatedGroup(folder)),
+    read: (path) => readFile(path),
+    write: writeAt,
+    lose: async (path) => rm(await realpath(path)),
+  });
+});
+
+describe("a volume group", () => {
+  let folder: string;
+  let group: Awaited<ReturnType<typeof simulatedGroup>>;
+  const holder = { uuid: "i-1", folder: "/nowhere" };
+  const inGroup = (name: string): string => join(folder, "group", name);
+  const MIB = 1024 * 1024;
+
+  beforeEach(async () => {
+    folder = await mkdtemp(join(tmpdir(), "muster-volumes-"));
+    group = await simulatedGroup(folder);
+  });
+  afterEach(() => rm(folder, { recursive: true }));
+
+  test("keeps a volume that muster has not tagged, whatever it is called, and has that much less room", async () => {
+    const volumes = volumesIn(group);
+    await writeFile(inGroup("muster.i-1.d-1.data"), Buffer.alloc(4 * MIB, "x"));
+    await writeFile(inGroup("muster.i-1.d-1.tags"), "muster.zeroed=4\n");
+    await volumes.remove(holder, "d-1");
+    await expect(volumes.make(holder, { uuid: "d-1", size: 4 }, { isNew: true })).rejects.toThrow(
+      "already exists",
+    );
+    const copy = volumes.raw.write(holder, "d-1", join(folder, "copy"), new AbortController().signal);
+    await expect(copy).rejects.toThrow("there is no volume");
+    await volumes.make(holder, { uuid: "d-2", size: 8 }, { isNew: true });
+    await volumes.measure();
+    expect([[...(await volumes.list(holder))], volumes.offer]).toEqual([[["d-2", 8]], { volumes: 60 }]);
+    expect((await readFile(inGroup("muster.i-1.d-1.data"))).equals(Buffer.alloc(4 * MIB, "x"))).toBe(true);
+  });
+
+  test("hands out nothing of a volume beyond where its zeroing was broken off, and goes on from there", async () => {
+    const volumes = volumesIn(group);
+    await writeFile(inGroup("muster.i-1.d-1.data"), Buffer.alloc(8 * MIB, "x"));
+    await writeFile(inGroup("muster.i-1.d-1.tags"), "muster\nmuster.zeroed=4\n");
+    await volumes.raw.write(holder, "d-1", join(folder, "copy"), new AbortController().signal);
+    expect((await readFile(join(folder, "copy"))).length).toBe(4 * MIB);
+    expect([...(await volumes.list(holder))]).toEqual([["d-1", 0]]);
+    expect(await readdir(folder)).not.toContain("nodes");
+    await volumes.make(holder, { uuid: "d-1", size: 8 }, { isNew: false });
+    const bytes = await readFile(volumes.pathOf(holder, "d-1"));
+    expect([bytes.indexOf(0), bytes.lastIndexOf("x")]).toEqual([4 * MIB, 4 * MIB - 1]);
+  });
+
+  test("is not offered where LVM scans volumes", async () => {
+    const log = new RecordingLog();
+    await writeFile(inGroup("config"), "scan_lvs=1\n");
+    const volumes = volumesIn(group, log);
+    await volumes.measure();
+    expect(volumes.offer).toEqual({});
+    expect(JSON.stringify(log.lines)).toContain("set scan_lvs = 0");
+  });
+});

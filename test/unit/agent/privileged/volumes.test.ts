@@ -1,0 +1,79 @@
+import { expect, test } from "vitest";
+
+import type { VolumeOrder } from "#agent/ports/privileged.ts";
+import { readOrder, startArguments } from "#agent/privileged/orders.ts";
+import { demandAllowedGroup, volumeCommand } from "#agent/privileged/volumes.ts";
+
+const FILL = {
+  do: "volume",
+  to: "fill",
+  group: "guests",
+  instance: "i-1",
+  disk: "d-1",
+  file: "/srv/a b",
+  from: 0,
+} as const;
+const USERS = { agent: { uid: 7, gid: 8 } };
+
+test("a file is copied with the rights of the agent's user", () => {
+  expect(volumeCommand(FILL, USERS).slice(3)).toEqual([
+    "guests",
+    "fill",
+    "i-1.d-1",
+    "0",
+    "/srv/a b",
+    "7",
+    "8",
+  ]);
+});
+
+test.each([
+  { to: "rename" },
+  { group: "--all" },
+  { group: ".." },
+  { group: "guests/root" },
+  { instance: "i-1.d-1" },
+  { disk: "../../sda" },
+  { disk: ["d-1"] },
+  { file: "/srv/$HOME" },
+  { file: "srv" },
+  { from: "a[0]" },
+  { from: "010" },
+  { to: "make", size: 0 },
+  { to: "make", size: "100%FREE" },
+])("no volume is touched for %j", (change) => {
+  expect(() => volumeCommand({ ...FILL, ...change } as VolumeOrder, USERS)).toThrow("not understood");
+});
+
+test("root has to name the group", () => {
+  expect(() => demandAllowedGroup("guests", "/nowhere/list")).toThrow("echo guests >>/nowhere/list");
+});
+
+const start = (volume: string) => {
+  const place = { workDir: "/srv/a", folders: [{ path: "/srv/a" }], variables: {} };
+  return {
+    do: "start",
+    unit: "instance-i-1",
+    command: ["qemu"],
+    ...place,
+    isMachine: true,
+    volumes: [volume],
+  } as const;
+};
+
+test("a machine may open its own volumes", () => {
+  const order = start("/dev/muster-volumes/guests/i-1.d-1");
+  expect(readOrder(JSON.stringify(order))).toEqual(order);
+  expect(startArguments(order)).toContain("--property=DeviceAllow=/dev/muster-volumes/guests/i-1.d-1 rw");
+});
+
+test.each([
+  "/dev/sda",
+  "block-device-mapper",
+  "/dev/muster-volumes/guests/i-2.d-1",
+  "/dev/muster-volumes/../i-1.d-1",
+  "/dev/muster-volumes/guests/i-1.d-1/../../../sda",
+  "/dev/others-volumes/guests/i-1.d-1",
+])("and not %s", (path) => {
+  expect(() => readOrder(JSON.stringify(start(path)))).toThrow("no volumes of its own");
+});
