@@ -59,6 +59,7 @@ export const WALLS: Walls = {
   "agent/programs": [OWN, ...NODE],
   "agent/programs/containers.ts": ["#agent/ports/privileged.ts", "#agent/privileged/containers.ts", ...NODE],
   "agent/programs/definitions.ts": ["#agent/privileged/definitions.ts", ...NODE],
+  "agent/programs/volumes.ts": ["#agent/ports/privileged.ts", "#agent/privileged/volumes.ts", ...NODE],
   "agent/store": [...PART, ...TYPEBOX, "level", "classic-level"],
   "agent/mesh": [
     ...PART,
@@ -95,6 +96,7 @@ export const WALLS: Walls = {
       "#agent/privileged/taps.ts",
       "#agent/privileged/containers.ts",
       "#agent/privileged/definitions.ts",
+      "#agent/privileged/volumes.ts",
     ],
   ),
   "agent/masters": PART,
@@ -156,6 +158,7 @@ export const WALLS: Walls = {
     "#agent/programs/qemu.ts",
     "#agent/programs/containers.ts",
     "#agent/programs/definitions.ts",
+    "#agent/programs/volumes.ts",
     ...NODE,
     "commander",
     "cli-table3",

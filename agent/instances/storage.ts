@@ -128,7 +128,7 @@ export class Storage {
       throw error;
     }
     const packing = pack(copy);
-    return { ...packing, isWhole: packing.isWhole.finally(remove) };
+    return { ...packing, isWhole: packing.isWhole.then((isWhole) => remove().then(() => isWhole)) };
   }
 
   /** Makes disks that are lost anew, empty: all of them, or those that are named. Resolves with the uuids of those that it has made. */
