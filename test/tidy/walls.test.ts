@@ -73,6 +73,7 @@ const BREACHES: readonly (readonly [file: string, imported: string])[] = [
   ["agent/instances/containers/a.ts", "#agent/instances/machines/driver.ts"],
   ["agent/programs/containers.ts", "#agent/privileged/orders.ts"],
   ["agent/programs/definitions.ts", "#agent/privileged/orders.ts"],
+  ["agent/programs/volumes.ts", "#agent/privileged/orders.ts"],
   ["agent/instances/definitions/a.ts", "#agent/privileged/orders.ts"],
   ["agent/instances/guests/a.ts", "#agent/privileged/orders.ts"],
   ["agent/services/a.ts", "#agent/databases/databases.ts"],
