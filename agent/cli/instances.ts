@@ -29,6 +29,7 @@ interface Details {
   readonly vcpus?: number;
   readonly disk?: readonly string[];
   readonly diskTemplate?: string;
+  readonly diskFormat?: string;
   readonly on?: string;
   readonly replicaOn?: string;
   readonly network?: string;
@@ -73,6 +74,9 @@ export function instanceCommands(program: Command): void {
     .option("--vcpus <n>", "processors that it may use", wholeNumber(1, 4096))
     .addOption(listOption("--disk <sizes>", "its disks, such as 2G"))
     .addOption(new Option("--disk-template <template>", "where they are").choices(DISK_TEMPLATE_NAMES))
+    .addOption(
+      new Option("--disk-format <format>", "of the files of a virtual machine").choices(["raw", "qcow2"]),
+    )
     .option("--on <host>", "where it is put; the host with most room when left out")
     .option("--replica-on <host>", "with the disk template drbd: where the replica of its disks is put")
     .option("--network <name>", "a network of which it gets an address")
@@ -228,6 +232,7 @@ function toBody(name: string, details: Details): object {
     ],
     beparams: { ...(memory === undefined ? {} : { memory }), ...(vcpus === undefined ? {} : { vcpus }) },
     ...(diskTemplate === undefined ? {} : { disk_template: diskTemplate }),
+    ...(details.diskFormat === "qcow2" && { file_driver: "qcow2" }),
     ...(on === undefined ? {} : { pnode: on }),
     ...(details.replicaOn !== undefined && { snode: details.replicaOn }),
     ...(Object.keys(param).length === 0 ? {} : { osparams: param }),

@@ -78,7 +78,7 @@ test("a script needs nothing but that file and a token", async () => {
     "users",
     "tokens",
     "create",
-    "deploy",
+    ADMIN.username,
     "--note",
     "test",
     ...login,

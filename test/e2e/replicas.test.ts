@@ -1,6 +1,6 @@
 import { execFile } from "node:child_process";
 import { createHash } from "node:crypto";
-import { mkdtemp, readdir, readFile, rm } from "node:fs/promises";
+import { mkdtemp, readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
 import { promisify } from "node:util";
@@ -45,9 +45,11 @@ async function filesOn({ dir }: AgentProcess): Promise<string[]> {
   return (await vi.waitFor(() => readdir(dir, { recursive: true }))).map((name) => join(dir, name));
 }
 
+const isDisk = (path: string) => basename(path).startsWith("disk-") && !path.includes("/exports/");
+
 /** The sum of each disk that a host has. */
 async function disksOn(host: AgentProcess): Promise<string[]> {
-  const paths = (await filesOn(host)).filter((path) => basename(path).startsWith("disk-")).toSorted();
+  const paths = (await filesOn(host)).filter(isDisk).toSorted();
   const sumOf = async (path: string) =>
     createHash("md5")
       .update(await readFile(path))
@@ -224,5 +226,39 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "a virtual machine wi
       expect(await disksOn(agent)).toEqual([]);
       expect(await guest.replicaServers(agent)).toEqual([]);
     }
+  });
+
+  test("gets the disks of an export on both hosts, leaves a host that is emptied, and is emptied on both", async () => {
+    const done = async (path: string, body: object) => {
+      const { status, text } = await guest.ended((await guest.asked.post(path, body)).json as number);
+      expect(status, text).toBe("success");
+      return text;
+    };
+    const wish = { __version__: 1, os: "small", nics: [], start: false, ignore_ipolicy: true };
+    const first = new ClusterGuest("first", agents);
+    await done("/2/instances", { ...wish, mode: "create", name: "first", disks: [{ size: 4 }] });
+    const host = await first.host();
+    const empty = await disksOn(host);
+    const [disk = ""] = (await filesOn(host)).filter(isDisk);
+    await writeFile(disk, "exported", { flag: "r+" });
+    const exported = await disksOn(host);
+    await first.does("export", { mode: "local", destination: host.name });
+    await first.delete();
+    const imported = { mode: "import", name: "twice", src_path: "first", disks: [], disk_template: "drbd" };
+    await done("/2/instances", { ...wish, ...imported });
+    await expectTwins();
+    const { primary, secondary, third } = await cast();
+    expect(await disksOn(secondary)).toEqual(exported);
+
+    const jobs = /"jobs": \[\[true, \d+\], \[true, (\d+)\]/.exec(
+      await done(`/2/nodes/${primary.name}/evacuate`, { mode: "all" }),
+    );
+    expect(await guest.ended(Number(jobs?.[1]))).toMatchObject({ status: "success" });
+    expect(await guest.now()).toMatchObject({ pnode: secondary.name, snodes: [third.name] });
+    expect(await disksOn(third)).toEqual(exported);
+
+    await done("/2/instances/twice/reinstall", { start: false });
+    await expectTwins();
+    expect(await disksOn(third)).toEqual(empty);
   });
 });

@@ -12,7 +12,7 @@ function commandsIn(page: string): readonly (readonly string[])[] {
   const inText = [...page.replaceAll(/```[^`]*```/g, "").matchAll(/`((?:sudo )?muster [^`]+)`/g)];
   const lines = [...scripts, ...inText.map(([, text = ""]) => text)];
   return lines
-    .flatMap((line) => line.replace(/ #.*$/, "").split(/[;|()]/))
+    .flatMap((line) => line.replace(/ #.*$/, "").split(/[;|()>]/))
     .map((part) =>
       part
         .replaceAll(/'[^']*'/g, "TEXT")
