@@ -14,6 +14,7 @@ import { parseSystem } from "#agent/config/systems.ts";
 import { openDrivers } from "#agent/instances/drivers-of-host.ts";
 import type { SystemSetting } from "#agent/ports/instances.ts";
 import { instanceMetrics } from "#agent/metrics/instance-metrics.ts";
+import { whyEmulated } from "#agent/programs/qemu.ts";
 import { instanceView } from "#shared/instances/views.ts";
 import {
   changeInstance,
@@ -35,6 +36,7 @@ import { driverSuite } from "#test/suites/instance-drivers.ts";
 // Real QEMU, emulated where the machine has no KVM, with a real Linux in it.
 
 const SLOW = { timeout: 120_000, interval: 50 };
+const WITHOUT_KVM = await whyEmulated(false);
 
 let folder: string;
 let guest: Awaited<ReturnType<typeof makeGuest>>;
@@ -168,6 +170,13 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
       const sum = createHash("md5").update(params.user_data).digest("hex");
       expect(await shell.run("md5sum </seed/user-data")).toBe(`${sum}  -`);
     });
+
+    test.skipIf(WITHOUT_KVM !== null)(
+      `it runs with KVM${WITHOUT_KVM === null ? "" : `; not here: ${WITHOUT_KVM}`}`,
+      async () => {
+        expect(await (await shellOf()).run("dmesg | grep 'Hypervisor detected'")).toContain("KVM");
+      },
+    );
 
     test("what it uses is in the metrics of its host", async () => {
       await (await shellOf()).run("dd if=/dev/zero of=/dev/vda bs=1M seek=4 count=3 conv=fsync");
