@@ -72,18 +72,17 @@ export class ClusterAuthority implements Authorities, AsyncDisposable {
       this.#look().catch((err: unknown) => {
         if (!this.#stack.disposed)
           this.#deps.log.warn({ err }, "the cluster's authority is not as it is to be yet");
-        this.#later(RETRY_MS);
+        void this.#later(RETRY_MS);
       }),
     );
   }
 
-  #later(ms: number): void {
+  async #later(ms: number): Promise<void> {
     if (this.#waits) return;
     this.#waits = true;
-    void this.#deps.clock.sleep(ms).then(() => {
-      this.#waits = false;
-      this.#wake();
-    });
+    await this.#deps.clock.sleep(ms);
+    this.#waits = false;
+    this.#wake();
   }
 
   async #look(): Promise<void> {
@@ -114,7 +113,7 @@ export class ClusterAuthority implements Authorities, AsyncDisposable {
     const { role, quorum } = registry.status();
     this.#mayMakeMs ??= clock.monotonicMs() + OTHERS_WAIT_MS;
     if (role === "leader" || (quorum && clock.monotonicMs() >= this.#mayMakeMs)) return true;
-    this.#later(OTHERS_WAIT_MS);
+    void this.#later(OTHERS_WAIT_MS);
     return false;
   }
 

@@ -130,7 +130,9 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
   scenario("the disk of its replica hangs: the guest goes on alone", "long", async (bed) => {
     await using undo = new AsyncDisposableStack();
     const disk = await mkdtemp(join(tmpdir(), "muster-disk-"));
-    undo.defer(async () => void (await run("sh", "-c", 'umount -l "$0"; rm -r "$0" "$0.img"', disk)));
+    undo.defer(async () => {
+      await run("sh", "-c", 'umount -l "$0"; rm -r "$0" "$0.img"', disk);
+    });
     await run("sh", "-c", 'mkfs.ext4 -q "$0.img" 256M && mount -o loop "$0.img" "$0"', disk);
     await using cast = await begin(bed, "drbd", { MUSTER_INSTANCES_PATH: join(disk, "instances") });
     const { guest } = cast;

@@ -1769,7 +1769,7 @@ const LATER =
 
 /** What came with the third one. */
 const LATEST =
-  /^(?:master\.(?:synced|writes|restore)|replicaset\.reserve_uid|user\.revoke|login_token\.issue|instance\.(?:migrate|migrated|stays))$/;
+  /^(?:authority\.set|master\.(?:synced|writes|restore)|replicaset\.reserve_uid|user\.revoke|login_token\.issue|instance\.(?:migrate|migrated|stays|mirror|behind|caught_up|trust))$/;
 
 /** Whether it goes back to this one without a step from before that time. */
 function blames(trail: Trail, name: string, since: number): boolean {

@@ -163,6 +163,7 @@ const ROUTES: Readonly<Record<string, { readonly path: string; readonly woken: r
   "/muster/v1/groups": { path: "/muster/v1/groups", woken: ["group", "member"] },
   "/muster/v1/hosts": { path: "/muster/v1/hosts", woken: ["member"] },
   "/muster/v1/hosts/:name": { path: "/muster/v1/hosts/host-2", woken: ["member"] },
+  "/muster/v1/authority": { path: "/muster/v1/authority", woken: ["cluster"] },
   "/muster/v1/cluster": { path: "/muster/v1/cluster", woken: ["cluster"] },
   "/muster/v1/service-clusters": { path: "/muster/v1/service-clusters", woken: ["services", "member"] },
   "/muster/v1/services": { path: "/muster/v1/services", woken: ["services", "member"] },
