@@ -36,6 +36,10 @@ import { isRestarting } from "#agent/systemd/restarting.ts";
 import type { BootstrapState } from "#shared/bootstrap/machine.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
+// An idle agent costs what its wake-ups cost. So timers that can wait fire together, at whole seconds; a member that another protocol has
+// just heard is not probed; slow facts are read, and certificates made, by processes of their own, as the memory of a thread or a module
+// stays; and a full collection is made only when there is little to do, for a busy agent would lose compiled code.
+
 /** Longest a leader may take to hand over before it stops all the same. Milliseconds. */
 const HAND_OVER_MS_MAX = 1500;
 /** Longest running requests may take once the agent stops. Milliseconds. */

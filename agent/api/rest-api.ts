@@ -18,6 +18,9 @@ import { pathOf } from "#agent/api/request-log.ts";
 import { createServer, urlOf, type Common } from "#agent/api/server.ts";
 import type { FileUsers, GuessLimit, Passwords, TokenSecrets } from "#agent/ports/credentials.ts";
 
+// A dialect gets its routes, and a schema its check, when it is first needed: most agents never need most of them. The code of all dialects
+// is loaded at the start all the same, because an upgrade replaces the files of an agent that still runs.
+
 export interface RestApiDeps extends NativeDeps {
   readonly passwords: Passwords;
   readonly tokens: Pick<TokenSecrets, "fits">;

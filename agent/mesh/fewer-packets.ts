@@ -4,6 +4,8 @@ import { StreamState, YamuxStream } from "@libp2p/yamux/stream";
 
 // A consensus message is small, and what it costs is what surrounds it: libp2p as it comes sends four packets for one, and
 // throws an error for each that it reads. None of this changes what is on the wire for the other side to understand.
+//
+// It leans on how the pinned versions work inside: an update of noise or yamux must pass the tests of packets in test/mesh.
 
 /** Bytes read before the sender is told of room: half of the smallest window there is, as in the specification's own yamux. */
 const WINDOW_NEWS_BYTES = 128 * 1024;

@@ -23,7 +23,7 @@ export interface FileUsers {
 }
 
 /**
- * Password work. Hashes run one at a time: the thread pool is shared with the log (docs/adr). Both reject with overloaded when too many wait;
+ * Password work. Hashes run one at a time: the thread pool is shared with the log (docs/DECISIONS.md). Both reject with overloaded when too many wait;
  * `caller` names whose share of the places is taken (see Shares), the agent's own when nobody is named.
  */
 export interface Passwords {

@@ -5,6 +5,11 @@ import { REJOIN_ADVICE } from "./record.ts";
 import { StoreDamaged } from "#agent/ports/store.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 
+// LevelDB is the one native addon. It comes prebuilt, so its install script is switched off (`allowScripts` in package.json). What somebody
+// is promised is synced in the journal first (journal.ts), and every record has a checksum and a schema. A torn end of the log is cut;
+// damage elsewhere stops the agent. An older layout is migrated in steps that may be repeated, and a newer one is refused (format.ts). A
+// disk that lies about fsync is not survived.
+
 /** The one Level database behind all stores. Values are sealed records (record.ts) or pieces of a snapshot. */
 export type Database = Level<string, Uint8Array>;
 

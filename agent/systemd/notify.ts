@@ -33,7 +33,7 @@ const MESSAGE_MS_MAX = 5000;
 
 /**
  * Tells systemd how the service is. Node cannot send a unix datagram, so `systemd-notify` does it, one process per
- * message (docs/adr/0005-notify-socket.md). Without a socket every call does nothing.
+ * message (docs/DECISIONS.md). Without a socket every call does nothing.
  */
 export class Notifier {
   readonly #deps: { readonly log: Log; readonly clock: Clock };

@@ -3,6 +3,10 @@ import type { EpochMs } from "#shared/lib/time.ts";
 
 // A recovery cannot tell members that are lost from members that are cut off. Where the former incarnation goes on, the cluster is split:
 // two incarnations of it live. A person decides which of them gives way.
+//
+// Whether an incarnation has outlived its recovery is told by durations, each measured on one host. A clock that was set meanwhile can make
+// a host stay or give way, with its backup; never one that has a leader. A member whose log ends before those joined who tell it of the
+// recovery takes them for strangers, and stays until it is started anew.
 
 /** Another incarnation of this cluster that lives, as a member of this one knows it. */
 export interface Split {

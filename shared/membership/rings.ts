@@ -2,6 +2,10 @@ import type { MemberId } from "#shared/lib/ids.ts";
 
 import { hash32, mix32 } from "./bucket-hashes.ts";
 
+// Beyond 16 members an agent keeps links to its neighbours here, and to the voters. Each side decides for itself, so views that differ do
+// no harm. Whoever needs another host for a moment calls it, and lets go after half a minute. A host that reaches none of those it ought to
+// for 30 s tries others, twice as many every 10 s: if hundreds that start at once all called everybody, no link would come up for minutes.
+
 /**
  * Rings through the list of members, each in an order of its own that all agents know. Whoever stands beside a member on one of them is its
  * neighbour: at most ten, among any number. Such a graph stays in one piece when a third of its members are gone at once, and news crosses it

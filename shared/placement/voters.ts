@@ -2,6 +2,13 @@ import { crowding, isEligible, pickSpread, type Placed } from "./candidates.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { byText } from "#shared/lib/order.ts";
 
+// How many vote: the odd number, at most five, with which most of those that are well can still be lost; of equals the larger one, for then
+// a write is on more disks. So three of which one is dead stay three, five of which one is dead stay five, and five of which two are dead
+// become three if nobody can take a place. A pool of one or two has one voter.
+// Who: the leader, the present voters that are well, then newcomers from the racks with the fewest voters, then the oldest. Racks alone
+// move a vote only while all voters answer, one at a time, and never the leader's. A dead voter whose place is taken keeps its vote until
+// the newcomer has caught up.
+
 /** More voters make commits slower without making the cluster survive much more. */
 const VOTERS_MAX = 5;
 /** A newcomer votes once its log is no more than this many entries behind: from there it follows at the leader's pace. */

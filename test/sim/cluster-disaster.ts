@@ -79,7 +79,7 @@ export class Disaster {
 
   /**
    * Whether a host lives in the past for good: nobody who could tell it is a member by its own registry, which ended before they
-   * came (ADR 9, consequences). Its operator has to clear it.
+   * came (docs/OUTAGE.md, "Recovering a lost cluster"). Its operator has to clear it.
    */
   cannotBeTold(process: Process): boolean {
     const incarnationOf = (of: Process | null): number => of?.cluster.identity?.incarnation ?? 1;
