@@ -10,6 +10,12 @@ import { guardEnd, sweep } from "./leftovers.ts";
 import { whyNot } from "./requirements.ts";
 
 // Replica sets in use while hosts, processes, links and disks fail. `npm run test:databases -- --seeds 100` draws other faults.
+//
+// Three hosts have a Redis and a Tarantool each. An application on each writes to whoever takes writes, and notes what was acknowledged and
+// where it was read. Once all is healed, writes must go on, all copies must be equal, no master may have written after its successor, and
+// nothing may be gone that a replica had, but for what no disk had the time to sync. With `-- --promise safe` nothing acknowledged may be
+// gone at all. The Redis is the first one in PATH, which may be a Valkey. A failure names its seed, and a folder with the story and all
+// logs.
 
 const reason = whyNot();
 if (reason === null) {

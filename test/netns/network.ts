@@ -2,6 +2,10 @@ import { run } from "./commands.ts";
 import { PREFIX, removeNamespace } from "./leftovers.ts";
 import { dropping } from "./packet-filter.ts";
 
+// A classic BPF program on a host's port drops packets to given addresses in silence; for an unplugged host the bridge's end of the cable
+// goes down. guard.ts removes all of it, also after Ctrl-C or kill -9. MUSTER_RESULTS=FILE gets one line of JSON for each scenario, and
+// MUSTER_NETNS=short takes the short set.
+
 const SUBNET = "10.77.0";
 
 /** One host's place in the network. */

@@ -8,6 +8,11 @@ import { ClusterWorld } from "./cluster-world.ts";
 // behave it comes back by itself.
 // Method: the agent's own parts, wired as in the agent, over simulated ports; the seed decides everything, so a failure
 // replays: SIM_SEED=k runs only that one, SIM_SEEDS=n so many. SIM_TRACE=1 prints what happened.
+//
+// The oracles of the simulations hold, among other things: one leader and one vote in a term, restarts included; what is committed is on
+// the disks of a majority, and nothing acknowledged is lost or done twice; a linearizable read misses nothing, and a copy never goes back;
+// no message leaves before what it promises is on disk; no entry of one incarnation is applied in another; once the faults end, all elect,
+// write and agree. The last test of each file demands that the faults it is about have really happened.
 
 const one = process.env["SIM_SEED"];
 const many = Number(process.env["SIM_SEEDS"] ?? 300);

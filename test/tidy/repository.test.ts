@@ -143,8 +143,8 @@ describe("documents", () => {
     expect(broken).toEqual([]);
   });
 
-  test("every file that ARCHITECTURE.md and the README name is there", () => {
-    const missing = ["README.md", "docs/ARCHITECTURE.md"].flatMap((document) =>
+  test("every file that the pages for developers name is there", () => {
+    const missing = ["README.md", "docs/ARCHITECTURE.md", "docs/DEVELOPING.md"].flatMap((document) =>
       [...read(document).matchAll(/`((?:agent|shared|test|systemd|docs|packaging|\.ci)\/[\w./-]+)`/g)]
         .map(([, path = ""]) => path)
         .filter((path) => !existsSync(join(ROOT, path)))

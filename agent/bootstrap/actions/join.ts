@@ -18,6 +18,17 @@ import type { BootstrapRequest } from "#shared/bootstrap/config.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { NewMember } from "#shared/registry/records/member.ts";
 
+// A join, from `POST /v1/bootstrap/join_cluster` on:
+// 1. agent/api/bootstrap-door.ts lets the caller in. The driver has the state `initiated` on disk before the caller gets its 200.
+// 2. preflight/ tests paths and addresses. discovery/ asks the request's API addresses for a peer id; a token names peers by itself.
+// 3. Over agent/mesh/join-channel.ts, joining/join-client.ts and admission/sponsor.ts prove themselves to each other. The sponsor does so
+//    before it tells anything of the cluster, and refuses only by a copy that it has just brought up to date. It compares clocks, refuses a
+//    host with a member's key but not its store, which would break what it once promised, and applies
+//    shared/registry/reducers/admission.ts.
+// 4. The sponsor commits `member.add`, and answers with the cluster's identity, the uid and the peers. A rehearsal stops before that.
+// 5. agent/cluster.ts saves the identity and pulls the log. Once that holds the own joining, joining/announcer.ts makes the member
+//    `active`.
+
 /** Longest wait for the registry to arrive up to this host's own joining. Milliseconds. */
 const CATCH_UP_MS_MAX = 60_000;
 

@@ -11,6 +11,15 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { recovered } from "#shared/registry/recovery.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
+// A recovery, from `POST /v1/bootstrap/recover_cluster` on:
+// 1. recovery/survey.ts asks all agents that it knows for their copies. These travel by the join protocol, after a proof of an
+//    administrator's password: on the mesh, incarnations refuse each other, and the REST API would show verifiers to whoever ends TLS.
+// 2. shared/bootstrap/recovery.ts chooses one. A copy is its whole log, applied, known to be committed or not. A backup is written.
+// 3. shared/registry/recovery.ts makes the new state. agent/registry/replica.ts writes it with identity, term and an empty log in one
+//    batch.
+// 4. Only then agent/cluster.ts says hello in the new incarnation. Former members learn of it by a refused hello, or by asking
+//    (leaving/membership-check.ts), and shared/bootstrap/split.ts decides whether they give way.
+
 /** Longest wait for the recovered registry to answer; this agent is the only voter. Milliseconds. */
 const START_MS_MAX = 15_000;
 
