@@ -3,7 +3,7 @@ import { Envelope } from "#shared/contract/orchestrator.ts";
 
 import { call, NoAnswer, refusedBy, type Answer, type Method, type Target } from "./client.ts";
 
-/** What to do about a refusal, by its name in docs/api/orchestrator.md. Others say it themselves. */
+/** What to do about a refusal, by its name in docs/api/COMMON.md. Others say it themselves. */
 const NEXT: Readonly<Record<string, string>> = {
   zone_exists: "muster zones shows it",
   zone_not_found: "muster zones lists those there are",

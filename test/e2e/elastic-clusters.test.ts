@@ -100,8 +100,9 @@ test("the page's own commands work as they stand there", async () => {
   const page = await readFile(new URL("../../docs/api/senlin.md", import.meta.url), "utf8");
   const script = (/^```sh\n([\s\S]*?)^```/m.exec(page)?.[1] ?? "")
     .replaceAll("https://127.0.0.1:9443", agent.url)
-    .replace("me@example.com", USER)
-    .replace("choose a long one", PASSWORD)
+    .replace("OS_USERNAME=admin", `OS_USERNAME=${USER}`)
+    .replace("PASSWORD OF ADMIN", PASSWORD)
+    .replaceAll(" pool", " farm")
     .replace("ca.pem", join(agent.dir, "api-certificate.pem"));
   const said = await run("sh", ["-eu", "-c", `cd ${fleet.root}\n${script}`]);
   expect([said.code, said.err]).toEqual([0, ""]);

@@ -115,8 +115,8 @@ describe("a cluster of services that two hosts have", () => {
     const page = await readFile(new URL("../../docs/api/cinder.md", import.meta.url), "utf8");
     const script = (/^```sh\n([\s\S]*?)^```/m.exec(page)?.[1] ?? "")
       .replaceAll("https://127.0.0.1:9443", agent.url)
-      .replace("me@example.com", USER)
-      .replace("choose a long one", PASSWORD)
+      .replace("OS_USERNAME=admin", `OS_USERNAME=${USER}`)
+      .replace("PASSWORD OF ADMIN", PASSWORD)
       .replace("ca.pem", join(agent.dir, "api-certificate.pem"));
     const said = await run("sh", ["-eu", "-c", script]);
     expect([said.code, said.err]).toEqual([0, ""]);

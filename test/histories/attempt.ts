@@ -29,7 +29,7 @@ const ANSWERS: ReadonlySet<string> = new Set([
   "node_already_registered",
   "node_not_registered",
 ]);
-/** Errors that say for certain that nothing was written: docs/api/orchestrator.md. */
+/** Errors that say for certain that nothing was written: docs/api/COMMON.md. */
 const NO_EFFECT: ReadonlySet<string> = new Set([
   "quorum_lost",
   "overloaded",

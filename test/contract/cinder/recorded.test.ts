@@ -18,7 +18,7 @@ interface Recorded {
   readonly answer: unknown;
 }
 
-/** Names (and binaries) in the answers that differ on purpose: the table "Differences" of docs/api/cinder.md. */
+/** Names (and binaries) in the answers that differ on purpose: "Differences" of docs/api/cinder.md. */
 const DIFFERENT: ReadonlyMap<string, { readonly status: number; readonly names: readonly string[] }> =
   new Map([
     // The original finds mycluster@lvm first.

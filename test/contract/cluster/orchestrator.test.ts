@@ -170,7 +170,7 @@ test(
 
 test("nothing that the reference has is left out", () => {
   const page = readFileSync(new URL("../../../docs/api/orchestrator.md", import.meta.url), "utf8");
-  const rows = [...page.matchAll(/^\| `(\w+) \/api\/v1\/([^`]+)` \|[^|]*\|([^|]*)\|[^|]*\|$/gm)];
+  const rows = [...page.matchAll(/^\| `([A-Z]+) ([^`]+)` \|([^|\n]*)\|[^|\n]*\|$/gm)];
   const promised = rows.flatMap(([, method, path, errors = ""]) => {
     const names = errors.includes("cannot occur")
       ? []

@@ -7,7 +7,7 @@ import { errorExamples } from "#test/support/error-examples.ts";
 
 // Numbers of errors are a promise: the page that makes it and the code must say the same.
 
-const PAGE = readFileSync(new URL("../../../docs/api/orchestrator.md", import.meta.url), "utf8");
+const PAGE = readFileSync(new URL("../../../docs/api/COMMON.md", import.meta.url), "utf8");
 
 interface Row {
   readonly code: number;

@@ -3,7 +3,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { Orchestrator, type Said } from "./orchestrator.ts";
 
 // Every error of the covered part of the Orchestrator API reference, and what may go wrong with any request. The reference gives the names; place, status
-// and code are our own promise (docs/api/orchestrator.md).
+// and code are our own promise (docs/api/COMMON.md).
 
 let api: Orchestrator;
 beforeEach(async () => {

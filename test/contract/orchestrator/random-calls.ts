@@ -21,7 +21,7 @@ export interface Call {
 /** What the page says that a call may be refused with, beside what any call may. */
 const PAGE = readFileSync(new URL("../../../docs/api/orchestrator.md", import.meta.url), "utf8");
 const REFUSALS: ReadonlyMap<string, readonly (string | undefined)[]> = new Map(
-  [...PAGE.matchAll(/^\| `(\w+) \/api\/v1\/([^`]+)` \|[^|]*\|(.*)\|$/gm)].map(([, method, path, errors]) => [
+  [...PAGE.matchAll(/^\| `([A-Z]+) ([^`]+)` \|([^|\n]*\|[^|\n]*)\|$/gm)].map(([, method, path, errors]) => [
     `${method} ${path}`,
     [...(errors ?? "").matchAll(/`(\w+)`/g)].map(([, name]) => name),
   ]),

@@ -18,9 +18,10 @@ import { BOOTSTRAP_ERROR_CODES } from "#shared/bootstrap/machine.ts";
 import { PROMISED_ERRORS } from "#test/contract/promised-errors.ts";
 import { FakeApi } from "#test/support/fake-api.ts";
 
-// Goal: docs/api/redis.md says what the code does: every path, every field of the request and of what is shown, every code.
+// Goal: docs/api/redis.md says what the code does: every path, every field of the request, every code that api/COMMON.md has not.
 
 const PAGE = readFileSync(new URL("../../../docs/api/redis.md", import.meta.url), "utf8");
+const COMMON = readFileSync(new URL("../../../docs/api/COMMON.md", import.meta.url), "utf8");
 
 /** The text between a heading and the next one. */
 function section(heading: string): string {
@@ -83,7 +84,10 @@ describe("docs/api/redis.md", () => {
       routes.push(`${[method].flat()[0]} ${url.replaceAll(/:(\w+)/g, "{$1}")}`);
     });
     await api.app.ready();
-    const promised = rowsOf("Coverage").flatMap(named);
+    const rows = [...section("Coverage").matchAll(/^\| (`.+`) \| ([A-Z ]+) \|$/gm)];
+    const promised = rows.flatMap(([, paths = "", methods = ""]) =>
+      named(paths).flatMap((path) => methods.split(" ").map((method) => `${method} /v1/${path}`)),
+    );
     expect(promised.toSorted()).toEqual(routes.toSorted());
   });
 
@@ -92,33 +96,47 @@ describe("docs/api/redis.md", () => {
     expect(promised.toSorted()).toEqual(fieldsOf(BootstrapBody as Node).toSorted());
   });
 
-  test.each([
-    ["Nodes", NodeView],
-    ["Nodes", NodeStatusView],
-    ["Cluster, policy, license", ClusterView],
-    ["Cluster, policy, license", PolicyView],
-    ["Cluster, policy, license", LicenseView],
-    ["Users", UserView],
-    ["Databases", BdbView],
-    ["Databases", BdbBody],
-    ["Databases", ActionView],
-    ["Databases", BdbStats],
-  ] as const)("%s: has every field that is shown", (heading, schema) => {
-    expect(named(section(heading))).toEqual(expect.arrayContaining(fieldsOf(schema as Node)));
+  test("leaves every field that is shown to the served document", async () => {
+    const api = new FakeApi();
+    await using _ = api;
+    const { body } = await api.app.inject("/muster/v1/openapi/redis.json");
+    const views = [
+      NodeView,
+      NodeStatusView,
+      ClusterView,
+      PolicyView,
+      LicenseView,
+      UserView,
+      BdbView,
+      BdbBody,
+      ActionView,
+      BdbStats,
+    ];
+    for (const view of views)
+      for (const field of fieldsOf(view as Node)) expect(body, field).toContain(`"${field}":{`);
   });
 
   test("has every code of the bootstrap with what to do", () => {
     expect(rowsOf("Bootstrap errors").flatMap(named)).toEqual([...BOOTSTRAP_ERROR_CODES]);
-    const rows = section("Bootstrap errors").match(/^\| `\w+` \|(?:[^|]*\|){3}$/gm) ?? [];
+    const rows = section("Bootstrap errors").match(/^\| `\w+` \|[^|]*\|$/gm) ?? [];
     expect(rows).toHaveLength(BOOTSTRAP_ERROR_CODES.length);
     for (const row of rows) expect(row.split("|").at(-2)?.trim(), row).not.toBe("");
   });
 
   test("has every code with its status", () => {
     const rows = [...section("Errors").matchAll(/^\| ((?:`\w+`(?:, )?)+) \| (\d+) \|/gm)];
-    const promised = rows.flatMap(([, codes = "", status]) =>
+    const listed = rows.flatMap(([, codes = "", status]) =>
       named(codes).map((code) => `${code} ${String(status)}`),
     );
+    // A bad request is a `config_error` here.
+    const common = [...COMMON.matchAll(/^\| \d+ \| `(\w+)` \| (\d+) \|/gm)]
+      .filter(([, kind = ""]) => kind in PROMISED_ERRORS && ![...ELSEWHERE, "bad_request"].includes(kind))
+      .map(([, kind, status]) => `${kind} ${status}`);
+    const rehearsed = rowsOf("Bootstrap errors")
+      .flatMap(named)
+      .filter((code) => !["config_error", "internal_error"].includes(code))
+      .map((code) => `${code} 406`);
+    const promised = [...listed, ...common, ...rehearsed];
     const given = Object.entries(PROMISED_ERRORS)
       .filter(([kind]) => !ELSEWHERE.includes(kind))
       .map(([, [, , , status, code]]) => `${code} ${status}`);

@@ -120,10 +120,8 @@ test("docs/api/senlin.md has every path of the dialect, and no other", async () 
     routes.add(url.replace("/clustering/v1", "").replaceAll(/:\w+|\*/g, "{}"));
   });
   await other.app.ready();
-  const coverage = page.slice(page.indexOf("| path | what |"), page.indexOf("| subject | reading |"));
+  const coverage = page.slice(page.indexOf("| subject | paths |"), page.indexOf("## Profiles and policies"));
   const documented = [...coverage.matchAll(/`(\/[^`]+)`/g)].map(([, path = ""]) => path);
   const paths = documented.map((path) => path.replaceAll(/\{\w+\}/g, "{}"));
-  // These two are routed here by a header.
-  const others = new Set(["/", "/v1"]);
-  expect(paths.filter((path) => !others.has(path)).toSorted()).toEqual([...routes].toSorted());
+  expect(paths.toSorted()).toEqual([...routes].toSorted());
 });

@@ -36,7 +36,7 @@ afterAll(() => api[Symbol.asyncDispose]());
 /** What the recording says of states that this agent is not in: they have tests of their own. */
 const ELSEWHERE =
   /cooldown|already locked|conflicts with|is in status|still referenced|still attached|Authentication required|Multiple results|greater than the cluster's|not members|to be replaced|is not attached|NovaClient|Notifying non-message|not authorized/;
-/** Requests that are answered in another way: the table "Differences" of docs/api/senlin.md. */
+/** Requests that are answered in another way: "Differences" of docs/api/senlin.md. */
 const DIFFERENT =
   /attach_policy|GET \/v1\/clusters\/ |attrs\/ |webhooks|^GET \/clusters|"\{|GET \/v2|clusters\/ |0\.9$/;
 
