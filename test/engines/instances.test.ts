@@ -279,7 +279,7 @@ test("a host that has left its cluster runs nothing for it any more", async () =
 
 test("two instances of the manual's example run on one host (needs python3)", async ({ skip }) => {
   skip(!(await hasProgram("python3")), "there is no python3");
-  const manual = await readFile(new URL("../../docs/OPERATIONS.md", import.meta.url), "utf8");
+  const manual = await readFile(new URL("../../docs/INSTANCES.md", import.meta.url), "utf8");
   const [, text = ""] = /## An instance in a minute\n[^]*?```json\n([^]*?)```/.exec(manual) ?? [];
   const { systems } = JSON.parse(text) as { systems: { name: string; command: [string, ...string[]] }[] };
   await using other = await LoneHost.create({
