@@ -16,6 +16,11 @@ import type { LoginKeyFiles } from "./login-key-files.ts";
 import { keyIdOf, type LoginKey } from "./login-key.ts";
 import { hasLogins, keysOf, openLogin, sealedCommand, sealLogin } from "./node-logins.ts";
 
+// The leader makes the key once no host has 0.1.0 any more, and puts it to use when every voter that is alive has it on its disk. Hosts
+// that join fetch it from a member. When a host has left or was removed, the cluster gets another key and encrypts all logins anew. Logins
+// from before there was a key are encrypted then, and each member clears its store of them; what a file system or an SSD keeps of
+// overwritten files is out of reach. Without the key one sees a login's name, and about how long its password is.
+
 /** How long a command waits for the key of a cluster that is just getting one, or of a host that has just joined. Milliseconds. */
 const KEY_MS_MAX = 10_000;
 

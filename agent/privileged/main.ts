@@ -29,6 +29,13 @@ import { demandAllowedGroup, volumeCommand } from "./volumes.ts";
 
 // The only part of muster with the rights of root. systemd starts it for each order on a socket that nobody but the agent's user can open: see
 // systemd/muster-privileged.socket. One line comes in, and one goes out. It has no memory of its own.
+//
+// Its orders (orders.ts): start a unit, limit it, end it, give its files back, tell what it prints, how it has ended and what its files
+// take; watch over the leases of instances; put a tap device on a bridge; run an OS definition; keep a machine's disks as volumes; list,
+// allow and repair volumes of LVM. No shell reads names or paths, files of others are never touched, and variables that load code are
+// refused. A machine can open /dev/kvm and its own taps and volumes. Volumes are made only in groups that root has allowed, and only those
+// with muster's tag are touched. Scripts of OS definitions write to new files of root's, which are copied to the disks with the agent's
+// rights.
 
 const SOCKET = "/run/muster-privileged.sock";
 const ORDER_CHARS_MAX = 256 * 1024;
