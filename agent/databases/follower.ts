@@ -11,6 +11,11 @@ import type { DatabaseMemory } from "./memory.ts";
 import type { Renewal } from "./renewal.ts";
 import { Rounds } from "#agent/supervision/rounds.ts";
 
+// Only what differs is changed; what an engine refuses leaves it as it was. A database in no replica set is left alone, and one that is
+// `off` neither replicates nor takes writes. Applications log in as `user`, databases among themselves as `repl_user`. Where another
+// program has the port of a managed Redis, nothing there is changed. A managed database that is taken out of the settings goes on by
+// itself.
+
 /** How often a database is compared with what it is to be although nothing has changed. Milliseconds. */
 const LOOK_EVERY_MS = 30_000;
 /** How often a database that has to follow another master asks whether that one is ready. Milliseconds. */

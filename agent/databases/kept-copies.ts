@@ -10,6 +10,10 @@ import { filesBelow, namesIn, syncBelow, type DataFiles } from "#agent/databases
 import { epochMs, isoMilliseconds } from "#shared/lib/time.ts";
 import type { KeptCopy } from "#shared/databases/copies.ts";
 
+// To look into a copy, copy its folder and start the engine there: `redis-server --port 0 --unixsocket /tmp/look.sock --dir COPY`, with
+// `--appendonly yes` if it has an appendonlydir, or in the folder `tarantool -i -e 'box.cfg{read_only = true}'`. To remove one, delete its
+// folder.
+
 /** Beside the data, so that files can be moved there whatever their size. */
 const FOLDER = "muster-copies";
 /** Ends the name of a copy while files are on their way into it. */

@@ -1,14 +1,16 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { cp, readdir, rm, stat, writeFile } from "node:fs/promises";
+import { readdir, rm, stat, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
 
 import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { AUTH, COMPILED, MUSTER, TestFleet, untilVoters, type AgentProcess } from "#test/support/agents.ts";
+import { printed } from "#test/support/manual.ts";
+import { typedOn } from "#test/support/typed.ts";
 
-// A cluster's life by the command line alone, as docs/OPERATIONS.md tells it: made, joined by token and by password, backed up, lost,
+// A cluster's life by the command line alone, as the manual tells it: made, joined by token and by password, backed up, lost,
 // recovered, completed again, and raised from a file. Agents and command are those that are installed: the bundle.
 
 let fleet: TestFleet;
@@ -64,17 +66,13 @@ async function makesReplicaSet(agent: AgentProcess): Promise<void> {
     const { cluster } = (await agent.get("/muster/v1/status")).json;
     return cluster.next_level === null && cluster.level > 1;
   });
-  await must(agent, "zones", "create", "rack a");
-  for (const n of [1, 2, 3]) {
-    await must(agent, "nodes", "register", `host-${n}`, "--zone", "rack a", "--uri", `127.0.0.${n}:3301`);
-  }
-  await must(agent, "replicasets", "create", "host-1", "host-2", "host-3", "--master", "host-2");
-  expect(await must(agent, "version", "apply")).toBe("version 1 is applied");
+  const script = printed("DATABASES", "(umask 077", { tnt: "host-", "10.0.0.": "127.0.0." });
+  expect(await typedOn(agent, script, fleet.root)).toContain("version 1 is applied");
   const { out } = await muster(agent, "replicasets");
   expect(out.match(/ host-\d +\w+ +online /g)?.map((row) => row.trim().split(/ +/).slice(0, 2))).toEqual(
     expect.arrayContaining([
-      ["host-1", "replica"],
-      ["host-2", "master"],
+      ["host-1", "master"],
+      ["host-2", "replica"],
       ["host-3", "replica"],
     ]),
   );
@@ -121,7 +119,7 @@ test("a cluster is made, joined, backed up, lost and raised again by the command
   await untilVoters([first, second, third], 3);
   await makesReplicaSet(first);
 
-  const backup = join(fleet.root, "one.backup");
+  const backup = join(fleet.root, "my.cluster.backup");
   expect(await must(third, "backup", "save", backup, "--newest")).toMatch(
     /: my\.cluster as of index \d+, checked$/,
   );
@@ -141,11 +139,15 @@ test("a cluster is made, joined, backed up, lost and raised again by the command
     const { leader, quorum } = (await first.get("/muster/v1/status")).json.registry;
     return leader === null && quorum === false;
   });
-  const outline = await muster(first, "recover", "--dry-run");
-  expect(outline.out).toContain(
+  const rehearsal = printed("OUTAGE", "muster recover", {
+    "10.0.0.2": at(second),
+    "--admin admin": admin.join(" "),
+  });
+  const outline = await typedOn(first, rehearsal);
+  expect(outline).toContain(
     "This host would restart my.cluster as node 1, incarnation 2. Nothing has been changed.",
   );
-  expect(outline.out).toContain("host-2 (--uid 2), host-3 (--uid 3)");
+  expect(outline).toContain("host-2 (--uid 2), host-3 (--uid 3)");
   expect(await must(first, "recover")).toBe("this host is in the cluster as node 1");
   expect(await readdir(join(first.dir, "persist", "backups"))).toEqual([
     expect.stringMatching(/^muster-my\.cluster-.*\.backup$/) as string,
@@ -180,10 +182,8 @@ test("a cluster is made, joined, backed up, lost and raised again by the command
     1,
     expect.stringMatching(/^muster: config_error: recovery_filename/) as string,
   ]);
-  await cp(backup, join(first.dir, "persist", "one.backup"));
-  expect(await must(first, "recover", "--file", "one.backup", "--uid", "1")).toBe(
-    "this host is in the cluster as node 1",
-  );
+  const fromFile = printed("OUTAGE", "install", { "-o muster ": "", "/var/lib/muster": first.dir });
+  expect(await typedOn(first, fromFile, fleet.root)).toContain("this host is in the cluster as node 1");
   await second.start();
   expect(await must(second, "join", at(first), ...admin, "--uid", "2")).toBe(
     "this host is in the cluster as node 2",

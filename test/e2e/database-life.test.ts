@@ -12,7 +12,9 @@ import { LEVEL_KNOWN } from "#shared/registry/level.ts";
 import { RedisClient, TarantoolClient, type TestClient } from "#test/engines/clients.ts";
 import { formCluster, TestFleet, type AgentProcess } from "#test/support/agents.ts";
 import { killWithGuard } from "#test/support/databases.ts";
+import { printed } from "#test/support/manual.ts";
 import { MusterCommand } from "#test/support/muster-command.ts";
+import { typedOn } from "#test/support/typed.ts";
 
 // What an operator does with a database, by its name and with the command line alone.
 
@@ -242,6 +244,30 @@ test.each(["redis", "tarantool"])(
     await must("databases", "delete", name, "--no-backup", "--force");
   },
 );
+
+test("the manual's commands work as they stand there", async () => {
+  const [agent] = agents as [AgentProcess];
+  const typed = (script: string) => typedOn(agent, script);
+  await typed(printed("DATABASES", "muster databases create shop --copies"));
+  const { password, port } = await databases("show", "shop");
+  // Debian's own Python has the client. The agents of one machine have no `localhost` of their own.
+  const application = printed("START", "python3", {
+    python3: "/usr/bin/python3",
+    PASSWORD: password ?? "",
+    "localhost:10000": `${agent.address}:${port}`,
+  });
+  // An application connects again when that breaks off.
+  const visit = () => vi.waitFor(() => typed(application), LONG);
+  expect(await visit()).toBe("1\n");
+  await typed(printed("DATABASES", "muster databases switch"));
+  await typed(printed("DATABASES", "muster databases backup"));
+  await typed(printed("DATABASES", "muster databases create shop2"));
+  expect(await visit()).toBe("2\n");
+  await typed(printed("OUTAGE", "muster databases backups"));
+  expect(await visit()).toBe("2\n");
+  await typed(printed("DATABASES", "muster databases delete"));
+  await must("databases", "delete", "shop2", "--no-backup", "--force");
+});
 
 test("where nobody takes the writes, an operator has a copy go on with what it has", async () => {
   const made = await databases("create", "left", "--copies", "2");

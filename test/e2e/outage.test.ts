@@ -20,6 +20,7 @@ import {
 } from "#test/support/agents.ts";
 import type { AgentProcess } from "#test/support/agents.ts";
 import { issue as certificate } from "#test/support/certificates.ts";
+import { printed } from "#test/support/manual.ts";
 import { smallDisk } from "#test/support/small-disk.ts";
 
 // Faults made on purpose on real agents. For each the screen names the cause, and its command is typed into a shell as it is printed. The agents are
@@ -114,7 +115,7 @@ async function obey(
 ): Promise<string> {
   await untilListed(kind, true, asked);
   const told = await vi.waitFor(async () => {
-    const screen = await must("muster status", asked);
+    const screen = await must(printed("OUTAGE", "muster status"), asked);
     const found = screen.split("\n\n").find((part) => cause.test(part.split("\n", 1)[0] ?? ""));
     expect(found, screen).toBeDefined();
     return found;

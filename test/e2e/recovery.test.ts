@@ -3,7 +3,10 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, expect, test } from "vitest";
 
+import type { YieldedCluster } from "#shared/contract/native.ts";
 import { leaderOf, TestFleet, type AgentProcess } from "#test/support/agents.ts";
+import { printed } from "#test/support/manual.ts";
+import { typedOn } from "#test/support/typed.ts";
 
 import {
   ask,
@@ -252,10 +255,12 @@ test("a host that was cut off is recovered while the others live: nobody loses a
   expect((await zonesAt(first)).map(({ name }) => name)).toContain("kept");
 
   // The recovered side is chosen: the others say what only they had, and come back.
-  const yielded = await second.post("/muster/v1/cluster/yield", undefined);
-  expect([yielded.status, yielded.json]).toMatchObject([200, { incarnation: 2, not_reached: [] }]);
-  for (const { only_here } of yielded.json.hosts) {
-    expect(only_here.records).toEqual(expect.arrayContaining(["zones/kept", "zones/goes on"]));
+  const yielded = JSON.parse(
+    await typedOn(second, `${printed("OUTAGE", "muster cluster yield")} --json`),
+  ) as YieldedCluster;
+  expect(yielded).toMatchObject({ incarnation: 2, not_reached: [] });
+  for (const { only_here } of yielded.hosts) {
+    expect(only_here?.records).toEqual(expect.arrayContaining(["zones/kept", "zones/goes on"]));
   }
   for (const [i, agent] of living.entries()) {
     expect(await untilOut(agent, String(peers[i]))).toContain("recovered without this host (incarnation 2)");
@@ -263,9 +268,9 @@ test("a host that was cut off is recovered while the others live: nobody loses a
   }
   await expectKept(agents, 2);
   expect((await zonesAt(first)).map(({ name }) => name)).toContain("by mistake");
-  const [backup] = yielded.json.hosts as { host: string; backup: string }[];
+  const [backup] = yielded.hosts;
   expect((await readdir(join(second.dir, "persist", "backups"))).map((name) => `/${name}`)).toContainEqual(
-    backup?.backup.slice(backup.backup.lastIndexOf("/")),
+    backup?.backup?.slice(backup.backup.lastIndexOf("/")),
   );
 });
 

@@ -2,6 +2,8 @@ import { basename } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
+import { printed } from "#test/support/manual.ts";
+
 import { SystemdHosts } from "./hosts.ts";
 import { NAMES, untilAlive } from "./members.ts";
 import { builtPackage } from "./packaged.ts";
@@ -23,6 +25,7 @@ const WRITE = `
 
 describe.skipIf(deb === "")("a database of one command", () => {
   let hosts: SystemdHosts;
+  let adminPassword = "";
   beforeAll(async () => {
     hosts = await SystemdHosts.boot(3);
     await Promise.all(
@@ -36,11 +39,12 @@ describe.skipIf(deb === "")("a database of one command", () => {
 
   test("takes the writes of an application while a host is lost", async () => {
     const said = await hosts.run("h1", "muster up");
+    adminPassword = /^user admin, password (\S+)/m.exec(said)?.[1] ?? "";
     const joins = [...said.matchAll(/^sudo (muster join .*)$/gm)].map(([, join = ""]) => join);
     await Promise.all([hosts.run("h2", joins[0] ?? ""), hosts.run("h3", joins[1] ?? "")]);
     await untilAlive(hosts, 3);
 
-    const made = await hosts.run("h2", "muster databases create shop --memory 64M");
+    const made = await hosts.run("h2", printed("START", "muster databases create"));
     const [, master = ""] = /^writes +go to (h\d)$/m.exec(made) ?? [];
     const [, password = ""] = /^password +(\S+)$/m.exec(made) ?? [];
     expect([master, password]).toEqual([expect.stringMatching(/^h\d$/), expect.stringMatching(/.{20}/)]);
@@ -53,13 +57,14 @@ describe.skipIf(deb === "")("a database of one command", () => {
     const client = NAMES.find((name) => name !== master) ?? "";
     const setting = `PASSWORD='${password}'; ${WRITE}`;
     await hosts.run(client, `${setting}; for n in $(seq 20); do write $n; done`);
+    expect(await hosts.run(client, printed("START", "redis-cli", { PASSWORD: password }))).toBe("1\n");
     await Promise.all([
       hosts.reboot(master),
       hosts.run(client, `${setting}; for n in $(seq 21 40); do write $n; sleep 0.2; done`),
     ]);
     await untilAlive(hosts, 3);
     const counted = await hosts.run(client, `${setting}; write last; ask dbsize`);
-    expect(counted.trim().split("\n").at(-1)).toBe("41");
+    expect(counted.trim().split("\n").at(-1)).toBe("42");
     const [, now = ""] =
       /^writes +go to (h\d)$/m.exec(await hosts.run(client, "muster databases show shop")) ?? [];
     expect(now, "another host took the writes").not.toBe(master);
@@ -70,5 +75,20 @@ describe.skipIf(deb === "")("a database of one command", () => {
     );
     expect(left).toContain("there is no database");
     expect(left).toMatch(/ redis 7\S* /);
+  });
+
+  test("has a host that is started anew take its own place, as the manual says", async () => {
+    const members = JSON.parse(await hosts.run("h1", "muster members --json")) as {
+      name: string;
+      uid: number;
+    }[];
+    const uid = members.find(({ name }) => name === "h3")?.uid;
+    await hosts.run("h1", "muster cluster set --failed-after-ms 1000");
+    await hosts.run("h3", printed("OUTAGE", "systemctl stop muster"));
+    await hosts.run("h1", "until muster members | grep '^h3 .*failed'; do sleep 0.2; done");
+    const joining = printed("OUTAGE", "muster join", { "10.0.0.1": "10.88.0.1", "--uid 3": `--uid ${uid}` });
+    const said = await hosts.run("h3", `${joining} --admin-password-file - <<< '${adminPassword}'`);
+    expect(said).toContain(`this host is in the cluster as node ${uid}`);
+    await untilAlive(hosts, 3);
   });
 });

@@ -18,6 +18,12 @@ import { hasAll } from "#shared/databases/heirs.ts";
 import { openDump } from "./opening.ts";
 import type { BackupStore } from "./store.ts";
 
+// A backup is made at a replica where there is one: first at nodes with `replica-priority` 0, last at the master. When that host fails,
+// another one makes it a quarter of an hour later. It has all data as of one moment, and counts once an engine of its own has loaded it
+// (`opened`); where memory is short, once every record was read (`read`). In a bucket it counts once the store has told the right checksum
+// of each part, or all was read back. Its backup.json has set, node, host, engine and version, time, position, sizes and checksums.
+// Databases in no replica set are not backed up. The files of one that is not managed have to be readable by the agent's user.
+
 /** How often it is looked whether a backup is due. Milliseconds. */
 const LOOK_EVERY_MS = 60_000;
 /** … while no database of a set is well, as at the start. Milliseconds. */
