@@ -161,10 +161,11 @@ async function build(arch: string): Promise<{ readonly deb: string; readonly sta
   tree.copy("CHANGELOG.md", `${doc}/CHANGELOG.md`);
   tree.copy("packaging/deb/lintian-overrides", "usr/share/lintian/overrides/muster");
   tree.copy("README.md", `${doc}/README.md`);
-  for (const page of ["DATABASES", "MACHINES", "OPERATIONS", "OUTAGE", "SECURITY", "UPGRADES"])
-    tree.copy(`docs/${page}.md`, `${doc}/docs/${page}.md`);
+  cpSync(join(ROOT, "docs"), tree.at(`${doc}/docs`), {
+    recursive: true,
+    filter: (path) => !path.endsWith(".jsonl"),
+  });
   cpSync(join(ROOT, "packaging/monitoring"), tree.at("usr/share/muster/monitoring"), { recursive: true });
-  cpSync(join(ROOT, "docs/api"), tree.at(`${doc}/docs/api`), { recursive: true });
 
   const files = tree.files();
   const kib = files.reduce((sum, file) => sum + Math.ceil(statSync(join(tree.root, file)).size / 1024), 0);
