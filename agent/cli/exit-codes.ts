@@ -9,4 +9,4 @@ Exit codes:
   ${EXIT.timedOut}  --timeout has run out; what was ordered goes on
 
 Variables, for flags that are left out:
-  MUSTER_URL, MUSTER_USER, MUSTER_PASSWORD_FILE, MUSTER_CA`;
+  MUSTER_URL, MUSTER_USER, MUSTER_PASSWORD_FILE, MUSTER_LOGIN_TOKEN_FILE, MUSTER_CA`;

@@ -11,6 +11,16 @@ import { demand, NoAnswer, type Target } from "./client.ts";
 import { connecting, print, targetOf, wholeNumber, type Connection } from "./connection.ts";
 import { table } from "./print.ts";
 
+const STEPS_HELP = `
+Its steps:
+  AFTER   when the step began
+  WAITED  for a lock, a job or a condition; beside RAN: for a host that was
+          busy or away, or for a leader
+  RAN     how long HOST was at work; of several, the last one or the one that
+          failed. At (now), HOST names those that have not answered
+Of the nodes of an elastic cluster, the failed and the slowest are shown: eight
+for each step.`;
+
 const PATH = "/muster/v1/jobs";
 /** How long one request waits for news; less than it may take. */
 const WAIT = "20s";
@@ -44,6 +54,7 @@ export function jobCommands(program: Command): void {
   });
 
   connecting(jobs.command("show").description("show a job, with what became of it and its log"))
+    .addHelpText("after", STEPS_HELP)
     .argument("<id>", ID, jobId)
     .action(async (id: number, options: Connection) => {
       const job = await readJob(await targetOf(options), id);

@@ -150,14 +150,14 @@ const TABLE = {
   services: {
     kind: "json",
     schema: Type.Array(Type.Unknown(), { maxItems: SERVICES_PER_HOST_MAX }),
-    about: "services to watch on this host, as a list in JSON: docs/OPERATIONS.md",
+    about: "services to watch on this host, as a list in JSON: docs/SERVICES.md",
     fallback: [],
   },
   systems: {
     kind: "json",
     schema: Type.Array(Type.Unknown(), { maxItems: SYSTEMS_PER_HOST_MAX }),
     about:
-      "programs, and images of virtual machines and containers, that instances may run on this host, as a list in JSON: docs/OPERATIONS.md",
+      "programs, and images of virtual machines and containers, that instances may run on this host, as a list in JSON: docs/INSTANCES.md",
     fallback: [],
   },
   instances_path: path("folder for the disks of instances", "instances in the persistent path"),
@@ -182,7 +182,7 @@ const TABLE = {
     kind: "text",
     schema: Type.String({ minLength: 1, maxLength: 45 }),
     about:
-      "address where this host balances the load of elastic clusters, 0.0.0.0 for all: docs/OPERATIONS.md",
+      "address where this host balances the load of elastic clusters, 0.0.0.0 for all: docs/INSTANCES.md",
     otherwise: "none",
   },
   service_down_s: integer(

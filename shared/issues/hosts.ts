@@ -186,7 +186,7 @@ function told(
         summary: `logins of databases cannot be read on ${name}: ${why}`,
         meaning: "That agent cannot set up these databases, nor tell how to connect to them.",
         remedy:
-          'It asks the other hosts for the key. Where none has it, see "Logins in a backup" in OPERATIONS.md. Whether it reaches them:',
+          'It asks the other hosts for the key. Where none has it, see "Backups" in OPERATIONS.md. Whether it reaches them:',
         command: "muster doctor",
       };
     default:

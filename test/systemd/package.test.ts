@@ -1,22 +1,16 @@
-import { readFile } from "node:fs/promises";
-import { basename, join } from "node:path";
+import { basename } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
+import { printed } from "#test/support/manual.ts";
+
 import { SystemdHosts } from "./hosts.ts";
 import { NAMES, untilAlive } from "./members.ts";
-import { builtPackage, ROOT } from "./packaged.ts";
+import { builtPackage } from "./packaged.ts";
 
 // The Debian package on three hosts with a real systemd, from its installation to its removal. Tests run in order.
 
 const deb = builtPackage();
-
-/** The commands of docs/OPERATIONS.md between its marks: for every host, for one host, for any host. */
-async function commands(): Promise<readonly string[]> {
-  const page = await readFile(join(ROOT, "docs/OPERATIONS.md"), "utf8");
-  const [, chapter = ""] = /<!-- installing:[^]*?-->([^]*?)<!-- end of installing -->/.exec(page) ?? [];
-  return [...chapter.matchAll(/```sh\n([^`]+)```/g)].map(([, script = ""]) => script);
-}
 
 /** Until systemd has started the service again, and it is ready. */
 const BACK = `
@@ -31,21 +25,19 @@ describe.skipIf(deb === "")("the package", () => {
   afterAll(() => hosts?.[Symbol.asyncDispose]());
 
   test("makes one cluster of three hosts by the commands of the manual", async () => {
-    const [install = "", up = "", members = ""] = await commands();
-    expect(install).toContain("apt-get install");
-    const installing = install.replace(/muster_[\w.]+\.deb/, basename(deb));
+    const installing = printed("START", "apt-get install").replace(/muster_[\w.]+\.deb/, basename(deb));
     await Promise.all(
       NAMES.map(async (name) => {
         await hosts.put(name, deb, "/srv");
         await hosts.run(name, `cd /srv; ${installing}`);
       }),
     );
-    const said = await hosts.run("h1", up);
+    const said = await hosts.run("h1", printed("START", "muster up"));
     const joins = [...said.matchAll(/^sudo (muster join .*)$/gm)].map(([, join = ""]) => join);
     expect(joins).toHaveLength(2);
     await Promise.all([hosts.run("h2", joins[0] ?? ""), hosts.run("h3", joins[1] ?? "")]);
     await untilAlive(hosts, 3);
-    expect((await hosts.run("h3", members)).match(/^h\d /gm)).toHaveLength(3);
+    expect((await hosts.run("h3", printed("START", "muster members"))).match(/^h\d /gm)).toHaveLength(3);
   });
 
   test("is ready when systemctl says so, and comes back when it is killed or hangs", async () => {
@@ -131,6 +123,18 @@ describe.skipIf(deb === "")("the package", () => {
        systemctl restart muster
        pgrep --exact redis-server | diff /srv/before -`,
     );
+    await untilAlive(hosts, 3);
+  });
+
+  test("takes a certificate that only root may read, as the manual says", async () => {
+    const said = await hosts.run(
+      "h1",
+      `mkdir -m 0700 /etc/secrets; cp /var/lib/muster/api-*.pem /etc/secrets
+       ${printed("OPERATIONS", "mkdir -p /etc/systemd")}
+       muster config check; readlink /var/lib/muster/api-key.pem
+       muster authority > /srv/ca.pem; curl -s --fail --cacert /srv/ca.pem https://10.88.0.1:9443/muster/v1/health/live`,
+    );
+    expect(said).toContain("/run/credentials/muster.service/api-key.pem");
     await untilAlive(hosts, 3);
   });
 

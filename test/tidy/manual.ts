@@ -2,7 +2,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 
 import { allowedFor, defaultOf } from "#agent/config/help.ts";
-import { SETTING_KEYS, SETTINGS, type SettingKey } from "#agent/config/schema.ts";
+import { SETTINGS, type SettingKey } from "#agent/config/schema.ts";
 import {
   EVENT_STREAMS_MAX,
   HTTP_BODY_BYTES_MAX,
@@ -27,10 +27,10 @@ import {
   ZONES_MAX,
 } from "#shared/registry/limits.ts";
 import { read, ROOT } from "#test/tidy/files.ts";
+import { measuredRows } from "#test/tidy/measured.ts";
 
-// `node test/tidy/manual.ts` writes into the manual the tables that are made of the code.
+// `node test/tidy/manual.ts` writes into the manual the tables that are made of the code, and of what was measured.
 
-export const MANUAL = "docs/OPERATIONS.md";
 const MIB = 1024 * 1024;
 
 const LIMITS: readonly (readonly [string, number, string?])[] = [
@@ -55,41 +55,56 @@ const LIMITS: readonly (readonly [string, number, string?])[] = [
   ["readers of events at one agent", EVENT_STREAMS_MAX],
 ];
 
-/** Each table by its head, which the manual has once. */
-const TABLES: readonly (readonly [string, () => readonly (readonly string[])[]])[] = [
-  ["| setting | default | values | |\n|---|---|---|---|\n", () => SETTING_KEYS.map(settingRow)],
+/** Those that matter to most operators; `muster agent --help` has all. */
+const NAMED_SETTINGS: readonly SettingKey[] = [
+  "name",
+  "data_dir",
+  "api_listen",
+  "api_advertise",
+  "mesh_listen",
+  "mesh_advertise",
+  "mesh_seeds",
+  "database.backup_path",
+  "disk.reserve_mb",
+  "log.level",
+];
+
+type Rows = readonly (readonly string[])[];
+
+/** Each table by its page and its head, which that page has once. */
+export const TABLES: readonly (readonly [page: string, head: string, rowsOf: () => Rows])[] = [
   [
+    "docs/OPERATIONS.md",
+    "| setting | default | meaning |\n|---|---|---|\n",
+    () => NAMED_SETTINGS.map(settingRow),
+  ],
+  [
+    "docs/OPERATIONS.md",
     "| at most | |\n|---|---|\n",
     () => LIMITS.map(([what, most, unit = ""]) => [what, `${most.toLocaleString("en")} ${unit}`.trim()]),
   ],
+  ["docs/MEASURED.md", "| what | measured | beside it | part, machine |\n|---|---|---|---|\n", measuredRows],
 ];
 
-/** The manual with these tables as they have to be. */
-export function withTables(manual: string): string {
-  return TABLES.reduce((text, [head, rowsOf]) => {
-    const [before, after, ...more] = text.split(head);
-    if (before === undefined || after === undefined || more.length > 0)
-      throw new Error(`${MANUAL} must have once: ${head}`);
-    const rows = rowsOf().map((cells) => `| ${cells.join(" | ")} |\n`);
-    return before + head + rows.join("") + after.replace(/^(\|.*\n)*/, "");
-  }, manual);
+/** A page with that table as it has to be. */
+export function withTable(page: string, head: string, rows: Rows): string {
+  const [before, after, ...more] = read(page).split(head);
+  if (before === undefined || after === undefined || more.length > 0)
+    throw new Error(`${page} must have once: ${head}`);
+  const lines = rows.map((cells) => `| ${cells.join(" | ")} |\n`);
+  return before + head + lines.join("") + after.replace(/^(\|.*\n)*/, "");
 }
 
 function settingRow(key: SettingKey): readonly string[] {
   const { about, fallback } = SETTINGS[key];
   const shown = defaultOf(key);
   const isValue = fallback !== undefined && String(fallback) !== "";
-  const text = about.replace(/: docs\/([\w/]+\.md)$/, (_, page: string) => ` (${linkTo(key, page)})`);
-  return [`\`${key}\``, isValue ? `\`${shown}\`` : shown, allowedFor(key), text];
+  return [
+    `\`${key}\``,
+    isValue ? `\`${shown}\`` : shown,
+    [about, allowedFor(key)].filter(Boolean).join("; "),
+  ];
 }
 
-/** What is on the manual's own page stands in a chapter there. */
-function linkTo(key: SettingKey, page: string): string {
-  if (key === "systems") return "[instances](#an-instance-in-a-minute)";
-  if (key.startsWith("database.backup_s3")) return "[object store](DATABASES.md#backups-in-an-object-store)";
-  if (key === "engines") return "[databases](DATABASES.md#databases-of-your-own)";
-  if (key === "balancer_listen") return "[balancing](#a-cluster-behind-a-load-balancer)";
-  return key === "services" ? "[services](#watch-a-service)" : `[more](${page})`;
-}
-
-if (import.meta.main) writeFileSync(join(ROOT, MANUAL), withTables(read(MANUAL)));
+if (import.meta.main)
+  for (const [page, head, rowsOf] of TABLES) writeFileSync(join(ROOT, page), withTable(page, head, rowsOf()));
