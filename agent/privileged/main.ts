@@ -123,6 +123,11 @@ async function carryOut(order: PrivilegedOrder): Promise<PrivilegedAnswer> {
       const lines = ["--quiet", "--no-pager", "--output=cat", "--show-cursor", ...which];
       const { stdout } = await run("journalctl", [...lines, `_SYSTEMD_UNIT=${service}`], {
         maxBuffer: PRINTED_BYTES_MAX,
+      }).catch((error: unknown) => {
+        // Of a unit that has printed nothing it has no cursor, and fails without a word.
+        const { code, stderr } = error as { readonly code?: unknown; readonly stderr?: string };
+        if (code === 1 && stderr === "") return { stdout: "" };
+        throw error;
       });
       const [output = "", cursor] = stdout.slice(-OUTPUT_CHARS_TOLD).split(/-- cursor: (\S+)\n$/);
       return { ended: endOf(state), output, ...(cursor !== undefined && { cursor }), ...timeOf(state) };

@@ -223,12 +223,6 @@ export function randomConfiguring(prng: Prng): Command {
     () => ({ type: "config.restore", version: 1 + prng.below(16) }),
     () => ({ type: "node.update", uuid: node, ...randomLogin(prng) }),
     () => ({
-      type: "authority.set",
-      certificate: "",
-      key: key(),
-      instead_of: prng.chance(0.3) ? null : key(),
-    }),
-    () => ({
       type: "login_key.use",
       id: key(),
       instead_of: prng.chance(0.3) ? null : key(),

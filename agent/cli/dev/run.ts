@@ -120,7 +120,7 @@ async function writeTrusted(
   for (;;) {
     signal.throwIfAborted();
     const chains = await Promise.all(
-      agents.map((agent) => readFile(join(agent.dir, "api-certificate.pem"), "utf8")),
+      agents.map((agent) => readFile(join(agent.dir, "data", "api-certificate.pem"), "utf8")),
     );
     const areIssued = chains.every((chain) => chain.split("BEGIN CERTIFICATE").length > 2);
     if (areIssued || Date.now() >= deadline) return writeFile(path, chains.join(""));
