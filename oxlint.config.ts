@@ -151,6 +151,8 @@ export const WALLS: Walls = {
   "agent/api/dialects/cinder": [...TRANSLATOR, "#agent/api/openstack/**"],
   "agent/api/dialects/identity": [...TRANSLATOR, "#agent/api/openstack/**"],
   "agent/api/dialects/senlin": [...TRANSLATOR, "#agent/api/openstack/**", "#agent/api/kept-answers.ts"],
+  // Types only: the schemas themselves would bring TypeBox into the page.
+  web: [OWN, "#shared/contract/**", "preact", "preact/*", "uplot", "uplot/**"],
   "agent/cli": [
     OWN,
     "#shared/contract/**",

@@ -6,6 +6,7 @@ import type { Group } from "#agent/group.ts";
 import type { Base, Host } from "#agent/host.ts";
 import { MeshInquiries } from "#agent/issues/inquiries.ts";
 import { IssueList } from "#agent/issues/issue-list.ts";
+import { DayRecord } from "#agent/issues/last-day.ts";
 import { TroubleWatch } from "#agent/issues/trouble-watch.ts";
 import { issueMetrics } from "#agent/metrics/issue-metrics.ts";
 import type { BackupHealth } from "#agent/ports/backup.ts";
@@ -49,5 +50,7 @@ export function openIssues(
   };
   const inquiries = new MeshInquiries({ ...known, transport: mesh, programOf }, config);
   inquiries.start();
-  return { troubles, issues, inquiries };
+  const lastDay = stack.use(new DayRecord({ ...known, transport: mesh }));
+  lastDay.start();
+  return { troubles, issues, inquiries, lastDay };
 }

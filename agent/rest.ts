@@ -19,7 +19,7 @@ import { AgentMetrics } from "#agent/metrics/agent-metrics.ts";
 import { workloadMetrics } from "#agent/metrics/workload-metrics.ts";
 import { openIssues, type Running } from "#agent/operator.ts";
 import type { Consoles, Usages } from "#agent/ports/instances.ts";
-import type { Inquiries, Issues, LocalTroubles } from "#agent/ports/issues.ts";
+import type { Inquiries, Issues, LastDay, LocalTroubles } from "#agent/ports/issues.ts";
 import type { Services } from "#agent/services/services.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
@@ -174,6 +174,7 @@ interface Served extends Entry {
   readonly services: Services;
   readonly issues: Issues;
   readonly inquiries: Inquiries;
+  readonly lastDay: LastDay;
   readonly instances: { readonly consoles: Consoles; readonly usages: Usages };
   readonly inventory: Host["inventory"];
   readonly certificate: CertificateKeeper;
@@ -204,6 +205,7 @@ function buildServer({ config, clock, part, work }: Base, group: Group, served: 
       services,
       issues: served.issues,
       inquiries: served.inquiries,
+      lastDay: served.lastDay,
       consoles: instances.consoles,
       usages: instances.usages,
       authorities: served.authority,

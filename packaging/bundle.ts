@@ -5,6 +5,7 @@ import { parseArgs } from "node:util";
 import { rolldown, type Plugin } from "rolldown";
 
 import { licencesOf, packagesOf, type BundledPackage } from "./bundled-packages.ts";
+import { buildDashboard } from "./dashboard.ts";
 
 // `npm run bundle [-- --out DIR]`: the agent and its command as plain JavaScript, with every library inside, and the LevelDB addon
 // beside it. It starts faster and keeps less memory than the sources, which Node has to strip of their types first
@@ -57,6 +58,19 @@ const besideEachOther: Plugin = {
       // Lines stay what they were, which is all that a stack trace is read for.
       map: null,
     }),
+  },
+};
+
+const DASHBOARD = "dashboard.json";
+
+/** From its sources an agent makes the dashboard when it is first asked for. */
+const dashboardBesideIt: Plugin = {
+  name: "the dashboard beside it",
+  load: {
+    filter: { id: /\/agent\/api\/dashboard\/built\.ts$/ },
+    handler: () => `
+      import { readFile } from "node:fs/promises";
+      export const readBuilt = () => readFile(new URL("./${DASHBOARD}", import.meta.url), "utf8");`,
   },
 };
 
@@ -158,7 +172,15 @@ export async function bundle(
     cwd: ROOT,
     input: ENTRIES,
     platform: "node",
-    plugins: [besideEachOther, addonBesideIt, noMoreThanUsed, noDictionary, noWebAssembly, plainText],
+    plugins: [
+      besideEachOther,
+      addonBesideIt,
+      dashboardBesideIt,
+      noMoreThanUsed,
+      noDictionary,
+      noWebAssembly,
+      plainText,
+    ],
     onLog: (level, log) => {
       if (level === "warn") throw new Error(`the bundler warns: ${log.message}`);
     },
@@ -201,7 +223,9 @@ export async function bundle(
   await writeFile(join(out, "package.json"), '{"type": "module"}\n');
   await cp(join(ROOT, "LICENSE"), join(out, "LICENSE"));
   const modules = output.flatMap((file) => (file.type === "chunk" ? file.moduleIds : []));
-  const packages = packagesOf(modules);
+  const dashboard = await buildDashboard();
+  await writeFile(join(out, DASHBOARD), JSON.stringify(dashboard.files));
+  const packages = packagesOf([...modules, ...dashboard.modules]);
   await writeFile(join(out, "LICENSES"), licencesOf(packages));
   return packages;
 }

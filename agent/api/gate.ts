@@ -2,6 +2,7 @@ import type { FastifyRequest } from "fastify";
 
 import { parseBasic } from "#agent/api/auth/basic.ts";
 import type { LoginTokens } from "#agent/api/auth/login-tokens.ts";
+import { SESSION_HEADER, type Sessions } from "#agent/api/auth/sessions.ts";
 import type { Verifier } from "#agent/api/auth/verifier.ts";
 import { BootstrapDoor } from "#agent/api/bootstrap-door.ts";
 import { callerOf, isLocal, type Network, sourceOf } from "#agent/api/callers.ts";
@@ -112,6 +113,7 @@ const LOCAL_VIEWER: Principal = { name: "local", role: "viewer" };
 
 /** Enforces gates. Everything it refuses, it refuses before a body is read. */
 export class GateKeeper {
+  readonly sessions: Sessions;
   readonly #queries: Queries;
   readonly #registry: Pick<Registry, "readBarrier">;
   readonly #verifier: Verifier;
@@ -126,6 +128,7 @@ export class GateKeeper {
       readonly registry: Pick<Registry, "readBarrier">;
       readonly verifier: Verifier;
       readonly tokens: LoginTokens;
+      readonly sessions: Sessions;
       /** Users who are let in beside those of the registry, to one dialect only. */
       readonly fileUsers?: Readonly<Partial<Record<Dialect, FileUsers>>>;
     },
@@ -139,6 +142,7 @@ export class GateKeeper {
     this.#registry = deps.registry;
     this.#verifier = deps.verifier;
     this.#tokens = deps.tokens;
+    this.sessions = deps.sessions;
     this.#door = new BootstrapDoor(
       { ownNames: () => namesOf(deps.queries) },
       { allowFrom: options.bootstrapAllowFrom, socketOnly: options.bootstrapSocketOnly ?? false },
@@ -150,7 +154,7 @@ export class GateKeeper {
   /** Whether a caller who needs a login sends none. */
   lacksLogin(request: FastifyRequest): boolean {
     const isNeeded = isMember(this.#queries.bootstrap.state) && callerOf(request).kind !== "unix";
-    return isNeeded && request.headers.authorization === undefined;
+    return isNeeded && request.headers.authorization === undefined && !(SESSION_HEADER in request.headers);
   }
 
   /**
@@ -179,7 +183,8 @@ export class GateKeeper {
     if (gate.before === "member" && !member) throw new AppError("not_in_cluster", {});
     const { principal } = request;
     if (!member || principal?.login === undefined) return;
-    const { name, login, token } = principal;
+    const { name, login, token, session } = principal;
+    if (session !== undefined) return this.#enter(request, gate, this.sessions.stillGood(session));
     this.#enter(
       request,
       gate,
@@ -254,6 +259,7 @@ export class GateKeeper {
   }
 
   #login(request: FastifyRequest, source: string): Principal | Promise<Principal> {
+    if (SESSION_HEADER in request.headers) return this.sessions.check(request.headers);
     const { authorization: header, "x-auth-token": token } = request.headers;
     const { dialect } = request.routeOptions.config;
     if (header === undefined && typeof token === "string" && takesTokens(dialect))

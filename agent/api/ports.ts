@@ -35,6 +35,8 @@ export interface Principal {
   readonly login?: Login;
   /** Id of the token that they sent in place of a password. */
   readonly token?: string;
+  /** Id of the browser's session that they sent in place of a password. */
+  readonly session?: string;
 }
 
 /** A token that stands for a login and is good, and who has it. */

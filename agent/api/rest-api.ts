@@ -3,6 +3,7 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 import type { FastifyInstance } from "fastify";
 
 import { LoginTokens } from "#agent/api/auth/login-tokens.ts";
+import { Sessions } from "#agent/api/auth/sessions.ts";
 import { Verifier } from "#agent/api/auth/verifier.ts";
 import { BootstrapWaits } from "#agent/api/bootstrap-waits.ts";
 import type { Network } from "#agent/api/callers.ts";
@@ -133,5 +134,6 @@ function gateKeeper(deps: RestApiDeps, options: RestApiOptions): GateKeeper {
   const secrets = deps.tokens;
   const tokens = new LoginTokens({ clock, secrets, guesses, verifier, registry, catchUp, leaderAheadMs });
   const fileUsers = deps.ganetiUsers === undefined ? {} : { ganeti: deps.ganetiUsers };
-  return new GateKeeper({ queries, registry, verifier, tokens, fileUsers }, options);
+  const sessions = new Sessions({ clock, verifier }, { agent: queries.agent.peer });
+  return new GateKeeper({ queries, registry, verifier, tokens, sessions, fileUsers }, options);
 }

@@ -15,6 +15,7 @@ import { pathOf, registerRequestLog, RequestLog } from "#agent/api/request-log.t
 import { collectRoutes, type RouteTable } from "#agent/api/routes.ts";
 import { routedUrl } from "#agent/api/service-header.ts";
 import { registerJsonBodies, registerValidation } from "#agent/api/validation.ts";
+import { wantsPage } from "#agent/api/web-pages.ts";
 import { ErrorForms, sendError, type ToWire } from "#agent/api/wire.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { HTTP_BODY_BYTES_MAX, HTTP_URL_BYTES_MAX } from "#shared/lib/limits.ts";
@@ -71,8 +72,11 @@ export function createServer(common: Common, owns: (path: string) => boolean): F
   return app;
 }
 
-/** The URL by which a request is routed. */
+const ROOT = /^\/(?:\?|$)/;
+
+/** The URL by which a request is routed. `/` is Ganeti's for all but a person with a browser. */
 export function urlOf({ url = "/", headers }: Pick<IncomingMessage, "url" | "headers">): string {
+  if (ROOT.test(url) && wantsPage(headers)) return "/muster/v1/dashboard";
   return routedUrl({ url: withSingleSlashes(url), headers });
 }
 
@@ -116,7 +120,7 @@ function registerGate(app: FastifyInstance, keeper: GateKeeper): void {
   });
 }
 
-/** Nothing here is a page: answers are never stored, framed, sniffed or run. */
+/** Answers are never stored, framed, sniffed or run. The few that are pages say otherwise themselves. */
 const SECURITY_HEADERS = {
   "cache-control": "no-store",
   "content-security-policy": "default-src 'none'; frame-ancestors 'none'",

@@ -16,6 +16,11 @@ export function isForeignPage({ "sec-fetch-site": site, origin, host = "" }: Inc
   return page.host === "" || !URL.canParse(asked) || new URL(asked).host !== page.host;
 }
 
+/** Whether a browser is to show the answer as a page. `text/html` alone does not tell: Java's client asks for that by default. */
+export function wantsPage({ "sec-fetch-dest": place, accept = "" }: IncomingHttpHeaders): boolean {
+  return place === undefined ? accept.startsWith("text/html,application/xhtml+xml") : place === "document";
+}
+
 /** Whether a browser has made the request; it says so with every change. */
 export function isBrowser(headers: IncomingHttpHeaders): boolean {
   return headers.origin !== undefined || headers["sec-fetch-site"] !== undefined;

@@ -3,6 +3,7 @@ import { hash, randomUUID } from "node:crypto";
 import type { FastifyError, FastifyInstance, FastifyReply, FastifyRequest } from "fastify";
 
 import type { Gate } from "#agent/api/gate.ts";
+import { SESSION_HEADER } from "#agent/api/auth/sessions.ts";
 import { hangUpSignal } from "#agent/api/hang-up.ts";
 import type { History } from "#agent/api/history.ts";
 import type { Principal, Target, WriteContext } from "#agent/api/ports.ts";
@@ -182,10 +183,11 @@ export function sendError(
     request.log.error({ err: error, incident }, "request failed");
   const said = known ?? new AppError("internal_error", { incident });
   const wire = toWire(said, { method: request.method, path: pathOf(request.originalUrl) });
-  return reply
-    .code(wire.status)
-    .headers({ ...standardHeaders(said, wire.status), ...wire.headers })
-    .send(wire.body);
+  reply.code(wire.status).headers({ ...standardHeaders(said, wire.status), ...wire.headers });
+  // A browser would answer a challenge of Basic with a dialog of its own.
+  if (wire.status === 401 && SESSION_HEADER in request.headers)
+    reply.header("www-authenticate", 'Session realm="muster"');
+  return reply.send(wire.body);
 }
 
 /** An ETag for an answer that shows more than the registry versions: the same for the same text. */

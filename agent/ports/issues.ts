@@ -1,3 +1,4 @@
+import type { Curves, HostChanges, RoundTrips, Sizes } from "#shared/contract/dashboard.ts";
 import type { Finding, Issue } from "#shared/contract/issues.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { Trouble } from "#shared/model/troubles.ts";
@@ -21,6 +22,17 @@ export type LogWish = {
   readonly lines: number;
   readonly cursor: string;
 };
+
+/** What agents have measured and keep in memory. */
+export interface LastDay {
+  /** Asks that host. Rejects with an AppError. */
+  curves(host: MemberId): Promise<Curves>;
+  changes(host: MemberId): HostChanges;
+  /** Of the elastic cluster with this id. */
+  sizes(cluster: string): Sizes;
+  /** Between that host and some others. Never rejects. */
+  roundTrips(host: MemberId): Promise<RoundTrips>;
+}
 
 /** What has to be asked of the hosts themselves. */
 export interface Inquiries {

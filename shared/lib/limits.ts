@@ -175,3 +175,14 @@ export const HOSTS_ASKED_MAX = 16;
 /** What one answer has of a program's output. */
 export const LOG_BYTES_MAX = 256 * 1024;
 export const LOG_LINES_MAX = 10_000;
+
+/** Sessions of one user at one agent; the oldest ends first. */
+export const SESSIONS_MAX = 32;
+/** Points of a host's curves: a day of minutes. */
+export const CURVE_POINTS_MAX = 1440;
+/** Changes of hardware and software that an agent remembers of all hosts together. */
+export const HOST_CHANGES_MAX = 1024;
+/** Changes of size that an agent remembers of one elastic cluster. */
+export const SIZE_CHANGES_MAX = 96;
+/** Hosts in one matrix of round trips. */
+export const ROUND_TRIP_HOSTS_MAX = 6;

@@ -35,6 +35,7 @@ const BREACHES: readonly (readonly [file: string, imported: string])[] = [
   ["shared/bootstrap/a.ts", "#agent/ports/clock.ts"],
   ["shared/issues/a.ts", "#shared/contract/native.ts"],
   ["shared/contract/a.ts", "node:net"],
+  ["web/a.ts", "#shared/registry/state.ts"],
   ["agent/ports/a.ts", "#agent/store/open.ts"],
   ["agent/ports/b.ts", "node:fs"],
   ["agent/files/a.ts", "#agent/ports/store.ts"],

@@ -1,10 +1,11 @@
 import type { FastifyPluginAsync } from "fastify";
 
+import { dashboardRoutes } from "#agent/api/dashboard/routes.ts";
 import type { ApiDeps, Jobs } from "#agent/api/ports.ts";
 import { registerErrorForm, trimBodies } from "#agent/api/wire.ts";
 import type { Authorities } from "#agent/ports/credentials.ts";
 import type { Consoles, Usages } from "#agent/ports/instances.ts";
-import type { Inquiries, Issues } from "#agent/ports/issues.ts";
+import type { Inquiries, Issues, LastDay } from "#agent/ports/issues.ts";
 import type { Metrics } from "#agent/ports/metrics.ts";
 import type { LocalServices } from "#agent/ports/services.ts";
 import type { BackupHead } from "#shared/contract/backup.ts";
@@ -23,6 +24,7 @@ import { healthRoutes } from "./health.ts";
 import { hostRoutes } from "./hosts.ts";
 import { issueRoutes } from "./issues.ts";
 import { jobRoutes } from "./jobs.ts";
+import { lastDayRoutes } from "./last-day.ts";
 import { leaderRoutes } from "./leader.ts";
 import { leaveRoutes } from "./leave.ts";
 import { loginTokenRoutes } from "./login-tokens.ts";
@@ -32,6 +34,7 @@ import { meshRoutes } from "./mesh.ts";
 import { metricsRoutes } from "./metrics.ts";
 import { revocationRoutes } from "./revocation.ts";
 import { serviceRoutes } from "./services.ts";
+import { sessionRoutes } from "./session.ts";
 import { statusRoutes } from "./status.ts";
 import { tokenRoutes } from "./tokens.ts";
 import { usageRoutes } from "./usage.ts";
@@ -52,6 +55,8 @@ export interface NativeDeps extends ApiDeps {
   readonly authorities?: Authorities;
   /** Absent: nobody tells. */
   readonly usages?: Usages;
+  /** Absent: nothing is kept. */
+  readonly lastDay?: LastDay;
   /** This agent's copy of the registry, as of now, as a backup. Throws not_in_cluster. */
   readonly packBackup: () => Promise<{ readonly head: BackupHead; readonly bytes: Buffer }>;
 }
@@ -86,4 +91,7 @@ export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }>
   await app.register(serviceRoutes, options);
   await app.register(consoleRoutes, options);
   await app.register(usageRoutes, options);
+  await app.register(lastDayRoutes, options);
+  await app.register(sessionRoutes, options);
+  await app.register(dashboardRoutes, options);
 };

@@ -37,7 +37,7 @@ export const issueRoutes: FastifyPluginAsyncTypebox<Deps> = async (
 
   app.get("/overview", { schema: { response: { 200: Overview } }, config }, async () => {
     const lags = await inquiries.lags();
-    return { ...listed(), hosts: rowsOf(queries, lags) };
+    return { ...listed(), hosts: hostRows(queries, lags) };
   });
 
   app.get("/doctor", { schema: { response: { 200: Findings } }, config: LOOK_INSIDE }, async () => ({
@@ -46,7 +46,8 @@ export const issueRoutes: FastifyPluginAsyncTypebox<Deps> = async (
   }));
 };
 
-function rowsOf(queries: Queries, lags: ReadonlyMap<MemberId, number>): HostRow[] {
+/** In order of uid. */
+export function hostRows(queries: Queries, lags: ReadonlyMap<MemberId, number>): HostRow[] {
   const { registry } = queries;
   const roles = rolesNow(queries);
   const loads = hostLoads(registry);

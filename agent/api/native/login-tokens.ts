@@ -99,7 +99,7 @@ function ownerOf(request: FastifyRequest, { registry }: Queries, by: Principal, 
     if (user === undefined) throw new AppError("user_not_found", { name });
     return { user: name, login: loginOf(user) };
   }
-  if (by.login !== undefined && by.token === undefined && (name ?? by.name) === by.name)
+  if (by.login !== undefined && (by.token ?? by.session) === undefined && (name ?? by.name) === by.name)
     return { user: by.name, login: by.login };
   const why = "a login token is made with its user's own password, or on the unix socket of a host";
   throw new AppError("forbidden", { needs: "make a login token" }, why);

@@ -3,6 +3,7 @@ import { Type } from "typebox";
 import { AnyObject, object, Text, told, type Description } from "#agent/api/openapi/description.ts";
 import * as audit from "#shared/contract/audit.ts";
 import * as authority from "#shared/contract/authority.ts";
+import * as dashboard from "#shared/contract/dashboard.ts";
 import * as databases from "#shared/contract/databases.ts";
 import * as instances from "#shared/contract/instances.ts";
 import * as issues from "#shared/contract/issues.ts";
@@ -34,6 +35,7 @@ In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`
     ...contract,
     ...audit,
     ...authority,
+    ...dashboard,
     ...databases,
     ...instances,
     ...issues,
@@ -350,6 +352,53 @@ In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`
           SERVICE,
         ],
         "DELETE /local/services/:name": ["unregisterService", "Stop watching a registered service", SERVICE],
+      },
+    },
+    Dashboard: {
+      about: "What the dashboard needs beside the rest. None of it needs a majority.",
+      operations: {
+        "GET /dashboard": [
+          "getDashboard",
+          "The dashboard's page, which browsers also get for `/`",
+          { answers: { 200: { media: "text/html", body: Text } } },
+        ],
+        "GET /dashboard/:file": [
+          "getDashboardFile",
+          "A script, style sheet or icon of that page",
+          { steps: { file: "As the page names it." }, answers: { 200: { media: "*/*", body: Text } } },
+        ],
+        "POST /session": [
+          "logIn",
+          "Log a browser in at the asked agent",
+          {
+            about:
+              "It sets a cookie, which stands for the password in every API when `token` comes with it. The session ends after 12 hours, with the password, and when the agent stops.",
+          },
+        ],
+        "GET /session": ["getSession", "Who is logged in; before there is a cluster, nobody"],
+        "DELETE /session": ["logOut", "End the session"],
+        "GET /live": [
+          "streamPictures",
+          "Follow hosts, majority and issues",
+          {
+            about: `Server-Sent Events, each with JSON as its data:
+
+- \`picture\` \`{cluster, host, user, leader, quorum, voters, hosts, issues, more}\`: at first, and whenever it has changed.
+- \`changed\` \`{topics}\`: these parts of the registry have changed.
+- \`beat\` \`{}\`: every five seconds.`,
+            answers: { 200: { media: "text/event-stream", body: Text } },
+          },
+        ],
+        "GET /hosts/:name/curves": [
+          "getCurves",
+          "Load, memory and disk of a host by the minute, for a day or since its agent's start",
+        ],
+        "GET /hosts/:name/changes": ["listHostChanges", "What the asked agent has seen change in a host"],
+        "GET /hosts/:name/round-trips": [
+          "getRoundTrips",
+          "Round trips between a host and some others; `rtt_ms[a][b]` is from `hosts[a]` to `hosts[b]`",
+        ],
+        "GET /elastic-clusters/:id/sizes": ["listSizes", "The sizes of an elastic cluster in the last day"],
       },
     },
     Instances: {

@@ -1,0 +1,49 @@
+import { extname } from "node:path";
+import { promisify } from "node:util";
+import { gzip } from "node:zlib";
+
+import { readBuilt } from "./built.ts";
+
+/** Its own script, style sheet and icon, and requests to this agent. No text can become markup or code. */
+const POLICY = [
+  "default-src 'none'",
+  "script-src 'self'",
+  "style-src 'self'",
+  "img-src 'self'",
+  "connect-src 'self'",
+  "base-uri 'none'",
+  "form-action 'none'",
+  "frame-ancestors 'none'",
+  "require-trusted-types-for 'script'",
+  "trusted-types 'none'",
+].join("; ");
+
+/** All but the page have a hash of their content in their names. */
+const FOR_GOOD = { "cache-control": "public, max-age=31536000, immutable" };
+const HEADERS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
+  ".html": {
+    "content-type": "text/html; charset=utf-8",
+    "content-security-policy": POLICY,
+    "cross-origin-opener-policy": "same-origin",
+  },
+  ".js": { "content-type": "text/javascript; charset=utf-8", ...FOR_GOOD },
+  ".css": { "content-type": "text/css; charset=utf-8", ...FOR_GOOD },
+  ".svg": { "content-type": "image/svg+xml", ...FOR_GOOD },
+};
+
+export interface ServedFile {
+  readonly headers: Readonly<Record<string, string>>;
+  readonly plain: Buffer;
+  readonly gzipped: Buffer;
+}
+
+/** By their names. */
+export async function loadFiles(): Promise<ReadonlyMap<string, ServedFile>> {
+  const files = new Map<string, ServedFile>();
+  for (const [name, text] of Object.entries(JSON.parse(await readBuilt()) as Record<string, string>)) {
+    const plain = Buffer.from(text);
+    const headers = { ...HEADERS[extname(name)], vary: "accept-encoding" };
+    files.set(name, { headers, plain, gzipped: await promisify(gzip)(plain) });
+  }
+  return files;
+}

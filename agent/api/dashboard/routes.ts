@@ -1,0 +1,54 @@
+import type { FastifyPluginAsync, FastifyReply, FastifyRequest } from "fastify";
+
+import { holderOf } from "#agent/api/callers.ts";
+import { OPEN, READ_CLUSTER } from "#agent/api/native/gates.ts";
+import type { Principal } from "#agent/api/ports.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { EVENT_STREAMS_MAX } from "#shared/lib/limits.ts";
+import { Shares } from "#shared/lib/shares.ts";
+
+import type { ServedFile } from "./files.ts";
+import type { PictureDeps, Pictures } from "./pictures.ts";
+
+const TAKES_GZIP = /\bgzip\b(?!\s*;\s*q=0(?:\.0*)?\s*(?:,|$))/;
+
+/** The dashboard's files, which tell nothing of the cluster, and its stream. Nothing of either is loaded until somebody asks. */
+export const dashboardRoutes: FastifyPluginAsync<PictureDeps> = async (app, deps) => {
+  let files: Promise<ReadonlyMap<string, ServedFile>> | null = null;
+  const send = async (request: FastifyRequest, reply: FastifyReply, name: string): Promise<FastifyReply> => {
+    files ??= import("./files.ts")
+      .then(({ loadFiles }) => loadFiles())
+      .catch((error: unknown) => {
+        files = null;
+        throw error;
+      });
+    const file = (await files).get(name);
+    if (file === undefined) throw new AppError("not_found", { what: `the file ${name}` });
+    reply.headers(file.headers);
+    if (!TAKES_GZIP.test(request.headers["accept-encoding"] ?? "")) return reply.send(file.plain);
+    return reply.header("content-encoding", "gzip").send(file.gzipped);
+  };
+  app.get("/dashboard", { config: OPEN }, (request, reply) => send(request, reply, "index.html"));
+  app.get<{ Params: { file: string } }>("/dashboard/:file", { config: OPEN }, (request, reply) =>
+    send(request, reply, request.params.file),
+  );
+
+  let loaded: Promise<Pictures> | null = null;
+  const places = new Shares(EVENT_STREAMS_MAX);
+  app.addHook("preClose", async () => (await loaded)?.[Symbol.dispose]());
+  app.get("/live", { config: { ...READ_CLUSTER, routine: "stream" } }, async (request, reply) => {
+    if (request.method === "HEAD") return reply.type("text/event-stream").send();
+    const pictures = await (loaded ??= import("./pictures.ts").then((made) => new made.Pictures(deps)));
+    const out = reply.raw;
+    if (out.closed) return reply.hijack();
+    const release = places.take(holderOf(request));
+    if (release === null) throw new AppError("overloaded", { what: "the number of event streams" });
+    reply.type("text/event-stream").hijack();
+    out.writeHead(200, reply.getHeaders() as Record<string, string>);
+    out.on("close", release).on("error", () => out.destroy());
+    pictures.add(out, () => {
+      app.keeper.admitStill(request);
+      return request.principal as Principal;
+    });
+  });
+};

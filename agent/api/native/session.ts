@@ -1,0 +1,40 @@
+import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
+import type { FastifyContextConfig } from "fastify";
+import { Type } from "typebox";
+
+import { NewSession, Session, SessionRequest } from "#shared/contract/dashboard.ts";
+
+import { READ_CLUSTER } from "./gates.ts";
+
+const LOG_IN: FastifyContextConfig = {
+  dialect: "native",
+  gate: { before: "member", auth: "open", needs: "nothing" },
+};
+const WHO: FastifyContextConfig = {
+  dialect: "native",
+  gate: { before: "any", auth: "once_member", needs: "nothing" },
+  routine: "probe",
+};
+
+/** Logins of browsers. None of it needs a majority. */
+export const sessionRoutes: FastifyPluginAsyncTypebox = async (app) => {
+  const logIn = { schema: { body: SessionRequest, response: { 201: NewSession } }, config: LOG_IN };
+  app.post("/session", logIn, async (request, reply) => {
+    const user = await app.keeper.logIn(request, request.body);
+    request.principal = user;
+    const { cookie, token, expiresAt } = app.keeper.sessions.open(user);
+    reply.code(201).header("set-cookie", cookie);
+    return { user: { name: user.name, role: user.role }, token, expires_at_ms: expiresAt };
+  });
+
+  app.get("/session", { schema: { response: { 200: Session } }, config: WHO }, async ({ principal }) => ({
+    user: principal === null ? null : { name: principal.name, role: principal.role },
+  }));
+
+  const logOut = { schema: { response: { 204: Type.Null() } }, config: READ_CLUSTER };
+  app.delete("/session", logOut, async ({ principal }, reply) => {
+    if (principal !== null) reply.header("set-cookie", app.keeper.sessions.end(principal));
+    reply.code(204);
+    return null;
+  });
+};

@@ -1,0 +1,84 @@
+import { Type, type Static } from "typebox";
+
+import { PASSWORD_CHARS_MAX } from "#shared/lib/limits.ts";
+import { USER_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
+
+import { HostRow, IssueList } from "./issues.ts";
+
+// What the dashboard needs beside the rest of the native API: sessions, the live picture, and the last day.
+
+const Nullable = <T extends Type.TSchema>(schema: T) => Type.Union([schema, Type.Null()]);
+const Figures = Type.Array(Nullable(Type.Number()));
+
+/** Body of POST session. */
+export const SessionRequest = Type.Object({
+  username: Type.String({ minLength: 1, maxLength: USER_NAME_CHARS_MAX }),
+  password: Type.String({ maxLength: PASSWORD_CHARS_MAX }),
+});
+
+const SessionUser = Type.Object({ name: Type.String(), role: Type.Enum(["admin", "operator", "viewer"]) });
+
+export const NewSession = Type.Object({
+  user: SessionUser,
+  token: Type.String({
+    description: "Shown only here. The cookie counts only with it in `X-Muster-Session`.",
+  }),
+  expires_at_ms: Type.Integer(),
+});
+export type NewSession = Static<typeof NewSession>;
+
+/** GET session. `user` is null before there is a cluster. */
+export const Session = Type.Object({ user: Nullable(SessionUser) });
+export type Session = Static<typeof Session>;
+
+const { lag: _asked, clock_offset_ms: _restless, ...hostFields } = HostRow.properties;
+const LiveHost = Type.Object({
+  ...hostFields,
+  address: Type.String(),
+  /** Its rack; null: it has none. */
+  zone: Nullable(Type.String()),
+  /** Over a minute. */
+  load: Nullable(Type.Number()),
+});
+export type LiveHost = Static<typeof LiveHost>;
+
+/** GET live, event `picture`: what the asked agent has in memory of its cluster. */
+export const Picture = Type.Object({
+  cluster: Type.String(),
+  /** The asked host. */
+  host: Type.String(),
+  user: SessionUser,
+  leader: Nullable(Type.String()),
+  quorum: Type.Boolean(),
+  voters: Type.Array(Type.String()),
+  hosts: Type.Array(LiveHost),
+  issues: IssueList.properties.issues,
+  more: IssueList.properties.more,
+});
+export type Picture = Static<typeof Picture>;
+
+/** GET hosts/{name}/curves: a value a minute, the oldest first. All lists are equally long. */
+export const Curves = Type.Object({
+  at_ms: Type.Array(Type.Number()),
+  load: Figures,
+  /** From 0 to 1, as `disk_used`, which is of its fullest disk. */
+  memory_used: Figures,
+  disk_used: Figures,
+});
+export type Curves = Static<typeof Curves>;
+
+/** GET hosts/{name}/changes: what the asked agent has seen change in a host since its own start, the oldest first. */
+export const HostChanges = Type.Object({
+  changes: Type.Array(
+    Type.Object({ at_ms: Type.Number(), what: Type.String(), from: Type.String(), to: Type.String() }),
+  ),
+});
+export type HostChanges = Static<typeof HostChanges>;
+
+/** GET hosts/{name}/round-trips: `rtt_ms[a][b]` is what `hosts[a]` has measured to `hosts[b]`. */
+export const RoundTrips = Type.Object({ hosts: Type.Array(Type.String()), rtt_ms: Type.Array(Figures) });
+export type RoundTrips = Static<typeof RoundTrips>;
+
+/** GET elastic-clusters/{id}/sizes: each number of nodes that it has had, and since when; the last one is of now. */
+export const Sizes = Type.Object({ at_ms: Type.Array(Type.Number()), nodes: Type.Array(Type.Integer()) });
+export type Sizes = Static<typeof Sizes>;

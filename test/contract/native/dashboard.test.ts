@@ -1,0 +1,197 @@
+import { gunzipSync } from "node:zlib";
+
+import { afterEach, beforeEach, describe, expect, test } from "vitest";
+
+import type { Picture } from "#shared/contract/dashboard.ts";
+import { GUESSES_WAITING_MAX, SESSIONS_MAX } from "#shared/lib/limits.ts";
+import { ADMIN, FakeApi } from "#test/support/fake-api.ts";
+
+const SESSION = "/muster/v1/session";
+const TOKEN = "x-muster-session";
+type Headers = Record<string, string>;
+
+let api: FakeApi;
+beforeEach(async () => {
+  api = new FakeApi();
+  await api.createCluster();
+  await api.addViewer();
+  for (const to of [2, 3]) await api.registry.submit({ type: "level.raise", to }, { by: "agent" });
+});
+afterEach(() => api[Symbol.asyncDispose]());
+
+const post = (headers: Headers, url: string, payload: object) =>
+  api.app.inject({ method: "POST", url, headers, payload });
+const statusOf = async (headers: Headers, url = "/muster/v1/cluster") =>
+  (await api.app.inject({ url, headers })).statusCode;
+const asAdmin = (method: "PUT" | "DELETE", payload?: object) =>
+  api.app.inject({ method, url: "/v1/users/eve", headers: ADMIN, ...(payload && { payload }) });
+
+async function logIn(username = "admin", password = "secret") {
+  const answer = await post({}, SESSION, { username, password });
+  expect(answer.statusCode, answer.body).toBe(201);
+  const [cookie = ""] = String(answer.headers["set-cookie"]).split(";");
+  return { cookie: `other=1; ${cookie}`, [TOKEN]: answer.json<{ token: string }>().token };
+}
+
+describe("the page", () => {
+  test("is what a browser gets for /, with all that it needs in 150 KB, under a strict policy", async () => {
+    const page = await api.app.inject({ url: "/", headers: { "sec-fetch-dest": "document" } });
+    expect(page.headers["content-type"]).toBe("text/html; charset=utf-8");
+    expect(page.headers["content-security-policy"]).toMatch(/^default-src 'none'; script-src 'self';/);
+    expect(page.headers["content-security-policy"]).not.toMatch(/unsafe|\*|:/);
+    const overHttp = { accept: "text/html,application/xhtml+xml,*/*;q=0.8" };
+    expect((await api.app.inject({ url: "/?a=b", headers: overHttp })).body).toBe(page.body);
+
+    const urls = [...page.body.matchAll(/(?:src|href)="(.*?)"/g)].map(([, url = ""]) => url);
+    expect(urls).toHaveLength(3);
+    let bytes = page.rawPayload.length;
+    for (const url of urls) {
+      const packed = await api.app.inject({ url, headers: { "accept-encoding": "gzip, br" } });
+      const plain = await api.app.inject({ url, headers: { "accept-encoding": "gzip;q=0" } });
+      expect(gunzipSync(packed.rawPayload).toString()).toBe(plain.body);
+      bytes += packed.rawPayload.length;
+    }
+    expect(bytes).toBeLessThan(150_000);
+    expect(await statusOf({}, "/muster/v1/dashboard/package.json")).toBe(404);
+  });
+
+  test.each([{}, { accept: "*/*" }, { accept: "text/html, image/gif, */*" }, { "sec-fetch-dest": "empty" }])(
+    "leaves / to Ganeti's API for a client that sends %j",
+    async (headers) => {
+      const answer = await api.app.inject({ url: "/", headers: { ...ADMIN, ...headers } });
+      expect([answer.statusCode, answer.headers["content-type"]]).toEqual([
+        200,
+        expect.stringMatching(/json/),
+      ]);
+    },
+  );
+});
+
+describe("a session", () => {
+  test("has a cookie that no script reads and no other site sends", async () => {
+    const { headers } = await post({}, SESSION, { username: "eve", password: "look" });
+    expect(headers["set-cookie"]).toMatch(
+      /^__Host-muster-\w+=[\w-]{43}; Max-Age=43200; Path=\/; Secure; HttpOnly; SameSite=Strict$/,
+    );
+  });
+
+  test("stands for its user in every API, with that user's role", async () => {
+    const [admin, viewer] = [await logIn(), await logIn("eve", "look")];
+    for (const url of [SESSION, "/v1/nodes", "/api/v1/zone", "/2/info", "/v1/clusters"])
+      expect(await statusOf(viewer, url), url).toBe(200);
+    expect((await post(viewer, "/muster/v1/groups", { name: "g" })).statusCode).toBe(403);
+    expect((await post(admin, "/muster/v1/groups", { name: "g" })).statusCode).toBe(201);
+    expect(api.writes.at(-1)?.by).toMatchObject({ name: "admin", login: { uid: 1 } });
+  });
+
+  test("counts only with both its cookie and its token, and never for a page of another site", async () => {
+    const [own, other] = [await logIn(), await logIn()];
+    for (const headers of [
+      { cookie: own.cookie },
+      { [TOKEN]: own[TOKEN] },
+      { ...own, [TOKEN]: other[TOKEN] },
+    ])
+      expect((await post(headers, "/muster/v1/groups", { name: "g" })).statusCode).toBe(401);
+    const foreign = { "sec-fetch-site": "same-site" };
+    expect((await post({ ...own, ...foreign }, "/muster/v1/groups", { name: "g" })).statusCode).toBe(403);
+    expect((await post(foreign, SESSION, { username: "admin", password: "secret" })).statusCode).toBe(403);
+  });
+
+  test("is refused without a browser's own dialog, and not replaced by a password that the browser remembers", async () => {
+    for (const url of [SESSION, "/2/info"]) {
+      const { statusCode, headers } = await api.app.inject({ url, headers: { ...ADMIN, [TOKEN]: "none" } });
+      expect([statusCode, headers["www-authenticate"]]).toEqual([401, 'Session realm="muster"']);
+    }
+  });
+
+  test.each<[string, (session: Headers) => unknown]>([
+    ["a logout", (headers) => api.app.inject({ method: "DELETE", url: SESSION, headers })],
+    ["another password", () => asAdmin("PUT", { password: "another one altogether" })],
+    ["its user", () => asAdmin("DELETE")],
+    ["twelve hours", () => api.clock.advanceSync(12 * 3_600_000)],
+  ])("ends with %s", async (_what, end) => {
+    const session = await logIn("eve", "look");
+    expect(await statusOf(session)).toBe(200);
+    await end(session);
+    expect(await statusOf(session)).toBe(401);
+  });
+
+  test("gives way to newer ones of its own user only", async () => {
+    const [admin, oldest, next] = [await logIn(), await logIn("eve", "look"), await logIn("eve", "look")];
+    for (let made = 2; made <= SESSIONS_MAX; made += 1) await logIn("eve", "look");
+    expect([await statusOf(admin), await statusOf(oldest), await statusOf(next)]).toEqual([200, 401, 200]);
+  });
+
+  test("needs no majority, and writes nothing", async () => {
+    const { index } = api.registry.state;
+    api.registry.quorum = false;
+    expect(await statusOf(await logIn())).toBe(200);
+    expect(api.registry.state.index).toBe(index);
+  });
+
+  test("makes no token that would outlast it", async () => {
+    expect((await post(await logIn(), "/muster/v1/login-tokens", { note: "x" })).statusCode).toBe(403);
+  });
+
+  test("is guessed at no faster than a password elsewhere", async () => {
+    const guess = (n: number) => post({}, SESSION, { username: "admin", password: `guess ${n}` });
+    for (let n = 0; n < 11; n += 1) expect((await guess(n)).statusCode).toBe(401);
+    // The clock stands still, so these get no turn, and the line runs over.
+    const many = Array.from({ length: GUESSES_WAITING_MAX + 1 }, (_, n) => guess(11 + n));
+    expect((await Promise.race(many)).statusCode).toBe(429);
+  });
+});
+
+describe("the live stream", () => {
+  async function open(headers: Headers) {
+    const url = await api.app.listen({ host: "127.0.0.1", port: 0 });
+    const { body } = await fetch(`${url}/muster/v1/live`, { headers });
+    const pieces = (body as ReadableStream<Uint8Array>).pipeThrough(new TextDecoderStream()).getReader();
+    let text = "";
+    /** Null at the end. */
+    return async function next(): Promise<{ event: string; data: Picture } | null> {
+      for (;;) {
+        const [all, event = "", data = ""] = /^event: (\w+)\ndata: (.*)\n\n/.exec(text) ?? [];
+        text = text.slice(all?.length);
+        if (all !== undefined) return { event, data: JSON.parse(data) as Picture };
+        const { done, value } = await pieces.read();
+        if (done) return null;
+        text += value;
+      }
+    };
+  }
+
+  test("tells the picture at once, and again only when it has changed", async () => {
+    expect(await statusOf({}, "/muster/v1/live")).toBe(401);
+    const peer = await api.addMember();
+    api.membership.find(peer, "alive");
+    const next = await open(await logIn("eve", "look"));
+    expect((await next())?.data).toMatchObject({
+      cluster: "my.cluster",
+      user: { name: "eve", role: "viewer" },
+      hosts: [{ role: "leader" }, { name: "host-2", liveness: "alive" }],
+    });
+    await api.clock.advance(5500);
+    expect((await next())?.event).toBe("beat");
+
+    api.membership.find(peer, "dead");
+    await api.clock.advance(200);
+    expect((await next())?.data.hosts[1]?.liveness).toBe("dead");
+    await post(ADMIN, "/muster/v1/groups", { name: "g" });
+    await api.clock.advance(200);
+    expect(await next()).toEqual({ event: "changed", data: { topics: ["groups"] } });
+  });
+
+  test.each<[string, (session: Headers) => unknown]>([
+    ["session", (headers) => api.app.inject({ method: "DELETE", url: SESSION, headers })],
+    ["user", () => asAdmin("DELETE")],
+  ])("ends with its %s, and tells nothing more", async (_what, end) => {
+    const session = await logIn("eve", "look");
+    const next = await open(session);
+    await next();
+    await end(session);
+    await api.addMember();
+    await api.clock.advance(200);
+    expect(await next()).toBeNull();
+  });
+});

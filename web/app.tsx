@@ -1,0 +1,186 @@
+import type { ComponentChildren } from "preact";
+import { useEffect, useErrorBoundary, useRef } from "preact/hooks";
+
+import { findStage, logOut, stage } from "./data/api.ts";
+import { followLive, lostSince, picture } from "./data/live.ts";
+import { linkTo, place } from "./data/place.ts";
+import { useStore } from "./data/store.ts";
+import { capital, verdictOf } from "./data/words.ts";
+import { dismiss, notices } from "./data/work.ts";
+import logo from "./icon.svg";
+import { AddHosts } from "./pages/add-hosts.tsx";
+import { Audit } from "./pages/audit.tsx";
+import { Backups } from "./pages/backups.tsx";
+import { Configuration } from "./pages/configuration.tsx";
+import { Database } from "./pages/database.tsx";
+import { Databases } from "./pages/databases.tsx";
+import { ElasticCluster } from "./pages/elastic-cluster.tsx";
+import { FirstRun } from "./pages/first-run.tsx";
+import { Host } from "./pages/host.tsx";
+import { Instance } from "./pages/instance.tsx";
+import { Instances } from "./pages/instances.tsx";
+import { Job, Jobs } from "./pages/jobs.tsx";
+import { Door, Login } from "./pages/login.tsx";
+import { Overview } from "./pages/overview.tsx";
+import { Services } from "./pages/services.tsx";
+import { Users } from "./pages/users.tsx";
+import { Page } from "./parts/frame.tsx";
+import { Icon, type IconName } from "./parts/icon.tsx";
+
+interface Section {
+  readonly name: string;
+  readonly icon: IconName;
+  /** Its pages by the first step of their place, its own first. Each is given the second step. */
+  readonly pages: Readonly<Record<string, (name: string) => ComponentChildren>>;
+}
+
+const SECTIONS: readonly Section[] = [
+  {
+    name: "Overview",
+    icon: "overview",
+    pages: { "": () => <Overview />, hosts: (name) => <Host name={name} />, "add-hosts": () => <AddHosts /> },
+  },
+  {
+    name: "Databases",
+    icon: "database",
+    pages: { databases: (name) => (name ? <Database name={name} /> : <Databases />) },
+  },
+  {
+    name: "Instances",
+    icon: "instance",
+    pages: {
+      instances: (name) => (name ? <Instance called={name} /> : <Instances />),
+      elastic: (id) => <ElasticCluster id={id} />,
+    },
+  },
+  { name: "Services", icon: "service", pages: { services: () => <Services /> } },
+  { name: "Configuration", icon: "configuration", pages: { configuration: () => <Configuration /> } },
+  { name: "Jobs", icon: "job", pages: { jobs: (id) => (id ? <Job id={id} /> : <Jobs />) } },
+  { name: "Backups", icon: "backup", pages: { backups: () => <Backups /> } },
+  { name: "Users", icon: "user", pages: { users: () => <Users /> } },
+  { name: "Audit", icon: "audit", pages: { audit: () => <Audit /> } },
+];
+
+export function App() {
+  const now = useStore(stage);
+  useEffect(() => void findStage(), []);
+  if (now === "asking") return null;
+  if (now === "unreachable") return <Unreachable />;
+  if (now === "first-run") return <FirstRun />;
+  return now === "login" ? <Login /> : <Inside />;
+}
+
+function Unreachable() {
+  return (
+    <Door
+      title="The agent cannot answer"
+      about="It may be starting, or its cluster may have no majority yet."
+    >
+      <button type="button" class="primary" onClick={() => void findStage()}>
+        Try again
+      </button>
+    </Door>
+  );
+}
+
+function Inside() {
+  const now = useStore(picture);
+  const lost = useStore(lostSince);
+  const steps = useStore(place);
+  const main = useRef<HTMLElement>(null);
+  useEffect(followLive, []);
+  useEffect(() => {
+    main.current?.focus({ preventScroll: true });
+    // On a narrow screen the list of pages scrolls.
+    document.querySelector("[aria-current=page]")?.scrollIntoView({ block: "nearest", inline: "center" });
+    scrollTo(0, 0);
+  }, [steps]);
+  if (now === null) return lost === null ? null : <Unreachable />;
+  const [first = "", second = ""] = steps;
+  const section = SECTIONS.find(({ pages }) => Object.hasOwn(pages, first));
+  const wrong = now.issues.length + now.more;
+  const verdict = verdictOf(now);
+  return (
+    <div class="shell">
+      <button type="button" class="skip" onClick={() => main.current?.focus()}>
+        Skip to the page
+      </button>
+      <header class="side">
+        <a class="brand" href={linkTo()}>
+          <img src={logo} alt="" />
+          <span>
+            <b>{now.cluster}</b>
+            <span class="muted small">through {now.host}</span>
+          </span>
+        </a>
+        <nav aria-label="Pages">
+          {SECTIONS.map((one) => (
+            <a
+              key={one.name}
+              href={linkTo(Object.keys(one.pages)[0] ?? "")}
+              aria-current={one === section && "page"}
+            >
+              <Icon name={one.icon} />
+              {one.name}
+              {one === SECTIONS[0] && wrong > 0 && (
+                <span class={`tally ${verdict.tone}`}>
+                  {wrong}
+                  <span class="unseen"> to look at</span>
+                </span>
+              )}
+            </a>
+          ))}
+        </nav>
+        <div class="who">
+          <span class="grow">
+            <b>{now.user.name}</b>
+            <span class="muted small">{capital(now.user.role)}</span>
+          </span>
+          <button type="button" class="plain" onClick={() => void logOut()}>
+            Log out
+          </button>
+        </div>
+        <span class="unseen" role="status">
+          {verdict.title}
+        </span>
+      </header>
+      <main ref={main} tabIndex={-1} class={lost === null ? "" : "stale"}>
+        {lost !== null && (
+          <p class="note bad" role="alert">
+            {now.host} has not answered since {new Date(lost).toLocaleTimeString()}, so this page is out of
+            date. It keeps trying; every other host serves the dashboard, too.
+          </p>
+        )}
+        <Guarded key={steps.join("/")}>
+          {section?.pages[first]?.(second) ?? <Page title="There is no such page" under={["Overview", ""]} />}
+        </Guarded>
+      </main>
+      <Notices />
+    </div>
+  );
+}
+
+/** A defect in one page leaves the others within reach. */
+function Guarded({ children }: { readonly children: ComponentChildren }) {
+  const [error] = useErrorBoundary(reportError) as [unknown, unknown];
+  return error === undefined ? (
+    children
+  ) : (
+    <Page title="This page cannot be shown" about="That is a defect of muster." />
+  );
+}
+
+function Notices() {
+  return (
+    <div class="notices" role="log" aria-label="What became of your actions">
+      {useStore(notices).map(({ id, tone, text }) => (
+        <div key={id} class={`notice ${tone}`}>
+          <span class="grow">{text}</span>
+          <button type="button" class="plain" aria-label="Dismiss" onClick={() => dismiss(id)}>
+            <Icon name="close" />
+          </button>
+        </div>
+      ))}
+    </div>
+  );
+}

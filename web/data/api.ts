@@ -1,0 +1,94 @@
+import type { NewSession, Session } from "#shared/contract/dashboard.ts";
+
+import { Store } from "./store.ts";
+
+export const NATIVE = "/muster/v1";
+const TOKEN = "muster.session";
+/** Longer than anything that the page waits for. Milliseconds. */
+const ANSWER_MS_MAX = 60_000;
+
+/** Which of its faces the page shows. */
+export const stage = new Store<"asking" | "unreachable" | "first-run" | "login" | "inside">("asking");
+
+/** The message is for people. `status` 0: there was no answer. */
+export class Refused extends Error {
+  readonly status: number;
+  /** Of the request, where one is at fault. */
+  readonly field: string | undefined;
+
+  constructor(status: number, message: string, field?: string) {
+    super(message);
+    this.status = status;
+    this.field = field;
+  }
+}
+
+/** A path whose steps may be anybody's text. */
+export function path(fixed: TemplateStringsArray, ...steps: readonly (string | number)[]): string {
+  return String.raw({ raw: fixed }, ...steps.map(encodeURIComponent));
+}
+
+/** Rejects with Refused unless the answer is a success. */
+export async function send(method: string, url: string, body?: unknown, signal?: AbortSignal) {
+  const answer = await fetch(url, {
+    method,
+    headers: {
+      "x-muster-session": localStorage.getItem(TOKEN) ?? "none",
+      ...(body !== undefined && { "content-type": "application/json" }),
+    },
+    body: body === undefined ? null : JSON.stringify(body),
+    signal: signal ?? AbortSignal.timeout(ANSWER_MS_MAX),
+  }).catch(() => {
+    const doubt = method === "GET" ? "" : "; it may have done what was asked";
+    throw new Refused(0, `the agent does not answer${doubt}`);
+  });
+  if (answer.ok) return answer;
+  if (answer.status === 401 && stage.value === "inside") stage.set("login");
+  throw refusalOf(answer.status, (await answer.json().catch(() => ({}))) as ErrorBody);
+}
+
+export async function call<T = unknown>(method: string, url: string, body?: unknown): Promise<T> {
+  const text = await (await send(method, url, body)).text();
+  return (text === "" ? null : JSON.parse(text)) as T;
+}
+
+/** The error forms of all APIs in one. */
+interface ErrorBody {
+  readonly error?: { readonly message?: string; readonly details?: string };
+  readonly error_details?: { readonly field?: string };
+  readonly description?: string;
+  readonly explain?: string;
+  readonly message?: string;
+}
+
+function refusalOf(status: number, { error, error_details, description, explain, message }: ErrorBody) {
+  const text = error?.details || error?.message || description || explain || message;
+  return new Refused(status, text ?? `the agent answers with ${status}`, error_details?.field);
+}
+
+export function messageOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error);
+}
+
+export async function findStage(): Promise<void> {
+  try {
+    const { user } = await call<Session>("GET", `${NATIVE}/session`);
+    stage.set(user === null ? "first-run" : "inside");
+  } catch (error) {
+    stage.set(error instanceof Refused && error.status === 401 ? "login" : "unreachable");
+  }
+}
+
+export async function logIn(username: string, password: string): Promise<void> {
+  const { token } = await call<NewSession>("POST", `${NATIVE}/session`, { username, password });
+  localStorage.setItem(TOKEN, token);
+  stage.set("inside");
+}
+
+/** Without its token the session is of no use, whether the agent has heard of its end or not. */
+export async function logOut(): Promise<void> {
+  const told = call("DELETE", `${NATIVE}/session`).catch(() => null);
+  localStorage.removeItem(TOKEN);
+  await told;
+  stage.set("login");
+}

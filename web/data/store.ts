@@ -1,0 +1,36 @@
+import { useLayoutEffect, useState } from "preact/hooks";
+
+/** A value that components follow. */
+export class Store<T> {
+  #value: T;
+  readonly #listeners = new Set<() => void>();
+
+  constructor(value: T) {
+    this.#value = value;
+  }
+
+  get value(): T {
+    return this.#value;
+  }
+
+  set(value: T): void {
+    this.#value = value;
+    for (const listener of this.#listeners) listener();
+  }
+
+  /** Answers with what ends it. */
+  listen(listener: () => void): () => void {
+    this.#listeners.add(listener);
+    return () => void this.#listeners.delete(listener);
+  }
+}
+
+export function useStore<T>(store: Store<T>): T {
+  const [, show] = useState({ value: store.value });
+  useLayoutEffect(() => {
+    const follow = (): void => show({ value: store.value });
+    follow();
+    return store.listen(follow);
+  }, [store]);
+  return store.value;
+}

@@ -1,0 +1,65 @@
+import type { Job } from "#shared/contract/jobs.ts";
+
+import { call, messageOf, NATIVE, path, stage } from "./api.ts";
+import { news } from "./live.ts";
+import { Store } from "./store.ts";
+
+const GOOD_NEWS_MS = 6000;
+const NOTICES_MAX = 4;
+
+interface Notice {
+  readonly id: number;
+  readonly tone: "busy" | "good" | "bad";
+  readonly text: string;
+}
+
+/** What has become of the user's own actions. */
+export const notices = new Store<readonly Notice[]>([]);
+let lastId = 0;
+
+export function dismiss(id: number): void {
+  notices.set(notices.value.filter((one) => one.id !== id));
+}
+
+/** Bad news stays until it is dismissed. */
+export function notify(tone: Notice["tone"], text: string): number {
+  const id = (lastId += 1);
+  notices.set([...notices.value, { id, tone, text }].slice(-NOTICES_MAX));
+  if (tone === "good") setTimeout(() => dismiss(id), GOOD_NEWS_MS);
+  return id;
+}
+
+/** Tells how an action ends. If the API has answered with a job, that is when the job does. */
+export async function follow(answer: unknown, label: string, done: string): Promise<void> {
+  // Ganeti's API answers with the bare number.
+  const job = Number(answer instanceof Object && "job" in answer ? answer.job : (answer ?? NaN));
+  if (!Number.isInteger(job)) return void notify("good", done);
+  const busy = notify("busy", `${label}…`);
+  try {
+    const { status, operations } = await endOf(job);
+    const why = operations.find(({ error }) => error !== null)?.error?.message ?? "the job was canceled";
+    if (status === "success") notify("good", done);
+    else notify("bad", `${label} has failed: ${why}`);
+  } catch (error) {
+    if (stage.value === "inside") notify("bad", `Job ${job} may still run: ${messageOf(error)}`);
+  }
+  dismiss(busy);
+}
+
+export function hasEnded({ status }: Pick<Job, "status">): boolean {
+  return status === "success" || status === "error" || status === "canceled";
+}
+
+async function endOf(id: number): Promise<Job> {
+  for (;;) {
+    const next = Promise.withResolvers<void>();
+    const stop = news.listen(next.resolve);
+    try {
+      const job = await call<Job>("GET", NATIVE + path`/jobs/${id}`);
+      if (hasEnded(job)) return job;
+      await next.promise;
+    } finally {
+      stop();
+    }
+  }
+}

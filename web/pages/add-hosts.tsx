@@ -1,0 +1,90 @@
+import { useState } from "preact/hooks";
+
+import type { JoinTokenList, NewJoinToken } from "#shared/contract/native.ts";
+import { call, NATIVE, path } from "#web/data/api.ts";
+import { useRead } from "#web/data/read.ts";
+import { capital } from "#web/data/words.ts";
+import { Action, useMay } from "#web/parts/action.tsx";
+import { Card, Item, Page } from "#web/parts/frame.tsx";
+import { Badge, Copy, HostLink, When } from "#web/parts/marks.tsx";
+
+const TOKENS = `${NATIVE}/tokens`;
+
+export function AddHosts() {
+  const [made, setMade] = useState<NewJoinToken | null>(null);
+  const isAdmin = useMay("admin");
+  const tokens = useRead<JoinTokenList>(isAdmin ? TOKENS : null, ["tokens", "members"]).value?.tokens ?? [];
+  const joined = tokens.find(({ id }) => id === made?.id)?.used_by?.name;
+  const make = async () => setMade(await call<NewJoinToken>("POST", TOKENS, {}));
+  const command = `sudo muster join ${made?.token}`;
+  return (
+    <Page title="Add hosts" under={["Overview", ""]} about="A host needs the package and one command.">
+      <ol class="card steps">
+        <li>
+          <h2>Install muster on the new host</h2>
+          <Copy text="sudo apt install ./muster_*.deb" what="the install command" />
+        </li>
+        <li>
+          <h2>Run the join command there</h2>
+          <p class="muted">
+            It lets one host in, within a day, and is shown only now. Keep it as secret as a password.
+          </p>
+          {made !== null && !joined && (
+            <Copy text={command} shown={`${command.slice(0, 44)}…`} what="the join command" />
+          )}
+          <Action
+            label={made === null ? "Make a join command" : "Make another"}
+            {...(made === null && { kind: "primary" })}
+            needs="admin"
+            run={make}
+            done="The join command is ready"
+          />
+          {!isAdmin && <p class="note quiet">Only an administrator can make one.</p>}
+        </li>
+        <li>
+          <h2>See it arrive</h2>
+          <div role="status">
+            {joined ? (
+              <p class="note good">
+                <HostLink name={joined} /> has joined.
+              </p>
+            ) : (
+              <p class="muted">
+                {made === null ? "It appears here as soon as it has joined." : "Waiting for the host…"}
+              </p>
+            )}
+          </div>
+        </li>
+      </ol>
+      {tokens.length > 0 && (
+        <Card title="Join commands">
+          <ul class="list">
+            {tokens
+              .toSorted((a, b) => b.created_at_ms - a.created_at_ms)
+              .map(({ id, state, used_by, created_by, created_at_ms, note }) => (
+                <Item
+                  key={id}
+                  title={used_by?.name ? `Used by ${used_by.name}` : note || "Not used"}
+                  about={
+                    <>
+                      Made by {created_by}, <When ms={created_at_ms} />
+                    </>
+                  }
+                >
+                  <Badge tone={state === "valid" ? "good" : "quiet"}>{capital(state)}</Badge>
+                  {state === "valid" && (
+                    <Action
+                      label="Revoke"
+                      needs="admin"
+                      run={() => call("DELETE", TOKENS + path`/${id}`)}
+                      done="The join command is revoked"
+                    />
+                  )}
+                </Item>
+              ))}
+          </ul>
+        </Card>
+      )}
+    </Page>
+  );
+}

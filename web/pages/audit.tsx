@@ -1,0 +1,81 @@
+import { useState } from "preact/hooks";
+
+import type { AuditEntry } from "#shared/contract/audit.ts";
+import { NATIVE, path } from "#web/data/api.ts";
+import { useRead } from "#web/data/read.ts";
+import { capital } from "#web/data/words.ts";
+import { useMay } from "#web/parts/action.tsx";
+import { Card, Empty, Item, Loaded, Page } from "#web/parts/frame.tsx";
+
+const SHOWN_MAX = 200;
+
+export function Audit() {
+  const [about, setAbout] = useState("");
+  const may = useMay("operator");
+  const url = NATIVE + path`/audit?limit=${SHOWN_MAX}` + (about === "" ? "" : path`&about=${about}`);
+  const read = useRead<{ entries: AuditEntry[] }>(may ? url : null, ["audit"]);
+  const dayOf = ({ at_ms }: AuditEntry) => new Date(at_ms).toLocaleDateString([], { dateStyle: "full" });
+  return (
+    <Page
+      title="Audit"
+      about="Who changed what, and through which host."
+      actions={
+        may && (
+          <input
+            type="search"
+            aria-label="Search the audit"
+            placeholder="Search"
+            onInput={(event) => setAbout(event.currentTarget.value)}
+          />
+        )
+      }
+    >
+      {may ? (
+        <Loaded read={read}>
+          {({ entries }) =>
+            entries.length === 0 ? (
+              <Empty icon="audit" title="Nothing found">
+                No change that the cluster remembers fits.
+              </Empty>
+            ) : (
+              [...Map.groupBy(entries.toReversed(), dayOf)].map(([day, all]) => (
+                <Card key={day} title={day}>
+                  <ul class="list">
+                    {all.map((entry) => (
+                      <Entry key={entry.id} {...entry} />
+                    ))}
+                  </ul>
+                </Card>
+              ))
+            )
+          }
+        </Loaded>
+      ) : (
+        <Empty icon="audit" title="Not for viewers">
+          Operators and administrators can read the audit.
+        </Empty>
+      )}
+    </Page>
+  );
+}
+
+function Entry({ at_ms, user, host, request, action, objects }: AuditEntry) {
+  const what = capital(action.replace(/^OP_/, "").replaceAll(/[._]/g, " ").toLowerCase());
+  return (
+    <Item
+      title={
+        <>
+          {what}{" "}
+          {objects.map((name) => (
+            <span key={name} class="chip">
+              {name}
+            </span>
+          ))}
+        </>
+      }
+      about={[`${user} through ${host}`, request].filter(Boolean).join(" · ")}
+    >
+      <span class="muted small">{new Date(at_ms).toLocaleTimeString()}</span>
+    </Item>
+  );
+}

@@ -1,0 +1,124 @@
+import type { BackupList } from "#shared/contract/databases.ts";
+import type { AgentStatus } from "#shared/contract/native.ts";
+import { NATIVE, send } from "#web/data/api.ts";
+import { useRead } from "#web/data/read.ts";
+import { bytes, capital, count } from "#web/data/words.ts";
+import { Action } from "#web/parts/action.tsx";
+import { Card, Empty, Item, Loaded, Page } from "#web/parts/frame.tsx";
+import { backUp } from "#web/parts/issues.tsx";
+import { When } from "#web/parts/marks.tsx";
+
+const SHOWN_MAX = 10;
+
+export function Backups() {
+  const status = useRead<AgentStatus>(`${NATIVE}/status`, ["beat"]);
+  const read = useRead<BackupList>(`${NATIVE}/databases/backups`, ["jobs"]);
+  return (
+    <Page title="Backups" about="Of the cluster's own records, and of the data of each database.">
+      <Card
+        title="The registry"
+        aside={
+          <Action
+            label="Download"
+            needs="admin"
+            run={download}
+            done="The backup is downloaded; keep it secret"
+          />
+        }
+      >
+        <Loaded read={status}>
+          {({ agent, backups }) => (
+            <>
+              <p class="muted">
+                Hosts, users and configuration: what a lost cluster is recovered from. Every host keeps its
+                own backups.{" "}
+                {backups?.last_success_ms ? (
+                  <>
+                    That of {agent.name} was last complete <When ms={backups.last_success_ms} />.
+                  </>
+                ) : (
+                  `${agent.name} has none yet.`
+                )}
+              </p>
+              {backups?.failure && <p class="note bad">{capital(backups.failure)}</p>}
+            </>
+          )}
+        </Loaded>
+      </Card>
+      <Loaded read={read}>
+        {({ backups, late }) => (
+          <>
+            {late.map(({ replicaset, name, error }) => (
+              <p key={replicaset} class="note warn">
+                The backup of {name ?? replicaset} is overdue{error === null ? "." : `: ${error}`}
+              </p>
+            ))}
+            {backups.length === 0 && (
+              <Empty icon="backup" title="No backups of databases">
+                They are made on a schedule, or by “Back up now” on a database's page.
+              </Empty>
+            )}
+            <div class="column">
+              {[...Map.groupBy(backups, ({ replicaset }) => replicaset)].map(([id, own]) => {
+                const name = own[0]?.called;
+                const again = name && (
+                  <Action
+                    label="Back up now"
+                    needs="operator"
+                    run={() => backUp(name)}
+                    done={`${name} is backed up`}
+                  />
+                );
+                return (
+                  <Card
+                    key={id}
+                    title={name ?? id}
+                    aside={
+                      <>
+                        {count(own.length, "backup")} {again}
+                      </>
+                    }
+                  >
+                    <BackupItems backups={own.slice(0, SHOWN_MAX)} />
+                  </Card>
+                );
+              })}
+            </div>
+          </>
+        )}
+      </Loaded>
+    </Page>
+  );
+}
+
+export function BackupItems({ backups }: Pick<BackupList, "backups">) {
+  if (backups.length === 0) return <p class="muted">None yet.</p>;
+  return (
+    <ul class="list">
+      {backups.map(({ id, at_ms, host, bytes: size }) => (
+        <Item
+          key={id}
+          title={
+            <span>
+              <When ms={at_ms} />, on {host}
+            </span>
+          }
+          about={id}
+        >
+          <span class="muted">{bytes(size)}</span>
+        </Item>
+      ))}
+    </ul>
+  );
+}
+
+/** A plain link would not send the session's token. */
+async function download(): Promise<void> {
+  const answer = await send("GET", `${NATIVE}/backup`);
+  const link = document.createElement("a");
+  link.download =
+    /filename="(.+?)"/.exec(answer.headers.get("content-disposition") ?? "")?.[1] ?? "registry.backup";
+  link.href = URL.createObjectURL(await answer.blob());
+  link.click();
+  URL.revokeObjectURL(link.href);
+}

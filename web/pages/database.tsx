@@ -1,0 +1,193 @@
+import type { BackupList, DatabaseAccess } from "#shared/contract/databases.ts";
+import { call, NATIVE, path } from "#web/data/api.ts";
+import { usePicture } from "#web/data/live.ts";
+import { DATABASES, useRead } from "#web/data/read.ts";
+import { bytes, capital, count, UNKNOWN, type Tone } from "#web/data/words.ts";
+import { Action } from "#web/parts/action.tsx";
+import { Field } from "#web/parts/field.tsx";
+import { Card, Facts, Loaded, Page } from "#web/parts/frame.tsx";
+import { backUp, Issues } from "#web/parts/issues.tsx";
+import { Log } from "#web/parts/log.tsx";
+import { Badge, Copy, HostLink, Stat, When } from "#web/parts/marks.tsx";
+
+import { BackupItems } from "./backups.tsx";
+
+type Node = DatabaseAccess["nodes"][number];
+
+const UNDER = ["Databases", "databases"] as const;
+const STATES: Readonly<Record<Node["state"], readonly [Tone, string]>> = {
+  writes: ["lead", "Takes writes"],
+  follows: ["good", "Follows"],
+  waits: ["warn", "Follows nobody"],
+  off: ["quiet", "Off"],
+  silent: ["bad", "Silent"],
+};
+
+export function Database({ name }: { readonly name: string }) {
+  const read = useRead<DatabaseAccess>(NATIVE + path`/databases/sets/${name}`, DATABASES);
+  const backups = useRead<BackupList>(`${NATIVE}/databases/backups`, ["jobs"]);
+  const { issues } = usePicture();
+  const set = read.value;
+  if (set === null) {
+    return (
+      <Page title={name} under={UNDER}>
+        <Loaded read={read}>{() => null}</Loaded>
+      </Page>
+    );
+  }
+  const writer = set.nodes.find(({ takes_writes }) => takes_writes);
+  const others = set.nodes.filter((node) => node !== writer);
+  const well = set.nodes.filter(({ state }) => state === "writes" || state === "follows").length;
+  const tone = writer === undefined ? "bad" : well < set.nodes.length ? "warn" : "good";
+  const own = issues.filter(
+    ({ kind, subject }) => kind.startsWith("database_") && subject.split(/[ :]/)[0] === set.name,
+  );
+  return (
+    <Page
+      title={set.name}
+      under={UNDER}
+      badge={<Badge tone={tone}>{{ bad: "No writes", warn: "Degraded", good: "Serving" }[tone]}</Badge>}
+      about={`${capital(set.engine ?? "database")} ${writer?.version ?? ""} · ${set.promise === "safe" ? "Writes are answered once a majority has them" : "Writes are answered at once"}`}
+      actions={<Actions {...set} />}
+    >
+      {read.error !== null && <p class="note warn">{capital(read.error)}</p>}
+      <Issues issues={own} />
+      <section class="card stats" aria-label="Figures">
+        <Stat
+          label="Copies in step"
+          value={`${well} of ${set.copies ?? set.nodes.length}`}
+          about={writer ? `${writer.host} takes the writes` : "nobody takes the writes"}
+        />
+        <Stat label="Data" value={bytes(writer?.data_bytes)} about="in each copy" />
+        <Stat
+          label="At risk"
+          value={amount(set.at_risk, set.unit, "Nothing")}
+          about="if the writer's host is lost now"
+        />
+        <Stat
+          label="Last backup"
+          value={set.backup?.newest_ms ? <When ms={set.backup.newest_ms} /> : "None"}
+          about={set.backup === null ? "none are scheduled" : set.backup.late ? "overdue" : "on schedule"}
+        />
+      </section>
+      <section class="zone">
+        <header>
+          <h2>Copies</h2>
+        </header>
+        <div class={writer && others.length > 0 ? "flow" : ""}>
+          {writer && <Replica key={writer.uuid} set={set} node={writer} />}
+          <div class="followers">
+            {others.map((node) => (
+              <Replica key={node.uuid} set={set} node={node} />
+            ))}
+          </div>
+        </div>
+      </section>
+      <div class="columns">
+        <Connect {...set} />
+        <Card title="Backups">
+          <Loaded read={backups}>
+            {(all) => (
+              <BackupItems
+                backups={all.backups.filter((one) => one.replicaset === set.replicaset).slice(0, 5)}
+              />
+            )}
+          </Loaded>
+        </Card>
+      </div>
+      <Log of={set.nodes.map(({ uuid, host }) => ({ kind: "database", name: uuid, host, label: host }))} />
+    </Page>
+  );
+}
+
+function amount(n: number | null, unit: DatabaseAccess["unit"], none: string): string {
+  if (n === null) return UNKNOWN;
+  if (n === 0) return none;
+  return unit === "changes" ? count(n, "change") : bytes(n);
+}
+
+function Actions({ name, replicaset, nodes, copies }: DatabaseAccess) {
+  const url = NATIVE + path`/databases/sets/${replicaset}/scale`;
+  return (
+    <>
+      <Action
+        label="Scale"
+        needs="operator"
+        ask={`Change the number of copies of ${name}`}
+        run={(filled) => call("POST", url, { copies: Number(filled("copies")) })}
+        done={`${name} is scaled`}
+      >
+        <Field
+          label="Copies"
+          name="copies"
+          type="number"
+          min={1}
+          defaultValue={String(copies ?? nodes.length)}
+        />
+      </Action>
+      <Action
+        label="Back up now"
+        needs="operator"
+        run={() => backUp(nodes[0]?.uuid ?? name)}
+        done={`${name} is backed up`}
+      />
+    </>
+  );
+}
+
+function Replica({ set, node }: { readonly set: DatabaseAccess; readonly node: Node }) {
+  const { host, address, state, lag, error, warning } = node;
+  const [tone, text] = STATES[state];
+  const url = NATIVE + path`/databases/sets/${set.replicaset}/switch`;
+  return (
+    <div class={`tile ${tone}`} role="group" aria-label={`Copy on ${host}`}>
+      <div class="row">
+        <div class="grow">
+          <div class="row">
+            <h3>
+              <HostLink name={host} />
+            </h3>
+            <Badge tone={tone}>{text}</Badge>
+          </div>
+          <p class="muted small under">
+            {address}
+            {state === "follows" && lag !== null && ` · ${amount(lag, set.unit, "no")} lag`}
+          </p>
+        </div>
+        {state === "follows" && (
+          <Action
+            label="Switch here"
+            needs="operator"
+            ask={`Let ${host} take the writes of ${set.name}?`}
+            run={() => call("POST", url, { to: host })}
+            done={`${host} takes the writes of ${set.name}`}
+          >
+            <p>Writes pause until this copy has caught up. Applications connect again to the same address.</p>
+          </Action>
+        )}
+      </div>
+      {(error ?? warning) && <p class="muted small">{capital(error ?? warning ?? "")}</p>}
+    </div>
+  );
+}
+
+function Connect({ urls, sentinels, password, port, read_port, user }: DatabaseAccess) {
+  const masked = (url: string) => url.replace(/(:\/\/[^:/@]*:|^[^:/@]+:(?!\/\/)).*@/, "$1••••••@");
+  return (
+    <Card title="Connect" aside={port !== null && "Every host leads to the copy that takes writes"}>
+      <div class="stack tight">
+        {urls.slice(0, 3).map((url, at) => (
+          <Copy key={url} text={url} shown={masked(url)} what={`connection string ${at + 1}`} />
+        ))}
+      </div>
+      <Facts
+        of={{
+          User: user,
+          Password: password === null ? null : "Is copied with the string",
+          "Port for reads": read_port,
+          Sentinels: sentinels.slice(0, 5).join(", "),
+        }}
+      />
+    </Card>
+  );
+}

@@ -1,0 +1,115 @@
+import type { DatabaseList } from "#shared/contract/databases.ts";
+import { call, NATIVE } from "#web/data/api.ts";
+import { usePicture } from "#web/data/live.ts";
+import { linkTo } from "#web/data/place.ts";
+import { DATABASES, useRead } from "#web/data/read.ts";
+import { bytes, capital, count } from "#web/data/words.ts";
+import { Action } from "#web/parts/action.tsx";
+import { Choice, Field, type Filled } from "#web/parts/field.tsx";
+import { Empty, Loaded, Page } from "#web/parts/frame.tsx";
+import { Badge } from "#web/parts/marks.tsx";
+
+type Copy = DatabaseList["databases"][number];
+
+export function Databases() {
+  const read = useRead<DatabaseList>(`${NATIVE}/databases`, DATABASES);
+  return (
+    <Page
+      title="Databases"
+      about="Each has copies on several hosts, of which one takes the writes."
+      actions={<Create />}
+    >
+      <Loaded read={read}>
+        {({ databases }) => {
+          const sets = [...Map.groupBy(databases, ({ replicaset }) => replicaset)];
+          const loose = databases.filter(({ replicaset }) => replicaset === null).length;
+          if (databases.length === 0)
+            return (
+              <Empty icon="database" title="No databases yet">
+                Name one, and the cluster chooses its hosts, keeps its copies and backs it up.
+              </Empty>
+            );
+          return (
+            <>
+              <div class="tiles">
+                {sets.map(([id, copies]) => id !== null && <Tile key={id} id={id} copies={copies} />)}
+              </div>
+              {loose > 0 && (
+                <p class="note quiet">
+                  {count(loose, "database is", "databases are")} in no replica set; <code>muster nodes</code>{" "}
+                  lists them.
+                </p>
+              )}
+            </>
+          );
+        }}
+      </Loaded>
+    </Page>
+  );
+}
+
+function Tile({ id, copies }: { readonly id: string; readonly copies: readonly Copy[] }) {
+  const writer = copies.find(({ takes_writes }) => takes_writes === true);
+  const { called, name, engine = "", version } = writer ?? copies[0] ?? {};
+  const isWhole = copies.every(({ takes_writes, error }) => takes_writes !== null && error === null);
+  const tone = writer === undefined ? "bad" : isWhole ? "good" : "warn";
+  return (
+    <a class={`tile ${tone}`} href={linkTo("databases", called ?? id)}>
+      <div class="row">
+        <h2 class="grow">{called ?? name}</h2>
+        <Badge tone={tone}>{{ bad: "No writes", warn: "Degraded", good: "Serving" }[tone]}</Badge>
+      </div>
+      <p class="muted small">
+        {capital(engine)} {version} · {bytes(writer?.data_bytes)}
+      </p>
+      <div class="row chips">
+        {copies.map(({ uuid, host, takes_writes }) => (
+          <span key={uuid} class={`chip ${takes_writes === null ? "bad" : takes_writes ? "lead" : ""}`}>
+            {host}
+            {takes_writes === null ? " · silent" : takes_writes && " · writes"}
+          </span>
+        ))}
+      </div>
+    </a>
+  );
+}
+
+function Create() {
+  const { hosts } = usePicture();
+  const create = (filled: Filled) =>
+    call("POST", `${NATIVE}/databases`, {
+      name: filled("name"),
+      engine: filled("engine"),
+      copies: Number(filled("copies")),
+      promise: filled("promise"),
+    });
+  return (
+    <Action
+      label="Create database"
+      kind="primary"
+      needs="admin"
+      ask="Create a database"
+      run={create}
+      done="The database is ready"
+    >
+      <Field label="Name" name="name" hint="What its applications call it." />
+      <Choice label="Engine" name="engine" hint="It has to be installed on the hosts.">
+        <option value="redis">Redis</option>
+        <option value="valkey">Valkey</option>
+        <option value="tarantool">Tarantool</option>
+      </Choice>
+      <Field
+        label="Copies"
+        name="copies"
+        type="number"
+        min={1}
+        max={hosts.length}
+        defaultValue={String(Math.min(3, hosts.length))}
+      />
+      <Choice label="A write is answered" name="promise">
+        <option value="fast">At once (fast)</option>
+        <option value="safe">Once a majority of the copies has it (safe)</option>
+      </Choice>
+    </Action>
+  );
+}

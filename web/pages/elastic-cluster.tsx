@@ -1,0 +1,151 @@
+import type { Sizes } from "#shared/contract/dashboard.ts";
+import { NATIVE, path } from "#web/data/api.ts";
+import { linkTo } from "#web/data/place.ts";
+import { useRead } from "#web/data/read.ts";
+import { capital, count, type Tone } from "#web/data/words.ts";
+import { Action } from "#web/parts/action.tsx";
+import { Curve } from "#web/parts/curve.tsx";
+import { Field, type Filled } from "#web/parts/field.tsx";
+import { Card, Item, Loaded, Page } from "#web/parts/frame.tsx";
+import { actOnElastic } from "#web/parts/issues.tsx";
+import { Badge } from "#web/parts/marks.tsx";
+
+export const ELASTIC = ["elasticClusters", "elasticNodes", "policies"];
+const API = "/clustering/v1";
+const TONES: Readonly<Record<string, Tone>> = {
+  ACTIVE: "good",
+  WARNING: "warn",
+  ERROR: "bad",
+  CRITICAL: "bad",
+};
+
+interface Named {
+  readonly id: string;
+  readonly name: string;
+  readonly status: string;
+  readonly status_reason: string;
+}
+
+export interface Elastic extends Named {
+  readonly desired_capacity: number;
+  readonly min_size: number;
+  /** -1: any. */
+  readonly max_size: number;
+  readonly nodes: readonly string[];
+}
+
+interface Binding {
+  readonly id: string;
+  readonly policy_name: string;
+  readonly policy_type: string;
+  readonly enabled: boolean;
+}
+
+export function ElasticBadge({ status }: { readonly status: string }) {
+  return <Badge tone={TONES[status] ?? "busy"}>{capital(status.toLowerCase())}</Badge>;
+}
+
+export function limitsOf({ min_size: least, max_size: most }: Elastic): string {
+  return most < 0 ? `at least ${least}` : `between ${least} and ${most}`;
+}
+
+export function ElasticCluster({ id }: { readonly id: string }) {
+  const read = useRead<{ cluster: Elastic }>(API + path`/clusters/${id}`, ELASTIC);
+  const sizes = useRead<Sizes>(NATIVE + path`/elastic-clusters/${id}/sizes`, [...ELASTIC, "beat"]);
+  const nodes = useRead<{ nodes: (Named & { physical_id: string | null })[] }>(
+    API + path`/nodes?cluster_id=${id}`,
+    ELASTIC,
+  );
+  const policies = useRead<{ cluster_policies: Binding[] }>(API + path`/clusters/${id}/policies`, ELASTIC);
+  const one = read.value?.cluster;
+  const resize = (filled: Filled) =>
+    actOnElastic(id, {
+      resize: { adjustment_type: "EXACT_CAPACITY", number: Number(filled("size")), strict: true },
+    });
+  return (
+    <Page
+      title={one?.name ?? "Elastic cluster"}
+      under={["Instances", "instances"]}
+      badge={one && <ElasticBadge status={one.status} />}
+      about={one && `Keeps ${count(one.desired_capacity, "node")}, ${limitsOf(one)}`}
+      actions={
+        one && (
+          <Action
+            label="Resize"
+            kind="primary"
+            needs="operator"
+            ask={`Resize ${one.name}`}
+            run={resize}
+            done={`${one.name} is being resized`}
+          >
+            <Field
+              label="Nodes"
+              name="size"
+              type="number"
+              min={one.min_size}
+              defaultValue={String(one.desired_capacity)}
+              hint="Nodes that go are deleted with their disks."
+            />
+          </Action>
+        )
+      }
+    >
+      <Loaded read={read}>
+        {({ cluster }) => (
+          <>
+            {cluster.status !== "ACTIVE" && (
+              <p class={`note ${TONES[cluster.status] ?? "busy"}`}>{cluster.status_reason}</p>
+            )}
+            <section class="card" aria-label="Size over time">
+              <Loaded read={sizes}>
+                {(all) => (
+                  <Curve
+                    label="Nodes"
+                    atMs={all.at_ms}
+                    values={all.nodes}
+                    top={2 * Math.ceil((cluster.desired_capacity + 1) / 2)}
+                    format={String}
+                    stepped
+                  />
+                )}
+              </Loaded>
+            </section>
+            <div class="columns">
+              <Card title="Nodes">
+                <ul class="list">
+                  {nodes.value?.nodes.map((node) => (
+                    <Item
+                      key={node.id}
+                      title={
+                        node.physical_id === null ? (
+                          node.name
+                        ) : (
+                          <a href={linkTo("instances", node.physical_id)}>{node.name}</a>
+                        )
+                      }
+                      about={node.status_reason}
+                    >
+                      <ElasticBadge status={node.status} />
+                    </Item>
+                  ))}
+                </ul>
+              </Card>
+              <Card title="Policies">
+                {policies.value?.cluster_policies.length === 0 && (
+                  <p class="muted">None: it keeps the size that it is given.</p>
+                )}
+                <ul class="list">
+                  {policies.value?.cluster_policies.map((policy) => (
+                    <Item key={policy.id} title={policy.policy_name} about={policy.policy_type}>
+                      <Badge tone={policy.enabled ? "good" : "quiet"}>{policy.enabled ? "On" : "Off"}</Badge>
+                    </Item>
+                  ))}
+                </ul>
+              </Card>
+            </div>
+          </>
+        )}
+      </Loaded>
+    </Page>
+  );
+}

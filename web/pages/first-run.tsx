@@ -1,0 +1,235 @@
+import { useEffect, useRef, useState } from "preact/hooks";
+
+import type { BootstrapAnswer, BootstrapStep, RecoveryOutline } from "#shared/contract/bootstrap.ts";
+import { call, findStage, logIn, messageOf, Refused } from "#web/data/api.ts";
+import { capital, listOf } from "#web/data/words.ts";
+import { Field, filledIn, type Filled } from "#web/parts/field.tsx";
+import { Copy } from "#web/parts/marks.tsx";
+
+import { Door } from "./login.tsx";
+
+const BOOTSTRAP = "/v1/bootstrap";
+/** After the last key, until the agent rehearses what was typed. Milliseconds. */
+const PAUSE_MS = 500;
+
+const WAYS = {
+  create_cluster: {
+    name: "Create",
+    about: "Start a new cluster with this host.",
+    submit: "Create the cluster",
+  },
+  join_cluster: {
+    name: "Join",
+    about: "Add this host to a cluster that exists.",
+    submit: "Join the cluster",
+  },
+  recover_cluster: {
+    name: "Recover",
+    about: "Bring a lost cluster back from a backup.",
+    submit: "Recover the cluster",
+  },
+} as const;
+type Way = keyof typeof WAYS;
+
+/** The fields of the forms, by the names that the API has for them. */
+const [NAME, USER, PASSWORD] = ["cluster.name", "credentials.username", "credentials.password"];
+const [TOKEN, FILE, ZONE] = ["credentials.token", "recovery_filename", "node.identity.rack_id"];
+
+type Finding =
+  | { readonly is: "open" | "checking" }
+  | { readonly is: "good"; readonly plan: RecoveryOutline | null }
+  | { readonly is: "bad"; readonly text: string; readonly field: string | undefined };
+
+/** What an agent offers that is in no cluster. */
+export function FirstRun() {
+  const [way, setWay] = useState<Way>("create_cluster");
+  const [refusal, setRefusal] = useState<string | null>(null);
+  useEffect(() => {
+    // A rehearsal of nothing tells whether this browser may start one at all.
+    call("POST", `${BOOTSTRAP}/validate/create_cluster`, {}).catch((error: unknown) => {
+      if (error instanceof Refused && error.status === 403) setRefusal(error.message);
+    });
+  }, []);
+  return (
+    <Door title="Welcome to muster" about={`${location.hostname} is in no cluster yet.`}>
+      {refusal === null ? (
+        <>
+          <div class="segments" role="radiogroup" aria-label="What to do">
+            {(Object.keys(WAYS) as Way[]).map((one) => (
+              <label key={one}>
+                <input type="radio" name="way" checked={one === way} onChange={() => setWay(one)} />
+                {WAYS[one].name}
+              </label>
+            ))}
+          </div>
+          <p class="muted">{WAYS[way].about}</p>
+          <Wish key={way} way={way} />
+        </>
+      ) : (
+        <>
+          <p class="note warn">{capital(refusal)}.</p>
+          <p>Create a cluster on the host itself, then reload this page:</p>
+          <Copy text="sudo muster up" what="the command" />
+        </>
+      )}
+    </Door>
+  );
+}
+
+function Wish({ way }: { readonly way: Way }) {
+  const [finding, setFinding] = useState<Finding>({ is: "open" });
+  const [steps, setSteps] = useState<readonly BootstrapStep[] | null>(null);
+  /** Stands for the newest check: answers to older ones do not count. */
+  const timer = useRef(0);
+  const forget = (): void => {
+    clearTimeout(timer.current);
+    timer.current = 0;
+  };
+  useEffect(() => forget, []);
+
+  const check = (form: HTMLFormElement): void => {
+    forget();
+    const filled = filledIn(form);
+    setFinding({ is: "checking" });
+    const rehearse = async (): Promise<void> => {
+      const url = `${BOOTSTRAP}/validate/${way}`;
+      const found = await call<RecoveryOutline | null>("POST", url, bodyOf(way, filled)).then(
+        (plan): Finding => ({ is: "good", plan }),
+        findingOf,
+      );
+      // What is still to be typed is no fault.
+      const isEarly = found.is === "bad" && fieldIn(form, found.field)?.value === "";
+      if (timer.current === own) setFinding(isEarly ? { is: "open" } : found);
+    };
+    const own = window.setTimeout(() => void rehearse(), PAUSE_MS);
+    timer.current = own;
+  };
+
+  const start = async (filled: Filled): Promise<void> => {
+    forget();
+    setSteps([]);
+    try {
+      await call("POST", `${BOOTSTRAP}/${way}`, bodyOf(way, filled));
+      await untilMember(setSteps);
+      await (way === "create_cluster" ? logIn(filled(USER), filled(PASSWORD)).catch(findStage) : findStage());
+    } catch (error) {
+      setFinding(findingOf(error));
+    }
+    setSteps(null);
+  };
+
+  const atFault =
+    finding.is === "bad" && [NAME, USER, PASSWORD, TOKEN, FILE, ZONE].includes(finding.field ?? "");
+  const field = (name: string) => ({
+    name,
+    fault:
+      finding.is === "bad" && finding.field === name
+        ? capital(finding.text.replace(`${name}:`, "it"))
+        : undefined,
+  });
+  return (
+    <form
+      class="stack"
+      onInput={(event) => check(event.currentTarget)}
+      onSubmit={(event) => {
+        event.preventDefault();
+        if (steps === null) void start(filledIn(event.currentTarget));
+      }}
+    >
+      {way === "create_cluster" && (
+        <>
+          <Field label="Name of the cluster" {...field(NAME)} placeholder="prod.example.com" />
+          <Field label="Administrator" {...field(USER)} autocomplete="username" />
+          <Field label="Password" {...field(PASSWORD)} type="password" autocomplete="new-password" />
+        </>
+      )}
+      {way === "join_cluster" && (
+        <Field
+          label="Join command or token"
+          {...field(TOKEN)}
+          hint="From “Add hosts” in the cluster's dashboard."
+        />
+      )}
+      {way === "recover_cluster" ? (
+        <Field label="Backup file" {...field(FILE)} hint="Its path on this host." />
+      ) : (
+        <Field
+          label="Zone (optional)"
+          {...field(ZONE)}
+          required={false}
+          hint="The rack or room that this host is in."
+        />
+      )}
+      <div role="status">
+        {steps === null ? (
+          <Found finding={finding} isAtField={atFault} />
+        ) : (
+          <p class="note busy">Working… {steps.map(({ name }) => name.replace("_", " ")).join(", ")}</p>
+        )}
+      </div>
+      <button class="primary" aria-disabled={steps !== null}>
+        {WAYS[way].submit}
+      </button>
+    </form>
+  );
+}
+
+function Found({ finding, isAtField }: { readonly finding: Finding; readonly isAtField: boolean }) {
+  if (finding.is === "bad")
+    return <p class="note bad">{isAtField ? "Correct the marked field." : capital(finding.text)}</p>;
+  if (finding.is !== "good")
+    return (
+      <p class="note quiet">{finding.is === "open" ? "The agent checks this as you type." : "Checking…"}</p>
+    );
+  if (finding.plan === null) return <p class="note good">All checks pass.</p>;
+  const { chosen, rejoin, losses } = finding.plan;
+  return (
+    <div class="note warn stack">
+      <p>
+        {chosen.cluster_name} comes back as it was on {new Date(chosen.time).toLocaleString()}.
+        {rejoin.length > 0 && ` ${listOf(rejoin.map(({ name }) => name))} must join again.`}
+      </p>
+      {losses.map((loss) => (
+        <p key={loss}>{capital(loss)}</p>
+      ))}
+    </div>
+  );
+}
+
+function fieldIn(form: HTMLFormElement, name = ""): HTMLInputElement | null {
+  return form.elements.namedItem(name) as HTMLInputElement | null;
+}
+
+function findingOf(error: unknown): Finding {
+  return { is: "bad", text: messageOf(error), field: error instanceof Refused ? error.field : undefined };
+}
+
+function bodyOf(way: Way, filled: Filled): object {
+  if (way === "recover_cluster") return { recovery_filename: filled(FILE) };
+  const node = filled(ZONE) === "" ? {} : { node: { identity: { rack_id: filled(ZONE) } } };
+  if (way === "join_cluster")
+    return { ...node, credentials: { token: filled(TOKEN).trim().split(/\s+/).at(-1) } };
+  return {
+    ...node,
+    cluster: { name: filled(NAME) },
+    credentials: { username: filled(USER), password: filled(PASSWORD) },
+  };
+}
+
+/** Rejects with why the attempt has failed. */
+async function untilMember(onSteps: (steps: readonly BootstrapStep[]) => void): Promise<void> {
+  for (let query = ""; ;) {
+    const answer = await call<BootstrapAnswer>("GET", BOOTSTRAP + query).catch((error: unknown) => {
+      // A member wants a login.
+      if (error instanceof Refused && error.status === 401) return null;
+      throw error;
+    });
+    if (answer === null) return;
+    const { state, steps = [], error_details, error_code, reason } = answer.bootstrap_status;
+    if (state === "completed") return;
+    if (state === "error" || state === "idle")
+      throw new Error(error_details?.message ?? error_code ?? reason);
+    onSteps(steps);
+    query = `?wait=1s&state=${state}`;
+  }
+}

@@ -1,0 +1,281 @@
+import type { Curves, HostChanges, LiveHost, RoundTrips } from "#shared/contract/dashboard.ts";
+import type { Host as HostAnswer } from "#shared/contract/native.ts";
+import { call, NATIVE, path } from "#web/data/api.ts";
+import { usePicture } from "#web/data/live.ts";
+import { linkTo } from "#web/data/place.ts";
+import { useRead } from "#web/data/read.ts";
+import { bytes, capital, count, duration, percent, stateOf, UNKNOWN } from "#web/data/words.ts";
+import { Action } from "#web/parts/action.tsx";
+import { Curve } from "#web/parts/curve.tsx";
+import { Card, Facts, Item, Loaded, Page } from "#web/parts/frame.tsx";
+import { Icon } from "#web/parts/icon.tsx";
+import { Issues, setRole } from "#web/parts/issues.tsx";
+import { Log } from "#web/parts/log.tsx";
+import { Badge, Meter, When } from "#web/parts/marks.tsx";
+
+type HostFacts = NonNullable<HostAnswer["facts"]>;
+
+/** From here on a round trip is marked. Milliseconds. */
+const SLOW_MS = 50;
+const UNDER = ["Overview", ""] as const;
+
+export function Host({ name }: { readonly name: string }) {
+  const host = usePicture().hosts.find((one) => one.name === name);
+  if (host === undefined)
+    return <Page title={name} under={UNDER} about="No host of this cluster has this name." />;
+  return <Member host={host} />;
+}
+
+function Member({ host }: { readonly host: LiveHost }) {
+  const { name, role, address, zone } = host;
+  const url = NATIVE + path`/hosts/${name}`;
+  const { issues, host: asked } = usePicture();
+  const read = useRead<HostAnswer>(url, ["members", "beat"]);
+  const isUp = host.liveness === "alive";
+  const curves = useRead<Curves>(isUp ? `${url}/curves` : null, ["beat"]);
+  const trips = useRead<RoundTrips>(`${url}/round-trips`, ["members", "beat"]);
+  const changes = useRead<HostChanges>(`${url}/changes`, ["beat"]).value?.changes ?? [];
+  const { tone, text } = stateOf(host);
+  const programs = [
+    ...host.databases.map((one) => ({ kind: "database", name: one.name }) as const),
+    ...host.instances.map((one) => ({ kind: "instance", name: one }) as const),
+  ];
+  return (
+    <Page
+      title={name}
+      under={UNDER}
+      badge={<Badge tone={tone}>{text}</Badge>}
+      about={[capital(role), address, zone, `muster ${host.software_version}`].filter(Boolean).join(" · ")}
+      actions={<Actions {...host} />}
+    >
+      <Issues issues={issues.filter(({ hosts }) => hosts.includes(name))} />
+      {isUp && (
+        <section class="card curves" aria-label="The last day">
+          <Loaded read={curves}>
+            {({ at_ms, load, memory_used, disk_used }) => (
+              <>
+                <Curve
+                  label="Load"
+                  atMs={at_ms}
+                  values={load}
+                  top={host.cores ?? 1}
+                  format={(n) => n.toFixed(1)}
+                />
+                <Curve label="Memory in use" atMs={at_ms} values={memory_used} top={1} format={percent} />
+                <Curve label="Fullest disk" atMs={at_ms} values={disk_used} top={1} format={percent} />
+              </>
+            )}
+          </Loaded>
+        </section>
+      )}
+      <Loaded read={read}>
+        {({ facts, clock_offset_ms: offset }) => (
+          <div class="columns">
+            <div class="column">
+              <Running {...host} />
+              {facts && <Hardware facts={facts} changes={changes} isUp={isUp} />}
+            </div>
+            <div class="column">
+              {facts && <Storage {...facts} />}
+              <Card title="Clock and round trips">
+                <p class="muted">
+                  {CLOCK[String(facts?.live.clock.synchronized)] ??
+                    "The host does not tell whether its clock is synchronized."}
+                  {name !== asked && offset !== null && ` It ${compared(offset)} that of ${asked}.`}
+                </p>
+                <Loaded read={trips}>
+                  {(all) => all.hosts.length > 1 && <Matrix {...all} own={name} />}
+                </Loaded>
+              </Card>
+            </div>
+          </div>
+        )}
+      </Loaded>
+      {isUp && <Log of={programs.map((one) => ({ ...one, label: `${one.kind} ${one.name}`, host: name }))} />}
+    </Page>
+  );
+}
+
+function compared(offsetMs: number): string {
+  if (Math.abs(offsetMs) < 1) return "agrees with";
+  return `is ${duration(Math.abs(offsetMs))} ${offsetMs < 0 ? "behind" : "ahead of"}`;
+}
+
+const CLOCK: Readonly<Record<string, string>> = {
+  true: "Its clock is synchronized.",
+  false: "Its clock is not synchronized.",
+};
+
+function Actions({ name, role, liveness, out_of_service }: LiveHost) {
+  if (liveness === "dead" || liveness === "left") {
+    return (
+      <Action
+        label="Remove"
+        kind="danger"
+        needs="admin"
+        ask={`Remove ${name} for good?`}
+        run={() => call("DELETE", NATIVE + path`/members/${name}`)}
+        done={`${name} is removed`}
+      >
+        <p>Do this only if it will not come back. It cannot be undone.</p>
+      </Action>
+    );
+  }
+  return (
+    <>
+      {role === "voter" && (
+        <Action
+          label="Make leader"
+          needs="operator"
+          run={() => call("POST", `${NATIVE}/leader`, { to: name })}
+          done={`${name} leads`}
+        />
+      )}
+      {out_of_service === null ? (
+        <Action
+          label="Take out of service"
+          needs="operator"
+          ask={`Take ${name} out of service?`}
+          run={() => setRole(name, "drained")}
+          done={`${name} is drained`}
+        >
+          <p>
+            Nothing new is placed on it. What runs there stays; <code>muster drain</code> moves that, too.
+          </p>
+        </Action>
+      ) : (
+        <Action
+          label="Put back in service"
+          needs="operator"
+          run={() => setRole(name, "regular")}
+          done={`${name} is back in service`}
+        />
+      )}
+    </>
+  );
+}
+
+function Running({ databases, instances }: LiveHost) {
+  return (
+    <Card title="What runs here">
+      {databases.length + instances.length === 0 && <p class="muted">No database and no instance.</p>}
+      <ul class="list">
+        {databases.map(({ name, replicaset, takes_writes }) => (
+          <Item
+            key={replicaset ?? name}
+            title={
+              <>
+                <Icon name="database" />
+                {replicaset === null ? name : <a href={linkTo("databases", replicaset)}>{name}</a>}
+              </>
+            }
+          >
+            <Badge tone={takes_writes ? "lead" : "quiet"}>
+              {takes_writes ? "Takes writes" : replicaset === null ? "In no replica set" : "Replica"}
+            </Badge>
+          </Item>
+        ))}
+        {instances.map((name) => (
+          <Item
+            key={name}
+            title={
+              <>
+                <Icon name="instance" />
+                <a href={linkTo("instances", name)}>{name}</a>
+              </>
+            }
+          >
+            <Badge tone="quiet">Instance</Badge>
+          </Item>
+        ))}
+      </ul>
+    </Card>
+  );
+}
+
+function Hardware({
+  facts,
+  changes,
+  isUp,
+}: HostChanges & { readonly facts: HostFacts; readonly isUp: boolean }) {
+  const { cpu, memory_total, os, addresses } = facts.static;
+  return (
+    <Card
+      title="Hardware"
+      aside={isUp ? `Up for ${duration(facts.live.uptime_s * 1000)}` : "As it last said"}
+    >
+      <Facts
+        of={{
+          Processor: [count(cpu.cores, "core"), cpu.model ?? cpu.architecture].join(" · "),
+          Memory: bytes(memory_total),
+          System: os.version,
+          Kernel: os.kernel,
+          Virtualization: os.virtualization !== "unknown" && os.virtualization,
+          Network: addresses.map(({ address, prefix_length, if_name }) => (
+            <div key={address + if_name}>
+              {address}/{prefix_length} <span class="muted">{if_name}</span>
+            </div>
+          )),
+        }}
+      />
+      {changes.toReversed().map(({ at_ms, what, from, to }) => (
+        <p key={`${at_ms} ${what}`} class="note quiet">
+          The {what} changed from {from} to {to}, <When ms={at_ms} />.
+        </p>
+      ))}
+    </Card>
+  );
+}
+
+function Storage({ live }: HostFacts) {
+  return (
+    <Card title="Storage">
+      {live.storage.map(({ kind, path: folder, size, free, filesystem }) => (
+        <div key={kind}>
+          <Meter
+            label={capital(kind)}
+            share={size && free !== null ? 1 - free / size : null}
+            text={`${bytes(free)} free of ${bytes(size)}`}
+          />
+          <p class="muted small under">{[folder, filesystem].filter(Boolean).join(" · ")}</p>
+        </div>
+      ))}
+    </Card>
+  );
+}
+
+function Matrix({ hosts, rtt_ms, own }: RoundTrips & { readonly own: string }) {
+  return (
+    <div class="scrolls" role="group" aria-label="Round trips" tabIndex={0}>
+      <table class="matrix">
+        <thead>
+          <tr>
+            <th scope="col">from \ to</th>
+            {hosts.map((name) => (
+              <th key={name} scope="col">
+                {name}
+              </th>
+            ))}
+          </tr>
+        </thead>
+        <tbody>
+          {hosts.map((from, row) => (
+            <tr key={from}>
+              <th scope="row">{from}</th>
+              {hosts.map((to, column) => {
+                const ms = rtt_ms[row]?.[column] ?? null;
+                const tone =
+                  ms === null ? "" : ms >= SLOW_MS ? "warn" : from === own || to === own ? "lead" : "quiet";
+                return (
+                  <td key={to} class={tone}>
+                    {from === to ? "" : ms === null ? UNKNOWN : duration(ms)}
+                  </td>
+                );
+              })}
+            </tr>
+          ))}
+        </tbody>
+      </table>
+    </div>
+  );
+}

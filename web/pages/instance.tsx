@@ -1,0 +1,130 @@
+import type { GanetiInstance, UsageOfInstance } from "#shared/contract/instances.ts";
+import { call, NATIVE, path } from "#web/data/api.ts";
+import { usePicture } from "#web/data/live.ts";
+import { useRead } from "#web/data/read.ts";
+import { bytes, capital, count, UNKNOWN, type Tone } from "#web/data/words.ts";
+import { Action } from "#web/parts/action.tsx";
+import { Console } from "#web/parts/console.tsx";
+import { Card, Facts, Loaded, Page } from "#web/parts/frame.tsx";
+import { Issues } from "#web/parts/issues.tsx";
+import { Badge, HostLink, Stat, When } from "#web/parts/marks.tsx";
+
+export const INSTANCES = ["instances", "jobs", "beat"];
+const MIB = 2 ** 20;
+
+/** By Ganeti's words. */
+const STATES: Readonly<Record<string, readonly [Tone, string]>> = {
+  running: ["good", "Running"],
+  ADMIN_down: ["quiet", "Stopped"],
+  ADMIN_offline: ["quiet", "Offline"],
+  USER_down: ["quiet", "Shut down"],
+  ERROR_down: ["bad", "Not running"],
+  ERROR_up: ["warn", "Still running"],
+  ERROR_nodedown: ["bad", "Host is down"],
+  ERROR_nodeoffline: ["bad", "Host is offline"],
+};
+
+export function InstanceBadge({ status }: { readonly status: string }) {
+  const [tone, text] = STATES[status] ?? ["warn", status];
+  return <Badge tone={tone}>{text}</Badge>;
+}
+
+/** @param props.called its name or uuid */
+export function Instance({ called }: { readonly called: string }) {
+  const url = path`/2/instances/${called}`;
+  const read = useRead<GanetiInstance>(url, INSTANCES);
+  const name = read.value?.name ?? called;
+  const usage = useRead<UsageOfInstance>(NATIVE + path`/instances/${name}/usage`, ["beat"]).value?.usage;
+  const issues = usePicture().issues.filter(
+    ({ kind, subject }) => kind.startsWith("instance_") && subject === name,
+  );
+  const actions =
+    read.value?.admin_state === "up" ? (
+      <>
+        <Action
+          label="Restart"
+          needs="operator"
+          ask={`Restart ${name}?`}
+          run={() => call("POST", `${url}/reboot`)}
+          done={`${name} is restarted`}
+        />
+        <Action
+          label="Stop"
+          kind="danger"
+          needs="operator"
+          ask={`Stop ${name}?`}
+          run={() => call("PUT", `${url}/shutdown`)}
+          done={`${name} is stopped`}
+        />
+      </>
+    ) : (
+      <Action
+        label="Start"
+        kind="primary"
+        needs="operator"
+        run={() => call("PUT", `${url}/startup`)}
+        done={`${name} is started`}
+      />
+    );
+  return (
+    <Page
+      title={name}
+      under={["Instances", "instances"]}
+      badge={read.value && <InstanceBadge status={read.value.status} />}
+      actions={read.value && actions}
+    >
+      <Issues issues={issues} />
+      <Loaded read={read}>
+        {({ beparams, pnode, snodes = [], os, port, tags, trouble, last_end, ...more }) => (
+          <>
+            <section class="card stats" aria-label="What it uses">
+              <Stat
+                label="Cores busy"
+                value={usage?.cpus?.toFixed(2) ?? UNKNOWN}
+                about={`of ${count(beparams.vcpus, "core")}`}
+              />
+              <Stat
+                label="Memory"
+                value={bytes(usage?.memory_bytes)}
+                about={`of ${bytes(beparams.maxmem * MIB)}`}
+              />
+              <Stat
+                label="Disk"
+                value={bytes(usage?.disk_used_bytes)}
+                about={more["disk.sizes"].map((size) => bytes(size * MIB)).join(" + ") || "no disks"}
+              />
+              <Stat
+                label="Sent"
+                value={bytes(usage?.network_sent_bytes)}
+                about={
+                  typeof usage?.network_received_bytes === "number"
+                    ? `${bytes(usage.network_received_bytes)} received`
+                    : "not measured"
+                }
+              />
+            </section>
+            <Card title="Where and what">
+              <Facts
+                of={{
+                  Host: pnode && <HostLink name={pnode} />,
+                  Replica: snodes[0] && <HostLink name={snodes[0]} />,
+                  System: os,
+                  Addresses: more["nic.ips"].filter(Boolean).join(", "),
+                  Port: port,
+                  Tags: tags.join(", "),
+                  Trouble: trouble,
+                  "Last end": last_end && (
+                    <>
+                      {capital(last_end.reason)}, <When ms={last_end.time * 1000} />
+                    </>
+                  ),
+                }}
+              />
+            </Card>
+            <Console instance={name} />
+          </>
+        )}
+      </Loaded>
+    </Page>
+  );
+}

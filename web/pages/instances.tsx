@@ -1,0 +1,80 @@
+import type { GanetiInstance } from "#shared/contract/instances.ts";
+import { linkTo } from "#web/data/place.ts";
+import { useRead } from "#web/data/read.ts";
+import { bytes, count } from "#web/data/words.ts";
+import { Card, Empty, Item, Loaded, Page } from "#web/parts/frame.tsx";
+import { HostLink, Meter } from "#web/parts/marks.tsx";
+
+import { ELASTIC, ElasticBadge, limitsOf, type Elastic } from "./elastic-cluster.tsx";
+import { InstanceBadge, INSTANCES } from "./instance.tsx";
+
+export function Instances() {
+  const read = useRead<GanetiInstance[]>("/2/instances?bulk=1", INSTANCES);
+  const clusters = useRead<{ clusters: Elastic[] }>("/clustering/v1/clusters", ELASTIC).value?.clusters ?? [];
+  return (
+    <Page
+      title="Instances"
+      about="Programs, containers and machines that the cluster runs, alone or as elastic clusters."
+    >
+      {clusters.length > 0 && (
+        <section class="zone">
+          <header>
+            <h2>Elastic clusters</h2>
+          </header>
+          <div class="tiles">
+            {clusters.map((one) => (
+              <a key={one.id} class="tile" href={linkTo("elastic", one.id)}>
+                <div class="row">
+                  <h3 class="grow">{one.name}</h3>
+                  <ElasticBadge status={one.status} />
+                </div>
+                <p class="muted small">
+                  {one.nodes.length} of {count(one.desired_capacity, "node")} · {limitsOf(one)}
+                </p>
+                {one.max_size > 0 && (
+                  <Meter calm label="Of its largest size" share={one.nodes.length / one.max_size} />
+                )}
+              </a>
+            ))}
+          </div>
+        </section>
+      )}
+      <Loaded read={read}>
+        {(all) =>
+          all.length === 0 ? (
+            <Empty icon="instance" title="No instances yet">
+              <code>muster instances</code> makes one, <code>muster elastic</code> a cluster of them.
+            </Empty>
+          ) : (
+            <Card
+              title="All instances"
+              aside={`${all.filter(({ status }) => status === "running").length} of ${all.length} running`}
+            >
+              <ul class="list">
+                {all.map(({ name, os, pnode, status, beparams }) => (
+                  <Item
+                    key={name}
+                    title={<a href={linkTo("instances", name)}>{name}</a>}
+                    about={
+                      <>
+                        {os} · {count(beparams.vcpus, "core")}, {bytes(beparams.maxmem * 2 ** 20)}
+                        {pnode && (
+                          <>
+                            {" "}
+                            · on <HostLink name={pnode} />
+                          </>
+                        )}
+                      </>
+                    }
+                  >
+                    <InstanceBadge status={status} />
+                  </Item>
+                ))}
+              </ul>
+            </Card>
+          )
+        }
+      </Loaded>
+    </Page>
+  );
+}

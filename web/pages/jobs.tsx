@@ -1,0 +1,179 @@
+import type { ComponentChildren } from "preact";
+
+import type { Job as JobAnswer, JobHead } from "#shared/contract/jobs.ts";
+import { call, NATIVE, path } from "#web/data/api.ts";
+import { linkTo } from "#web/data/place.ts";
+import { useRead } from "#web/data/read.ts";
+import { capital, duration, percent, type Tone } from "#web/data/words.ts";
+import { hasEnded } from "#web/data/work.ts";
+import { Action } from "#web/parts/action.tsx";
+import { Card, Empty, Loaded, Page } from "#web/parts/frame.tsx";
+import { Badge, Output, When } from "#web/parts/marks.tsx";
+
+const SHOWN_MAX = 50;
+const STATES: Readonly<Record<JobHead["status"], readonly [Tone, string]>> = {
+  queued: ["quiet", "Queued"],
+  waiting: ["quiet", "Waiting"],
+  running: ["busy", "Running"],
+  canceling: ["warn", "Canceling"],
+  canceled: ["quiet", "Canceled"],
+  success: ["good", "Done"],
+  error: ["bad", "Failed"],
+};
+
+interface Span {
+  readonly title: ComponentChildren;
+  readonly about: ComponentChildren;
+  readonly fromMs: number;
+  /** Null: it goes on. */
+  readonly toMs: number | null;
+  readonly status: JobHead["status"];
+}
+
+/** `OP_INSTANCE_CREATE` and `database.create` as words. */
+function titleOf({ summary: [first = "job", ...more] }: JobHead): string {
+  const words = first.replace(/^[\w.]+/, (name) =>
+    name.replace(/^OP_/, "").replaceAll(/[._]/g, " ").toLowerCase(),
+  );
+  return capital(words) + (more.length > 0 ? ` and ${more.length} more` : "");
+}
+
+export function Jobs() {
+  const read = useRead<{ jobs: JobHead[] }>(`${NATIVE}/jobs`, ["jobs"]);
+  return (
+    <Page title="Jobs" about="Work that goes on in the background, the newest first.">
+      <Loaded read={read}>
+        {({ jobs }) =>
+          jobs.length === 0 ? (
+            <Empty icon="job" title="No jobs yet">
+              Making a database or starting an instance is one.
+            </Empty>
+          ) : (
+            <Timeline
+              spans={jobs
+                .filter((job, at) => !hasEnded(job) || at >= jobs.length - SHOWN_MAX)
+                .toReversed()
+                .map((job) => ({
+                  title: <a href={linkTo("jobs", job.id)}>{titleOf(job)}</a>,
+                  about: (
+                    <>
+                      {job.by} · <When ms={job.received_at_ms} />
+                    </>
+                  ),
+                  fromMs: job.received_at_ms,
+                  toMs: job.ended_at_ms,
+                  status: job.status,
+                }))}
+            />
+          )
+        }
+      </Loaded>
+    </Page>
+  );
+}
+
+export function Job({ id }: { readonly id: string }) {
+  const url = NATIVE + path`/jobs/${id}`;
+  const read = useRead<JobAnswer>(url, ["jobs"]);
+  const job = read.value;
+  return (
+    <Page
+      title={job === null ? `Job ${id}` : titleOf(job)}
+      under={["Jobs", "jobs"]}
+      badge={job && <Badge tone={STATES[job.status][0]}>{STATES[job.status][1]}</Badge>}
+      about={
+        job && (
+          <>
+            Job {job.id}, by {job.by}, <When ms={job.received_at_ms} />
+          </>
+        )
+      }
+      actions={
+        job &&
+        !hasEnded(job) && (
+          <Action
+            label="Cancel job"
+            kind="danger"
+            needs="operator"
+            ask={`Cancel job ${id}?`}
+            run={() => call("DELETE", url)}
+            done="The job is told to end"
+          />
+        )
+      }
+    >
+      <Loaded read={read}>
+        {({ operations, times = [], log }) => (
+          <>
+            {operations.map(
+              ({ error }, at) =>
+                error && (
+                  <p key={at} class="note bad">
+                    {capital(error.message)}
+                  </p>
+                ),
+            )}
+            {times.length > 0 && (
+              <Timeline
+                spans={times.map(({ text, host, began_at_ms, ended_at_ms, error }) => ({
+                  title: capital(text),
+                  about: error?.message ?? host,
+                  fromMs: began_at_ms,
+                  toMs: ended_at_ms,
+                  status: error !== null ? "error" : ended_at_ms === null ? "running" : "success",
+                }))}
+              />
+            )}
+            {log.length > 0 && (
+              <Card title="Log">
+                <Output
+                  label="Log of the job"
+                  text={log
+                    .map(({ at_ms, text }) => `${new Date(at_ms).toLocaleTimeString()}  ${text}`)
+                    .join("\n")}
+                />
+              </Card>
+            )}
+          </>
+        )}
+      </Loaded>
+    </Page>
+  );
+}
+
+/** Bars on one axis of time. */
+function Timeline({ spans }: { readonly spans: readonly Span[] }) {
+  const endOf = ({ fromMs, toMs }: Span): number => Math.max(fromMs, toMs ?? Date.now());
+  const first = Math.min(...spans.map(({ fromMs }) => fromMs));
+  const last = Math.max(first + 1, ...spans.map(endOf));
+  const shareOf = (ms: number): string => percent(ms / (last - first));
+  return (
+    <section class="card timeline" aria-label="Timeline">
+      <p class="axis muted small">
+        <span>{new Date(first).toLocaleString()}</span>
+        <span>{duration(last - first)} later</span>
+      </p>
+      <ol class="list">
+        {spans.map((span, at) => {
+          const [tone, text] = STATES[span.status];
+          const ms = endOf(span) - span.fromMs;
+          return (
+            <li key={at}>
+              <div>
+                <div class="strong">{span.title}</div>
+                <div class="muted small">{span.about}</div>
+              </div>
+              <div class={`track ${tone}`}>
+                <i style={{ left: shareOf(span.fromMs - first), width: shareOf(ms) }} />
+              </div>
+              <div class="row end">
+                <span class="muted small">{duration(ms)}</span>
+                <Badge tone={tone}>{text}</Badge>
+              </div>
+            </li>
+          );
+        })}
+      </ol>
+    </section>
+  );
+}

@@ -1,0 +1,155 @@
+import { useEffect, useState } from "preact/hooks";
+
+import type { LiveHost } from "#shared/contract/dashboard.ts";
+import { usePicture } from "#web/data/live.ts";
+import { linkTo } from "#web/data/place.ts";
+import { bytes, capital, count, memoryUsed, percent, stateOf, UNKNOWN, verdictOf } from "#web/data/words.ts";
+import { useMay } from "#web/parts/action.tsx";
+import { Icon } from "#web/parts/icon.tsx";
+import { Issues } from "#web/parts/issues.tsx";
+import { Badge, Meter, Stat } from "#web/parts/marks.tsx";
+
+/** With more hosts than this, each is a name and a colour. */
+const TILES_MAX = 24;
+const CHIPS_MAX = 4;
+
+export function Overview() {
+  const now = usePicture();
+  const { tone, title, text } = verdictOf(now);
+  const [filter, setFilter] = useState("");
+  useEffect(() => void (document.title = `${title} · ${now.cluster}`), [title, now.cluster]);
+  const isCrowd = now.hosts.length > TILES_MAX;
+  const shown = now.hosts.filter(({ name }) => !isCrowd || name.includes(filter));
+  const zones = [...Map.groupBy(shown, ({ zone }) => zone)];
+  return (
+    <>
+      <header class={`verdict ${tone}`}>
+        <span class="seal">
+          <Icon name={tone === "good" ? "good" : "warn"} />
+        </span>
+        <div class="grow">
+          <h1>{title}</h1>
+          <p class="muted">{text}</p>
+        </div>
+        {useMay("admin") && (
+          <a class="button" href={linkTo("add-hosts")}>
+            <Icon name="plus" /> Add hosts
+          </a>
+        )}
+      </header>
+      <Issues issues={now.issues} more={now.more} />
+      <Totals hosts={now.hosts} />
+      {isCrowd && (
+        <input
+          type="search"
+          aria-label="Find a host"
+          placeholder="Find a host"
+          onInput={(event) => setFilter(event.currentTarget.value)}
+        />
+      )}
+      <div class="zones">
+        {zones.map(([zone, hosts]) => (
+          <section key={zone} class="zone" style={{ "--hosts": Math.min(hosts.length, 6) }}>
+            <header>
+              <h2>{zone ?? (zones.length > 1 ? "In no zone" : "Hosts")}</h2>
+              <span class="muted small">{count(hosts.length, "host")}</span>
+            </header>
+            <div class={isCrowd ? "row" : "tiles"}>
+              {hosts.map((host) =>
+                isCrowd ? <Speck key={host.name} {...host} /> : <Tile key={host.name} {...host} />,
+              )}
+            </div>
+          </section>
+        ))}
+      </div>
+    </>
+  );
+}
+
+function Totals({ hosts }: { readonly hosts: readonly LiveHost[] }) {
+  const up = hosts.filter(({ liveness }) => liveness === "alive");
+  const sum = (of: (host: LiveHost) => number | null) => up.reduce((all, host) => all + (of(host) ?? 0), 0);
+  const memory = sum((host) => host.total_memory);
+  const used = memory - sum((host) => host.free_memory);
+  const copies = hosts.flatMap(({ databases }) => databases).filter(({ replicaset }) => replicaset !== null);
+  const instances = hosts.flatMap((host) => host.instances).length;
+  const running = hosts.filter((host) => host.instances.length > 0).length;
+  return (
+    <section class="card stats" aria-label="Totals">
+      <Stat
+        label="Hosts up"
+        value={`${up.length} of ${hosts.length}`}
+        about={count(
+          sum((host) => host.cores),
+          "core",
+        )}
+      />
+      <Stat
+        label="Memory in use"
+        value={percent(used / (memory || 1))}
+        about={`${bytes(used)} of ${bytes(memory)}`}
+      />
+      <Stat
+        label="Databases"
+        value={new Set(copies.map((one) => one.replicaset)).size}
+        about={count(copies.length, "copy", "copies")}
+      />
+      <Stat label="Instances" value={instances} about={`on ${count(running, "host")}`} />
+    </section>
+  );
+}
+
+function Tile(host: LiveHost) {
+  const { name, role, address, load, cores, databases, instances } = host;
+  const { tone, text } = stateOf(host);
+  // What a silent host said last is no longer so.
+  const live = (value: number | null) => (host.liveness === "alive" ? value : null);
+  const hidden = Math.max(0, databases.length - CHIPS_MAX);
+  return (
+    <a class={`tile ${tone}`} href={linkTo("hosts", name)}>
+      <div class="row">
+        <h3 class="grow">{name}</h3>
+        <Badge tone={tone}>{text}</Badge>
+      </div>
+      <p class="muted small">
+        <span class={role === "leader" ? "leads" : ""}>{capital(role)}</span> · {address}
+      </p>
+      <div class="meters">
+        <Meter
+          calm
+          label="Load"
+          share={live(load && load / (cores ?? 1))}
+          text={live(load)?.toFixed(1) ?? UNKNOWN}
+        />
+        <Meter label="Memory" share={live(memoryUsed(host))} />
+        <Meter label="Disk" share={live(host.disk_used)} />
+      </div>
+      <div class="row chips">
+        {databases.slice(0, CHIPS_MAX).map(({ name, takes_writes }) => (
+          <span key={name} class={takes_writes ? "chip lead" : "chip"}>
+            <Icon name="database" />
+            {name}
+            {takes_writes && " · writes"}
+          </span>
+        ))}
+        {hidden > 0 && <span class="chip">{hidden} more</span>}
+        {instances.length > 0 && (
+          <span class="chip">
+            <Icon name="instance" />
+            {count(instances.length, "instance")}
+          </span>
+        )}
+        {databases.length + instances.length === 0 && <span class="muted small">Nothing runs here yet</span>}
+      </div>
+    </a>
+  );
+}
+
+function Speck(host: LiveHost) {
+  const { tone, text } = stateOf(host);
+  return (
+    <a href={linkTo("hosts", host.name)}>
+      <Badge tone={tone}>{tone === "good" ? host.name : `${host.name} · ${text}`}</Badge>
+    </a>
+  );
+}

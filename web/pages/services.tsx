@@ -1,0 +1,105 @@
+import type { Service, ServiceCluster } from "#shared/contract/services.ts";
+import { call, NATIVE } from "#web/data/api.ts";
+import { useRead } from "#web/data/read.ts";
+import { Action } from "#web/parts/action.tsx";
+import { Field } from "#web/parts/field.tsx";
+import { Card, Empty, Item, Loaded, Page } from "#web/parts/frame.tsx";
+import { Badge, HostLink } from "#web/parts/marks.tsx";
+
+const TOPICS = ["serviceClusters", "members", "beat"];
+
+export function Services() {
+  const read = useRead<{ services: Service[] }>(`${NATIVE}/services`, TOPICS);
+  const clusters = useRead<{ clusters: ServiceCluster[] }>(`${NATIVE}/service-clusters`, TOPICS).value
+    ?.clusters;
+  return (
+    <Page title="Services" about="Programs that hosts watch. Those of one cluster stand in for each other.">
+      <Loaded read={read}>
+        {({ services }) =>
+          services.length === 0 ? (
+            <Empty icon="service" title="No services yet">
+              A host watches those that its setting <code>services</code> names.
+            </Empty>
+          ) : (
+            <div class="column">
+              {[
+                ...Map.groupBy(services, ({ cluster, binary }) =>
+                  cluster === null ? binary : `${cluster} · ${binary}`,
+                ),
+              ].map(([title, all]) => (
+                <Group
+                  key={title}
+                  title={title}
+                  all={all}
+                  cluster={clusters?.find(
+                    ({ name, binary }) => name === all[0]?.cluster && binary === all[0].binary,
+                  )}
+                />
+              ))}
+            </div>
+          )
+        }
+      </Loaded>
+    </Page>
+  );
+}
+
+function Group(props: {
+  readonly title: string;
+  readonly all: readonly Service[];
+  readonly cluster: ServiceCluster | undefined;
+}) {
+  const { title, all, cluster } = props;
+  return (
+    <Card
+      title={title}
+      aside={
+        <>
+          {all.filter(({ up }) => up).length} of {all.length} up {cluster && <Switch {...cluster} />}
+        </>
+      }
+    >
+      {cluster?.disabled && (
+        <p class="note warn">Out of use{cluster.disabled_reason ? `: ${cluster.disabled_reason}` : "."}</p>
+      )}
+      <ul class="list">
+        {all.map(({ host, name, up, state, output }) => (
+          <Item key={`${host} ${name}`} title={<HostLink name={host} />} about={output}>
+            <Badge tone={!up ? "bad" : state === "pass" ? "good" : "warn"}>
+              {!up ? "Down" : state === "pass" ? "Up" : "Warns"}
+            </Badge>
+          </Item>
+        ))}
+      </ul>
+    </Card>
+  );
+}
+
+function Switch({ id, name, disabled }: ServiceCluster) {
+  const change = (patch: object) => call("PATCH", `${NATIVE}/service-clusters/${id}`, patch);
+  if (disabled)
+    return (
+      <Action
+        label="Put back in use"
+        needs="operator"
+        run={() => change({ disabled: false })}
+        done={`${name} is back in use`}
+      />
+    );
+  return (
+    <Action
+      label="Take out of use"
+      needs="operator"
+      ask={`Take ${name} out of use?`}
+      run={(filled) => change({ disabled: true, disabled_reason: filled("reason") || null })}
+      done={`${name} is out of use`}
+    >
+      <Field
+        label="Reason (optional)"
+        name="reason"
+        required={false}
+        hint="Nothing new is placed on these services."
+      />
+    </Action>
+  );
+}

@@ -1,0 +1,151 @@
+import type { LoginTokenList } from "#shared/contract/login-tokens.ts";
+import type { User } from "#shared/contract/users.ts";
+import { call, NATIVE, path } from "#web/data/api.ts";
+import { usePicture } from "#web/data/live.ts";
+import { useRead } from "#web/data/read.ts";
+import { Action } from "#web/parts/action.tsx";
+import { Choice, Field, type Filled } from "#web/parts/field.tsx";
+import { Card, Item, Loaded, Page } from "#web/parts/frame.tsx";
+import { Badge, When } from "#web/parts/marks.tsx";
+
+const USERS = "/v1/users";
+const TOKENS = `${NATIVE}/login-tokens`;
+const ROLES = [
+  ["admin", "Administrator", "May do everything"],
+  ["operator", "Operator", "May run and repair what exists"],
+  ["viewer", "Viewer", "May only look"],
+] as const;
+
+export function Users() {
+  const read = useRead<User[]>(USERS, ["users"]);
+  const tokens = useRead<LoginTokenList>(TOKENS, ["users", "loginTokens"]).value?.tokens ?? [];
+  const add = (filled: Filled) =>
+    call("POST", USERS, { email: filled("name"), password: filled("password"), role: filled("role") });
+  return (
+    <Page
+      title="Users"
+      about="Who may log in, here and at every API."
+      actions={
+        <Action
+          label="Add user"
+          kind="primary"
+          needs="admin"
+          ask="Add a user"
+          run={add}
+          done="The user is added"
+        >
+          <Field label="Name" name="name" />
+          <Field label="Password" name="password" type="password" autocomplete="new-password" />
+          <RoleChoice chosen="viewer" />
+        </Action>
+      }
+    >
+      <Loaded read={read}>
+        {(users) =>
+          ROLES.map(([role, name, may]) => {
+            const own = users.filter((user) => user.role === role);
+            return (
+              own.length > 0 && (
+                <Card key={role} title={`${name}s`} aside={may}>
+                  <ul class="list">
+                    {own.map((user) => (
+                      <One key={user.uid} {...user} />
+                    ))}
+                  </ul>
+                </Card>
+              )
+            );
+          })
+        }
+      </Loaded>
+      {tokens.length > 0 && (
+        <Card title="Tokens of scripts">
+          <ul class="list">
+            {tokens.map(({ id, user, note, expires_at_ms }) => (
+              <Item
+                key={id}
+                title={note}
+                about={
+                  <>
+                    Logs in as {user} · expires <When ms={expires_at_ms} />
+                  </>
+                }
+              >
+                <Action
+                  label="Revoke"
+                  kind="danger"
+                  needs="admin"
+                  ask={`Revoke the token “${note}”?`}
+                  run={() => call("DELETE", TOKENS + path`/${id}`)}
+                  done="The token is revoked"
+                />
+              </Item>
+            ))}
+          </ul>
+        </Card>
+      )}
+    </Page>
+  );
+}
+
+function RoleChoice({ chosen }: { readonly chosen: string }) {
+  // The first one is chosen; `selected` would undo the user's choice with each new picture.
+  const roles = ROLES.toSorted(([a], [b]) => Number(b === chosen) - Number(a === chosen));
+  return (
+    <Choice label="Role" name="role">
+      {roles.map(([role, name, may]) => (
+        <option key={role} value={role}>
+          {name}: {may.toLowerCase()}
+        </option>
+      ))}
+    </Choice>
+  );
+}
+
+function One({ uid, email, role, password_issue_date }: User) {
+  const isSelf = usePicture().user.name === email;
+  const url = `${USERS}/${uid}`;
+  const change = (filled: Filled) =>
+    call("PUT", url, {
+      role: filled("role"),
+      ...(filled("password") !== "" && { password: filled("password") }),
+    });
+  return (
+    <Item
+      title={
+        <>
+          {email} {isSelf && <Badge tone="quiet">You</Badge>}
+        </>
+      }
+      about={
+        <>
+          Password set <When ms={Date.parse(password_issue_date)} />
+        </>
+      }
+    >
+      <Action label="Change" needs="admin" ask={`Change ${email}`} run={change} done={`${email} is changed`}>
+        <RoleChoice chosen={role} />
+        <Field
+          label="New password (optional)"
+          name="password"
+          type="password"
+          autocomplete="new-password"
+          required={false}
+          hint="It ends their sessions and tokens."
+        />
+      </Action>
+      {!isSelf && (
+        <Action
+          label="Delete"
+          kind="danger"
+          needs="admin"
+          ask={`Delete ${email}?`}
+          run={() => call("DELETE", url)}
+          done={`${email} is deleted`}
+        >
+          <p>Their sessions and tokens end at once.</p>
+        </Action>
+      )}
+    </Item>
+  );
+}

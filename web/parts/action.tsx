@@ -1,0 +1,108 @@
+import type { ComponentChildren } from "preact";
+import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
+
+import { messageOf } from "#web/data/api.ts";
+import { usePicture } from "#web/data/live.ts";
+import { capital } from "#web/data/words.ts";
+import { follow, notify } from "#web/data/work.ts";
+
+import { filledIn, type Filled } from "./field.tsx";
+
+type Role = "admin" | "operator";
+
+interface Props {
+  readonly label: string;
+  /** The least role that may; the agent judges that again. */
+  readonly needs: Role;
+  readonly kind?: "primary" | "danger";
+  /** With it, a dialog asks first; `children` are its text and fields. */
+  readonly ask?: string;
+  readonly children?: ComponentChildren;
+  /** Answers with what the API has answered. */
+  readonly run: (filled: Filled) => Promise<unknown>;
+  /** What is said when it has worked. */
+  readonly done: string;
+}
+
+export function useMay(needs: Role): boolean {
+  const { role } = usePicture().user;
+  return role === "admin" || role === needs;
+}
+
+/** A button that changes something. Who may not do that does not see it. */
+export function Action(props: Props) {
+  const { label, needs, kind, ask, run, done } = props;
+  const [state, setState] = useState<"idle" | "asking" | "busy">("idle");
+  if (!useMay(needs)) return null;
+  const start = async (): Promise<void> => {
+    if (state !== "idle") return;
+    if (ask !== undefined) return setState("asking");
+    setState("busy");
+    await run(() => "").then(
+      (answer) => follow(answer, label, done),
+      (error: unknown) => notify("bad", capital(messageOf(error))),
+    );
+    setState("idle");
+  };
+  return (
+    <>
+      <button type="button" class={kind} aria-disabled={state === "busy"} onClick={() => void start()}>
+        {label}
+      </button>
+      {state === "asking" && <Question {...props} onClose={() => setState("idle")} />}
+    </>
+  );
+}
+
+function Question({
+  label,
+  kind,
+  ask,
+  children,
+  run,
+  done,
+  onClose,
+}: Props & { readonly onClose: () => void }) {
+  const dialog = useRef<HTMLDialogElement>(null);
+  const id = useId();
+  const [isBusy, setBusy] = useState(false);
+  const [fault, setFault] = useState<string | null>(null);
+  useLayoutEffect(() => dialog.current?.showModal(), []);
+  const submit = async (form: HTMLFormElement): Promise<void> => {
+    setBusy(true);
+    try {
+      void follow(await run(filledIn(form)), label, done);
+      dialog.current?.close();
+    } catch (error) {
+      setFault(capital(messageOf(error)));
+    }
+    setBusy(false);
+  };
+  return (
+    <dialog ref={dialog} aria-labelledby={id} onClose={onClose}>
+      <form
+        class="stack"
+        onSubmit={(event) => {
+          event.preventDefault();
+          if (!isBusy) void submit(event.currentTarget);
+        }}
+      >
+        <h2 id={id}>{ask}</h2>
+        {children}
+        {fault !== null && (
+          <p class="note bad" role="alert">
+            {fault}
+          </p>
+        )}
+        <div class="row end">
+          <button type="button" onClick={() => dialog.current?.close()}>
+            Cancel
+          </button>
+          <button class={kind === "danger" ? "primary danger" : "primary"} aria-disabled={isBusy}>
+            {label}
+          </button>
+        </div>
+      </form>
+    </dialog>
+  );
+}

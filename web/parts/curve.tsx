@@ -1,0 +1,105 @@
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import uPlot from "uplot";
+import "uplot/dist/uPlot.min.css";
+
+import { UNKNOWN } from "#web/data/words.ts";
+
+const HEIGHT = 132;
+/** The axis of time spans at least this. Seconds. */
+const SPAN_S_MIN = 120;
+const TICKS_S = [1, 2, 5, 10, 15, 30, 60, 120, 180, 360, 720].map((minutes) => minutes * 60);
+
+interface Props {
+  readonly label: string;
+  readonly atMs: readonly number[];
+  readonly values: readonly (number | null)[];
+  readonly format: (value: number) => string;
+  /** The axis reaches at least so high. */
+  readonly top: number;
+  /** A value holds until the next one. */
+  readonly stepped?: boolean;
+}
+
+const clock = (s: number): string =>
+  new Date(s * 1000).toLocaleTimeString([], { hour: "2-digit", minute: "2-digit", hourCycle: "h23" });
+
+/** A figure over time, with its newest value, or the one under the pointer. */
+export function Curve({ label, atMs, values, format, top, stepped = false }: Props) {
+  const box = useRef<HTMLDivElement>(null);
+  const plot = useRef<uPlot>(null);
+  const [pointed, setPointed] = useState<number | null>(null);
+
+  useLayoutEffect(() => {
+    const element = box.current as HTMLDivElement;
+    const colour = (name: string) => () => getComputedStyle(element).getPropertyValue(name);
+    const font = `11px ${getComputedStyle(element).fontFamily}`;
+    const axis = { stroke: colour("--muted"), font, ticks: { show: false } };
+    const steps = stepped ? uPlot.paths.stepped?.({ align: 1 }) : undefined;
+    const line = { stroke: colour("--accent"), fill: colour("--wash"), width: 1.5, points: { show: false } };
+    const options: uPlot.Options = {
+      width: element.clientWidth,
+      height: HEIGHT,
+      padding: [16, 16, 0, 0],
+      legend: { show: false },
+      cursor: { y: false, drag: { x: false }, points: { show: false } },
+      scales: {
+        x: { range: (_plot, from, to) => [Math.min(from, to - SPAN_S_MIN), to] },
+        y: {
+          range: (_plot, _least, most) => [0, Math.max(top, 2 * Math.ceil(most / 2) * Number(most > top))],
+        },
+      },
+      axes: [
+        {
+          ...axis,
+          size: 24,
+          space: 72,
+          incrs: TICKS_S,
+          grid: { show: false },
+          values: (_plot, all) => all.map(clock),
+        },
+        {
+          ...axis,
+          size: 44,
+          grid: { stroke: colour("--line"), width: 1 },
+          splits: (_plot, _axis, _least, most) => [0, most / 2, most],
+          values: (_plot, all) => all.map(format),
+        },
+      ],
+      series: [{}, { ...line, ...(steps && { paths: steps }) }],
+      hooks: { setCursor: [({ cursor }) => setPointed(cursor.idx ?? null)] },
+    };
+    const made = new uPlot(options, [[], []], element);
+    plot.current = made;
+    const sizes = new ResizeObserver(() => made.setSize({ width: element.clientWidth, height: HEIGHT }));
+    sizes.observe(element);
+    const scheme = matchMedia("(prefers-color-scheme: dark)");
+    const redraw = (): void => made.redraw();
+    scheme.addEventListener("change", redraw);
+    return () => {
+      scheme.removeEventListener("change", redraw);
+      sizes.disconnect();
+      made.destroy();
+    };
+  }, [top]);
+  useLayoutEffect(
+    () => plot.current?.setData([atMs.map((ms) => ms / 1000), [...values]]),
+    [atMs, values, top],
+  );
+
+  const known = values.filter((value) => value !== null);
+  const range =
+    known.length === 0 ? "not known" : `${format(Math.min(...known))} to ${format(Math.max(...known))}`;
+  const shown = values.at(pointed ?? -1) ?? null;
+  return (
+    <figure class="curve">
+      <figcaption class="stat">
+        <span class="muted small">
+          {label}
+          {pointed !== null && ` at ${clock((atMs[pointed] ?? 0) / 1000)}`}
+        </span>
+        <b>{shown === null ? UNKNOWN : format(shown)}</b>
+      </figcaption>
+      <div ref={box} role="img" aria-label={`${label} over time: ${range}`} />
+    </figure>
+  );
+}

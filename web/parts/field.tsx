@@ -1,0 +1,63 @@
+import type { ComponentChildren, ComponentProps } from "preact";
+import { useId } from "preact/hooks";
+
+/** What a form holds, by the names of its fields. */
+export type Filled = (name: string) => string;
+
+export function filledIn(form: HTMLFormElement): Filled {
+  const data = new FormData(form);
+  return (name) => {
+    const value = data.get(name);
+    return typeof value === "string" ? value : "";
+  };
+}
+
+interface Labelled {
+  readonly label: string;
+  readonly name: string;
+  readonly hint?: string;
+}
+
+export function Field(
+  props: Labelled & { readonly fault?: string | undefined } & Pick<
+      ComponentProps<"input">,
+      "required" | "placeholder" | "autocomplete" | "autofocus" | "defaultValue" | "min" | "max"
+    > & { readonly type?: "password" | "number" },
+) {
+  const { label, hint, fault, type = "text", ...input } = props;
+  const id = useId();
+  return (
+    <div class="field">
+      <label for={id}>{label}</label>
+      <input
+        id={id}
+        type={type}
+        required
+        autocomplete="off"
+        autocapitalize="none"
+        spellcheck={false}
+        aria-invalid={fault !== undefined}
+        aria-describedby={`${id}-hint`}
+        {...input}
+      />
+      <span id={`${id}-hint`} class={fault === undefined ? "muted small" : "fault small"}>
+        {fault ?? hint}
+      </span>
+    </div>
+  );
+}
+
+export function Choice({ label, name, hint, children }: Labelled & { readonly children: ComponentChildren }) {
+  const id = useId();
+  return (
+    <div class="field">
+      <label for={id}>{label}</label>
+      <select id={id} name={name} aria-describedby={`${id}-hint`}>
+        {children}
+      </select>
+      <span id={`${id}-hint`} class="muted small">
+        {hint}
+      </span>
+    </div>
+  );
+}

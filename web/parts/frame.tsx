@@ -1,0 +1,118 @@
+import type { ComponentChildren } from "preact";
+import { useEffect } from "preact/hooks";
+
+import { linkTo } from "#web/data/place.ts";
+import type { Read } from "#web/data/read.ts";
+import { capital } from "#web/data/words.ts";
+
+import { Icon, type IconName } from "./icon.tsx";
+
+interface Filled {
+  readonly children?: ComponentChildren;
+}
+
+export function Page(
+  props: Filled & {
+    readonly title: string;
+    /** The page above: its name and its place. */
+    readonly under?: readonly [string, string];
+    readonly badge?: ComponentChildren;
+    readonly about?: ComponentChildren;
+    readonly actions?: ComponentChildren;
+  },
+) {
+  const { title, under, badge, about, actions, children } = props;
+  useEffect(() => void (document.title = `${title} · muster`), [title]);
+  return (
+    <>
+      <header class="page-head">
+        <div>
+          {under && (
+            <a class="crumb" href={linkTo(under[1])}>
+              {under[0]}
+            </a>
+          )}
+          <div class="row">
+            <h1>{title}</h1>
+            {badge}
+          </div>
+          {about && <p class="muted">{about}</p>}
+        </div>
+        <div class="row">{actions}</div>
+      </header>
+      {children}
+    </>
+  );
+}
+
+export function Card(props: Filled & { readonly title: string; readonly aside?: ComponentChildren }) {
+  return (
+    <section class="card">
+      <header>
+        <h2>{props.title}</h2>
+        <div class="row muted small">{props.aside}</div>
+      </header>
+      {props.children}
+    </section>
+  );
+}
+
+export function Empty({
+  icon,
+  title,
+  children,
+}: Filled & { readonly icon: IconName; readonly title: string }) {
+  return (
+    <div class="empty">
+      <Icon name={icon} />
+      <h2>{title}</h2>
+      <p class="muted">{children}</p>
+    </div>
+  );
+}
+
+/** What was read, once it is there; and why it is not, or is old. */
+export function Loaded<T>(props: {
+  readonly read: Read<T>;
+  readonly children: (value: T) => ComponentChildren;
+}) {
+  const { value, error } = props.read;
+  if (value === null && error === null) return <div class="waiting" aria-busy="true" />;
+  return (
+    <>
+      {error !== null && <p class="note warn">{capital(error)}</p>}
+      {value !== null && props.children(value)}
+    </>
+  );
+}
+
+/** One line of a list: what it is, a word on it, and what stands at its end. */
+export function Item(
+  props: Filled & { readonly title: ComponentChildren; readonly about?: ComponentChildren },
+) {
+  return (
+    <li>
+      <div class="grow">
+        <div class="row strong">{props.title}</div>
+        {props.about && <div class="muted small">{props.about}</div>}
+      </div>
+      <div class="row">{props.children}</div>
+    </li>
+  );
+}
+
+export function Facts({ of }: { readonly of: Readonly<Record<string, ComponentChildren>> }) {
+  return (
+    <dl class="facts">
+      {Object.entries(of).map(
+        ([name, value]) =>
+          value && (
+            <div key={name}>
+              <dt>{name}</dt>
+              <dd>{value}</dd>
+            </div>
+          ),
+      )}
+    </dl>
+  );
+}

@@ -1,0 +1,37 @@
+import { useState } from "preact/hooks";
+
+import type { LogPiece } from "#shared/contract/issues.ts";
+import { NATIVE, path } from "#web/data/api.ts";
+import { useRead } from "#web/data/read.ts";
+
+import { useMay } from "./action.tsx";
+import { Card, Loaded } from "./frame.tsx";
+import { Output } from "./marks.tsx";
+
+interface Source {
+  readonly label: string;
+  readonly kind: "database" | "instance";
+  readonly name: string;
+  readonly host: string;
+}
+
+/** The last lines of one of these programs. For administrators: programs print secrets. */
+export function Log({ of }: { readonly of: readonly Source[] }) {
+  const [chosen, choose] = useState("");
+  const one = useMay("admin") ? (of.find(({ label }) => label === chosen) ?? of[0]) : undefined;
+  const url = one && NATIVE + path`/logs/${one.name}?kind=${one.kind}&host=${one.host}&lines=100`;
+  const read = useRead<LogPiece>(url ?? null, ["beat"]);
+  if (one === undefined) return null;
+  const choice = (
+    <select aria-label="Whose log" value={one.label} onChange={(event) => choose(event.currentTarget.value)}>
+      {of.map(({ label }) => (
+        <option key={label}>{label}</option>
+      ))}
+    </select>
+  );
+  return (
+    <Card title="Log" aside={of.length > 1 ? choice : one.label}>
+      <Loaded read={read}>{({ text }) => <Output text={text} label={`Log of ${one.label}`} />}</Loaded>
+    </Card>
+  );
+}

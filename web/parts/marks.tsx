@@ -1,0 +1,113 @@
+import type { ComponentChildren } from "preact";
+import { useEffect, useRef, useState } from "preact/hooks";
+
+import { news } from "#web/data/live.ts";
+import { linkTo } from "#web/data/place.ts";
+import { useStore } from "#web/data/store.ts";
+import { duration, percent, type Tone } from "#web/data/words.ts";
+import { notify } from "#web/data/work.ts";
+
+import { Icon } from "./icon.tsx";
+
+/** A state: always a word beside its colour. */
+export function Badge({ tone, children }: { readonly tone: Tone; readonly children: ComponentChildren }) {
+  return <span class={`badge ${tone}`}>{children}</span>;
+}
+
+export function HostLink({ name }: { readonly name: string }) {
+  return <a href={linkTo("hosts", name)}>{name}</a>;
+}
+
+/** How full something is, from 0 to 1. It has a colour only when that is too full, and never where to be full is no harm (`calm`). */
+export function Meter(props: {
+  readonly label: string;
+  readonly share: number | null;
+  readonly text?: string;
+  readonly calm?: true;
+}) {
+  const share = Math.min(1, props.share ?? 0);
+  const tone = props.calm || share < 0.85 ? "" : share < 0.95 ? "warn" : "bad";
+  return (
+    <div class={`meter ${tone}`}>
+      <span>{props.label}</span>
+      <b>{props.text ?? percent(props.share)}</b>
+      <div>
+        <i style={{ width: percent(share) }} />
+      </div>
+    </div>
+  );
+}
+
+export function Stat(props: {
+  readonly label: string;
+  readonly value: ComponentChildren;
+  readonly about: ComponentChildren;
+}) {
+  return (
+    <div class="stat">
+      <span class="muted small">{props.label}</span>
+      <b>{props.value}</b>
+      <span class="muted small">{props.about}</span>
+    </div>
+  );
+}
+
+export function When({ ms }: { readonly ms: number }) {
+  useStore(news);
+  const ago = Date.now() - ms;
+  const at = new Date(ms);
+  return (
+    <time dateTime={at.toISOString()} title={at.toLocaleString()}>
+      {Math.abs(ago) < 10_000 ? "just now" : ago > 0 ? `${duration(ago)} ago` : `in ${duration(-ago)}`}
+    </time>
+  );
+}
+
+/** Text for a shell or a program. `shown`: in its place, where it holds a secret. */
+export function Copy(props: { readonly text: string; readonly what: string; readonly shown?: string }) {
+  const [copied, setCopied] = useState<string | null>(null);
+  const copy = () =>
+    navigator.clipboard.writeText(props.text).then(
+      () => setCopied(props.text),
+      () => notify("bad", "The browser does not let this page copy."),
+    );
+  const isCopied = copied === props.text;
+  return (
+    <div class="copy">
+      <code>{props.shown ?? props.text}</code>
+      <button
+        type="button"
+        class="plain"
+        aria-label={`${isCopied ? "Copied" : "Copy"} ${props.what}`}
+        title="Copy"
+        onClick={() => void copy()}
+        onBlur={() => setCopied(null)}
+      >
+        <Icon name={isCopied ? "good" : "copy"} />
+      </button>
+    </div>
+  );
+}
+
+/** What a program has printed. It follows the end unless the reader has scrolled away from there. */
+export function Output({ text, label }: { readonly text: string; readonly label: string }) {
+  const box = useRef<HTMLPreElement>(null);
+  const follows = useRef(true);
+  useEffect(() => {
+    if (follows.current) box.current?.scrollTo(0, box.current.scrollHeight);
+  }, [text]);
+  return (
+    <pre
+      ref={box}
+      class="output"
+      role="group"
+      tabIndex={0}
+      aria-label={label}
+      onScroll={({ currentTarget: { scrollHeight, scrollTop, clientHeight } }) =>
+        (follows.current = scrollHeight - scrollTop - clientHeight < 8)
+      }
+    >
+      {text || "Nothing has been printed."}
+    </pre>
+  );
+}
