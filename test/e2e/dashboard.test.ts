@@ -1,0 +1,296 @@
+import { join } from "node:path";
+
+import type { Locator, Page } from "playwright-core";
+import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "vitest";
+
+import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { ADMIN, TestFleet, untilVoters, type AgentProcess } from "#test/support/agents.ts";
+import { CHROMIUM, inspect, nextNotice, TestBrowser } from "#test/support/browser.ts";
+import { MusterCommand } from "#test/support/muster-command.ts";
+
+// Goal: a person with a browser makes a cluster of idle agents, runs it, sees it fail, and recovers it. Each test goes on from the one before.
+
+const BOTH = ["light", "dark-360"] as const;
+const MARKUP = "<img src=x onerror=alert(1)>";
+const ENV = {
+  MUSTER_SYSTEMS: JSON.stringify([
+    { name: "web", command: ["/bin/sh", "-c", `echo '${MARKUP}'; exec sleep infinity`] },
+  ]),
+};
+
+const stack = new AsyncDisposableStack();
+let fleet: TestFleet;
+let browser: TestBrowser;
+let agents: [AgentProcess, AgentProcess, AgentProcess, AgentProcess];
+/** Of the administrator, at the first agent. */
+let page: Page;
+
+beforeAll(async () => {
+  if (CHROMIUM === null) return;
+  fleet = stack.use(await TestFleet.create({ env: ENV }));
+  agents = [await fleet.add(), await fleet.add(), await fleet.add(), await fleet.add()];
+  const started = Promise.all(agents.map((agent) => agent.start()));
+  browser = stack.use(await TestBrowser.start());
+  await started;
+});
+afterAll(() => stack.disposeAsync());
+beforeEach(({ skip }) => skip(CHROMIUM === null, "needs Chromium, which .ci/setup installs"));
+afterEach(() => expect(browser?.faults.splice(0) ?? []).toEqual([]));
+
+const press = (within: Page | Locator, name: string) =>
+  within.getByRole("button", { name, exact: true }).click();
+const see = (within: Page | Locator, text: string | RegExp) => within.getByText(text).first().waitFor();
+const heading = (at: Page, name: string | RegExp) => at.getByRole("heading", { level: 1, name }).waitFor();
+const go = (name: string) => page.getByRole("navigation").getByRole("link", { name }).click();
+const follow = (name: string | RegExp) => page.getByRole("main").getByRole("link", { name }).first().click();
+const confirm = (name: string) => press(page.getByRole("dialog"), name);
+
+const told = async (text: string) => expect(await nextNotice(page)).toBe(text);
+
+async function logIn(
+  at: Page,
+  { username, password }: { username: string; password: string },
+): Promise<void> {
+  await at.getByLabel("User").fill(username);
+  await at.getByLabel("Password").fill(password);
+  await at.keyboard.press("Enter");
+}
+
+async function copyJoinCommand(button: string): Promise<string> {
+  await press(page, button);
+  await told("The join command is ready");
+  await press(page, "Copy the join command");
+  await page.getByRole("button", { name: "Copied the join command" }).waitFor();
+  return page.evaluate<string>("navigator.clipboard.readText()");
+}
+
+test("three idle agents become a cluster in the browser", async () => {
+  page = await browser.open(agents[0].url);
+  await page.getByLabel("Name of the cluster").fill("prod.example.com");
+  await page.getByLabel("Password").fill(ADMIN.password);
+  await page.getByLabel("Administrator").fill("ad:min");
+  await see(page, /none of & < >/);
+  await inspect(page, "first-run", BOTH);
+  await page.getByLabel("Administrator").fill(ADMIN.username);
+  await page.getByLabel("Zone").fill("hall-a");
+  await see(page, "All checks pass.");
+  await press(page, "Create the cluster");
+  await follow("Add hosts");
+
+  for (const [agent, zone, button] of [
+    [agents[1], "hall-b", "Make a join command"],
+    [agents[2], "hall-b", "Make another"],
+  ] as const) {
+    const command = await copyJoinCommand(button);
+    const other = await browser.open(agent.url);
+    await other.getByRole("radio", { name: "Join" }).check();
+    await other.getByLabel("Join command or token").fill(command);
+    await other.getByLabel("Zone").fill(zone);
+    await press(other, "Join the cluster");
+    await heading(other, "Log in to muster");
+    await other.close();
+    await see(page, `${agent.name} has joined.`);
+  }
+  await untilVoters(agents.slice(0, 3), 3);
+});
+
+test("a host joins by the copied command", async () => {
+  const [sudo, muster, ...argv] = (await copyJoinCommand("Make another")).split(" ");
+  expect([sudo, muster]).toEqual(["sudo", "muster"]);
+  await inspect(page, "add-hosts");
+  await new MusterCommand(agents[3]).must(...argv);
+  await see(page, "host-4 has joined.");
+  await go("Overview");
+  await see(page, "4 of 4");
+  await see(page, "The cluster survives the loss of any one.");
+  await agents[0].until("goes by the newest rules", async () => {
+    return (await agents[0].get("/muster/v1/status")).json.cluster.level === LEVEL_KNOWN;
+  });
+});
+
+test("a database is created, backed up, and its master switched", async () => {
+  await go("Databases");
+  await press(page, "Create database");
+  await page.getByLabel("Name").fill("shop");
+  await inspect(page, "dialog");
+  await confirm("Create database");
+  await told("The database is ready");
+  await see(page, "Serving");
+  await inspect(page, "databases");
+  await follow(/^shop/);
+  await see(page, "3 of 3");
+  await press(page, "Back up now");
+  await told("shop is backed up");
+
+  const access = async () => (await agents[0].get("/muster/v1/databases/sets/shop")).json;
+  const { nodes, urls, password } = await access();
+  const heir = page.getByRole("group", { name: `Copy on ${nodes[1].host}` });
+  await press(heir, "Switch here");
+  await confirm("Switch here");
+  await told(`${nodes[1].host} takes the writes of shop`);
+  await see(heir, "Takes writes");
+  await agents[0].until("tells of the new master", async () => {
+    const [{ host, takes_writes }] = (await access()).nodes;
+    return host === nodes[1].host && takes_writes === true;
+  });
+
+  await press(page, "Copy connection string 1");
+  await page.getByRole("button", { name: "Copied connection string 1" }).waitFor();
+  expect(urls).toContain(await page.evaluate("navigator.clipboard.readText()"));
+  expect(await page.locator(".copy").allTextContents()).not.toContainEqual(expect.stringContaining(password));
+  await see(page, "3 of 3");
+  await inspect(page, "database", BOTH);
+});
+
+test("a version is applied and rolled back, and what users have written stays text", async () => {
+  const zones = async () => (await agents[0].get("/api/v1/zone")).text;
+  const before = (await agents[0].get("/api/v1/version")).json.data.version as number;
+  await go("Configuration");
+  expect((await agents[1].post("/api/v1/zone", { name: MARKUP })).json.status).toBe(true);
+  await see(page, `Zone ${MARKUP}`);
+  await inspect(page, "configuration");
+  await press(page, "Apply");
+  await confirm("Apply");
+  await told("The changes are applied");
+  await see(page, `Version ${before + 1}`);
+  expect(await zones()).toContain(MARKUP);
+
+  await press(
+    page.getByRole("listitem").filter({ has: page.getByText(`Version ${before}`, { exact: true }) }),
+    "Roll back",
+  );
+  await confirm("Roll back");
+  await told(`Version ${before} is back`);
+  await see(page, `brings back version ${before}`);
+  expect(await zones()).not.toContain(MARKUP);
+});
+
+test("an elastic cluster is resized, and an instance shows what it prints", async () => {
+  await new MusterCommand(agents[0]).must(
+    "elastic",
+    "create",
+    "web",
+    "--system",
+    "web",
+    "--size",
+    "2",
+    "--max",
+    "6",
+  );
+  await go("Instances");
+  await see(page, "2 of 2 running");
+  await inspect(page, "instances");
+  await follow(/^web Active/);
+  await page.getByRole("img", { name: /^Nodes over time: \d to 2/ }).waitFor();
+  await press(page, "Resize");
+  await page.getByRole("dialog").getByLabel("Nodes").fill("3");
+  await confirm("Resize");
+  await told("web is being resized");
+  await page.getByRole("img", { name: /^Nodes over time: \d to 3/ }).waitFor();
+  await inspect(page, "elastic-cluster");
+  await page.getByRole("listitem").filter({ hasText: "Active" }).getByRole("link").first().click();
+  await press(page, "Open console");
+  await see(page.getByRole("group", { name: /^Console of/ }), MARKUP);
+  await inspect(page, "instance");
+});
+
+test("another host's curves and round trips are shown, and what is wrong is mended by a click", async () => {
+  await go("Overview");
+  await see(page, "4 of 4");
+  await inspect(page, "overview", BOTH);
+  const { leader } = (await agents[0].get("/muster/v1/status")).json.registry;
+  const { name } = leader === agents[1].name ? agents[2] : agents[1];
+  await follow(new RegExp(`^${name}`));
+  await page.getByRole("img", { name: /^Memory in use over time: \d+%/ }).waitFor();
+  await see(page.getByRole("table"), /\d ms/);
+  await inspect(page, "host", BOTH);
+  await press(page, "Take out of service");
+  await confirm("Take out of service");
+  await told(`${name} is drained`);
+  await go("Overview");
+  await see(page, `${name} is drained`);
+  await press(page, "Put back in service");
+  await told(`${name} is back in service`);
+  await page.getByText(`${name} is drained`).waitFor({ state: "detached" });
+});
+
+test("services, jobs, the audit and backups have their pages", async () => {
+  await go("Services");
+  await see(page, "4 of 4 up");
+  await inspect(page, "services");
+  await go("Jobs");
+  await see(page, /^Create database/);
+  await inspect(page, "jobs");
+  await follow(/^Create database/);
+  await see(page, /^Job \d+, by/);
+  await inspect(page, "job");
+  await go("Audit");
+  await see(page, `${ADMIN.username} through host-1`);
+  await inspect(page, "audit");
+  await go("Backups");
+  await see(page, /\d backups?/);
+  await inspect(page, "backups");
+  const [download] = await Promise.all([page.waitForEvent("download"), press(page, "Download")]);
+  await download.saveAs(join(fleet.root, "registry.backup"));
+  await told("The backup is downloaded; keep it secret");
+});
+
+test("a viewer is offered no change, and is logged out when deleted", async () => {
+  const eve = { username: "eve", password: "only looking around" };
+  await go("Users");
+  await press(page, "Add user");
+  await page.getByLabel("Name").fill(eve.username);
+  await page.getByLabel("Password").fill(eve.password);
+  await confirm("Add user");
+  await told("The user is added");
+  await see(page, "Viewers");
+  await inspect(page, "users");
+
+  const other = await browser.open(`${agents[1].url}/#/users`);
+  await logIn(other, { ...eve, password: "wrong" });
+  await see(other, "The name or the password is wrong.");
+  await inspect(other, "login");
+  await logIn(other, eve);
+  await see(other, "Viewers");
+  expect(await other.getByRole("main").getByRole("button").count()).toBe(0);
+  await press(page, "Delete");
+  await confirm("Delete");
+  await told("eve is deleted");
+  await heading(other, "Log in to muster");
+  await other.close();
+});
+
+test("the page says that a host was killed, and one can log in without a majority", async () => {
+  await go("Overview");
+  await see(page, "4 of 4");
+  const { voters } = (await agents[0].get("/muster/v1/status")).json.registry as { voters: string[] };
+  const first = agents.slice(1).find(({ name }) => voters.includes(name));
+  const killedMs = performance.now();
+  await first?.stop("SIGKILL");
+  await heading(page, new RegExp(`${first?.name}.* not answer`));
+  console.log(`the page said so after ${Math.round(performance.now() - killedMs)} ms`);
+  await see(page.getByRole("region", { name: "What is wrong" }), `${first?.name} does not answer`);
+  await inspect(page, "overview-trouble", BOTH);
+
+  await Promise.all(agents.slice(1).map((agent) => agent.stop("SIGKILL")));
+  await heading(page, "The cluster has no majority");
+  await press(page, "Log out");
+  await logIn(page, ADMIN);
+  await heading(page, "The cluster has no majority");
+  await agents[0].stop("SIGKILL");
+  await see(page.getByRole("alert"), "host-1 has not answered since");
+});
+
+test("a new host recovers the cluster from the downloaded backup", async () => {
+  const agent = await fleet.add();
+  await agent.start();
+  const other = await browser.open(agent.url);
+  await other.getByRole("radio", { name: "Recover" }).check();
+  await other.getByLabel("Backup file").fill(join(fleet.root, "registry.backup"));
+  await see(other, "prod.example.com comes back as it was");
+  await inspect(other, "recover");
+  await press(other, "Recover the cluster");
+  await heading(other, "Log in to muster");
+  await logIn(other, ADMIN);
+  await see(other.getByRole("banner"), "prod.example.com");
+});

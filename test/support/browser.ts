@@ -1,0 +1,116 @@
+import { mkdir } from "node:fs/promises";
+import { join } from "node:path";
+
+import axe from "axe-core";
+import { chromium, type Browser, type Page } from "playwright-core";
+import { expect } from "vitest";
+
+import { firstProgram } from "#agent/programs/find.ts";
+
+/** Null: this machine has none. */
+export const CHROMIUM = (await firstProgram(["chromium", "chromium-browser"]))?.path ?? null;
+
+/** A folder: every page is looked at in all its forms, and a picture of each is put there. */
+const SCREENSHOTS = process.env["MUSTER_TEST_SCREENSHOTS"];
+
+const FORMS = {
+  light: { colorScheme: "light", width: 1280, height: 800 },
+  "dark-360": { colorScheme: "dark", width: 360, height: 740 },
+  dark: { colorScheme: "dark", width: 1280, height: 800 },
+  "light-2560": { colorScheme: "light", width: 2560, height: 1300 },
+} as const;
+type Form = keyof typeof FORMS;
+
+/** Good news goes away by itself, maybe before a slow test has looked. */
+const KEEP_NOTICES = `
+  window.notices = [];
+  new MutationObserver((changes) => {
+    for (const node of changes.flatMap(({ addedNodes }) => [...addedNodes]))
+      if (node.matches?.(".notice:not(.busy)")) notices.push(node.textContent);
+  }).observe(document, { childList: true, subtree: true });`;
+
+/** Chromium, and what its pages have done wrong. */
+export class TestBrowser implements AsyncDisposable {
+  /** Errors of scripts, what the Content-Security-Policy has refused, and requests to others than the page's own agent. */
+  readonly faults: string[] = [];
+  readonly #browser: Browser;
+
+  private constructor(browser: Browser) {
+    this.#browser = browser;
+  }
+
+  static async start(): Promise<TestBrowser> {
+    const args = ["--disable-gpu", "--disable-quic"];
+    return new TestBrowser(await chromium.launch({ executablePath: CHROMIUM ?? "", args }));
+  }
+
+  /** As somebody who has never been there. */
+  async open(url: string): Promise<Page> {
+    const page = await this.#browser.newPage({
+      ignoreHTTPSErrors: true,
+      permissions: ["clipboard-read", "clipboard-write"],
+      locale: "en-GB",
+      reducedMotion: "reduce",
+    });
+    page.setDefaultTimeout(60_000);
+    page.on("pageerror", (error) => this.faults.push(error.stack ?? error.message));
+    page.on("console", (message) => {
+      const text = message.text();
+      if (message.type() === "error" && !text.startsWith("Failed to load resource")) this.faults.push(text);
+    });
+    page.on("request", (request) => {
+      if (new URL(request.url()).origin !== new URL(url).origin) this.faults.push(request.url());
+    });
+    await page.addInitScript(KEEP_NOTICES);
+    await page.goto(url);
+    return page;
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#browser.close();
+  }
+}
+
+/** Waits for what the page says of how an action has ended, and takes that out of the way. */
+export async function nextNotice(page: Page): Promise<string> {
+  await page.waitForFunction(() => (globalThis as unknown as Window).notices.length > 0);
+  return page.evaluate(
+    "document.querySelectorAll('.notice button').forEach((one) => one.click()), notices.shift()",
+  );
+}
+
+/** Once all is loaded, axe finds nothing on the page, and the page is no wider than the window. */
+export async function inspect(page: Page, name: string, forms: readonly Form[] = ["light"]): Promise<void> {
+  await page.waitForFunction(() => !(globalThis as unknown as Window).document.querySelector("[aria-busy]"));
+  if (await page.evaluate("window.axe === undefined")) await page.evaluate(`${axe.source}; null`);
+  for (const form of SCREENSHOTS === undefined ? forms : (Object.keys(FORMS) as Form[])) {
+    await show(page, form);
+    if (SCREENSHOTS !== undefined) {
+      await mkdir(SCREENSHOTS, { recursive: true });
+      // A window as high as the page, so that what sticks to its edges is where it belongs.
+      const height = await page.evaluate<number>("document.documentElement.scrollHeight");
+      await page.setViewportSize({ width: FORMS[form].width, height });
+      await page.screenshot({ path: join(SCREENSHOTS, `${name}-${form}.png`) });
+      if (form === "dark" || form === "light-2560") continue;
+    }
+    const { violations } = await page.evaluate<axe.AxeResults>(
+      "axe.run({ preload: false, resultTypes: ['violations'] })",
+    );
+    const found = violations.flatMap(({ id, nodes }) => nodes.map(({ html }) => `${id}: ${html}`));
+    expect.soft(found, `${name}, ${form}`).toEqual([]);
+    const beyond = await page.evaluate("document.documentElement.scrollWidth - innerWidth");
+    expect.soft(beyond, `${name}, ${form}: too wide`).toBeLessThanOrEqual(0);
+  }
+  await show(page, "light");
+}
+
+interface Window {
+  readonly notices: readonly string[];
+  readonly document: { querySelector(selector: string): unknown };
+}
+
+async function show(page: Page, form: Form): Promise<void> {
+  const { colorScheme, ...size } = FORMS[form];
+  await page.emulateMedia({ colorScheme });
+  await page.setViewportSize(size);
+}
