@@ -12,6 +12,9 @@ export function filledIn(form: HTMLFormElement): Filled {
   };
 }
 
+/** Preact wants each type of input by itself. */
+const TYPES = { text: { type: "text" }, password: { type: "password" }, number: { type: "number" } } as const;
+
 interface Labelled {
   readonly label: string;
   readonly name: string;
@@ -31,7 +34,7 @@ export function Field(
       <label for={id}>{label}</label>
       <input
         id={id}
-        type={type}
+        {...TYPES[type]}
         required
         autocomplete="off"
         autocapitalize="none"

@@ -41,7 +41,10 @@ describe.each(Object.keys(DESCRIPTIONS) as ServerName[])("the API %s", (name) =>
   let document: Document;
   beforeAll(async () => {
     // Their routes are served where there are any; nothing here calls them.
-    api = new FakeApi({ identity: true }, { consoles: {} as never, usages: {} as never });
+    api = new FakeApi(
+      { identity: true },
+      { consoles: {} as never, usages: {} as never, lastDay: {} as never },
+    );
     await api.createCluster();
     text = (await api.app.inject(`${FOLDER}/${name}.json`)).body;
     document = JSON.parse(text) as Document;

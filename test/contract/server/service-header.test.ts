@@ -45,10 +45,10 @@ test("other APIs answer whatever service a request names", async () => {
 describe("GET /", () => {
   const KEYSTONEAUTH = { "user-agent": "openstacksdk/0.101.0 keystoneauth1/5.0.0 python-requests/2.28.1" };
 
-  test("is the volume service's for its clients, and Ganeti's for all others", async () => {
+  test("is the volume service's for its clients, and Ganeti's for all other programs", async () => {
     const told = await call("/", { "OpenStack-API-Version": "volume 3.70" });
     expect([told.statusCode, told.json()]).toMatchObject([300, { versions: [{ id: "v3.0" }] }]);
-    const browser = { accept: "text/html,application/xhtml+xml", "user-agent": "Mozilla/5.0" };
+    const browser = { accept: "*/*", "sec-fetch-dest": "empty", "user-agent": "Mozilla/5.0" };
     for (const headers of [browser, { accept: "*/*", "user-agent": "curl/7.88.1" }]) {
       expect((await call("/", headers)).json()).toMatchObject([{ uri: "/2" }, { uri: "/version" }]);
     }
