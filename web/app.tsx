@@ -72,11 +72,8 @@ export function App() {
 
 function Unreachable() {
   return (
-    <Door
-      title="The agent cannot answer"
-      about="It may be starting, or its cluster may have no majority yet."
-    >
-      <button type="button" class="primary" onClick={() => void findStage()}>
+    <Door title="The agent cannot answer" about="It may be starting, or have a new certificate.">
+      <button type="button" class="primary" onClick={() => location.reload()}>
         Try again
       </button>
     </Door>
@@ -148,7 +145,8 @@ function Inside() {
         {lost !== null && (
           <p class="note bad" role="alert">
             {now.host} has not answered since {new Date(lost).toLocaleTimeString()}, so this page is out of
-            date. It keeps trying; every other host serves the dashboard, too.
+            date. It keeps trying. Reload it if the host has a new certificate; every other host serves the
+            dashboard, too.
           </p>
         )}
         <Guarded key={steps.join("/")}>

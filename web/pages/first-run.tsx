@@ -220,8 +220,8 @@ function bodyOf(way: Way, filled: Filled): object {
 async function untilMember(onSteps: (steps: readonly BootstrapStep[]) => void): Promise<void> {
   for (let query = ""; ;) {
     const answer = await call<BootstrapAnswer>("GET", BOOTSTRAP + query).catch((error: unknown) => {
-      // A member wants a login.
-      if (error instanceof Refused && error.status === 401) return null;
+      // A member wants a login, and may have a certificate that the browser does not trust yet.
+      if (error instanceof Refused && (error.status === 401 || error.status === 0)) return null;
       throw error;
     });
     if (answer === null) return;
