@@ -71,7 +71,9 @@ function silentOnes({ registry, membership, self, now }: Known, members: readonl
     const instances = (loads.get(peer)?.instances ?? []).map((one) => one.name);
     const lacks = [
       ...(engines.length === 0 ? [] : [`its copies of ${someOf(engines.map((one) => one.name))}`]),
-      ...(instances.length === 0 ? [] : [`the instances ${someOf(instances)}`]),
+      ...(instances.length === 0
+        ? []
+        : [`the ${instances.length === 1 ? "instance" : "instances"} ${someOf(instances)}`]),
     ];
     const times = [
       ...(lastSeenMsAgo === null ? [] : [now - lastSeenMsAgo]),
