@@ -1,5 +1,6 @@
-import { existsSync, readFileSync, rmSync } from "node:fs";
+import { readFileSync, rmSync, statSync } from "node:fs";
 import { createServer, type Socket } from "node:net";
+import { resolve } from "node:path";
 
 import { Value } from "typebox/value";
 
@@ -97,6 +98,9 @@ const control = createServer((socket) => {
 });
 rmSync(CONTROL_SOCKET, { force: true });
 control.listen(CONTROL_SOCKET);
+const socketPath = resolve(CONTROL_SOCKET);
+const socketNow = (): number | undefined => statSync(socketPath, { throwIfNoEntry: false })?.ino;
+const ownSocket = socketNow();
 
 setInterval(() => {
   if (agent !== null) report();
@@ -106,8 +110,8 @@ setInterval(() => {
 }, OPEN_EVERY_MS);
 setInterval(() => {
   if (agent !== null) return;
-  // Its folder was removed, and nobody will come any more.
-  if (!existsSync(CONTROL_SOCKET)) process.exit(0);
+  // Its folder was removed or moved, and nobody will come any more.
+  if (socketNow() !== ownSocket) process.exit(0);
   if (performance.now() - aloneSince < ALONE_MS_MAX) return;
   for (const port of ports.values()) port.close({ hangsUp: false });
   if (open === 0) process.exit(0);

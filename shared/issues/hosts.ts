@@ -66,7 +66,7 @@ function silentOnes({ registry, membership, self, now }: Known, members: readonl
   });
   if (silent.length === 0) return [];
   const loads = hostLoads(registry);
-  return silent.map(({ peer, name, uuid, failedAt, engines = [] }) => {
+  return silent.map(({ peer, name, uuid, uid, failedAt, engines = [] }) => {
     const { lastSeenMsAgo, liveness } = membership.view(peer);
     const instances = (loads.get(peer)?.instances ?? []).map((one) => one.name);
     const lacks = [
@@ -89,7 +89,7 @@ function silentOnes({ registry, membership, self, now }: Known, members: readonl
         lacks.length === 0
           ? "It has no databases and no instances."
           : `Nobody looks after ${lacks.join(", and ")}.`,
-      remedy: `If it is gone for good: muster remove ${typedName(name, uuid)}. Else see to its power and network, and start its agent:`,
+      remedy: `If it is gone for good: muster join MEMBER --uid ${uid} on a new host takes its place, or muster remove ${typedName(name, uuid)}. Else see to its power and network, and start its agent; journalctl -u muster tells why that fails:`,
       command: START_AGENT,
       on: name,
     };

@@ -144,8 +144,8 @@ async function entered(agent: AgentProcess): Promise<object> {
   expect(status).toBe(200);
   const state = JSON.parse(text.slice(text.indexOf("\n"))) as Record<string, unknown>;
   const names = ["zones", "nodes", "users", "tokens", "groups", "configVersions"];
-  // The newest rules note down when the cluster was changed.
-  const { changedAt: _, ...cluster } = state["cluster"] as { readonly changedAt?: number };
+  // The newest rules note down when the cluster was changed, and give it an authority.
+  const { changedAt: _, authority: _new, ...cluster } = state["cluster"] as Record<string, unknown>;
   return { cluster, ...Object.fromEntries(names.map((name) => [name, state[name]])) };
 }
 

@@ -26,6 +26,7 @@ const WRITE = `
 describe.skipIf(deb === "")("a database of one command", () => {
   let hosts: SystemdHosts;
   let adminPassword = "";
+  let password = "";
   beforeAll(async () => {
     hosts = await SystemdHosts.boot(3);
     await Promise.all(
@@ -46,7 +47,7 @@ describe.skipIf(deb === "")("a database of one command", () => {
 
     const made = await hosts.run("h2", printed("START", "muster databases create"));
     const [, master = ""] = /^writes +go to (h\d)$/m.exec(made) ?? [];
-    const [, password = ""] = /^password +(\S+)$/m.exec(made) ?? [];
+    [, password = ""] = /^password +(\S+)$/m.exec(made) ?? [];
     expect([master, password]).toEqual([expect.stringMatching(/^h\d$/), expect.stringMatching(/.{20}/)]);
     const user = await hosts.run(
       master,
@@ -68,13 +69,6 @@ describe.skipIf(deb === "")("a database of one command", () => {
     const [, now = ""] =
       /^writes +go to (h\d)$/m.exec(await hosts.run(client, "muster databases show shop")) ?? [];
     expect(now, "another host took the writes").not.toBe(master);
-    await hosts.run("h1", "muster databases delete shop --force");
-    const left = await hosts.run(
-      "h1",
-      "ls -A /var/lib/muster/databases; muster databases; muster databases backups",
-    );
-    expect(left).toContain("there is no database");
-    expect(left).toMatch(/ redis 7\S* /);
   });
 
   test("has a host that is started anew take its own place, as the manual says", async () => {
@@ -90,5 +84,20 @@ describe.skipIf(deb === "")("a database of one command", () => {
     const said = await hosts.run("h3", `${joining} --admin-password-file - <<< '${adminPassword}'`);
     expect(said).toContain(`this host is in the cluster as node ${uid}`);
     await untilAlive(hosts, 3);
+    const hasAll = `[ "$(redis-cli -h 10.88.0.3 -p 20000 --user shop --pass ${password} --no-auth-warning dbsize)" = 42 ]`;
+    await hosts.run(
+      "h3",
+      `for _ in $(seq 240); do ${hasAll} && ! muster status | grep -q 'is closed' && exit 0; sleep 0.5; done; muster status; exit 1`,
+    );
+  });
+
+  test("leaves nothing but a backup when it is deleted", async () => {
+    await hosts.run("h1", "muster databases delete shop --force");
+    const left = await hosts.run(
+      "h1",
+      "ls -A /var/lib/muster/databases; muster databases; muster databases backups",
+    );
+    expect(left).toContain("there is no database");
+    expect(left).toMatch(/ redis 7\S* /);
   });
 });

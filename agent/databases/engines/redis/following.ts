@@ -22,6 +22,7 @@ export async function keepOwnData(
   const follows = masterOf(info);
   const isMember = [master, ...peers].some(({ address }) => address === follows);
   if (isMember || (await memory.read()).set === uuid || historiesOf(info).length === 0) return;
-  const advice = "make it the master; or empty its folder and end it without saving, and it joins the set";
+  const advice =
+    "make it the master if its data is the newest; or empty its folder and end it without saving, and it joins the set";
   throw new CfgRefused("replicaof", `it has data of its own, which ${master.address} lacks: ${advice}`);
 }
