@@ -113,7 +113,17 @@ test.each(["redis", "tarantool"])(
     );
 
     // … and is good for another one.
-    await untilDone(first, await first.post("/muster/v1/databases", { ...wish, name: `${name}-anew` }));
+    const create = async () =>
+      untilDone(first, await first.post("/muster/v1/databases", { ...wish, name: `${name}-anew` }));
+    await create().catch(async (error: unknown) => {
+      // The leader may not have heard yet which ports are taken on the host that has just started.
+      expect(String(error)).toContain("the next try gets another one");
+      await first.until(
+        "nothing is left",
+        async () => (await first.get("/muster/v1/databases")).json.databases.length === 0,
+      );
+      await create();
+    });
     const anew = await accessTo(first, `${name}-anew`);
     const { databases } = (await first.get("/muster/v1/databases")).json;
     const { uuid } = databases.find((one: { takes_writes: boolean }) => one.takes_writes);

@@ -37,7 +37,7 @@ const PROGRAMS: Readonly<Record<string, readonly [string, ...string[]]>> = {
   teller: ["sh", "-c", 'env | sort; id -un; exit "$OSP_CODE"'],
   missing: ["/no/such/program"],
   noisy: ["sh", "-c", "head -c 50m /dev/zero | tr '\\0' x; echo; echo the end; exit 1"],
-  hoarder: ["bash", "-c", "x=$(head -c 100m /dev/zero | tr '\\0' x); sleep 1000"],
+  hoarder: ["bash", "-c", "x=$(head -c 100m /dev/zero | tr '\\0' x); sleep 1000; true"],
   pool: [
     "python3",
     "-c",
