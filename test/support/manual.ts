@@ -15,3 +15,10 @@ export function printed(page: string, beginning: string, own: Readonly<Record<st
     return text.replaceAll(example, () => value);
   }, script);
 }
+
+/** The commands of muster in the sentences and tables of a page. */
+export function mentionedIn(page: string): readonly string[] {
+  const text = readFileSync(new URL(`../../docs/${page}.md`, import.meta.url), "utf8");
+  const prose = text.replaceAll(/```[^]*?```/g, "");
+  return [...prose.matchAll(/`(muster [^`]+)`/g)].map(([, command = ""]) => command);
+}
