@@ -261,10 +261,7 @@ export class Primary implements AsyncDisposable {
     const request = (method: string, body: Wire): Promise<Wire> =>
       transport.request(host, "bulk", method, body, { timeoutMs: ANSWER_MS_MAX, signal });
     const key = guest === null ? null : randomBytes(32).toString("hex");
-    const opened = formed(
-      Opened,
-      await request(OPEN, { uuid, epoch, index: registry.state.index, writers, key }),
-    );
+    const opened = formed(Opened, await request(OPEN, { uuid, epoch, writers, key }));
     if (guest !== null && key !== null) {
       guest.attached = { epoch, port: opened.port, disks: textOf(instance.disks) };
       await guest.mirror.attach({ ...guest.attached, host: this.#address, key });

@@ -20,8 +20,6 @@ const Index = Type.Integer({ minimum: 0 });
 export const Opening = Type.Object({
   uuid: PlainUuid,
   epoch: Index,
-  /** How far the asker has the log. */
-  index: Index,
   writers: Writers,
   /** With this one its QEMU will send what the guest writes. Null: it does not run. */
   key: Type.Union([Type.String({ pattern: "^[0-9a-f]{64}$" }), Type.Null()]),

@@ -105,8 +105,9 @@ export class Secondary {
 
   async #open(from: string, opening: Static<typeof Opening>): Promise<Static<typeof Opened>> {
     const { registry, transport, driver } = this.#deps;
-    const { uuid, epoch, index, writers, key } = opening;
-    if (registry.state.index < index) await registry.readBarrier({ timeoutMs: ANSWER_MS_MAX });
+    const { uuid, epoch, writers, key } = opening;
+    // After a restart both hosts may have forgotten that they have changed places.
+    await registry.readBarrier({ timeoutMs: ANSWER_MS_MAX });
     this.#behind(from, uuid, epoch);
     return this.#alone(uuid, async () => {
       const instance = this.#behind(from, uuid, epoch);

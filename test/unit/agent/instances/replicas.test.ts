@@ -14,6 +14,7 @@ import { Storage } from "#agent/instances/storage.ts";
 import type { Transport } from "#agent/ports/transport.ts";
 import type { Static } from "typebox";
 import { BLOCK_BYTES } from "#shared/instances/blocks.ts";
+import type { Command } from "#shared/registry/commands.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { wantInstance, withHosts } from "#test/support/instances.ts";
 
@@ -38,10 +39,18 @@ async function begin() {
   log.must({ type: "instance.create", ...wish, nics: [], host: A, secondary: B });
   const now = () => log.state.instances.get(uuid) as Instance;
   const epoch = () => now().replica?.epoch ?? 0;
+  /** What the second host learns from a majority only. */
+  const unheard: Command[] = [];
   const handlers = new Map<string, Parameters<Transport["onRequest"]>[1]>();
   const storage = new Storage({ local: join(folder, "second"), shared: null });
   new Secondary({
-    registry: { state: log.state, readBarrier: async () => log.state.index },
+    registry: {
+      state: log.state,
+      readBarrier: async () => {
+        for (const command of unheard.splice(0)) log.must(command);
+        return log.state.index;
+      },
+    },
     transport: { self: B, onRequest: (method, handler) => void handlers.set(method, handler) },
     driver: {
       kill: async () => undefined,
@@ -54,7 +63,7 @@ async function begin() {
   const request = async (method: string, body: object, from = A) =>
     (await handlers.get(method)?.(from, { uuid, ...body }, new AbortController().signal)) ?? null;
   const opening = async (writers = WRITERS, from = A) =>
-    (await request(OPEN, { epoch: epoch(), index: 0, writers, key: null }, from)) as Static<typeof Opened>;
+    (await request(OPEN, { epoch: epoch(), writers, key: null }, from)) as Static<typeof Opened>;
   const [own, replica] = [join(folder, "own"), storage.placeOf(now()).disks[0]?.path ?? ""];
   await writeFile(own, randomBytes(4 * BLOCK_BYTES));
   /** `before`: what a guest does while a request is on its way. */
@@ -80,7 +89,7 @@ async function begin() {
   };
   const fallBehind = () => log.must({ type: "instance.behind", uuid, host: A, epoch: epoch() });
   const areTwins = async () => (await readFile(own)).equals(await readFile(replica));
-  return { log, now, request, opening, copy, fallBehind, areTwins, own, replica };
+  return { log, now, unheard, request, opening, copy, fallBehind, areTwins, own, replica };
 }
 
 test("a block that overtakes a newer write of the guest, each time, is the same on both in the end", async () => {
@@ -109,6 +118,12 @@ test("nobody changes a replica but the host of its instance, in its last session
   const { session } = await opening();
   await expect(request(WRITE, { ...block, blocks: [4], session })).rejects.toThrow("beyond the end");
   expect(await areTwins()).toBe(true);
+});
+
+test("it is not made anew by an order that both hosts take for the last one after a restart", async () => {
+  const { now, unheard, opening } = await begin();
+  unheard.push({ type: "instance.caught_up", uuid, epoch: now().replica?.epoch ?? 0, state: "equal" });
+  await expect(opening()).rejects.toThrow("the registry says otherwise");
 });
 
 test("one whose disk was lost says so until it is whole again", async () => {
