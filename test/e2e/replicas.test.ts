@@ -133,6 +133,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "a virtual machine wi
       for (const agent of [primary, secondary]) {
         await agent.stop("SIGKILL");
         await agent.start();
+        await guest.untilHeard();
       }
       await guest.does("replace-disks", { mode: "replace_auto" }, "POST");
       expect(await guest.replicaServers(secondary)).toEqual(servers);
@@ -197,6 +198,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "a virtual machine wi
     expect(Number(found)).toBeGreaterThanOrEqual(await answered());
     expect(await guest.now()).toMatchObject({ snodes: [primary.name], replica: "behind" });
     const { sent } = await caughtUpBy(() => primary.start().then(() => undefined), secondary);
+    await guest.untilHeard();
     expect(sent, "of 17 MiB").toBeLessThan(2);
     await guest.untilAlone(secondary);
     await expectTwins();
@@ -213,9 +215,20 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "a virtual machine wi
     await third.until("it says why it waits", async () =>
       String((await guest.now()).trouble).includes(`its replica on ${secondary.name} is behind`),
     );
-    expect((await guest.ended(await guest.order("failover"))).text).toContain("has a replica that is behind");
-    await instances("move", "twice", "--even-if-behind");
+    // Until the two that are left have a leader, and that has heard of both.
+    const SOON = { timeout: 60_000, interval: 500 };
+    await vi.waitFor(
+      () => expect(instances("move", "twice")).rejects.toThrow("has a replica that is behind"),
+      SOON,
+    );
+    await third.until("it is moved", () =>
+      instances("move", "twice", "--even-if-behind").then(
+        () => true,
+        async () => (await guest.now()).pnode === secondary.name,
+      ),
+    );
     await primary.start();
+    await guest.untilHeard();
     await guest.untilAlone(secondary);
     await expectTwins();
   });

@@ -52,6 +52,11 @@ export class ClusterGuest {
     });
   }
 
+  /** After an agent was started anew: until all have heard of all, and take orders. */
+  untilHeard(): Promise<void> {
+    return untilOffered(this.#agents);
+  }
+
   /** Resolves once it has booted. */
   async create(more: object): Promise<void> {
     const wish = {
