@@ -8,12 +8,18 @@ export function freePort(): Promise<number> {
   return freePorts("127.0.0.1", 1);
 }
 
+/** The last ones that were drawn: whoever got one may not listen yet. */
+const REMEMBERED = 200;
+let given: readonly number[] = [];
+
 /** The first of so many free ports in a row. */
 export async function freePorts(address: string, count: number): Promise<number> {
   for (;;) {
     const port = FROM + Math.floor(Math.random() * (TO - FROM));
-    const free = Array.from({ length: count }, (_, n) => canListen(address, port + n));
-    if ((await Promise.all(free)).every(Boolean)) return port;
+    const all = Array.from({ length: count }, (_, n) => port + n);
+    if (all.some((one) => given.includes(one))) continue;
+    given = [...given, ...all].slice(-REMEMBERED);
+    if ((await Promise.all(all.map((one) => canListen(address, one)))).every(Boolean)) return port;
   }
 }
 
