@@ -24,7 +24,8 @@ export function changesUsers(data: string): boolean {
 }
 
 /** Commands that let users or hosts in or out, or change the cluster's own settings. */
-const ADMINISTERS = /^(?:user|token|receiver|cluster|level|login_key|logins)\.|^member\.(?:add|remove)$/;
+const ADMINISTERS =
+  /^(?:user|token|receiver|cluster|authority|level|login_key|logins)\.|^member\.(?:add|remove)$/;
 
 /** Whether the log takes a command of this type from this user. The API allows operators less: see agent/api/operators.ts. */
 export function mayOrder({ role }: User, type: string): boolean {
