@@ -9,8 +9,9 @@ import { GUEST_MIB, GuestShell } from "#test/support/guest.ts";
 const WRITE = [
   "dd if=/dev/vda of=/copy bs=1M count=1 2>/dev/null; rm -f /stop /stopped",
   "(n=0; until [ -e /stop ]; do n=$((n+1)); head -c 4096 /dev/urandom >/block",
-  "for to in /copy /dev/vda; do dd if=/block of=$to bs=4096 seek=$((n%256)) conv=notrunc,fsync 2>/dev/null; done; echo $n >/count; done; touch /stopped) & true",
+  "for to in /copy /dev/vda; do dd if=/block of=$to bs=4096 seek=$((n%256)) conv=notrunc,fsync 2>/dev/null; done; : >/wrote; done; touch /stopped) & true",
 ].join("; ");
+const UNTIL_IT_WRITES = "rm -f /wrote; until [ -e /wrote ]; do usleep 20000; done";
 const COMPARE =
   "touch /stop; until [ -e /stopped ]; do usleep 20000; done; dd if=/dev/vda iflag=direct bs=1M count=1 2>/dev/null | cmp - /copy && echo same";
 
@@ -128,12 +129,10 @@ export class ClusterGuest {
 
   /** Does that while the guest writes, and demands that it is the same guest afterwards, with all that it has written. */
   async throughout(work: () => Promise<void>): Promise<void> {
-    await (await this.shell()).run(WRITE);
+    await (await this.shell()).run(`${WRITE}; ${UNTIL_IT_WRITES}`);
     await work();
     const shell = await this.shell();
-    const counted = async () => Number(await shell.run("cat /count"));
-    const before = await counted();
-    await this.asked.until("it goes on writing", async () => (await counted()) > before);
+    await shell.run(UNTIL_IT_WRITES);
     expect(await shell.run(COMPARE)).toBe("same");
   }
 
