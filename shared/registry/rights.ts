@@ -23,9 +23,12 @@ export function changesUsers(data: string): boolean {
   return data.includes('"type":"user.');
 }
 
-/** Commands that let users or hosts in or out, or change the cluster's own settings. */
+/**
+ * Commands that let users or hosts in or out, or change the cluster's own settings: none of them follows from what an operator may ask
+ * for. Those about a user's own tokens come without a login.
+ */
 const ADMINISTERS =
-  /^(?:user|token|receiver|cluster|authority|level|login_key|logins)\.|^member\.(?:add|remove)$/;
+  /^(?:user|token|receiver|cluster|authority|level|login_key|login_token|logins|group|network|profile|policy|job_filter)\.|^member\.(?:add|remove)$/;
 
 /** Whether the log takes a command of this type from this user. The API allows operators less: see agent/api/operators.ts. */
 export function mayOrder({ role }: User, type: string): boolean {

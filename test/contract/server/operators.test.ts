@@ -7,6 +7,7 @@ import { loginOf } from "#shared/registry/rights.ts";
 import { ADMIN, basic, FakeApi, SELF_PEER, VIEWER } from "#test/support/fake-api.ts";
 
 const OPERATOR = basic("otto", "operates");
+const UUID = "00000000-0000-4000-8000-000000000001";
 
 let api: FakeApi;
 let routes: Route[][];
@@ -83,11 +84,18 @@ test("the log lets no operator change users, hosts or settings, though an agent 
   const forbidden: Command[] = [
     { type: "user.update", name: "otto", role: "admin" },
     { type: "token.revoke", id: "any" },
+    { type: "login_token.revoke", id: "any" },
     { type: "cluster.configure", candidate_pool_size: 3 },
+    { type: "authority.set", certificate: "c", key: "k", instead_of: null },
+    { type: "profile.delete", id: UUID },
+    { type: "policy.delete", id: UUID },
+    { type: "network.delete", uuid: UUID },
+    { type: "group.delete", uuid: UUID },
+    { type: "job_filter.delete", uuid: UUID },
     removal,
   ];
   for (const command of forbidden)
-    expect(await submit(command)).toMatchObject({ refusal: { kind: "forbidden" } });
+    expect.soft(await submit(command), command.type).toMatchObject({ refusal: { kind: "forbidden" } });
   const ops = [{ name: "TEST", params: {}, steps: [{ do: "commands" as const, commands: [removal] }] }];
   await submit({ type: "job.submit", by: "otto", uid: user.uid, ops });
   expect(api.registry.state.jobs.get(1)?.ops[0]?.error?.kind).toBe("forbidden");

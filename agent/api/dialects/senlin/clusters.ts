@@ -21,6 +21,7 @@ import { askedFor, keptLists } from "./kept.ts";
 import { completeLifecycle, tokenIn } from "./lifecycle.ts";
 import { listed, oneOf, queryFlag, wordFlag, type Listing } from "./lists.ts";
 import { toDetails } from "./node-view.ts";
+import { allowedForCluster } from "./operators.ts";
 import { byOf, changed, demandUnused, inUse } from "./profiles.ts";
 import { knows } from "./service.ts";
 import { countIn, flagIn, formed, isMap, mapIn, nameIn, partOf, sizeIn, textIn } from "./values.ts";
@@ -177,7 +178,11 @@ export const clusterRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) =
     const { action } = await begin(deps, writeContext(request), asked, (wanted) => {
       const cluster = known(id);
       demandFree(queries.registry, cluster, asked.name);
-      return orderWish(wanted, clusterSubject(cluster), asked.order(cluster));
+      return orderWish(
+        wanted,
+        clusterSubject(cluster),
+        allowedForCluster(request, cluster, asked.order(cluster)),
+      );
     });
     return accepted(request, reply, queries.agent, action).send({ action });
   });

@@ -26,6 +26,7 @@ import { inLine } from "./line.ts";
 import { listed, oneOf, queryFlag, type Listing } from "./lists.ts";
 import { toDetails } from "./node-view.ts";
 import { operationOf } from "./operations.ts";
+import { allowedForNode } from "./operators.ts";
 import { byOf, changed, demandUnused } from "./profiles.ts";
 import { knows } from "./service.ts";
 import { flagIn, formed, isMap, mapIn, nameIn, onlyOne, partOf, textIn, type Values } from "./values.ts";
@@ -192,7 +193,7 @@ export const nodeRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) => {
     const { action } = await begin(deps, writeContext(request), { inputs }, (wanted) => {
       const node = known(id);
       demandIdle(node, name);
-      return orderWish(wanted, nodeSubject(node), order(node));
+      return orderWish(wanted, nodeSubject(node), allowedForNode(request, node, order(node)));
     });
     return accepted(request, reply, queries.agent, action).send({ action });
   };

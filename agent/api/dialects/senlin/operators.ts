@@ -1,0 +1,34 @@
+import type { FastifyRequest } from "fastify";
+
+import { AppError } from "#shared/errors/app-error.ts";
+import type { ElasticOrder } from "#shared/elastic/orders.ts";
+import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+
+// One route takes all actions, so the gate cannot tell those that run and repair from those that say what a cluster is. Its nodes may be
+// deleted and made anew at any time, also by an operator; a node outside of all clusters may have the only copy of its data.
+
+/** The same order. Throws forbidden where it is an administrator's to give. */
+export function allowedForCluster(request: FastifyRequest, cluster: ElasticCluster, order: ElasticOrder) {
+  return demand(request, runsCluster(cluster, order), order);
+}
+
+/** The same order. Throws forbidden where it is an administrator's to give. */
+export function allowedForNode(request: FastifyRequest, node: ElasticNode, order: ElasticOrder) {
+  return demand(request, node.cluster !== null || keepsDisks(order), order);
+}
+
+function demand({ principal }: FastifyRequest, isForOperators: boolean, order: ElasticOrder): ElasticOrder {
+  if (isForOperators || principal?.role === "admin") return order;
+  throw new AppError("forbidden", { needs: "write" });
+}
+
+function runsCluster({ minSize, maxSize }: ElasticCluster, order: ElasticOrder): boolean {
+  if (order.what !== "resize") return ["scale", "del_nodes", "check", "recover"].includes(order.what);
+  return (order.wish.minSize ?? minSize) === minSize && (order.wish.maxSize ?? maxSize) === maxSize;
+}
+
+function keepsDisks(order: ElasticOrder): boolean {
+  if (order.what === "recover_node") return order.operation === "REBOOT";
+  return order.what === "check_node" || (order.what === "operate_node" && order.operation !== "rebuild");
+}
