@@ -4,6 +4,7 @@ import { checked } from "#shared/contract/check.ts";
 import { BackupList, DatabaseList, type LateSet } from "#shared/contract/databases.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { visible } from "#shared/lib/visible.ts";
+import { someOf } from "#shared/lib/wording.ts";
 
 import { demand, NoAnswer, type Target } from "./client.ts";
 import { connecting, print, targetOf, type Connection } from "./connection.ts";
@@ -71,16 +72,25 @@ export function databaseCommands(program: Command): void {
           `${name} is in no applied replica set; muster replicasets create ${name} and muster version apply make one`,
         );
       const set = known.filter((one) => one.replicaset === database.replicaset);
-      const backup = chosenBackup(await listBackups(target), id, database);
+      const listed = await listBackups(target);
+      const backup = chosenBackup(listed, id, database);
+      const doubts = id === undefined ? unreachedIn(listed) : [];
       const from = `the backup ${backup.id}, of ${isoSeconds(epochMs(backup.at_ms))}`;
       if (options.force !== true)
         throw new NoAnswer(
-          `${isSet ? name : set.map((one) => one.name).join(", ")} would get the data of ${from}, and lose all later writes but for a copy that each keeps; --force does it`,
+          [
+            ...doubts,
+            `${isSet ? name : set.map((one) => one.name).join(", ")} would get the data of ${from}, and lose all later writes but for a copy that each keeps; --force does it`,
+          ].join("; "),
         );
       const path = `${PATH}/${encodeURIComponent(uuid)}/restore`;
       const body = { backup: backup.id };
       const job = await orderedJob(target, "POST", path, body);
-      const lines = [`${name} takes writes with the data of ${from}`, ...job.log.map((line) => line.text)];
+      const lines = [
+        `${name} takes writes with the data of ${from}`,
+        ...doubts,
+        ...job.log.map((line) => line.text),
+      ];
       print(options, job, () => lines.map(visible).join("\n"));
     });
 
@@ -162,20 +172,31 @@ function databasesTable({ databases, late }: DatabaseList): string {
 
 /** A backup with this id, or the newest one of that set. Throws NoAnswer when there is none. */
 function chosenBackup(
-  { backups }: BackupList,
+  listed: BackupList,
   id: string | undefined,
   { name, replicaset }: DatabaseList["databases"][number],
 ): BackupList["backups"][number] {
+  const { backups } = listed;
   const found =
     id === undefined
       ? backups.find((one) => one.replicaset === replicaset)
       : backups.find((one) => one.id === id);
   if (found !== undefined) return found;
   const what = id === undefined ? `the replica set of ${name} has no backup` : `there is no backup ${id}`;
-  throw new NoAnswer(`${what}; muster databases backups lists what the hosts can reach`);
+  throw new NoAnswer(
+    [what, ...unreachedIn(listed), "muster databases backups lists what the hosts can reach"].join("; "),
+  );
 }
 
-function backupsTable({ backups, late }: BackupList): string {
+/** A sentence, where the list may lack some. */
+function unreachedIn({ not_reached: hosts = [] }: BackupList): string[] {
+  return hosts.length === 0
+    ? []
+    : [`no answer from ${someOf(hosts)}: backups that lie only there are left out`];
+}
+
+function backupsTable(listed: BackupList): string {
+  const { backups, late } = listed;
   const rows = backups.map((one) => [
     one.id,
     one.called ?? one.replicaset,
@@ -187,7 +208,8 @@ function backupsTable({ backups, late }: BackupList): string {
   ]);
   const missing = late.map((set) => `LATE  ${lateText(set)}`);
   const head = ["BACKUP", "REPLICASET", "ENGINE", "TIME", "SIZE", "CHECKED", "ON"];
-  const known =
-    rows.length === 0 ? "there is no backup yet; muster databases backup NAME makes one" : table(head, rows);
-  return [known, ...missing].join("\n");
+  const doubts = unreachedIn(listed).map(visible);
+  const none = doubts.length === 0 ? "there is no backup yet" : "the hosts that answer have no backup";
+  const known = rows.length === 0 ? `${none}; muster databases backup NAME makes one` : table(head, rows);
+  return [known, ...missing, ...doubts].join("\n");
 }

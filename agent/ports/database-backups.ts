@@ -38,6 +38,10 @@ export type SetBackupTold = NonNullable<EngineStatus["backup"]>;
 export interface DatabaseBackups {
   /** Those of all these hosts, each once, the newest first. Hosts that do not answer in time are left out. Never rejects. */
   of(peers: readonly MemberId[]): Promise<readonly FoundBackup[]>;
+  /** The same, and the hosts that are left out: also those that cannot read their place for backups. */
+  survey(
+    peers: readonly MemberId[],
+  ): Promise<{ readonly backups: readonly FoundBackup[]; readonly silent: readonly MemberId[] }>;
   /** By replica set, of those that this host has a part of and backs up. */
   readonly told: ReadonlyMap<string, SetBackupTold>;
 }

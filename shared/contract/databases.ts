@@ -70,6 +70,8 @@ export const BackupList = Type.Object({
     }),
   ),
   late: LateSets,
+  /** Hosts that have not told of their backups: what only they can reach is missing above. Absent: the agent is too old to say. */
+  not_reached: Type.Optional(Type.Array(Type.String())),
 });
 export type BackupList = Type.Static<typeof BackupList>;
 

@@ -6,6 +6,7 @@ import type { Jobs, Queries } from "#agent/api/ports.ts";
 import type { FoundBackup } from "#agent/ports/database-backups.ts";
 import type { JobWish } from "#shared/jobs/wish.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import { someOf } from "#shared/lib/wording.ts";
 import type { EngineStatus } from "#shared/model/engines.ts";
 import { writeContext } from "#agent/api/wire.ts";
 import {
@@ -79,11 +80,9 @@ export const databaseRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries: Qu
       throw new AppError("not_found", { what: `a replica set with the database ${node}` });
     // Rather than once the backup was fetched.
     demandKnown(registry, { type: "master.restore", replicaset: set.uuid, node, job: 0 });
-    const canReach = async (peers: readonly MemberId[]) =>
-      (await databaseBackups?.of(peers))?.find(({ id }) => id === backup)?.peer;
+    const pick = (found: readonly FoundBackup[] = []) => found.find(({ id }) => id === backup);
     // The files of another host come over the mesh.
-    const from = (await canReach([peer])) ?? (await canReach(allIn(queries)));
-    if (from === undefined) throw new AppError("not_found", { what: `the backup ${backup}` });
+    const { peer: from } = pick(await databaseBackups?.of([peer])) ?? (await picked(queries, backup, pick));
     const job = await jobs.submit(restoreWish(peer, set.uuid, { node, backup, from }), writeContext(request));
     reply.code(202);
     return { job };
@@ -98,12 +97,16 @@ export const databaseRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries: Qu
 
   const list = { schema: { response: { 200: BackupList } }, config: READ_LIVE };
   app.get("/databases/backups", list, async () => {
-    const { registry, databaseBackups, engines } = queries;
-    const [backups = [], said] = await Promise.all([
-      databaseBackups?.of(allIn(queries)),
+    const { registry, engines } = queries;
+    const [{ backups, unreached }, said] = await Promise.all([
+      surveyed(queries),
       engines?.of(hostsIn(queries)),
     ]);
-    return { backups: backups.map((one) => toWire(registry, one)), late: lateIn(registry, said) };
+    return {
+      backups: backups.map((one) => toWire(registry, one)),
+      late: lateIn(registry, said),
+      not_reached: unreached,
+    };
   });
 };
 
@@ -123,15 +126,38 @@ export async function backUpAtBest({ registry, engines }: Queries, node: string)
 }
 
 /** A backup by its id, or the newest one of a database with that name, which may be gone. Rejects with not_found. */
-export async function backupCalled(queries: Queries, text: string): Promise<FoundBackup> {
-  const newestFirst = (await queries.databaseBackups?.of(allIn(queries))) ?? [];
+export function backupCalled(queries: Queries, text: string): Promise<FoundBackup> {
   const set = setOf(queries.registry, text)?.uuid ?? text;
-  const found =
-    newestFirst.find(({ id }) => id === text) ??
-    newestFirst.find(({ replicaset }) => replicaset === set) ??
-    newestFirst.find(({ node }) => node === text);
-  if (found === undefined) throw new AppError("not_found", { what: `the backup ${text}` });
-  return found;
+  return picked(
+    queries,
+    text,
+    (newestFirst) =>
+      newestFirst.find(({ id }) => id === text) ??
+      newestFirst.find(({ replicaset }) => replicaset === set) ??
+      newestFirst.find(({ node }) => node === text),
+  );
+}
+
+/** One of the backups of all hosts. Rejects with not_found, which names the hosts that may have it all the same. */
+async function picked(
+  queries: Queries,
+  text: string,
+  pick: (newestFirst: readonly FoundBackup[]) => FoundBackup | undefined,
+): Promise<FoundBackup> {
+  const { backups, unreached } = await surveyed(queries);
+  const found = pick(backups);
+  if (found !== undefined) return found;
+  const but = unreached.length === 0 ? "" : ` (no answer from ${someOf(unreached)})`;
+  throw new AppError("not_found", { what: `the backup ${text}${but}` });
+}
+
+/** The backups of all hosts, and the names of those that have not told theirs. Any host may have some: a database leaves them behind. */
+async function surveyed(queries: Queries) {
+  const asked = allIn(queries);
+  const { backups = [], silent = [] } = (await queries.databaseBackups?.survey(asked)) ?? {};
+  const told = new Set(asked).difference(new Set(silent));
+  const unreached = membersByUid(queries.registry).filter(({ peer }) => !told.has(peer));
+  return { backups, unreached: unreached.map(({ name }) => name) };
 }
 
 /** The set with this node, or the one that is called so. */

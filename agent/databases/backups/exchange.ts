@@ -85,24 +85,33 @@ export class MeshDatabaseBackups implements DatabaseBackups {
   }
 
   async of(peers: readonly MemberId[]): Promise<readonly FoundBackup[]> {
+    return (await this.survey(peers)).backups;
+  }
+
+  async survey(peers: readonly MemberId[]): ReturnType<DatabaseBackups["survey"]> {
     const found = new Map<string, FoundBackup>();
     // What this host can reach itself is told as its own.
     const selfLast = peers.toSorted(
       (a, b) => Number(a === this.#transport.self) - Number(b === this.#transport.self),
     );
     const answered = await Promise.all(
-      selfLast.map(async (peer) => (await this.#ask(peer)).map((backup) => ({ ...backup, peer }))),
+      selfLast.map(async (peer) => ({ peer, heads: await this.#ask(peer) })),
     );
-    for (const backup of answered.flat()) found.set(backup.id, backup);
-    return [...found.values()].toSorted((a, b) => b.at - a.at);
+    for (const { peer, heads } of answered)
+      for (const head of heads ?? []) found.set(head.id, { ...head, peer });
+    return {
+      backups: [...found.values()].toSorted((a, b) => b.at - a.at),
+      silent: answered.filter(({ heads }) => heads === null).map(({ peer }) => peer),
+    };
   }
 
-  async #ask(peer: MemberId): Promise<readonly Omit<DatabaseBackup, "files">[]> {
-    if (peer === this.#transport.self) return this.#heads().catch(() => []);
+  /** Null: it does not tell. */
+  async #ask(peer: MemberId): Promise<readonly Omit<DatabaseBackup, "files">[] | null> {
+    if (peer === this.#transport.self) return this.#heads().catch(() => null);
     const said: unknown = await this.#transport
       .request(peer, "bulk", METHOD, {}, { timeoutMs: ANSWER_MS_MAX })
       .catch(() => null);
-    return answers.Check(said) ? said.backups : [];
+    return answers.Check(said) ? said.backups : null;
   }
 
   async #heads(): Promise<readonly Omit<DatabaseBackup, "files">[]> {

@@ -118,6 +118,7 @@ describe("a backup", () => {
     await line.api.registry.submit({ type: "member.update", peer: "peer-1", engines }, { by: "agent" });
     line.api.databases.set("peer-2", [{ uuid: "db", applied: 1, error: null, report: null }]);
     const set = [...line.api.registry.state.replicaSets.keys()][0] ?? "";
+    line.api.alive.add("peer-3");
     line.api.backups = [
       made("new", set, 5000, "peer-1"),
       made("old", set, 1000, "peer-2"),
@@ -141,6 +142,25 @@ describe("a backup", () => {
     expect(await near, "its own host has it").toMatchObject({ params: { backup: "old", from: "peer-2" } });
     expect(await line.muster("databases restore db none")).toMatch(
       /there is no backup none; muster databases/,
+    );
+  });
+
+  test("on a host that does not answer is said to be left out, wherever it would count", async () => {
+    await line.api.raiseToThird();
+    const listed = async () => (await line.api.call("GET", "/muster/v1/databases/backups")).json;
+    expect((await listed()).not_reached).toEqual([]);
+    expect(await line.muster("databases backups")).not.toContain("no answer");
+    line.api.alive.delete("peer-1");
+    expect(await listed()).toMatchObject({ backups: [{ id: "old" }], not_reached: ["tnt1.public.i"] });
+    for (const command of ["backups", "restore db", "restore db new"])
+      expect(await line.muster(`databases ${command}`)).toContain("no answer from tnt1.public.i: backups");
+    void answer({ ok: true, result: {} });
+    expect(await line.muster("databases restore db --force")).toMatch(/backup old.*\nno answer from tnt1/);
+    const refused = await line.api.call("POST", "/muster/v1/databases/db/restore", { backup: "new" });
+    expect(refused.json.error.message).toContain("the backup new (no answer from tnt1.public.i)");
+    line.api.untold.add("peer-2");
+    expect(await line.muster("databases backups")).toMatch(
+      /^the hosts that answer have no backup[^]*tnt1.*tnt2/,
     );
   });
 

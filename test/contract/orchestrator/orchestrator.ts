@@ -110,6 +110,8 @@ export class Orchestrator {
 
   /** Of databases, with a host that can reach each. */
   backups: readonly FoundBackup[] = [];
+  /** Hosts that live, and do not tell of their backups. */
+  readonly untold = new Set<string>();
 
   /** As when every member has today's program. */
   async raiseLevel(): Promise<void> {
@@ -218,6 +220,10 @@ export class Orchestrator {
       }),
       databaseBackups: {
         of: async (peers) => this.backups.filter(({ peer }) => peers.includes(peer)),
+        survey: async (peers) => ({
+          backups: this.backups.filter(({ peer }) => peers.includes(peer) && !this.untold.has(peer)),
+          silent: peers.filter((peer) => this.untold.has(peer)),
+        }),
         told: new Map(),
       },
     };

@@ -1,0 +1,25 @@
+import { expect, test } from "vitest";
+
+import { MeshDatabaseBackups } from "#agent/databases/backups/exchange.ts";
+import type { Wire } from "#agent/ports/transport.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+
+test("a host without backups is told from one that is silent, talks nonsense, or cannot read its own", async () => {
+  const answers = new Map<string, Wire>([
+    ["empty", { backups: [] }],
+    ["strange", { backups: 7 }],
+  ]);
+  const request = async (peer: string): Promise<Wire> =>
+    answers.get(peer) ?? Promise.reject(new AppError("peer_unreachable", { peer }));
+  const backups = new MeshDatabaseBackups({
+    transport: { self: "own", request, onRequest: () => undefined },
+  });
+  using _ = backups.serve({
+    list: () => Promise.reject(new Error("EIO")),
+    source: backups.sourceAt("empty"),
+    told: () => new Map(),
+    tellsOthers: () => true,
+  });
+  const { silent } = await backups.survey(["own", "empty", "strange", "gone"]);
+  expect(silent.toSorted()).toEqual(["gone", "own", "strange"]);
+});
