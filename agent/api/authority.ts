@@ -1,4 +1,5 @@
 import { createPrivateKey, X509Certificate } from "node:crypto";
+import { createSecureContext } from "node:tls";
 
 import type { CertificateKeeper } from "#agent/api/certificate-keeper.ts";
 import { askChild, type TlsIdentity } from "#agent/api/certificate.ts";
@@ -17,6 +18,8 @@ const SECRET = "authority";
 const OTHERS_WAIT_MS = 5000;
 /** Until what has failed is tried again. Milliseconds. */
 const RETRY_MS = 2000;
+/** The extended key usages under which clients take the certificates of servers (RFC 5280, section 4.2.1.12). */
+const FOR_SERVERS = new Set(["1.3.6.1.5.5.7.3.1", "2.5.29.37.0"]);
 const PEM = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
 
 interface Deps {
@@ -39,6 +42,7 @@ export class ClusterAuthority implements Authorities, AsyncDisposable {
   #seen = "";
   #mayMakeMs: number | null = null;
   #waits = false;
+  #isUnreadable = false;
 
   constructor(deps: Deps) {
     this.#deps = deps;
@@ -56,6 +60,11 @@ export class ClusterAuthority implements Authorities, AsyncDisposable {
     const { secrets, clock } = this.#deps;
     const { certificate, key } = given === null ? await this.#make() : usable(given, clock.now());
     return { certificate, key: await secrets.seal(key, SECRET) };
+  }
+
+  /** Whether the cluster has one whose key this host cannot decrypt. */
+  get isUnreadable(): boolean {
+    return this.#isUnreadable;
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -91,6 +100,7 @@ export class ClusterAuthority implements Authorities, AsyncDisposable {
     const authority = this.#authority;
     const key = authority === undefined ? null : secrets.open(authority.key, SECRET);
     const issuer = authority === undefined || key === null ? null : { ...authority, key };
+    this.#isUnreadable = authority !== undefined && key === null;
     const seen = issuer === null ? "" : `${issuer.certificate} ${issuer.forAll}`;
     if (seen !== this.#seen) await keeper.useIssuer(issuer);
     this.#seen = seen;
@@ -146,8 +156,16 @@ function usable(given: TlsIdentity, now: number): TlsIdentity {
   if (own === undefined) throw wrong("key", "is not that of the certificate");
   if (!own.ca) throw wrong("certificate", "is none of an authority: it may not sign others");
   if (own.validToDate.getTime() < now) throw wrong("certificate", "has expired");
+  if (own.validFromDate.getTime() > now) throw wrong("certificate", "is not valid yet");
+  const uses = own.keyUsage as readonly string[] | undefined;
+  if (uses?.some((use) => FOR_SERVERS.has(use)) === false)
+    throw wrong("certificate", "may not sign for servers: its extended key usage lacks serverAuth");
   const certificate = [own, ...chain.filter((one) => one !== own)].join("");
-  return { certificate, key: key.export({ type: "pkcs8", format: "pem" }).toString() };
+  const pem = key.export({ type: "pkcs8", format: "pem" }).toString();
+  // Every agent would save a certificate with this chain, and none could start with it.
+  if (orNull(() => createSecureContext({ cert: certificate, key: pem })) === null)
+    throw wrong("certificate", "is too weak for TLS: RSA keys in its chain need 2048 bits");
+  return { certificate, key: pem };
 }
 
 function orNull<T>(read: () => T): T | null {

@@ -11,11 +11,14 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { ServedCertificate } from "#agent/ports/credentials.ts";
 import type { ApiListener } from "#agent/ports/listen.ts";
 import type { Log } from "#agent/ports/log.ts";
+import { isKind } from "#shared/errors/app-error.ts";
 import { epochMs, isoSeconds, type EpochMs } from "#shared/lib/time.ts";
-import { validityAt } from "#shared/model/api-certificate.ts";
+import { type Maker, makerOf, validityAt } from "#shared/model/api-certificate.ts";
 import type { Authority } from "#shared/registry/records/cluster.ts";
 
 const DAY_MS = 86_400_000;
+/** Until one that could not be made or saved is tried again. Milliseconds. */
+const RETRY_MS = 60_000;
 
 interface Deps {
   readonly log: Log;
@@ -35,9 +38,10 @@ interface Options extends Pick<CertificateOptions, "directory" | "hostname" | "c
 export class CertificateKeeper implements ServedCertificate, Disposable {
   readonly #deps: Deps;
   readonly #options: Options;
-  #served: { readonly certificate: string; readonly notAfter: EpochMs } | null = null;
+  #served: { readonly certificate: string; readonly notAfter: EpochMs; readonly maker: Maker } | null = null;
   #turn: Promise<void> = Promise.resolve();
   #daily: Disposable | null = null;
+  #retry: Disposable | null = null;
   #issuer: Authority | null = null;
 
   constructor(deps: Deps, options: Options) {
@@ -47,6 +51,11 @@ export class CertificateKeeper implements ServedCertificate, Disposable {
 
   get notAfter(): EpochMs | null {
     return this.#served?.notAfter ?? null;
+  }
+
+  /** Null while none is served. */
+  get maker(): Maker | null {
+    return this.#served?.maker ?? null;
   }
 
   /** Rejects as ensureCertificate does. */
@@ -70,10 +79,13 @@ export class CertificateKeeper implements ServedCertificate, Disposable {
 
   [Symbol.dispose](): void {
     this.#daily?.[Symbol.dispose]();
+    this.#daily = null;
+    this.#retry?.[Symbol.dispose]();
   }
 
   async #refresh(): Promise<void> {
-    const { log, serve } = this.#deps;
+    const { log, serve, clock } = this.#deps;
+    this.#retry?.[Symbol.dispose]();
     const former = this.#served?.certificate;
     try {
       const tls = await this.#read();
@@ -82,6 +94,9 @@ export class CertificateKeeper implements ServedCertificate, Disposable {
       log.info({}, "the api serves another certificate");
     } catch (err) {
       log.error({ err }, "the api's certificate cannot be read anew; the former one is served on");
+      // Whoever mends an operator's files says so by a reload.
+      if (this.#daily !== null && !isKind(err, "path_error"))
+        this.#retry = clock.every(RETRY_MS, () => void this.reload());
     }
   }
 
@@ -108,7 +123,7 @@ export class CertificateKeeper implements ServedCertificate, Disposable {
     const notAfter = epochMs(
       Math.min(facts.notAfter, issuer === null ? Infinity : factsOf(issuer.certificate, []).notAfter),
     );
-    this.#served = { certificate: tls.certificate, notAfter };
+    this.#served = { certificate: tls.certificate, notAfter, maker: makerOf(facts) };
     return tls;
   }
 }

@@ -47,6 +47,15 @@ export function isOwn({ selfSigned, marked = false, notBefore, notAfter }: ApiCe
   return notAfter - notBefore === (marked && !selfSigned ? ISSUED_MS : selfSigned ? VALID_MS : NaN);
 }
 
+/** `agent` signed it itself; so did an `older` one, which knew of no authorities. */
+export type Maker = "operator" | "authority" | "agent" | "older";
+
+export function makerOf(certificate: ApiCertificate): Maker {
+  if (!isOwn(certificate)) return "operator";
+  if (!certificate.selfSigned) return "authority";
+  return certificate.marked === true ? "agent" : "older";
+}
+
 /** Whether the authority is to issue this agent's certificates. Clients may trust an older one of its own, and nothing else: that stays until an operator says so. */
 export function isIssuedFor(certificate: ApiCertificate, { forAll }: Pick<Issuing, "forAll">): boolean {
   return isOwn(certificate) && (certificate.marked === true || forAll);

@@ -523,7 +523,7 @@ export class RegistryOracle {
       }
       case "authority.set":
         if (!this.created) return no("not_in_cluster");
-        if (this.issuer !== command.instead_of) return no("change_refused");
+        if ("instead_of" in command && this.issuer !== command.instead_of) return no("change_refused");
         this.issuer = command.key;
         return say();
       case "logins.seal":

@@ -32,9 +32,8 @@ export const authorityRoutes: FastifyPluginAsyncTypebox<Deps> = async (app, deps
       throw new AppError("bad_request", { field: "key", rule: "and certificate go together" });
     if (authorities === undefined) throw new AppError("not_found", { what: "an authority" });
     const next = await authorities.sealed(given);
-    const former = queries.registry.cluster?.authority?.key ?? null;
     await commands.submit(
-      { type: "authority.set", ...next, forAll: true, instead_of: former },
+      { type: "authority.set", ...next, forAll: true },
       writeContext(request, { topic: "cluster", id: "" }),
     );
     return shown();

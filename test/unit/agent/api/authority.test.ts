@@ -1,0 +1,160 @@
+import { X509Certificate } from "node:crypto";
+import { mkdir, mkdtemp, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+
+import { afterEach, beforeEach, expect, test } from "vitest";
+
+import { ClusterAuthority } from "#agent/api/authority.ts";
+import { CertificateKeeper } from "#agent/api/certificate-keeper.ts";
+import { LoginKey } from "#agent/credentials/login-key.ts";
+import { SealedLogins } from "#agent/credentials/sealed-logins.ts";
+import type { Command } from "#shared/registry/commands.ts";
+import { encodeState } from "#shared/registry/snapshot.ts";
+import { type CertificateWish, issue } from "#test/support/certificates.ts";
+import { FakeClock } from "#test/support/fake-clock.ts";
+import { LocalRegistry } from "#test/support/local-registry.ts";
+import { RecordingLog } from "#test/support/recording-log.ts";
+import { makeCluster, makeMember } from "#test/support/registry-log.ts";
+
+const DAY_MS = 86_400_000;
+/** A process makes each certificate. */
+const MADE = { timeout: 60_000, interval: 20 };
+const SLOW = { timeout: 120_000 };
+const FIRST = LoginKey.draw();
+
+let directory: string;
+let clock: FakeClock;
+let log: RecordingLog;
+let registry: LocalRegistry;
+let keys: Map<string, LoginKey>;
+let onAdded: () => void;
+let addresses: string[];
+let served: X509Certificate[];
+let keeper: CertificateKeeper;
+let authority: ClusterAuthority;
+
+/** A cluster as 0.2.0 has left it, on a host that is upgraded. */
+beforeEach(async () => {
+  directory = await mkdtemp(join(tmpdir(), "muster-authority-"));
+  [clock, log] = [new FakeClock(Date.now()), new RecordingLog()];
+  registry = new LocalRegistry({ clock });
+  [keys, addresses, served] = [new Map([[FIRST.id, FIRST]]), ["10.0.0.1"], []];
+  const files = {
+    keys,
+    onAdded: (listener: () => void) => {
+      onAdded = listener;
+      return new DisposableStack();
+    },
+  };
+  const exchange = { isLost: () => false, want: () => undefined };
+  const { secrets } = new SealedLogins({ registry, files, exchange, clock });
+  keeper = new CertificateKeeper(
+    { log, clock, serve: ({ certificate }) => served.push(new X509Certificate(certificate)) },
+    { directory, hostname: "one.example", calledBy: ["api.example"], addresses: () => addresses },
+  );
+  authority = new ClusterAuthority({ registry, secrets, keeper, clock, log });
+  await submit(makeCluster(makeMember(1, { software_version: "0.3.0" })));
+  await submit({ type: "level.raise", to: 2 });
+  await use(FIRST, null);
+});
+afterEach(async () => {
+  await authority[Symbol.asyncDispose]();
+  keeper[Symbol.dispose]();
+  await rm(directory, { recursive: true });
+});
+
+const submit = async (command: Command) => (await registry.submit(command, { by: "agent" })).result;
+const use = ({ id }: LoginKey, former: LoginKey | null) =>
+  submit({ type: "login_key.use", id, instead_of: former?.id ?? null, as_of: 0 });
+const raise = () => submit({ type: "level.raise", to: 3 });
+const stored = () => registry.state.cluster?.authority;
+
+async function untilServed(count: number): Promise<X509Certificate> {
+  await expect.poll(() => served.length, MADE).toBe(count);
+  return served[count - 1] as X509Certificate;
+}
+
+test(
+  "a cluster gets it as its level rises, and hosts renew their certificates, also without a majority",
+  SLOW,
+  async () => {
+    await keeper.start();
+    authority.start();
+    await raise();
+    const first = await untilServed(1);
+    const { publicKey } = new X509Certificate(stored()?.certificate ?? "");
+    expect([first.verify(publicKey), first.ca, keeper.maker]).toEqual([true, false, "authority"]);
+    expect(first.subjectAltName).toMatch(/^DNS:one.example, DNS:localhost, DNS:api.example, .*:10.0.0.1$/);
+    expect(first.checkHost("two.example")).toBeUndefined();
+
+    registry.quorum = false;
+    clock.jumpWall(58 * DAY_MS);
+    await keeper.reload();
+    expect(served).toHaveLength(1);
+    clock.jumpWall(DAY_MS);
+    await clock.advance(DAY_MS);
+    const second = await untilServed(2);
+    expect([second.verify(publicKey), second.validToDate > first.validToDate]).toEqual([true, true]);
+
+    addresses = ["10.0.0.2"];
+    await keeper.reload();
+    expect(["10.0.0.1", "10.0.0.2"].map((one) => served[2]?.checkIP(one))).toEqual([undefined, "10.0.0.2"]);
+  },
+);
+
+test(
+  "its key is kept encrypted with the key in use; a host says when it lacks that, and tries again what has failed",
+  SLOW,
+  async () => {
+    const own = await issue({ name: "own", ca: true, to: 30 });
+    await raise();
+    await submit({ type: "authority.set", ...(await authority.sealed(own)) });
+    const sealed = stored()?.key;
+    const second = LoginKey.draw();
+    keys.clear();
+    await use(second, FIRST);
+    keys.set(second.id, second);
+    await keeper.start();
+    authority.start();
+    await expect.poll(() => authority.isUnreadable, MADE).toBe(true);
+    expect([stored()?.key, keeper.maker]).toEqual([sealed, "agent"]);
+
+    const inTheWay = join(directory, "api-certificate.pem.new");
+    await mkdir(inTheWay);
+    keys.set(FIRST.id, FIRST);
+    onAdded();
+    await expect.poll(() => stored()?.key, MADE).not.toBe(sealed);
+    expect([authority.isUnreadable, stored()?.certificate, served]).toEqual([false, own.certificate, []]);
+    expect(encodeState(registry.state) + JSON.stringify(log.lines)).not.toContain(own.key.split("\n")[2]);
+
+    await rm(inTheWay, { recursive: true });
+    await clock.advance(60_000);
+    const end = new X509Certificate(own.certificate).validToDate.getTime();
+    expect([(await untilServed(1)).issuer, keeper.notAfter]).toEqual(["CN=own", end]);
+  },
+);
+
+test.each<[string, Partial<CertificateWish>, string]>([
+  ["a short key", { keys: "rsa1024" }, "is too weak"],
+  ["its time to come", { from: 1, to: 2 }, "is not valid yet"],
+  ["its time gone by", { from: -2, to: -1 }, "has expired"],
+  ["a use for clients only", { uses: ["clientAuth"] }, "may not sign for servers"],
+  ["a key that may not sign", { signs: false }, "is none of an authority"],
+])("one with %s is refused", async (_with, wish, why) => {
+  const issuer = await issue({ name: "root", ca: true });
+  const given = await issue({ name: "own", ca: true, issuer, ...wish });
+  await expect(authority.sealed(given)).rejects.toThrow(why);
+});
+
+test("what an agent was about to do undoes nothing that an administrator has done meanwhile", async () => {
+  await raise();
+  const set = { type: "authority.set", certificate: "made" } as const;
+  await submit({ ...set, key: "first", instead_of: null });
+  await submit({ ...set, key: "first", instead_of: "first", forAll: true });
+  await submit({ ...set, key: "encrypted anew", instead_of: "first" });
+  expect(stored()).toMatchObject({ key: "encrypted anew", forAll: true });
+  await submit({ ...set, certificate: "given", key: "own" });
+  expect(await submit({ ...set, key: "late", instead_of: "encrypted anew" })).toMatchObject({ ok: false });
+  expect(stored()).toMatchObject({ certificate: "given", key: "own" });
+});
