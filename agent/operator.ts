@@ -1,5 +1,7 @@
 import { join } from "node:path";
 
+import type { ClusterAuthority } from "#agent/api/authority.ts";
+import type { CertificateKeeper } from "#agent/api/certificate-keeper.ts";
 import { CERTIFICATE_FILE } from "#agent/api/certificate.ts";
 import type { Databases } from "#agent/databases/databases.ts";
 import type { Group } from "#agent/group.ts";
@@ -10,7 +12,6 @@ import { DayRecord } from "#agent/issues/last-day.ts";
 import { TroubleWatch } from "#agent/issues/trouble-watch.ts";
 import { issueMetrics } from "#agent/metrics/issue-metrics.ts";
 import type { BackupHealth } from "#agent/ports/backup.ts";
-import type { ServedCertificate } from "#agent/ports/credentials.ts";
 import type { LocalInstances } from "#agent/ports/instances.ts";
 import type { LogWish } from "#agent/ports/issues.ts";
 
@@ -25,12 +26,19 @@ export function openIssues(
   { config, clock, stack, part, work }: Base,
   { inventory }: Host,
   { mesh, replica: registry, membership, split, engines, databaseBackups, logins }: Group,
-  parts: Running & { readonly backups: BackupHealth; readonly certificate: ServedCertificate },
+  parts: Running & {
+    readonly backups: BackupHealth;
+    readonly certificate: Pick<CertificateKeeper, "notAfter" | "maker">;
+    readonly authority: Pick<ClusterAuthority, "isUnreadable">;
+  },
 ) {
   const { databases, instances, backups } = parts;
   const path = join(config.dataDir, CERTIFICATE_FILE);
-  const certificate = () =>
-    parts.certificate.notAfter === null ? null : { path, notAfter: parts.certificate.notAfter };
+  const certificate = () => {
+    const { notAfter, maker } = parts.certificate;
+    if (notAfter === null || maker === null) return null;
+    return { path, notAfter, maker, lacksKey: parts.authority.isUnreadable };
+  };
   const known = { self: mesh.self, registry, membership, inventory, clock, certificate };
   const own = { engines, databaseBackups, instances, logins, backups, log: part("issues") };
   const backsUp = config.database.backups.intervalMs > 0;

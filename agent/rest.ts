@@ -102,7 +102,6 @@ export async function buildApi(
   };
   const entry = buildEntry(base, host, group, self);
   const { keeper } = certificate;
-  const told = openIssues(base, host, group, { ...parts, backups: entry.backups, certificate: keeper });
   const authority = base.stack.use(
     new ClusterAuthority({
       registry: group.replica,
@@ -112,6 +111,12 @@ export async function buildApi(
       log: part("api"),
     }),
   );
+  const told = openIssues(base, host, group, {
+    ...parts,
+    backups: entry.backups,
+    certificate: keeper,
+    authority,
+  });
   const app = buildServer(base, group, {
     ...entry,
     ...parts,

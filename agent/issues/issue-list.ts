@@ -7,11 +7,14 @@ import type { Known } from "#shared/issues/found.ts";
 import { issuesOf } from "#shared/issues/issues.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
+/** What was listed longer ago may have ended and begun anew meanwhile, so its date counts no more. Milliseconds. */
+const REMEMBERED_MS = 300_000;
+
 interface Deps {
   readonly self: MemberId;
   readonly registry: Pick<Registry, "state" | "status">;
   readonly membership: Pick<Membership, "view">;
-  readonly clock: Pick<Clock, "now">;
+  readonly clock: Pick<Clock, "now" | "monotonicMs">;
   readonly split: () => Known["split"];
   /** Lets this host say how it is now, rather than at its last look. */
   readonly refresh?: () => void;
@@ -21,6 +24,8 @@ interface Deps {
 export class IssueList implements Issues {
   readonly #deps: Deps;
   #last: readonly Issue[] = [];
+  /** Monotonic. */
+  #lastMs = 0;
 
   constructor(deps: Deps) {
     this.#deps = deps;
@@ -29,6 +34,8 @@ export class IssueList implements Issues {
   list(): readonly Issue[] {
     const { self, registry, membership, clock, split, refresh } = this.#deps;
     refresh?.();
+    if (clock.monotonicMs() - this.#lastMs > REMEMBERED_MS) this.#last = [];
+    this.#lastMs = clock.monotonicMs();
     const known = { self, membership, registry: registry.state, consensus: registry.status() };
     this.#last = issuesOf({ ...known, now: clock.now(), split: split() }, this.#last);
     return this.#last;

@@ -5,7 +5,7 @@ import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { roughly, someOf } from "#shared/lib/wording.ts";
 
-import { CERTIFICATE_NOTICE_MS } from "./troubles.ts";
+import { CERTIFICATE_NOTICE_MS, type Served } from "./troubles.ts";
 
 /** Every write of the registry waits for a sync and a round trip. Beyond these, elections begin without a reason. Milliseconds. */
 const SYNC_MS_MAX = 100;
@@ -29,7 +29,7 @@ export interface Measured {
   readonly syncMs: number | string;
   readonly isSynchronized: boolean | null;
   readonly clocksOff: readonly { readonly host: string; readonly offsetMs: number }[];
-  readonly certificate: { readonly path: string; readonly notAfter: number } | null;
+  readonly certificate: Served | null;
   readonly others: readonly {
     readonly host: string;
     readonly rttMs: number | null;
@@ -135,8 +135,11 @@ function clock({ host: own, isSynchronized, clocksOff }: Measured): Finding[] {
 
 function certificate({ certificate: served, now }: Measured): Finding[] {
   if (served === null) return [];
-  const { path, notAfter } = served;
+  const { path, notAfter, maker } = served;
   const text = `that of the API ${now > notAfter ? "has expired at" : "is valid until"} ${isoSeconds(epochMs(notAfter))}`;
-  const remedy = `put a new one at ${path}, with its key beside it, then: systemctl reload muster`;
+  const remedy =
+    maker === "authority"
+      ? "if it is the authority that expires: muster authority renew, or set; else muster status or the log tells why it is not renewed"
+      : `put a new one at ${path}, with its key beside it, then: systemctl reload muster`;
   return [{ check: "certificate", text, remedy: now > notAfter - CERTIFICATE_NOTICE_MS ? remedy : null }];
 }

@@ -32,6 +32,8 @@ export const ISSUE_KINDS = {
   host_behind: "warning",
   clock_off: "warning",
   certificate_expiring: "warning",
+  authority_unreadable: "warning",
+  certificate_self_signed: "warning",
   backup_failed: "warning",
   versions_differ: "warning",
   host_drained: "warning",

@@ -1,5 +1,6 @@
 import { TROUBLE_CHARS_MAX, TROUBLES_PER_HOST_MAX } from "#shared/lib/limits.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
+import type { Maker } from "#shared/model/api-certificate.ts";
 import type { EngineStatus } from "#shared/model/engines.ts";
 import type { StoragePath } from "#shared/model/hardware.ts";
 import type { InstanceReport } from "#shared/model/instances.ts";
@@ -28,13 +29,22 @@ export interface Seen {
   readonly since?: number;
 }
 
+/** The certificate that a host's API shows. */
+export interface Served {
+  readonly path: string;
+  readonly notAfter: number;
+  readonly maker: Maker;
+  /** The cluster has an authority, whose key this host cannot decrypt. */
+  readonly lacksKey: boolean;
+}
+
 export interface OwnAgent {
   readonly halted: string | null;
   readonly diskFull: { readonly path: string } | null;
   readonly ageMs: number | null;
   readonly storage: readonly StoragePath[];
   /** Null: the API does without TLS. */
-  readonly certificate: { readonly path: string; readonly notAfter: number } | null;
+  readonly certificate: Served | null;
   readonly backupFailure: string | null;
   readonly logins: { readonly reason: string | null; readonly unreadable: readonly string[] };
 }
@@ -63,6 +73,9 @@ export function agentTroubles(own: OwnAgent, before: readonly Trouble[], now: nu
         : { kind: "certificate_expiring", of, why },
     );
   }
+  if (certificate?.maker === "older") seen.push({ kind: "certificate_older", of: "", why: "" });
+  if (certificate?.lacksKey === true && certificate.maker !== "operator")
+    seen.push({ kind: "authority_unreadable", of: "", why: "" });
   if (backupFailure !== null) seen.push({ kind: "backup_failed", of: "", why: backupFailure });
   if (logins.reason !== null) {
     const nodes = logins.unreadable.length === 0 ? "" : ` (${logins.unreadable.join(" ")})`;

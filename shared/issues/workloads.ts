@@ -63,12 +63,12 @@ function instancesOn(known: Known, { peer, name: host }: Member): Found[] {
 /** Agents and databases are services, too, and have issues of their own. */
 function servicesOn({ membership }: Known, { peer, name: host, engines = [] }: Member): Found[] {
   const { report, clockOffsetMs } = membership.view(peer);
-  const isOwn = (binary: string): boolean =>
-    binary === "muster-agent" || engines.some(({ engine }) => engine === binary);
+  const isOwn = (name: string, binary: string): boolean =>
+    binary === "muster-agent" || engines.some((one) => one.name === name && one.engine === binary);
   return (report?.services ?? [])
     .filter(
-      ({ state, since, disabled, binary }) =>
-        state === "fail" && since !== null && !disabled && !isOwn(binary),
+      ({ name, state, since, disabled, binary }) =>
+        state === "fail" && since !== null && !disabled && !isOwn(name, binary),
     )
     .map(({ name, output, since }) => ({
       kind: "service_failing",

@@ -21,6 +21,8 @@ export type TroubleKind =
   | "disk_filling"
   | "certificate_expired"
   | "certificate_expiring"
+  | "certificate_older"
+  | "authority_unreadable"
   | "backup_failed"
   | "logins_unreadable"
   | "database_down"

@@ -6,6 +6,7 @@ import { promisify } from "node:util";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
 import { makeCertificate } from "#agent/api/x509.ts";
+import type { IssueList } from "#shared/contract/issues.ts";
 import { validityFrom } from "#shared/model/api-certificate.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { ADMIN, formCluster, MUSTER, TestFleet, type AgentProcess } from "#test/support/agents.ts";
@@ -65,8 +66,15 @@ test("a new cluster has an authority, and clients of older certificates go on", 
   await untilProven("ca.pem", fresh);
   await untilProven("older.pem", older);
   await expect(proves(older, "ca.pem")).rejects.toThrow();
+  const listed = async () =>
+    ((await fresh.get("/muster/v1/issues")).json as IssueList).issues.filter(({ kind }) =>
+      /^(?:certificate|authority)_/.test(kind),
+    );
+  const told = { kind: "certificate_self_signed", hosts: [older.name], command: "muster authority extend" };
+  await expect.poll(listed, SOON).toMatchObject([told]);
   expect(await muster(older, "authority", "extend")).toContain("issues to all hosts");
   await untilProven("ca.pem", older);
+  await expect.poll(listed, SOON).toEqual([]);
 });
 
 test("a script needs nothing but that file and a token", async () => {

@@ -189,7 +189,12 @@ describe("a host", () => {
     [13, ["certificate_expiring"]],
     [-1, ["certificate_expired"]],
   ])("whose certificate has %i days left tells of %j", (days, expected) => {
-    const certificate = { path: "/c.pem", notAfter: NOW + days * 86_400_000 };
+    const certificate = {
+      path: "/c.pem",
+      notAfter: NOW + days * 86_400_000,
+      maker: "operator",
+      lacksKey: false,
+    } as const;
     expect(agentTroubles({ ...WELL, certificate }, [], NOW).map(({ kind }) => kind)).toEqual(expected);
   });
 

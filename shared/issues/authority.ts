@@ -1,0 +1,56 @@
+import { someOf } from "#shared/lib/wording.ts";
+import type { TroubleKind } from "#shared/model/troubles.ts";
+import { membersByUid } from "#shared/registry/queries/members.ts";
+
+import { troublesAt, type Found, type Known } from "./found.ts";
+
+/** A host that has joined, or whose cluster has a new key for logins, fetches that key sooner. Milliseconds. */
+const FETCHED_MS = 60_000;
+
+/** Hosts whose certificates the cluster's authority does not issue, although nobody has given them others. */
+export function authorityIssues(known: Known): Found[] {
+  const authority = known.registry.cluster?.authority;
+  if (authority === undefined) return [];
+  const locked = toldOf(known, "authority_unreadable", known.now - FETCHED_MS);
+  if (locked !== null)
+    return [
+      {
+        ...locked,
+        kind: "authority_unreadable",
+        summary: `the key of the cluster's authority cannot be read on ${someOf(locked.hosts)}`,
+        meaning:
+          "Certificates are not issued there, nor renewed: clients refuse these hosts, now or within 90 days.",
+        remedy:
+          "Put your copy of login-keys into the data folder of any host. If there is none, make a new authority, which all clients must be given:",
+        command: "muster authority renew",
+      },
+    ];
+  const older = authority.forAll === true ? null : toldOf(known, "certificate_older");
+  if (older === null) return [];
+  return [
+    {
+      ...older,
+      kind: "certificate_self_signed",
+      summary: `the certificates from before the upgrade are still served on ${someOf(older.hosts)}`,
+      meaning:
+        "Clients that trust these certificates go on. Those that trust the cluster's authority refuse these hosts.",
+      remedy: "Let all clients trust what muster authority prints, beside what they trust now. Only then:",
+      command: "muster authority extend",
+    },
+  ];
+}
+
+/** The hosts that have had this trouble since a time at least; null: none. */
+function toldOf(known: Known, kind: TroubleKind, before = Infinity) {
+  const told = membersByUid(known.registry).flatMap(({ peer, name }) =>
+    troublesAt(known, peer).flatMap((one) =>
+      one.kind === kind && one.since <= before ? [{ name, since: one.since }] : [],
+    ),
+  );
+  if (told.length === 0) return null;
+  return {
+    subject: "",
+    hosts: told.map(({ name }) => name),
+    since: Math.min(...told.map(({ since }) => since)),
+  };
+}
