@@ -30,10 +30,9 @@ interface Deps {
 
 /** After a theft: what somebody with this user's login has made since a time, and taking it back. */
 export const revocationRoutes: FastifyPluginAsyncTypebox<Deps> = async (app, { commands, queries, jobs }) => {
-  const { registry } = queries;
   /** Whoever was deleted may have left something. */
   const found = (text: string, since: EpochMs) => {
-    const user = userCalled(registry.users, text);
+    const user = userCalled(queries.registry.users, text);
     const name = user?.name ?? text;
     const deeds = deedsOf(queries, name, since);
     if (user === null && !deeds.some(({ by }) => by !== null)) throw new AppError("user_not_found", { name });
@@ -55,7 +54,9 @@ export const revocationRoutes: FastifyPluginAsyncTypebox<Deps> = async (app, { c
     const { name, deeds } = found(request.params.name, epochMs(since));
     const { key: _key, ...context } = writeContext(request);
     const rule =
-      password === undefined ? null : passwordRule(password, registry.cluster?.passwordMinLength ?? 1);
+      password === undefined
+        ? null
+        : passwordRule(password, queries.registry.cluster?.passwordMinLength ?? 1);
     if (rule !== null) throw new AppError("bad_request", { field: "password", rule });
     const fresh = password === undefined ? {} : { verifier: await commands.verifierOf(password, context) };
     await commands.submit({ type: "user.revoke", name, since, ...fresh }, context);
