@@ -47,9 +47,7 @@ export function apiCommands(deps: ApiCommandsDeps): Commands {
       return tokenText(drawn);
     },
     issueLoginToken: async ({ ttlMs, ...wish }, context) => {
-      let drawn = deps.tokens.draw();
-      // A command line would take such an id for a flag.
-      while (drawn.id.startsWith("-")) drawn = deps.tokens.draw();
+      const drawn = deps.tokens.draw();
       const { id, keys } = drawn;
       const { login: _inCommand, ...options } = optionsOf(context);
       const command = { type: "login_token.issue", id, keys, ttl_ms: ttlMs, ...wish } as const;

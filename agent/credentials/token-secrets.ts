@@ -20,7 +20,7 @@ export class RandomTokenSecrets implements TokenSecrets {
   draw(): DrawnToken {
     const secret = randomBytes(SECRET_BYTES);
     return {
-      id: randomBytes(ID_BYTES).toString("base64url"),
+      id: drawId(),
       secret: secret.toString("base64url"),
       keys: {
         stored_key: toBase64(storedKeyOf(clientKeyOf(secret))),
@@ -56,6 +56,11 @@ export class RandomTokenSecrets implements TokenSecrets {
     const right = sameKey(storedKeyOf(clientKey), storedKey) && given.length === KEY_BYTES;
     return right && keys !== null ? signature : null;
   }
+}
+
+/** Never with a dash in front: `muster token revoke ID` would take that for a flag. */
+function drawId(): string {
+  return randomBytes(ID_BYTES).toString("base64url").replace(/^-/, "_");
 }
 
 function textOf(binding: ScramBinding): string {

@@ -17,6 +17,11 @@ test("a secret has 256 random bits; what is kept of it tells neither the secret 
   expect(tokens.check(one.keys, forged, BINDING)).toBeNull();
 });
 
+test("no id begins as a flag does", () => {
+  const ids = Array.from({ length: 2000 }, () => tokens.draw().id);
+  expect(ids.filter((id) => !/^\w[\w-]{11}$/.test(id))).toEqual([]);
+});
+
 test("with the secret each side is sure of the other", () => {
   const { secret, keys } = tokens.draw();
   const { proof, confirmedBy } = tokens.prove(secret, BINDING);
