@@ -1,6 +1,6 @@
 import { Argument, type Command } from "commander";
 
-// Made of the command line itself, so that they cannot lag behind.
+// Made of the command line itself, so that they cannot lag behind. Both shells load the files inside a function, so the table has to be global.
 
 /** `muster completion`, for installations that have not brought the files with them. */
 export function completionCommand(program: Command): void {
@@ -16,7 +16,7 @@ export function completionCommand(program: Command): void {
 
 export function bashCompletion(muster: Command): string {
   return `# bash completion for muster
-declare -A _muster_words=(
+declare -gA _muster_words=(
 ${wordsOf(muster)}
 )
 _muster() {
@@ -32,7 +32,7 @@ complete -o default -F _muster muster
 
 export function zshCompletion(muster: Command): string {
   return `#compdef muster
-typeset -A _muster_words=(
+typeset -gA _muster_words=(
 ${wordsOf(muster)}
 )
 _muster() {

@@ -1,0 +1,47 @@
+import { spawn, type ChildProcessWithoutNullStreams } from "node:child_process";
+import { once } from "node:events";
+import { stripVTControlCharacters } from "node:util";
+
+import { vi } from "vitest";
+
+/** Generous, for a loaded machine. */
+const SOON = { timeout: 60_000, interval: 20 };
+
+/** A script at a terminal of its own, for commands that ask something, or go on until they are left. */
+export class Terminal implements AsyncDisposable {
+  /** Its exit code. */
+  readonly ended: Promise<number | null>;
+  readonly #child: ChildProcessWithoutNullStreams;
+  #said = "";
+
+  constructor(script: string, { env, cwd }: { readonly env: NodeJS.ProcessEnv; readonly cwd: string }) {
+    this.#child = spawn("script", ["--quiet", "--return", "--command", `set -eu\n${script}`, "/dev/null"], {
+      env: { ...env, SHELL: "/bin/sh" },
+      cwd,
+    });
+    for (const stream of [this.#child.stdout, this.#child.stderr])
+      stream.setEncoding("utf8").on("data", (text: string) => (this.#said += text));
+    this.ended = once(this.#child, "close").then(([code]) => code as number | null);
+  }
+
+  /** All that it has shown. */
+  get said(): string {
+    return stripVTControlCharacters(this.#said).replaceAll("\r", "");
+  }
+
+  async shows(wanted: RegExp): Promise<void> {
+    await vi.waitFor(() => {
+      if (!wanted.test(this.said)) throw new Error(`the terminal does not show ${wanted}, but: ${this.said}`);
+    }, SOON);
+  }
+
+  type(keys: string): void {
+    this.#child.stdin.write(keys);
+  }
+
+  /** Hangs up. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#child.kill("SIGKILL");
+    await this.ended;
+  }
+}
