@@ -10,6 +10,8 @@ import type { IssueList } from "#shared/contract/issues.ts";
 import { validityFrom } from "#shared/model/api-certificate.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { ADMIN, formCluster, MUSTER, TestFleet, type AgentProcess } from "#test/support/agents.ts";
+import { mentioned } from "#test/support/manual.ts";
+import { typedOn } from "#test/support/typed.ts";
 
 // Three agents: a new one, one with the certificate that an older agent has made, and one with its operator's. Tests run in order.
 
@@ -72,7 +74,7 @@ test("a new cluster has an authority, and clients of older certificates go on", 
     );
   const told = { kind: "certificate_self_signed", hosts: [older.name], command: "muster authority extend" };
   await expect.poll(listed, SOON).toMatchObject([told]);
-  expect(await muster(older, "authority", "extend")).toContain("issues to all hosts");
+  expect(await typedOn(older, mentioned("muster authority extend"))).toContain("issues to all hosts");
   await untilProven("ca.pem", older);
   await expect.poll(listed, SOON).toEqual([]);
 });

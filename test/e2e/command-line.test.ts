@@ -7,7 +7,7 @@ import { text } from "node:stream/consumers";
 import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { AUTH, COMPILED, MUSTER, TestFleet, untilVoters, type AgentProcess } from "#test/support/agents.ts";
-import { printed } from "#test/support/manual.ts";
+import { mentioned, printed } from "#test/support/manual.ts";
 import { typedOn } from "#test/support/typed.ts";
 
 // A cluster's life by the command line alone, as the manual tells it: made, joined by token and by password, backed up, lost,
@@ -79,6 +79,13 @@ async function makesReplicaSet(agent: AgentProcess): Promise<void> {
   expect(await must(agent, "version", "rollback", "1")).toBe(
     "version 2 is applied, which is version 1 again",
   );
+  const change = mentioned("muster nodes change NODE --login-file FILE --repl-login-file FILE", {
+    NODE: "host-2",
+    FILE: "newer",
+  });
+  await typedOn(agent, `printf shop:NEWER > newer; ${change}`, fleet.root);
+  const nodes = Object.values((await agent.get("/api/v1/registry/node")).json.data);
+  expect(nodes).toContainEqual(expect.objectContaining({ user: "shop:NEWER", repl_user: "shop:NEWER" }));
 }
 
 test("three commands make a cluster of three hosts", async () => {

@@ -1,4 +1,4 @@
-import { readFile, writeFile } from "node:fs/promises";
+import { writeFile } from "node:fs/promises";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
@@ -9,6 +9,8 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { AUTH, formCluster, TestFleet, untilCertified, type AgentProcess } from "#test/support/agents.ts";
 
 import { call } from "#test/support/http.ts";
+import { mentioned, printed } from "#test/support/manual.ts";
+import { typedOn } from "#test/support/typed.ts";
 
 import { cell, row, run, type Said } from "./openstack-command.ts";
 
@@ -97,13 +99,13 @@ const isActive = ({ status }: Shown): boolean => status === "ACTIVE";
 
 test("the page's own commands work as they stand there", async () => {
   const [agent, other] = agents;
-  const page = await readFile(new URL("../../docs/api/senlin.md", import.meta.url), "utf8");
-  const script = (/^```sh\n([\s\S]*?)^```/m.exec(page)?.[1] ?? "")
-    .replaceAll("https://127.0.0.1:9443", agent.url)
-    .replace("OS_USERNAME=admin", `OS_USERNAME=${USER}`)
-    .replace("PASSWORD OF ADMIN", PASSWORD)
-    .replaceAll(" pool", " farm")
-    .replace("ca.pem", join(agent.dir, "api-certificate.pem"));
+  await typedOn(agent, mentioned("muster authority > ca.pem"), fleet.root);
+  const script = printed("api/senlin", "export", {
+    "https://127.0.0.1:9443": agent.url,
+    "=admin": `=${USER}`,
+    "PASSWORD OF ADMIN": PASSWORD,
+    " pool": " farm",
+  });
   const said = await run("sh", ["-eu", "-c", `cd ${fleet.root}\n${script}`]);
   expect([said.code, said.err]).toEqual([0, ""]);
   const { nodes } = await until(other, "farm", (shown) => isActive(shown) && shown.nodes.length === 3);
@@ -271,7 +273,11 @@ test("logs in at each agent as at Keystone, and a token of one is good at the ot
       }),
     );
   expect(await statuses()).toEqual([200, 200, 200]);
-  const revoked = await run("openstack", ["token", "revoke", token], keystone(third));
+  const revoked = await run(
+    "sh",
+    ["-c", `${mentioned("openstack token revoke")} "$0"`, token],
+    keystone(third),
+  );
   expect([revoked.code, revoked.err]).toEqual([0, ""]);
   await first.until("all agents have heard of it", async () =>
     (await statuses()).every((one) => one === 401),

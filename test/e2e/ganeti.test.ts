@@ -1,7 +1,7 @@
 import { execFile } from "node:child_process";
-import { randomBytes } from "node:crypto";
-import { open, readFile, writeFile } from "node:fs/promises";
-import { join } from "node:path";
+import { mkdir, open, readFile, writeFile } from "node:fs/promises";
+import { userInfo } from "node:os";
+import { dirname, join } from "node:path";
 import { promisify } from "node:util";
 
 import { afterAll, beforeAll, expect, test } from "vitest";
@@ -16,7 +16,9 @@ import {
   type AgentProcess,
 } from "#test/support/agents.ts";
 import { GanetiClient } from "#test/support/ganeti-client.ts";
-import { GANETI, python } from "#test/support/ganeti-tools.ts";
+import { GANETI } from "#test/support/ganeti-tools.ts";
+import { commandsOf, mentioned, printed } from "#test/support/manual.ts";
+import { typedOn } from "#test/support/typed.ts";
 
 // Ganeti's own client and its htools (Debian: python3-ganeti-rapi, ganeti-htools) against an agent that does not lead, over TLS.
 
@@ -45,8 +47,11 @@ beforeAll(async () => {
   fleet = await TestFleet.create();
   const users = join(fleet.root, "users");
   await writeFile(users, USERS);
-  const secret = join(fleet.root, "domain-secret");
-  await writeFile(secret, `${randomBytes(20).toString("hex")}\n`, { mode: 0o600 });
+  const secret = join(fleet.root, "etc", "domain-secret");
+  await mkdir(dirname(secret));
+  const own = { "-o muster": `-o ${userInfo().username}`, "/etc/muster": dirname(secret) };
+  const [draw, install] = commandsOf(printed("api/ganeti", "openssl", own), 3);
+  await run("sh", ["-euc", `${draw}\n${install}`], { cwd: fleet.root });
   settings = {
     MUSTER_GANETI_USERS: users,
     MUSTER_GANETI_DOMAIN_SECRET: secret,
@@ -258,17 +263,21 @@ test("Ganeti's own tool moves an instance to another cluster", async () => {
     join(agent.dir, "persist", "instances", instance, `disk-${disk}`);
   await writeFile(diskOf(host, uuid, uuids[1]), "precious", { flag: "r+" });
 
-  const password = join(fleet.root, "password");
-  await writeFile(password, LOGIN.password);
-  const certificate = (agent: AgentProcess) => join(agent.dir, "api-certificate.pem");
-  const args = [
-    ["--verbose", "--iallocator", "hail", "--src-username", LOGIN.user, "--src-password-file", password],
-    ["--src-rapi-port", String(asked.apiPort), "--src-ca-file", certificate(asked)],
-    ["--dest-rapi-port", String(there.apiPort), "--dest-ca-file", certificate(there)],
-    [asked.address, there.address, "far.test"],
-  ].flat();
-  const { stderr } = await python([join(GANETI, "move-instance"), ...args]);
-  expect(stderr).toContain("far.test: Success");
+  for (const [agent, side] of [
+    [asked, "a"],
+    [there, "b"],
+  ] as const) {
+    await writeFile(join(fleet.root, `pw-${side}`), LOGIN.password);
+    await typedOn(agent, `${mentioned("muster authority")} > ${side}.pem`, fleet.root);
+  }
+  const script = printed("api/ganeti", "openssl", {
+    "src-rapi-port 9443": `src-rapi-port ${asked.apiPort}`,
+    "dest-rapi-port 9443": `dest-rapi-port ${there.apiPort}`,
+    "username admin": `username ${LOGIN.user}`,
+    "HOST-OF-A HOST-OF-B web1": `${asked.address} ${there.address} far.test`,
+    "move-instance": `PYTHONPATH=${GANETI} /usr/bin/python3 ${GANETI}/move-instance`,
+  });
+  await typedOn(asked, commandsOf(script, 3)[2], fleet.root);
 
   expect(await client.call("GetInstances")).not.toContain("far.test");
   const get = async (path: string) => (await there.call(path, { auth: AUTH })).json;

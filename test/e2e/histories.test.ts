@@ -1,6 +1,8 @@
+import { exec } from "node:child_process";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { promisify } from "node:util";
 
 import { expect, test } from "vitest";
 
@@ -10,6 +12,8 @@ import { appendResult } from "#test/histories/report.ts";
 import { Trial } from "#test/histories/trial.ts";
 import { judge } from "#test/histories/verdict.ts";
 import { TestFleet, type AgentProcess } from "#test/support/agents.ts";
+import { mentioned } from "#test/support/manual.ts";
+import { ROOT } from "#test/tidy/files.ts";
 
 // Goal: whatever happens to the agents, what clients see is what one registry that does one thing at a time would show.
 // Method: clients at all agents write and read; agents are killed, stopped and woken up meanwhile; then the whole history is
@@ -48,6 +52,9 @@ async function run(scenario: string, size: number, faults: (trial: Trial) => Pro
     const told = [...problems, `judge it again: node test/histories/judge.ts ${path}`, ...trouble];
     expect.fail(told.join("\n"));
   }
+  const again = mentioned("node test/histories/judge.ts FILE", { FILE: path });
+  const { stdout } = await promisify(exec)(again, { cwd: ROOT });
+  expect(JSON.parse(stdout), "judged again, from its file").toEqual(result);
   await rm(kept, { recursive: true });
 }
 

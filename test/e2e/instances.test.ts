@@ -11,6 +11,8 @@ import { LEVEL_KNOWN } from "#shared/registry/level.ts";
 import { AUTH, formCluster, leaderOf, MUSTER, TestFleet, type AgentProcess } from "#test/support/agents.ts";
 import { makeRootArchive, WITHOUT_CONTAINERS } from "#test/support/container.ts";
 import { ClusterGuest } from "#test/support/machine-cluster.ts";
+import { mentioned } from "#test/support/manual.ts";
+import { typedOn } from "#test/support/typed.ts";
 
 const COUNT = 8;
 const HAS_CONTAINERS = WITHOUT_CONTAINERS === null;
@@ -101,6 +103,22 @@ async function atConsole({ name, asked }: ClusterGuest, text: string) {
   return { leave: () => child.kill("SIGINT"), all: closed.then(() => said) };
 }
 
+/** What the manual says to do with the instances `anew` and `gone` of a host that never returns. */
+async function giveUp(host: AgentProcess, asked: AgentProcess): Promise<void> {
+  await asked.until(
+    "it is missed",
+    async () => (await asked.get("/2/instances/anew")).json?.status === "ERROR_nodedown",
+  );
+  expect(await typedOn(asked, `${mentioned("muster instances show")} anew`)).toContain("ERROR_nodedown");
+  await typedOn(asked, `${mentioned("muster instances remake")} anew`);
+  await asked.until("it runs on another host", async () => {
+    const { status, pnode } = (await asked.get("/2/instances/anew")).json;
+    return status === "running" && pnode !== host.name;
+  });
+  await typedOn(asked, `${mentioned("muster instances delete --force")} gone`);
+  expect((await asked.get("/2/instances/gone")).status).toBe(404);
+}
+
 test("those that are being made when the leader is killed are each made once, by jobs that end once", async () => {
   const [leader, other] = await leaderAndOther();
   const wish = { __version__: 1, mode: "create", os_type: "one", disk_template: "file" };
@@ -156,7 +174,16 @@ test("one whose disks all hosts share goes on elsewhere when its host fails, wit
   // A container goes the same way meanwhile. Two of it would mount one disk.
   const box = HAS_CONTAINERS && (await makeBox("box", asked, { ...wish, os_type: "box" }));
   if (box) (await atConsole(box, "life 1")).leave();
+  // These wait for their host, until an operator gives it up.
+  for (const own of ["anew", "gone"])
+    await typedOn(
+      asked,
+      `muster instances create ${own} --system one --disk 1G --disk-template file --on ${host.name}`,
+    );
   await host.stop("SIGKILL");
+  // Meanwhile, as that waits for the same fence.
+  const givenUp = giveUp(host, asked);
+  givenUp.catch(() => undefined);
   if (box) {
     await asked.until("the container runs elsewhere", async () => {
       const { stdout } = await promisify(execFile)("ps", ["-eo", "args"]);
@@ -175,6 +202,7 @@ test("one whose disks all hosts share goes on elsewhere when its host fails, wit
   });
   await using disk = await open(join(disks, String(name)));
   expect((await disk.read(Buffer.alloc(8), 0, 8, 0)).buffer.toString()).toBe("precious");
+  await givenUp;
   await host.start();
   await deleteAll(asked);
   await asked.until(

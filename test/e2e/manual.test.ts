@@ -1,31 +1,19 @@
-import { execFile, spawn } from "node:child_process";
-import { once } from "node:events";
-import { promisify } from "node:util";
-
 import { createClient } from "redis";
 import { afterAll, beforeAll, expect, test } from "vitest";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { LEVEL_KNOWN } from "#shared/registry/level.ts";
-import { formCluster, MUSTER, TestFleet, type AgentProcess } from "#test/support/agents.ts";
-import { mentionedIn } from "#test/support/manual.ts";
+import { formCluster, TestFleet, type AgentProcess } from "#test/support/agents.ts";
+import { mentioned } from "#test/support/manual.ts";
+import { terminalOn, typedOn } from "#test/support/typed.ts";
 
-// The commands that three pages name in passing, typed as they stand there. Their scripts run where each belongs: see test/support/manual.ts.
+// What START, OUTAGE and DATABASES name in passing, typed as it stands there. Tests run in order.
 
 let fleet: TestFleet;
 let [one, two, three] = [] as unknown as [AgentProcess, AgentProcess, AgentProcess];
 let uuid = "UUID";
-const left = new Set(["START", "OUTAGE", "DATABASES"].flatMap(mentionedIn));
 
-function wordsOf(command: string, on: AgentProcess): string[] {
-  left.delete(command);
-  const own = command.replace("two", two.name).replace("three", three.name).replace("UUID", uuid);
-  return [MUSTER, ...own.split(" ").slice(1), "--url", `unix:${on.socketPath}`];
-}
-
-async function typed(command: string, on = one): Promise<string> {
-  return (await promisify(execFile)(process.execPath, wordsOf(command, on), { cwd: fleet.root })).stdout;
-}
+const typed = (command: string, on = one): Promise<string> => typedOn(on, command, fleet.root);
 
 /** One that ends with 2 when it finds something, as it may on the machine of the tests. */
 const judged = (command: string): Promise<string> =>
@@ -36,17 +24,10 @@ const judged = (command: string): Promise<string> =>
 
 /** One that goes on until it is ended. */
 async function watched(command: string, wanted: string): Promise<void> {
-  const child = spawn(process.execPath, wordsOf(command, one));
-  let said = "";
-  for (const stream of [child.stdout, child.stderr]) stream.on("data", (bytes) => (said += String(bytes)));
-  const ended = once(child, "exit");
-  await one.until(
-    `${command} prints ${wanted}`,
-    async () => said.includes(wanted) || child.exitCode !== null,
-  );
-  child.kill();
-  await ended;
-  expect(said).toContain(wanted);
+  await using terminal = terminalOn(one, command);
+  await terminal.shows(new RegExp(wanted));
+  terminal.type("\u0003");
+  await terminal.ended;
 }
 
 const shop = async () => (await one.get("/muster/v1/databases/sets/shop")).json as DatabaseAccess;
@@ -85,56 +66,61 @@ beforeAll(async () => {
 afterAll(() => fleet[Symbol.asyncDispose]());
 
 test("those that look", async () => {
-  const wanted = {
-    "muster status": two.name,
-    "muster host two": two.name,
-    "muster events": "web1",
-    "muster audit": "web1",
-    "muster databases show shop": "redis://shop:",
-    "muster replicasets": "shop",
-    "muster replicasets --help": "Usage",
-    "muster nodes": "shop",
-    "muster cluster get": "test.cluster",
-    "muster logs web1": "serves",
-    "muster debug bundle": "muster-",
-  };
-  for (const [command, text] of Object.entries(wanted)) expect(await typed(command), command).toContain(text);
-  expect(await judged("muster status --check")).toContain(two.name);
-  expect(await judged("muster doctor")).toContain("clock");
-  await watched("muster watch", two.name);
-  await watched("muster logs shop -f", "Redis");
+  const wanted = [
+    [mentioned("muster status"), two.name],
+    [mentioned("muster host two", { two: two.name }), two.name],
+    [mentioned("muster events"), "web1"],
+    [mentioned("muster audit"), "web1"],
+    [mentioned("muster databases"), "shop"],
+    [mentioned("muster databases show shop"), "redis://shop:"],
+    [mentioned("muster replicasets"), "shop"],
+    [mentioned("muster replicasets --help"), "Usage"],
+    [mentioned("muster nodes"), "shop"],
+    [mentioned("muster cluster get"), "test.cluster"],
+    [mentioned("muster logs web1"), "serves"],
+    [mentioned("muster debug bundle"), "muster-"],
+  ] as const;
+  for (const [command, text] of wanted) expect(await typed(command), command).toContain(text);
+  expect(await judged(mentioned("muster status --check"))).toContain(two.name);
+  expect(await judged(mentioned("muster doctor"))).toContain("clock");
+  await watched(mentioned("muster watch"), two.name);
+  await watched(mentioned("muster logs shop -f"), "Redis");
 });
 
 test("those that change instances and databases", async () => {
-  await typed("muster instances restart web1");
-  await typed("muster version rollback 1");
-  await typed("muster sharding set --buckets 3000");
-  await typed("muster version apply");
+  await typed(mentioned("muster instances restart web1"));
+  await typed(mentioned("muster version rollback 1"));
+  await typed(mentioned("muster sharding set --buckets 3000"));
+  await typed(mentioned("muster version apply"));
   await switchFromTwo();
-  await typed("muster databases switch shop --to two --force");
+  await typed(mentioned("muster databases switch shop --to two --force", { two: two.name }));
   await untilWhole();
   expect((await shop()).nodes[0]?.host).toBe(two.name);
-  await typed("muster databases change shop --read-port 10100");
-  await typed("muster databases change UUID --name shop --port 10000");
+  await typed(mentioned("muster databases change shop --read-port 10100"));
+  await typed(mentioned("muster databases change UUID --name shop --port 10000", { UUID: uuid }));
   expect(await shop()).toMatchObject({ port: 10_000, read_port: 10_100 });
+  const { password } = await shop();
+  await typed(mentioned("muster databases change NAME --new-password", { NAME: "shop" }));
+  expect((await shop()).password).not.toBe(password);
   await typed("muster databases backup shop");
-  await typed("muster databases create shop2 --from shop");
+  await typed(mentioned("muster databases create shop2 --from shop"));
   await typed("muster databases delete shop2 --force");
   await switchFromTwo();
-  await typed("muster databases renew two:shop");
+  await typed(mentioned("muster databases renew two:shop", { two: two.name }));
   await untilWhole();
-  await typed("muster cluster set --automatic-failover off");
+  await typed(mentioned("muster cluster set --automatic-failover off"));
 });
 
 test("those that end a cluster, and begin one", async () => {
   await typed("muster databases delete shop --force");
   await three.stop();
-  await one.until("it is missed", async () => /^host-3 .*(?:left|dead)/m.test(await typed("muster members")));
-  await typed("muster remove three");
+  await one.until("it is missed", async () =>
+    /^host-3 .*(?:left|dead)/m.test(await typed(mentioned("muster members"))),
+  );
+  await typed(mentioned("muster remove three", { three: three.name }));
   await three.start();
   await three.untilState("idle");
-  expect(await typed("muster up", three)).toContain("muster join");
-  await typed("muster leave --force", three);
+  expect(await typed(mentioned("muster up"), three)).toContain("muster join");
+  await typed(mentioned("muster leave --force"), three);
   await three.untilState("idle");
-  expect([...left], "not typed").toEqual([]);
 });

@@ -1,10 +1,11 @@
-import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
 import { AUTH, TestFleet, untilCertified, type AgentProcess } from "#test/support/agents.ts";
 import { call } from "#test/support/http.ts";
+import { mentioned, printed } from "#test/support/manual.ts";
+import { typedOn } from "#test/support/typed.ts";
 
 import { cell, row, run, type Said } from "./openstack-command.ts";
 
@@ -104,7 +105,8 @@ describe("a cluster of services that two hosts have", () => {
       return cell(await openstack(third, "show", CLUSTER), "Disabled Reason") === "new disks";
     });
     // This client prints what it got as a tuple, and ends with 1 whatever came of it.
-    const enabled = await openstack(second, "set", "--enable", CLUSTER);
+    const set = [mentioned("openstack block storage cluster set"), ...BASIC, ...reach(second)].join(" ");
+    const enabled = await run("sh", ["-c", `${set} --enable ${CLUSTER}`], LOGIN);
     expect(enabled.out + enabled.err).toContain("'mycluster@lvm', 'cinder-volume', 'up', 'enabled'");
     const shown = await cinder(second, "cluster-show", CLUSTER);
     expect([cell(shown, "status"), cell(shown, "disabled_reason")]).toEqual(["enabled", "None"]);
@@ -112,13 +114,13 @@ describe("a cluster of services that two hosts have", () => {
 
   test("the page's own commands work as they stand there", async () => {
     const [agent] = agents as [AgentProcess];
-    const page = await readFile(new URL("../../docs/api/cinder.md", import.meta.url), "utf8");
-    const script = (/^```sh\n([\s\S]*?)^```/m.exec(page)?.[1] ?? "")
-      .replaceAll("https://127.0.0.1:9443", agent.url)
-      .replace("OS_USERNAME=admin", `OS_USERNAME=${USER}`)
-      .replace("PASSWORD OF ADMIN", PASSWORD)
-      .replace("ca.pem", join(agent.dir, "api-certificate.pem"));
-    const said = await run("sh", ["-eu", "-c", script]);
+    await typedOn(agent, mentioned("muster authority > ca.pem"), fleet.root);
+    const script = printed("api/cinder", "export", {
+      "https://127.0.0.1:9443": agent.url,
+      "=admin": `=${USER}`,
+      "PASSWORD OF ADMIN": PASSWORD,
+    });
+    const said = await run("sh", ["-eu", "-c", `cd ${fleet.root}\n${script}`]);
     expect([said.code, said.err]).toEqual([0, ""]);
     expect(said.out).toMatch(row(CLUSTER, "cinder-volume", "up", "enabled"));
     expect(said.out).toMatch(row("disabled_reason", "new disks"));

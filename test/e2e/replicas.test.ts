@@ -10,6 +10,8 @@ import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import { formCluster, MUSTER, TestFleet, type AgentProcess } from "#test/support/agents.ts";
 import { makeGuest, WITHOUT_GUESTS } from "#test/support/guest.ts";
 import { ClusterGuest } from "#test/support/machine-cluster.ts";
+import { mentioned } from "#test/support/manual.ts";
+import { typedOn } from "#test/support/typed.ts";
 
 // A real guest with the disk template drbd, in a cluster of three agents.
 
@@ -151,8 +153,10 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "a virtual machine wi
     await guest.throughout(async () => {
       await guest.does("migrate");
       expect(await guest.now()).toMatchObject({ pnode: secondary.name, snodes: [primary.name] });
-      for (const mode of ["replace_on_primary", "replace_on_secondary"])
-        await guest.does("replace-disks", { mode }, "POST");
+      await guest.does("replace-disks", { mode: "replace_on_primary" }, "POST");
+      expect(await typedOn(third, `${mentioned("muster instances replica")} twice --anew`)).toBe(
+        `the replica of twice is on ${primary.name}, and up to date\n`,
+      );
       expect(await instances("replica", "twice", "--elsewhere")).toBe(
         `the replica of twice is on ${third.name}, and up to date\n`,
       );
@@ -222,7 +226,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "a virtual machine wi
       SOON,
     );
     await third.until("it is moved", () =>
-      instances("move", "twice", "--even-if-behind").then(
+      typedOn(guest.asked, mentioned("muster instances move vm1 --even-if-behind", { vm1: "twice" })).then(
         () => true,
         async () => (await guest.now()).pnode === secondary.name,
       ),

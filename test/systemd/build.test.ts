@@ -5,27 +5,39 @@ import { basename, join } from "node:path";
 
 import { expect, test } from "vitest";
 
+import { mentioned } from "#test/support/manual.ts";
+
 import { builtPackage, ROOT } from "./packaged.ts";
 
 const deb = builtPackage();
 
-test.skipIf(deb === "")("another checkout of the same sources gives the same package", async () => {
-  await using dir = await mkdtempDisposable(join(tmpdir(), "muster-build-"));
-  const shell = (script: string): string =>
-    execFileSync("bash", ["-euo", "pipefail", "-c", script], { cwd: ROOT, encoding: "utf8" });
-  // Its files are newer and for nobody else: neither is to be seen in the package.
-  shell(`umask 077; git ls-files -z --cached --others --exclude-standard |
+test.skipIf(deb === "")(
+  "another checkout of the same sources gives the same package, and the same tables",
+  async () => {
+    await using dir = await mkdtempDisposable(join(tmpdir(), "muster-build-"));
+    const shell = (script: string): string =>
+      execFileSync("bash", ["-euo", "pipefail", "-c", script], { cwd: ROOT, encoding: "utf8" });
+    // Its files are newer and for nobody else: neither is to be seen in the package.
+    shell(`umask 077; git ls-files -z --cached --others --exclude-standard |
     tar --create --null --files-from=- | tar --extract --touch --directory=${dir.path}`);
-  await symlink(join(ROOT, "node_modules"), join(dir.path, "node_modules"));
-  shell(`export SOURCE_DATE_EPOCH=$(git log -1 --format=%ct); cd ${dir.path}; umask 077; npm run package`);
-  for (const file of [basename(deb), basename(deb, ".deb") + ".cdx.json"]) {
-    const [one, other] = await Promise.all([
-      readFile(join(deb, "..", file)),
-      readFile(join(dir.path, "dist", file)),
-    ]);
-    expect(one.equals(other), file).toBe(true);
-  }
-});
+    await symlink(join(ROOT, "node_modules"), join(dir.path, "node_modules"));
+    shell(
+      `export SOURCE_DATE_EPOCH=$(git log -1 --format=%ct); cd ${dir.path}; umask 077; ${mentioned("npm run package")}`,
+    );
+    for (const file of [basename(deb), basename(deb, ".deb") + ".cdx.json"]) {
+      const [one, other] = await Promise.all([
+        readFile(join(deb, "..", file)),
+        readFile(join(dir.path, "dist", file)),
+      ]);
+      expect(one.equals(other), file).toBe(true);
+    }
+
+    // In that copy, as it writes to the manual.
+    const page = "docs/OPERATIONS.md";
+    shell(`cd ${dir.path}; sed -i '/^| zones |/d' ${page}; ! cmp -s ${page} ${ROOT}/${page} || exit 1
+    ${mentioned("node test/tidy/manual.ts")}; diff ${page} ${ROOT}/${page}`);
+  },
+);
 
 test.skipIf(deb === "")("lintian finds no errors", () => {
   execFileSync("lintian", ["--allow-root", "--fail-on=error", deb], {

@@ -6,6 +6,7 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
 import { CONTAINER_COMMAND, makeRootArchive, WITHOUT_CONTAINERS } from "#test/support/container.ts";
 import { makeGuest, WITHOUT_GUESTS } from "#test/support/guest.ts";
+import { commandsOf, mentioned, printed, printedSetting } from "#test/support/manual.ts";
 
 import { SystemdHosts } from "./hosts.ts";
 import { untilAlive } from "./members.ts";
@@ -22,7 +23,7 @@ let asked = 0;
  * Has the guest's shell run that, as soon as it listens, and prints the line with the answer. The quotes keep the echo of what is typed from looking like one,
  * and the number does that for late answers to what was asked before.
  */
-function inGuest(command: string, name = "vm"): string {
+function inGuest(command: string, name = "vm", opening = `muster instances console ${name}`): string {
   asked += 1;
   const answer = `'said:.*:all-${asked}:' /tmp/said`;
   return `
@@ -31,21 +32,57 @@ function inGuest(command: string, name = "vm"): string {
       grep -aq ${answer} && break
       [ $((n % 10)) != 0 ] || echo 'echo sa""id:$(${command}):all-${asked}:'
       sleep 0.2
-    done) | muster instances console ${name} >/tmp/said
+    done) | ${opening} >/tmp/said
     grep -am1 ${answer}`;
 }
 const curl = (path: string, body: object, method = "PUT"): string =>
   `curl -sf --unix-socket /run/muster/muster.sock -X ${method} -H 'Content-Type: application/json' -d '${JSON.stringify(body)}' http://localhost${path}`;
+const untilIn = (file: string, text: string): string =>
+  `timeout 60 sh -c 'until grep -qs ${text} ${file}; do sleep 0.2; done'`;
+/** Without waiting for its power button. */
+const discard = (name: string): string =>
+  `muster jobs wait $(${curl(`/2/instances/${name}`, { shutdown_timeout: 0 }, "DELETE")})`;
+/** For a guest on a network of its own. */
+const AS_BY_DHCP =
+  "ip address add 10.0.2.15/24 dev eth0; ip link set eth0 up; ip route add default via 10.0.2.2";
 const CONSENT = "/etc/muster/allow-containers";
 const DEFINITIONS = "/etc/muster/allow-definitions";
 const CREATE = `#!/bin/sh
 seq 100000
-echo "$(id -u) $INSTANCE_NAME $OSP_WORD" | tee $DISK_0_PATH
+echo "$(id -u) $INSTANCE_NAME \${OSP_WORD-$OS_VARIANT $OSP_FILESYSTEM}" | tee $DISK_0_PATH
 [ "$OSP_WORD" != wait ] || exec sleep 999`;
 const QEMU = "ps -o uid= -C qemu-system-x86";
 
 describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package", () => {
   let hosts: SystemdHosts;
+  /** A row of `muster instances show`, once its host has told of that. */
+  const shown = async (name: string, row: string): Promise<string> => {
+    const look = `muster instances show ${name} | sed -n 's/^${row}  *//p' | grep .`;
+    return (
+      await hosts.run("h1", `for _ in $(seq 100); do ${look} && exit 0; sleep 0.2; done; exit 1`)
+    ).trim();
+  };
+  /** Types the line that checks the settings and restarts an agent. Resolves once that has heard again that both hosts offer the system. */
+  const restarted = async (line: string, os: string): Promise<void> => {
+    expect(await hosts.run("h1", line)).toContain("the settings can be used");
+    for (const pnode of HOSTS) {
+      const wish = {
+        __version__: 1,
+        mode: "create",
+        name: "tried",
+        os,
+        pnode,
+        disks: [{ size: 1024 }],
+        nics: [{}],
+      };
+      const tried = `muster jobs wait $(${curl("/2/instances?dry-run=1", wish, "POST")})`;
+      await hosts.run("h1", `for _ in $(seq 100); do ${tried} && exit 0; sleep 0.2; done; exit 1`);
+    }
+  };
+  /** The file /note of a web server. */
+  const note = (at: string): Promise<string> =>
+    hosts.run("h1", `curl -s --max-time 10 --retry 10 --retry-all-errors --retry-delay 1 --fail ${at}/note`);
+
   beforeAll(async () => {
     const folder = await mkdtemp(join(tmpdir(), "muster-guest-"));
     const { kernel, initrd, kernel_args } = await makeGuest(folder);
@@ -53,6 +90,13 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
       { name: "small", kernel: "/srv/kernel", initrd: "/srv/initrd", kernel_args },
       { name: "box", image: "/srv/root.tar.gz", command: CONTAINER_COMMAND },
       { name: "own", definition: "/srv/os" },
+      { name: "debian", kernel: "/srv/kernel", initrd: "/srv/initrd", kernel_args },
+      {
+        name: "web",
+        image: "/srv/root.tar.gz",
+        command: ["sh", "-c", "echo serves; exec httpd -f -p $PORT -h /etc"],
+      },
+      ...(printedSetting("OS-DEFINITIONS", "systems") as object[]),
     ];
     const archive = makeRootArchive(folder);
     hosts = await SystemdHosts.boot(HOSTS.length);
@@ -62,8 +106,12 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
         await hosts.run(
           host,
           `mkdir -p /etc/muster; echo '${JSON.stringify({ systems })}' >/etc/muster/muster.json
-           touch ${CONSENT}
-           mkdir /srv/os; echo /srv/os >${DEFINITIONS}; echo 20 >/srv/os/ganeti_api_version; echo word >/srv/os/parameters.list
+           ${printed("MACHINES", "apt-get install")}
+           ${printed("CONTAINERS", "apt-get install")}
+           ${printed("OS-DEFINITIONS", "apt-get install")}
+           ln -s /srv/kernel /vmlinuz; ln -s /srv/initrd /initrd.img
+           mkdir /srv/os; echo /srv/os >>${DEFINITIONS}; echo 20 >/srv/os/ganeti_api_version
+           printf 'word\\nfilesystem\\n' >/srv/os/parameters.list; echo default >/srv/os/variants.list
            ln -s /bin/true /srv/os/verify; echo '${CREATE}' >/srv/os/create; chmod +x /srv/os/create
            # As udev has them on a host that is no container.
            chmod 666 /dev/net/tun; mknod /dev/loop-control c 10 237; for n in $(seq 0 63); do mknod /dev/loop$n b 7 $n; done
@@ -82,7 +130,10 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
 
   test("that is a machine runs with a user of its own, on a bridge of its host", async () => {
     expect(await hosts.run("h1", "muster config check")).toContain("the settings can be used");
-    await hosts.run("h1", "muster instances create vm --system small --disk 1G --bridge br0 --on h1");
+    await hosts.run(
+      "h1",
+      `${mentioned("muster instances create")} vm --system small --disk 1G --bridge br0 --on h1`,
+    );
     expect(Number(await hosts.run("h1", QEMU))).toBeGreaterThanOrEqual(0x70_00_00_00);
     const ping =
       "ip address add 192.0.2.2/24 dev eth0; ip link set eth0 up; ping -c1 192.0.2.1 | grep received";
@@ -102,7 +153,7 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
     const write =
       "until [ -b /dev/vdc ]; do sleep 1; done; echo kept >/note; dd if=/note of=/dev/vdc conv=fsync";
     await hosts.run("h1", inGuest(write));
-    await hosts.run("h1", "muster instances migrate vm");
+    await hosts.run("h1", `${mentioned("muster instances migrate")} vm`);
     const read =
       "cat /note; dd if=/dev/vdc iflag=direct count=1 2>&- | head -c 4; ping -c1 192.0.2.1 | grep -c seq=";
     expect(await hosts.run("h1", inGuest(`ip neigh flush all >/dev/null; ${read}`))).toContain(
@@ -135,12 +186,12 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
       "h1",
       "systemd-run --quiet python3 -m http.server --directory /srv 8000; until curl -so /dev/null localhost:8000; do sleep 0.2; done",
     );
-    const card =
-      "ip address add 10.0.2.15/24 dev eth0; ip link set eth0 up; ip route add default via 10.0.2.2";
     // QEMU leads the first of the two to its host's loopback.
     const fetch =
       "for at in 10.0.2.2 10.88.0.1; do timeout 4 wget -qO- $at:8000 2>&- | grep -cm1 kernel; done";
-    expect(await hosts.run("h1", inGuest(`{ ${card}; } 2>&-; ${fetch}`, "other"))).toContain("said:0 1:all");
+    expect(await hosts.run("h1", inGuest(`{ ${AS_BY_DHCP}; } 2>&-; ${fetch}`, "other"))).toContain(
+      "said:0 1:all",
+    );
   });
 
   test("leaves nothing in the shared folder", async () => {
@@ -151,38 +202,85 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
     expect(await hosts.run("h1", "ls /var/lib/muster/shared")).toBe("");
   });
 
-  test("has a replica, which a unit without a guest writes, and moves there while it runs", async () => {
-    await hosts.run(
+  test("is made, reached and moved in five minutes, as the manual says", async () => {
+    const [restart, create, show, open, migrate] = commandsOf(printed("MACHINES", "muster config check"), 5);
+    const key = "mkdir -p ~/.ssh; echo ssh-ed25519 AAAA ann >~/.ssh/id_ed25519.pub";
+    await restarted(restart, "debian");
+    await hosts.run("h1", `${key}\n${create}`);
+    await shown("vm1", "port");
+    const said = await hosts.run("h1", show);
+    expect(said).toContain("ssh_key=ssh-ed25519 AAAA ann");
+    const [, from = "", port] = /^host +(\S+)\nport +(\d+)$/m.exec(said) ?? expect.fail(said);
+    // In place of sshd.
+    const serve = `{ ${AS_BY_DHCP}; echo kept >/note; httpd -p 22 -h /; } >/dev/null 2>&1`;
+    await hosts.run("h1", inGuest(serve, "vm1", open));
+    expect(await note(`${from}:${port}`)).toBe("kept\n");
+    await hosts.run("h1", migrate);
+    const to = await shown("vm1", "host");
+    expect(to).not.toBe(from);
+    expect(await note(`${to}:${await shown("vm1", "port")}`)).toBe("kept\n");
+    const greeting = await hosts.run(
       "h1",
-      `muster instances allow drbd
-       muster instances create twice --system small --disk 1G --disk-template drbd --on h1`,
+      `${mentioned("muster instances console vm1 --vnc 5900")} >/tmp/vnc 2>&1 & ${untilIn("/tmp/vnc", "viewer")}
+       timeout 60 head -n 1 </dev/tcp/127.0.0.1/5900; wait $!`,
     );
-    const users = await hosts.run("h2", "ps -o uid= -p $(pgrep -f '^qemu.*replica-of-twice')");
+    expect(greeting).toBe("RFB 003.008\n");
+    await hosts.run("h1", discard("vm1"));
+  });
+
+  test("has a replica, which a unit without a guest writes, and moves there while it runs", async () => {
+    const [allow, create, show, migrate] = commandsOf(printed("REPLICAS", "muster instances allow"), 4);
+    await hosts.run("h1", `${allow}\n${create}`);
+    await shown("vm1", "replica .*, up to");
+    const said = await hosts.run("h1", show);
+    const [, replica = ""] = /^replica +on (h\d), up to date$/m.exec(said) ?? expect.fail(said);
+    const users = await hosts.run(replica, "ps -o uid= -p $(pgrep -f '^qemu.*replica-of-vm1')");
     expect(Number(users)).toBeGreaterThanOrEqual(0x70_00_00_00);
-    await hosts.run("h1", inGuest("echo kept | dd of=/dev/vda conv=fsync", "twice"));
-    await hosts.run("h1", "muster instances migrate twice; muster instances replica twice");
+    await hosts.run("h1", inGuest("echo kept | dd of=/dev/vda conv=fsync", "vm1"));
+    expect(await hosts.run("h1", `${migrate}; ${mentioned("muster instances replica vm1")}`)).toMatch(
+      new RegExp(`is on ${replica}\n.*is on (?!${replica})h\\d, and up to date`),
+    );
     const read = "dd if=/dev/vda iflag=direct count=1 2>&- | head -c 4";
-    expect(await hosts.run("h1", inGuest(read, "twice"))).toContain("said:kept:");
-    await hosts.run("h1", "muster instances delete twice");
+    expect(await hosts.run("h1", inGuest(read, "vm1"))).toContain("said:kept:");
+    await hosts.run("h1", "muster instances delete vm1");
     expect(await hosts.run("h1", "find /var/lib/muster -name 'disk-*'")).toBe("");
   });
 
   test("gets its system from an OS definition, which root runs for as long as it is wanted and allowed", async () => {
-    const create = "muster instances create --system own --disk 1G --on h1 --stopped";
+    const create = "muster instances create --system own+default --disk 1G --on h1 --stopped";
     const made = `${create} made --param 'word="$HOME"'; head -n 1 $(find /var/lib/muster -user muster -name 'disk-*')`;
     expect(await hosts.run("h1", made)).toContain('0 made "$HOME"\n');
     await hosts.run(
       "h1",
       `${create} slow --param word=wait >/dev/null 2>&1 &
        timeout 60 sh -c 'until pgrep -fx "sleep 999"; do sleep 0.1; done'
-       muster jobs cancel $(${curl("/2/jobs", {}, "GET")} | grep -oE '[0-9]+' | sort -n | tail -n 1)
+       job=$(${curl("/2/jobs", {}, "GET")} | grep -oE '[0-9]+' | sort -n | tail -n 1)
+       timeout 60 sh -c "until ${mentioned("muster jobs show")} $job | grep '0 slow wait'; do sleep 0.2; done"
+       ${mentioned("muster jobs cancel")} $job
        timeout 60 sh -c 'while systemctl list-units "muster-install-*" | grep muster-install; do sleep 0.1; done'
        if pgrep -fx "sleep 999"; then exit 1; fi
        mv ${DEFINITIONS} /srv/allowed`,
     );
-    await expect(hosts.run("h1", "muster instances start slow")).rejects.toThrow("root has to allow");
+    await expect(hosts.run("h1", `${mentioned("muster instances start")} slow`)).rejects.toThrow(
+      "root has to allow",
+    );
     await expect(hosts.run("h1", "muster config check")).rejects.toThrow(`echo /srv/os >>${DEFINITIONS}`);
-    await hosts.run("h1", "muster instances delete made; muster instances delete slow");
+    await hosts.run(
+      "h1",
+      `muster instances delete made; muster instances delete slow; mv /srv/allowed ${DEFINITIONS}`,
+    );
+  });
+
+  test("gets its system from an OS definition as the manual says", async () => {
+    const [restart, create] = commandsOf(printed("OS-DEFINITIONS", "muster config check"), 2);
+    await restarted(restart, "debootstrap+default");
+    // Debian's definition fetches a system from the internet, so it runs only as far as its check of the parameter.
+    await expect(hosts.run("h1", create.replace("ext4", "fat"))).rejects.toThrow("Invalid value 'fat'");
+    await hosts.run("h1", `! muster instances show vm1 || muster instances delete vm1`);
+    await hosts.run("h1", create.replace("debootstrap", "own"));
+    const disk = `find /var/lib/muster -path "*/${await shown("vm1", "uuid")}/disk-*"`;
+    expect(await hosts.run(await shown("vm1", "host"), `head -n 1 $(${disk})`)).toBe("0 vm1 default ext4\n");
+    await hosts.run("h1", discard("vm1"));
   });
 
   describe.skipIf(WITHOUT_CONTAINERS !== null)("that is a container", () => {
@@ -205,15 +303,14 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
 
     test("shows what it prints from the journal, each line once, and what it uses, on another host", async () => {
       const asking = (path: string) => `curl -so /dev/null 192.0.2.3/${path}`;
-      const shown = (text: string) =>
-        `timeout 60 sh -c 'until grep -q ${text} /tmp/printed; do sleep 0.2; done'`;
+      const untilShown = (text: string) => untilIn("/tmp/printed", text);
       await hosts.run(
         "h2",
-        `systemd-run --quiet --unit=watch -p StandardOutput=truncate:/tmp/printed muster instances console box; ${shown("begun")}`,
+        `systemd-run --quiet --unit=watch -p StandardOutput=truncate:/tmp/printed ${mentioned("muster instances console")} box; ${untilShown("begun")}`,
       );
       for (const path of ["first", "second"]) {
         await hosts.run("h1", asking(path));
-        await hosts.run("h2", shown(path));
+        await hosts.run("h2", untilShown(path));
       }
       const printed = await hosts.run("h2", "systemctl stop watch; cat /tmp/printed");
       expect(printed.match(/begun|first|second|cursor/g)).toEqual(["begun", "first", "second"]);
@@ -228,6 +325,25 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
       expect(await page("h2")).toMatch(/^(?:33 default.*\n){2}$/);
       expect(await hosts.run("h2", "ps -o comm= -C crun,runc")).toBe("crun\n");
       await hosts.run("h1", "if pgrep httpd || ip link show master br0 | grep .; then exit 1; fi");
+    });
+
+    test("in five minutes, as the manual says", async () => {
+      const [restart, create, show, watch, move] = commandsOf(
+        printed("CONTAINERS", "muster config check"),
+        5,
+      );
+      await restarted(restart, "web");
+      await hosts.run("h1", create);
+      await shown("web1", "port");
+      const said = await hosts.run("h1", show);
+      const [, from = "", port] = /^host +(\S+)\nport +(\d+)$/m.exec(said) ?? expect.fail(said);
+      expect(await note(`${from}:${port}`)).toBe("shipped\n");
+      await hosts.run("h1", `${watch} >/tmp/web1 & ${untilIn("/tmp/web1", "serves")}; kill $!`);
+      await hosts.run("h1", move);
+      const to = await shown("web1", "host");
+      expect(to).not.toBe(from);
+      expect(await note(`${to}:${await shown("web1", "port")}`)).toBe("shipped\n");
+      await hosts.run("h1", "muster instances delete web1");
     });
 
     test("does not start where root has not allowed that", async () => {

@@ -13,7 +13,7 @@
 set -euo pipefail
 
 verb=$1 dir=$2
-programs=systemd,systemd-sysv,dbus,iproute2,curl,procps,python3,redis-server,tarantool,lvm2,e2fsprogs,qemu-system-x86,qemu-utils,runc,crun,catatonit,fakeroot
+programs=systemd,systemd-sysv,dbus,iproute2,curl,procps,python3,redis-server,tarantool,lvm2,e2fsprogs,qemu-system-x86,qemu-utils,runc,crun,catatonit,fakeroot,quota,ganeti-instance-debootstrap
 
 # What booting needs of the kernel, tried out in a few milliseconds.
 probe() {

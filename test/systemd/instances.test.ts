@@ -2,6 +2,8 @@ import { basename } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
+import { mentioned, printed } from "#test/support/manual.ts";
+
 import { SystemdHosts } from "./hosts.ts";
 import { builtPackage, renewAgent } from "./packaged.ts";
 
@@ -119,6 +121,11 @@ describe.skipIf(deb === "")("an instance of the package", () => {
     expect(shown).toMatch(/^polite .* running/m);
   });
 
+  test("has the programs for quotas by the package that the manual names", async () => {
+    const said = await hosts.run("h1", `${printed("INSTANCES", "apt-get install")}; dpkg --listfiles quota`);
+    for (const program of ["setquota", "quotacheck", "quotaon"]) expect(said).toContain(`bin/${program}\n`);
+  });
+
   test("tells why it is down, and leaves nothing when it is deleted", async () => {
     await hosts.run("h1", "muster instances create shop --system broken --memory 128M --vcpus 1");
     const shown = await hosts.run(
@@ -130,6 +137,8 @@ describe.skipIf(deb === "")("an instance of the package", () => {
     const uuid = (
       await hosts.run("h1", "muster instances show shop | awk '$1 == \"uuid\" {print $2}'")
     ).trim();
+    const journal = mentioned("journalctl -u muster-instance-UUID", { UUID: uuid });
+    expect(await hosts.run("h1", `${journal} | cut -c 1-200`)).toContain("no /etc/shop");
     await hosts.run("h1", "muster instances delete shop");
     expect(await hosts.run("h1", `ls /var/lib/muster/instances; systemctl --failed --plain`)).not.toContain(
       uuid,

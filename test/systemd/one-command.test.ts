@@ -2,7 +2,7 @@ import { basename } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
-import { printed } from "#test/support/manual.ts";
+import { mentioned, printed } from "#test/support/manual.ts";
 
 import { SystemdHosts } from "./hosts.ts";
 import { NAMES, untilAlive } from "./members.ts";
@@ -39,7 +39,7 @@ describe.skipIf(deb === "")("a database of one command", () => {
   afterAll(() => hosts?.[Symbol.asyncDispose]());
 
   test("takes the writes of an application while a host is lost", async () => {
-    const said = await hosts.run("h1", "muster up");
+    const said = await hosts.run("h1", mentioned("muster up"));
     adminPassword = /^user admin, password (\S+)/m.exec(said)?.[1] ?? "";
     const joins = [...said.matchAll(/^sudo (muster join .*)$/gm)].map(([, join = ""]) => join);
     await Promise.all([hosts.run("h2", joins[0] ?? ""), hosts.run("h3", joins[1] ?? "")]);

@@ -2,7 +2,7 @@ import { basename } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
-import { printed } from "#test/support/manual.ts";
+import { mentioned, printed } from "#test/support/manual.ts";
 
 import { SystemdHosts } from "./hosts.ts";
 import { NAMES, untilAlive } from "./members.ts";
@@ -41,7 +41,10 @@ describe.skipIf(deb === "")("the package", () => {
   });
 
   test("is ready when systemctl says so, and comes back when it is killed or hangs", async () => {
-    await hosts.run("h1", "systemctl restart muster; muster status");
+    const said = await hosts.run("h1", `${printed("OPERATIONS", "muster agent --help")}\nmuster status`);
+    expect(said).toMatch(/--data-dir[^]*the settings can be used/);
+    const log = await hosts.run("h1", `journalctl --sync; ${mentioned("journalctl -u muster")}`);
+    expect(log).toContain('"agent has stopped"');
     const [dropIn, quick] = ["/run/systemd/system/muster.service.d", "[Service]\\nWatchdogSec=6\\n"];
     await Promise.all([
       hosts.run("h2", `systemctl kill --kill-who=main --signal=KILL muster; ${BACK}`),
@@ -60,7 +63,8 @@ describe.skipIf(deb === "")("the package", () => {
     const isKept = `timeout 60 sh -c 'until ${kept("+500k")} | grep -q .; do sleep 0.1; done'`;
     await hosts.run(
       "h2",
-      `${isKept}; systemctl stop muster
+      `${isKept}; ${mentioned("systemctl stop muster")}
+       if systemctl --quiet is-active muster; then exit 1; fi
        ${kept("+0")} -exec truncate --size 100 {} +
        systemctl start muster; ${isKept}`,
     );
@@ -80,10 +84,12 @@ describe.skipIf(deb === "")("the package", () => {
       `echo '{"log": {"level": "loud"}}' > /etc/muster/muster.json
        systemctl restart muster || true
        systemctl show muster --property=ActiveState,ExecMainStatus,NRestarts
-       muster config check 2>&1 || true`,
+       ${mentioned("muster config check")} 2>&1 || true`,
     );
     for (const part of ["ActiveState=failed", "ExecMainStatus=78", "NRestarts=0", "log.level"])
       expect(said).toContain(part);
+    const log = await hosts.run("h2", `journalctl --sync; ${mentioned("journalctl -u muster -p warning")}`);
+    expect(log).toContain("log.level");
   });
 
   test("says what its service has to be allowed, and then has it: folders, ports, secrets, databases", async () => {
@@ -126,6 +132,17 @@ describe.skipIf(deb === "")("the package", () => {
     await untilAlive(hosts, 3);
   });
 
+  test("shows another certificate after a reload", async () => {
+    await hosts.run(
+      "h3",
+      `cd /var/lib/muster; before=$(systemctl show --value --property=MainPID muster)
+       openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=h3 -keyout api-key.pem -out api-certificate.pem
+       ${mentioned("systemctl reload muster")}
+       curl -s --fail --retry 60 --retry-all-errors --retry-delay 1 --cacert api-certificate.pem https://h3:9443/muster/v1/health/live
+       [ $(systemctl show --value --property=MainPID muster) = $before ]`,
+    );
+  });
+
   test("takes a certificate that only root may read, as the manual says", async () => {
     const said = await hosts.run(
       "h1",
@@ -141,12 +158,12 @@ describe.skipIf(deb === "")("the package", () => {
   test("keeps its data when it is removed, and leaves nothing when it is purged", async () => {
     await hosts.run(
       "h2",
-      `apt-get remove -y muster; test -d /var/lib/muster/store
+      `${mentioned("apt-get remove muster")} <<< y; test -d /var/lib/muster/store
        if pgrep --list-full --uid muster; then exit 1; fi
        apt-get install -y /srv/${basename(deb)}`,
     );
     await untilAlive(hosts, 3);
-    await hosts.run("h2", "muster leave; apt-get purge -y muster");
+    await hosts.run("h2", `${mentioned("muster leave")}; ${mentioned("apt-get purge muster")} <<< y`);
     const left = await hosts.run(
       "h2",
       "find / /run -xdev -iname '*muster*' -not -path '/srv/*'; getent passwd muster || true",

@@ -5,6 +5,8 @@ import { basename, join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
 import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { mentioned } from "#test/support/manual.ts";
+
 import { SystemdHosts } from "./hosts.ts";
 import { NAMES } from "./members.ts";
 import { packReleased } from "./old-package.ts";
@@ -33,7 +35,7 @@ const WRITES = `
   before=$(wc -l </srv/written); while [ "$(wc -l </srv/written)" -le "$before" ]; do sleep 0.1; done`;
 
 describe.skipIf(deb === "")("hosts with 0.1.0", () => {
-  const install = `apt-get install -y /srv/${basename(deb)}`;
+  const install = `${mentioned("apt-get install")} -y /srv/${basename(deb)}`;
   let hosts: SystemdHosts;
   beforeAll(async () => {
     await using dir = await mkdtempDisposable(join(tmpdir(), "muster-old-"));
@@ -94,7 +96,7 @@ describe.skipIf(deb === "")("hosts with 0.1.0", () => {
       `dpkg --unpack /srv/${basename(deb)}
        systemctl kill --kill-who=main --signal=KILL muster
        ${WRITES}
-       dpkg --configure -a; ${WRITES}`,
+       ${mentioned("dpkg --configure -a")}; ${WRITES}`,
     );
   });
 

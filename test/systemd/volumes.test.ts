@@ -4,6 +4,8 @@ import { basename, join } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
+import { mentioned, printed } from "#test/support/manual.ts";
+
 import { SystemdHosts } from "./hosts.ts";
 import { builtPackage } from "./packaged.ts";
 
@@ -44,7 +46,7 @@ describe.skipIf(deb === "" || !existsSync("/dev/loop-control"))("volumes of a ho
       `apt-get install -y /srv/${basename(deb)}
        muster up
        for device in ${devices.join(" ")}; do mknod $device b 7 \${device#/dev/loop}; done
-       vgcreate xenvg ${devices.join(" ")}`,
+       ${printed("VOLUMES", "apt-get install", { "/dev/sdb": devices.join(" ") })}`,
     );
   });
   afterAll(async () => {
@@ -54,16 +56,24 @@ describe.skipIf(deb === "" || !existsSync("/dev/loop-control"))("volumes of a ho
   });
 
   test("are listed, and taken out of use", async () => {
-    expect(await groups()).toEqual([[["xenvg", 120]]]);
+    expect(await groups()).toEqual([[["guests", 120]]]);
     await job(`/modify?storage_type=lvm-pv\\&name=${devices[0]}\\&allocatable=0`, "PUT");
     const volumes = await job("?storage_type=lvm-pv\\&output_fields=name,allocatable");
     expect(volumes).toEqual([devices.map((name, i) => [name, i === 1])]);
   });
 
+  test("are allowed for instances as the manual says", async () => {
+    await hosts.run("h1", `echo '{"volume_group": "guests"}' >/etc/muster/muster.json`);
+    // What root has to allow is there. A kernel without a device mapper is all that may be lacking.
+    const checked = await hosts.run("h1", `${mentioned("muster config check")} 2>&1 || true`);
+    expect(checked).toMatch(/the settings can be used|device.mapper/);
+    expect(await hosts.run("h1", printed("VOLUMES", "muster instances allow"))).toMatch(/may have .*plain/);
+  });
+
   test("are repaired when a disk is lost", async () => {
     await hosts.run("h1", `rm ${devices[1]}`);
-    await job("/repair?storage_type=lvm-vg\\&name=xenvg", "PUT");
-    expect(await groups()).toEqual([[["xenvg", 60]]]);
+    await job("/repair?storage_type=lvm-vg\\&name=guests", "PUT");
+    expect(await groups()).toEqual([[["guests", 60]]]);
   });
 
   test("say what LVM says when it refuses", async () => {

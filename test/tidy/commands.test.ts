@@ -2,6 +2,8 @@ import type { Command } from "commander";
 import { expect, test } from "vitest";
 
 import { musterCommand } from "#agent/cli/program.ts";
+import { NOT_RUN } from "#test/support/manual-not-run.ts";
+import { blocksIn, mentionedIn, PAGES, scriptsIn, textOf, withoutComment } from "#test/support/manual.ts";
 import { read, repositoryFiles } from "#test/tidy/files.ts";
 
 const documents = repositoryFiles().filter((path) => path.endsWith(".md"));
@@ -63,4 +65,44 @@ test("the command line knows every command and flag that a page names", () => {
 
 test.each(["zoness", "zones make x", "members --jsno"])("it would not know: muster %s", (line) => {
   expect(complaint(line.split(" "))).not.toBeNull();
+});
+
+const tests = repositoryFiles()
+  .filter((path) => path.endsWith(".test.ts"))
+  .map(read)
+  .join("\n")
+  .replaceAll(/^\s*\/\/.*$/gm, "");
+const taken = [...tests.matchAll(/\bprinted\(\s*"([^"]+)",\s*"([^"]+)"/g)];
+const typed = [...tests.matchAll(/\bmentioned\(\s*"([^"]+)"/g)].map(([, command]) => command);
+const excused = NOT_RUN.flatMap(({ commands }) => commands);
+
+/** What no test takes from a page with that text. */
+function leftOut(page: string, text: string): readonly string[] {
+  const beginnings = taken.flatMap(([, from, beginning = ""]) => (from === page ? [beginning] : []));
+  return [
+    ...scriptsIn(text).filter((script) => !beginnings.some((one) => script.startsWith(one))),
+    ...mentionedIn(text).filter((command) => !typed.includes(command) && !excused.includes(command)),
+  ];
+}
+
+test.each(PAGES)("a test runs each command of %s (see test/support/manual.ts)", (page) => {
+  expect(leftOut(page, textOf(page))).toEqual([]);
+});
+
+test.each([
+  "```sh\nmuster zones\n```",
+  "1. Then:\n   ```bash\n   muster zones\n   ```",
+  "```sh\nnpm ci\nmuster zones\n```",
+  "| to look | ``a `b` c``, `muster zones` |",
+  "Run `systemctl mask muster`.",
+])("it would miss a test for: %j", (text) => {
+  expect(leftOut("START", text)).toHaveLength(1);
+});
+
+test("what is excused stands in the manual, and no test takes it", () => {
+  const all = PAGES.map(textOf).flatMap((text) => [
+    ...blocksIn(text).flatMap((block) => block.split("\n").map(withoutComment)),
+    ...mentionedIn(text),
+  ]);
+  expect(excused.filter((command) => !all.includes(command) || typed.includes(command))).toEqual([]);
 });

@@ -2,7 +2,6 @@ import { dirname, join } from "node:path";
 
 import { expect, test } from "vitest";
 
-import { scriptsOf } from "#test/support/manual.ts";
 import { read, repositoryFiles } from "#test/tidy/files.ts";
 import { TABLES, withTable } from "#test/tidy/manual.ts";
 
@@ -14,14 +13,6 @@ test.each(TABLES)(
     expect(read(page)).toBe(withTable(page, head, rowsOf()));
   },
 );
-
-test.each(["START", "OUTAGE", "DATABASES"])("a test runs each script of %s", (page) => {
-  const taking = new RegExp(`printed\\(\\s*"${page}",\\s*"([^"]+)"`, "g");
-  const beginnings = files
-    .filter((path) => path.endsWith(".test.ts"))
-    .flatMap((path) => [...read(path).matchAll(taking)].map(([, beginning = ""]) => beginning));
-  expect(scriptsOf(page).filter((script) => !beginnings.some((one) => script.startsWith(one)))).toEqual([]);
-});
 
 /** By the Debian package. */
 function isInstalled(path: string): boolean {

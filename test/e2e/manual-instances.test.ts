@@ -1,0 +1,113 @@
+import { mkdir } from "node:fs/promises";
+import { join } from "node:path";
+
+import { afterAll, beforeAll, expect, test } from "vitest";
+
+import type { GanetiInstance } from "#shared/contract/instances.ts";
+import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { ADMIN, formCluster, TestFleet, untilCertified, type AgentProcess } from "#test/support/agents.ts";
+import { freePorts } from "#test/support/free-port.ts";
+import { call } from "#test/support/http.ts";
+import { commandsOf, mentioned, printed, printedSetting } from "#test/support/manual.ts";
+import { terminalOn, typedOn, typedWithPassword } from "#test/support/typed.ts";
+
+// The commands of INSTANCES, on hosts with the settings that it prints. Tests run in order. Machines and containers are in test/systemd/guests.test.ts.
+
+let fleet: TestFleet;
+let one: AgentProcess;
+
+const typed = (script: string) => typedOn(one, script, fleet.root);
+const instance = async (name: string) => (await one.get(`/2/instances/${name}`)).json as GanetiInstance;
+const farm = async () => (await one.get("/clustering/v1/clusters/farm")).json.cluster;
+
+const untilRunning = (name: string) =>
+  one.until(`${name} runs`, async () => (await instance(name)).status === "running");
+const untilServed = (address: string, port: number | undefined) =>
+  one.until(`port ${port} serves`, async () => (await call(`http://${address}:${port}/`)).status === 200);
+
+/** With the client set up as docs/api/senlin.md says. */
+function withOpenStack(script: string): Promise<string> {
+  const setUp = printed("api/senlin", "export", {
+    "https://127.0.0.1:9443": one.url,
+    "=admin": `=${ADMIN.username}`,
+    "PASSWORD OF ADMIN": ADMIN.password,
+  });
+  return typed(`${setUp.slice(0, setUp.indexOf("\n\n"))}\n${script}`);
+}
+
+const untilPolicies = (count: number) =>
+  one.until(`it has ${count} policies`, async () => {
+    const { status, policies } = await farm();
+    return status === "ACTIVE" && policies.length === count;
+  });
+
+beforeAll(async () => {
+  fleet = await TestFleet.create();
+  const shared = join(fleet.root, "shared");
+  await mkdir(shared);
+  const env = {
+    MUSTER_SYSTEMS: JSON.stringify(printedSetting("INSTANCES", "systems")),
+    MUSTER_SHARED_PATH: shared,
+  };
+  [one] = [await fleet.add(env), await fleet.add(env)];
+  one.env["MUSTER_BALANCER_LISTEN"] = one.address;
+  await Promise.all(fleet.agents.map((agent) => agent.start()));
+  await formCluster(fleet.agents);
+  await untilCertified(fleet.agents);
+  await one.until(
+    "there can be instances",
+    async () => (await one.get("/muster/v1/status")).json.cluster.level === LEVEL_KNOWN,
+  );
+  await typed("muster authority > ca.pem");
+});
+afterAll(() => fleet[Symbol.asyncDispose]());
+
+test("an instance in a minute", async () => {
+  const [create, show, watch, stop] = commandsOf(printed("INSTANCES", "muster instances create"), 4);
+  await typed(create);
+  await untilRunning("web1");
+  const { pnode, port } = await instance("web1");
+  expect(await typed(show)).toMatch(new RegExp(`^host +${pnode}\nport +${port}$`, "m"));
+  await untilServed(one.address, port);
+  await using terminal = terminalOn(one, watch);
+  await terminal.shows(/"GET \/ HTTP/);
+  expect(await typed(mentioned("muster instances"))).toMatch(/^web1 +running .* 256(?:\.0)? MiB/m);
+  await typed(`${mentioned("muster instances move")} web1`);
+  expect((await instance("web1")).pnode).not.toBe(pnode);
+  await typed(stop);
+  await one.until("it is down", async () => (await instance("web1")).status === "ADMIN_down");
+  await typed("muster instances delete web1");
+});
+
+test("one is made by Ganeti's API", async () => {
+  const own = { "-u admin": `-u ${ADMIN.username}`, "https://HOST:9443": one.url };
+  const command = printed("api/ganeti", "curl", own);
+  const job = await typedWithPassword(one, command, { password: ADMIN.password, cwd: fleet.root });
+  await typed(`muster jobs wait ${job}`);
+  await untilRunning("web1");
+  expect(await instance("web1")).toMatchObject({ "disk.sizes": [2048] });
+});
+
+test("one gets an address of a network, and disks in a shared folder", async () => {
+  await typed(printed("INSTANCES", "muster networks create"));
+  await typed(mentioned("muster instances allow sharedfile"));
+  await typed(
+    "muster instances create far --system web --network lan --disk 1G --disk-template sharedfile --stopped",
+  );
+  expect(await instance("far")).toMatchObject({
+    "nic.ips": ["10.1.0.2"],
+    "nic.links": ["br0"],
+    disk_template: "sharedfile",
+  });
+});
+
+test("an elastic cluster grows, and gets a health policy and a load balancer", async () => {
+  await typed(printed("INSTANCES", "muster elastic create"));
+  expect((await farm()).nodes).toHaveLength(5);
+  await withOpenStack(printed("INSTANCES", "cat > heal.yaml"));
+  await untilPolicies(1);
+  const port = await freePorts(one.address, 1);
+  await withOpenStack(printed("INSTANCES", "cat > balance.yaml", { 8080: String(port) }));
+  await untilPolicies(2);
+  await untilServed(one.address, port);
+});

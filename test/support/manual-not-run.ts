@@ -1,0 +1,49 @@
+/** The commands of the manual that no test takes from its page, and why. The other lines of their scripts are run. */
+export const NOT_RUN: readonly { readonly why: string; readonly commands: readonly string[] }[] = [
+  {
+    why: "they are the CI itself: .ci/run and .ci/stranger run them, or their parts",
+    commands: [
+      ".ci/run",
+      ".ci/setup",
+      "npm ci",
+      "npm start",
+      "npm test",
+      "npm ci && npm start",
+      "npm ci && npm test",
+      "npm ci && npm run package",
+      "npm run check",
+      "npm run types",
+      "npm run test:all",
+      "npm run test:netns",
+      "npm run test:systemd",
+      "npx vitest run -c test/vitest.config.ts FILE",
+      "MUSTER_TEST_SCREENSHOTS=/tmp/screenshots npm run test:all -- test/e2e/dashboard.test.ts",
+    ],
+  },
+  {
+    why: "measurements and long trials, which need the machine for themselves: together more than an hour",
+    commands: [
+      "npm run bench",
+      "npm run bench -- --only commit",
+      "npm run results",
+      "npm run sim:scale",
+      "npm run test:databases",
+      "npm run test:mutations",
+    ],
+  },
+  {
+    why: "they fetch a whole system, or all dependencies of a commit, from the internet",
+    commands: [
+      "mmdebstrap --variant=apt --include=python3 bookworm /srv/web.tar",
+      "npm run released -- COMMIT",
+    ],
+  },
+  {
+    why: "the kernel of the CI has no format for quotas, and its hosts no root file system of their own",
+    commands: ["mount -o remount,usrjquota=aquota.user,jqfmt=vfsv1 /", "quotacheck -ucm / && quotaon /"],
+  },
+  {
+    why: "the kernel of the CI has no device mapper, so no logical volume can be made",
+    commands: ["muster instances create vm1 --system debian --disk 10G --disk-template plain"],
+  },
+];
