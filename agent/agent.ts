@@ -22,7 +22,7 @@ import { WorkMetrics } from "#agent/metrics/work-metrics.ts";
 import { comeBack, speakForItself } from "#agent/member.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { HostWork } from "#agent/ports/jobs.ts";
-import type { Log } from "#agent/ports/log.ts";
+import type { KeptLog, Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { Forwarder } from "#agent/forwarding/forwarder.ts";
 import { HealthChecks } from "#agent/masters/health.ts";
@@ -70,20 +70,25 @@ export interface RunningAgent {
   startAnew(): Promise<RunningAgent>;
 }
 
+interface StartOptions {
+  readonly log: Log;
+  /** The end of that log, for operators at other hosts. */
+  readonly keptLog?: KeptLog;
+  readonly former?: Listeners | null;
+  readonly works?: BuildWorks;
+}
+
 /**
  * Builds one agent and everything in it, in order; the only place that knows all parts. Whatever was started is stopped
  * again, in reverse order, when a later step fails or when the agent stops. `former`: the listeners of the life before, to be taken over.
  * `works`: what carries out steps of jobs on this host.
  * Rejects with AppError or StoreDamaged for what an operator can mend.
  */
-export async function startAgent(
-  config: Config,
-  options: { readonly log: Log; readonly former?: Listeners | null; readonly works?: BuildWorks },
-): Promise<RunningAgent> {
-  const { log, former = null, works = () => [] } = options;
+export async function startAgent(config: Config, options: StartOptions): Promise<RunningAgent> {
+  const { log, keptLog = null, former = null, works = () => [] } = options;
   await using stack = new AsyncDisposableStack();
   const part: Base["part"] = (name) => log.child({ part: name });
-  const base: Base = { config, clock: new SystemClock(), stack, part, work: new WorkMetrics() };
+  const base: Base = { config, clock: new SystemClock(), stack, part, keptLog, work: new WorkMetrics() };
 
   const host = await openHost(base);
   const certificate = beginCertificate(base, host);

@@ -12,7 +12,7 @@ import { foreignAmong } from "#agent/files/owner.ts";
 import { HostInventory } from "#agent/inventory/collect.ts";
 import { loadIdentity } from "#agent/mesh/identity.ts";
 import type { WorkMetrics } from "#agent/metrics/work-metrics.ts";
-import type { Log } from "#agent/ports/log.ts";
+import type { KeptLog, Log } from "#agent/ports/log.ts";
 import { openStores } from "#agent/store/open.ts";
 import type { BootstrapState } from "#shared/bootstrap/machine.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -31,6 +31,8 @@ export interface Base {
   readonly stack: AsyncDisposableStack;
   /** The log of one part of the agent. */
   readonly part: (name: string) => Log;
+  /** Null: nothing of the log is kept. */
+  readonly keptLog: KeptLog | null;
   readonly work: WorkMetrics;
 }
 

@@ -60,7 +60,7 @@ async function run(config: Config): Promise<number> {
     // Loaded only now: --help and a wrong configuration answer at once, and an old Node never sees libp2p.
     const { startAgent } = await import("#agent/agent.ts");
     growYoungHeap(false);
-    let agent = await startAgent(config, { log });
+    let agent = await startAgent(config, { log, keptLog: log.kept });
     started.resolve(() => agent.reload());
     growYoungHeap(true);
     giveBackWhenIdle();

@@ -6,6 +6,7 @@ import { CERTIFICATE_FILE } from "#agent/api/certificate.ts";
 import type { Databases } from "#agent/databases/databases.ts";
 import type { Group } from "#agent/group.ts";
 import type { Base, Host } from "#agent/host.ts";
+import { MeshAgentLogs } from "#agent/issues/agent-logs.ts";
 import { MeshInquiries } from "#agent/issues/inquiries.ts";
 import { IssueList } from "#agent/issues/issue-list.ts";
 import { DayRecord } from "#agent/issues/last-day.ts";
@@ -23,7 +24,7 @@ export interface Running {
 
 /** What tells an operator what is wrong. It looks at nothing before this host is at work. */
 export function openIssues(
-  { config, clock, stack, part, work }: Base,
+  { config, clock, stack, part, keptLog, work }: Base,
   { inventory }: Host,
   { mesh, replica: registry, membership, split, engines, databaseBackups, logins }: Group,
   parts: Running & {
@@ -58,7 +59,9 @@ export function openIssues(
   };
   const inquiries = new MeshInquiries({ ...known, transport: mesh, programOf }, config);
   inquiries.start();
+  const agentLogs = new MeshAgentLogs({ ...known, transport: mesh, keptLog });
+  agentLogs.start();
   const lastDay = stack.use(new DayRecord({ ...known, transport: mesh }));
   lastDay.start();
-  return { troubles, issues, inquiries, lastDay };
+  return { troubles, issues, inquiries, agentLogs, lastDay };
 }

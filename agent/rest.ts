@@ -19,7 +19,7 @@ import { AgentMetrics } from "#agent/metrics/agent-metrics.ts";
 import { workloadMetrics } from "#agent/metrics/workload-metrics.ts";
 import { openIssues, type Running } from "#agent/operator.ts";
 import type { Consoles, Usages } from "#agent/ports/instances.ts";
-import type { Inquiries, Issues, LastDay, LocalTroubles } from "#agent/ports/issues.ts";
+import type { AgentLogs, Inquiries, Issues, LastDay, LocalTroubles } from "#agent/ports/issues.ts";
 import type { Services } from "#agent/services/services.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
@@ -179,6 +179,7 @@ interface Served extends Entry {
   readonly services: Services;
   readonly issues: Issues;
   readonly inquiries: Inquiries;
+  readonly agentLogs: AgentLogs;
   readonly lastDay: LastDay;
   readonly instances: { readonly consoles: Consoles; readonly usages: Usages };
   readonly inventory: Host["inventory"];
@@ -210,6 +211,7 @@ function buildServer({ config, clock, part, work }: Base, group: Group, served: 
       services,
       issues: served.issues,
       inquiries: served.inquiries,
+      agentLogs: served.agentLogs,
       lastDay: served.lastDay,
       consoles: instances.consoles,
       usages: instances.usages,

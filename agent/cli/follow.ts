@@ -44,15 +44,19 @@ export function followCommands(program: Command): void {
   });
 
   following(
-    program.command("logs").description("show what a database or an instance prints, on whichever host"),
+    program
+      .command("logs")
+      .description("show what a database, an instance or a host's agent prints, on whichever host"),
     LOG_LINES_MAX,
   )
-    .argument("<name>", "of a database or an instance")
+    .argument("<name>", "of a database, an instance or a host")
     .option(
       "--on <host>",
       "of a database: the copy on that host; the one that takes the writes when left out",
     )
-    .addOption(new Option("--kind <kind>", "where both have that name").choices(["database", "instance"]))
+    .addOption(
+      new Option("--kind <kind>", "where several have that name").choices(["database", "instance", "agent"]),
+    )
     .action(async (name: string, options: Following & { readonly on?: string; readonly kind?: string }) => {
       const { on, kind, lines } = options;
       const query = new URLSearchParams({
@@ -65,6 +69,7 @@ export function followCommands(program: Command): void {
         const piece = await demand(target, "GET", path, (body) => checked(LogPiece, body));
         const isFirst = !query.has("cursor");
         query.set("cursor", piece.cursor);
+        query.set("kind", piece.kind);
         // It stays with that copy through a failover; an instance is followed to its next host.
         if (piece.kind === "database") query.set("host", piece.host);
         if (options.json !== true) process.stdout.write(asText(piece.text));

@@ -1,9 +1,10 @@
 import { pino, stdSerializers, type DestinationStream, type LogFn, type Logger } from "pino";
 
-import type { Log } from "#agent/ports/log.ts";
+import type { KeptLog, Log } from "#agent/ports/log.ts";
 import { visibleInJson } from "#shared/lib/visible.ts";
 
 import { printsToJournal, withPriority } from "./journal.ts";
+import { KeptLines } from "./kept.ts";
 import { Lines } from "./lines.ts";
 import { maskSecrets } from "./mask.ts";
 import { isoTime } from "./time.ts";
@@ -12,6 +13,7 @@ import { isoTime } from "./time.ts";
 export interface RootLog extends Log {
   /** The last words of a process that cannot go on. */
   fatal(fields: object, text: string): void;
+  readonly kept: KeptLog;
 }
 
 export interface LogOptions {
@@ -38,6 +40,11 @@ export async function createLog(options: LogOptions, destination?: DestinationSt
   const logMethod = function (this: Logger, args: Parameters<LogFn>, spell: LogFn, level: number): void {
     lines.log(this, spell, args, level);
   };
+  const kept = new KeptLines(options.host);
+  const write = (line: string): void => {
+    kept.add(line);
+    (people ?? plain).write(line);
+  };
   const logger: Logger = pino(
     {
       level: options.level,
@@ -50,7 +57,7 @@ export async function createLog(options: LogOptions, destination?: DestinationSt
       serializers: { err: stdSerializers.err, error: stdSerializers.err },
       hooks: people === null ? { logMethod } : {},
     },
-    people ?? plain,
+    { write },
   );
   // Pino formats the fields of a line but not those of a child; children inherit this method from their parent.
   // oxlint-disable-next-line typescript/unbound-method -- called with the right `this` below
@@ -58,7 +65,7 @@ export async function createLog(options: LogOptions, destination?: DestinationSt
   logger.child = function (this: Logger, fields: object, ...rest: never[]) {
     return makeChild.call(this, maskSecrets(fields), ...rest);
   } as typeof logger.child;
-  return logger;
+  return Object.assign(logger, { kept });
 }
 
 /** Characters that wait while stdout takes none; further lines are dropped. */

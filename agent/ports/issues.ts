@@ -3,6 +3,8 @@ import type { Finding, Issue } from "#shared/contract/issues.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { Trouble } from "#shared/model/troubles.ts";
 
+import type { LogPart, LogText } from "./log.ts";
+
 /** What is wrong in the cluster, as far as this agent knows. */
 export interface Issues {
   /** Made when it is asked for, of what is in memory. */
@@ -22,6 +24,13 @@ export type LogWish = {
   readonly lines: number;
   readonly cursor: string;
 };
+
+/** What agents have logged last, through any of them. Both reject with an AppError. */
+export interface AgentLogs {
+  read(host: MemberId, part: LogPart): Promise<LogText>;
+  /** Resolves once that host has logged more than that cursor's answer had; after some seconds, or at the signal, in any case. */
+  beyond(host: MemberId, cursor: string, signal: AbortSignal): Promise<void>;
+}
 
 /** What agents have measured and keep in memory. */
 export interface LastDay {

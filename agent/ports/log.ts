@@ -7,3 +7,14 @@ export interface Log {
   error(fields: object, text: string): void;
   child(fields: Record<string, unknown>): Log;
 }
+
+/** Which part of a log is wanted. `cursor`: of the answer before, for what has come since; empty: the last `lines`. */
+export type LogPart = { readonly lines: number; readonly cursor: string };
+export type LogText = { readonly text: string; readonly cursor: string };
+
+/** What this process has logged last, for people to read. */
+export interface KeptLog {
+  read(part: LogPart): LogText;
+  /** Resolves once there is more than that cursor's answer had, or at the signal. */
+  beyond(cursor: string, signal: AbortSignal): Promise<void>;
+}

@@ -50,13 +50,13 @@ const Name = Type.String({ minLength: 1, maxLength: 253 });
 
 /** Query of GET logs/{name}. `host`: whose copy of a database. `cursor`: of the answer before, for what has come since. */
 export const LogQuery = Type.Object({
-  kind: Type.Optional(Type.Enum(["database", "instance"])),
+  kind: Type.Optional(Type.Enum(["database", "instance", "agent"])),
   host: Type.Optional(Name),
   lines: Type.Optional(Type.Integer({ minimum: 1, maximum: LOG_LINES_MAX })),
   cursor: Type.Optional(Type.String({ maxLength: 512, pattern: "^\\d+:[\\w=;.]*$" })),
 });
 
-/** GET logs/{name}: what a database or an instance has printed. */
+/** GET logs/{name}: what a database, an instance or the agent of a host has printed. */
 export const LogPiece = Type.Object({
   kind: Type.String(),
   host: Type.String(),

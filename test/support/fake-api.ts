@@ -152,7 +152,9 @@ export class FakeApi implements AsyncDisposable {
     {
       services = NO_SERVICES,
       ...deps
-    }: Partial<Pick<RestApiDeps, "consoles" | "ganetiUsers" | "lastDay" | "services" | "usages">> = {},
+    }: Partial<
+      Pick<RestApiDeps, "agentLogs" | "consoles" | "ganetiUsers" | "lastDay" | "services" | "usages">
+    > = {},
   ) {
     const { registry, bootstrap, inventory, membership, agent, clock, log, passwords } = this;
     this.app = new CalledApi(

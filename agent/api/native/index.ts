@@ -5,7 +5,7 @@ import type { ApiDeps, Jobs } from "#agent/api/ports.ts";
 import { registerErrorForm, trimBodies } from "#agent/api/wire.ts";
 import type { Authorities } from "#agent/ports/credentials.ts";
 import type { Consoles, Usages } from "#agent/ports/instances.ts";
-import type { Inquiries, Issues, LastDay } from "#agent/ports/issues.ts";
+import type { AgentLogs, Inquiries, Issues, LastDay } from "#agent/ports/issues.ts";
 import type { Metrics } from "#agent/ports/metrics.ts";
 import type { LocalServices } from "#agent/ports/services.ts";
 import type { BackupHead } from "#shared/contract/backup.ts";
@@ -57,6 +57,8 @@ export interface NativeDeps extends ApiDeps {
   readonly usages?: Usages;
   /** Absent: nothing is kept. */
   readonly lastDay?: LastDay;
+  /** Absent: nothing is kept. */
+  readonly agentLogs?: AgentLogs;
   /** This agent's copy of the registry, as of now, as a backup. Throws not_in_cluster. */
   readonly packBackup: () => Promise<{ readonly head: BackupHead; readonly bytes: Buffer }>;
 }

@@ -2,7 +2,7 @@ import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type, type Static } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
-import type { Inquiries, LogWish } from "#agent/ports/issues.ts";
+import type { AgentLogs, Inquiries, LogWish } from "#agent/ports/issues.ts";
 import { LogPiece, LogQuery } from "#shared/contract/issues.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
@@ -16,21 +16,27 @@ import { findMember } from "./names.ts";
 const LINES = 50;
 const Params = Type.Object({ name: Type.String({ minLength: 1, maxLength: 256 }) });
 
-type Program = Pick<LogWish, "kind" | "uuid"> & { readonly member: Member };
+type Program = { readonly kind: LogWish["kind"] | "agent"; readonly uuid: string; readonly member: Member };
 
-/** GET logs/{name}: what a database or an instance prints, through any agent. For administrators: programs print secrets. */
-export const logRoutes: FastifyPluginAsyncTypebox<{ queries: Queries; inquiries: Inquiries }> = async (
-  app,
-  { queries, inquiries },
-) => {
+interface Deps {
+  readonly queries: Queries;
+  readonly inquiries: Inquiries;
+  readonly agentLogs?: AgentLogs;
+}
+
+/** GET logs/{name}: what a database, an instance or an agent prints, through any agent. For administrators: programs print secrets. */
+export const logRoutes: FastifyPluginAsyncTypebox<Deps> = async (app, { queries, inquiries, agentLogs }) => {
   const schema = { params: Params, querystring: LogQuery, response: { 200: LogPiece } };
   const config = { ...LOOK_INSIDE, routine: "probe" } as const;
   app.get("/logs/:name", { schema, config }, async ({ params, query }) => {
     const { kind, uuid, member } = programCalled(queries, params.name, query);
     // A cursor means something on its own host only, and instances move.
     const [uid, own = ""] = query.cursor?.split(":") ?? [];
-    const wish = { kind, uuid, lines: query.lines ?? LINES, cursor: Number(uid) === member.uid ? own : "" };
-    const { text, cursor } = await inquiries.logs(member.peer, wish);
+    const part = { lines: query.lines ?? LINES, cursor: Number(uid) === member.uid ? own : "" };
+    const piece = await (kind === "agent"
+      ? agentLogs?.read(member.peer, part)
+      : inquiries.logs(member.peer, { kind, uuid, ...part }));
+    const { text = "", cursor = "" } = piece ?? {};
     return { kind, host: member.name, text, cursor: `${member.uid}:${cursor}` };
   });
 };
@@ -38,11 +44,12 @@ export const logRoutes: FastifyPluginAsyncTypebox<{ queries: Queries; inquiries:
 function programCalled(queries: Queries, name: string, { kind, host }: Static<typeof LogQuery>): Program {
   const on = host === undefined ? undefined : findMember(queries, host);
   if (host !== undefined && on === undefined) throw new AppError("member_not_found", { peer: host });
-  const all = [...instancesCalled(queries, name), ...copiesCalled(queries, name)].filter(
-    (one) => (kind ?? one.kind) === one.kind && (on ?? one.member) === one.member,
-  );
-  const [first] = all;
-  const what = `${kind === undefined ? "a database or an instance" : `the ${kind}`} ${name}`;
+  const fits = (one: Program): boolean =>
+    (kind ?? one.kind) === one.kind && (on ?? one.member) === one.member;
+  const all = [...instancesCalled(queries, name), ...copiesCalled(queries, name)].filter(fits);
+  // A host is meant only where no program has that name.
+  const first = all[0] ?? agentsCalled(queries, name).find(fits);
+  const what = `${kind === undefined ? "a database, an instance or a host" : `the ${kind}`} ${name}`;
   if (first === undefined)
     throw new AppError("not_found", { what: on === undefined ? what : `${what} on ${on.name}` });
   if (all.every((one) => one.kind === first.kind)) return first;
@@ -50,6 +57,11 @@ function programCalled(queries: Queries, name: string, { kind, host }: Static<ty
     field: "kind",
     rule: `must be given: ${name} is a database and an instance`,
   });
+}
+
+function agentsCalled(queries: Queries, name: string): Program[] {
+  const member = findMember(queries, name);
+  return member === undefined ? [] : [{ kind: "agent", uuid: member.uuid, member }];
 }
 
 function instancesCalled({ registry }: Queries, name: string): Program[] {

@@ -111,6 +111,19 @@ test("logs are asked of the host that has the copy, and a cursor counts on its o
   );
 });
 
+test("a host's name means its agent's log, unless a program has that name", async () => {
+  await addHost("b");
+  await addHost("c", { engines: [{ uuid: "on-c", name: "c", engine: "redis" }] });
+  const kindOf = async (...argv: string[]) => JSON.parse(await muster.run("logs", ...argv, "--json")).kind;
+  expect([await kindOf("b"), await kindOf("c"), await kindOf("c", "--kind", "agent")]).toEqual([
+    "agent",
+    "database",
+    "agent",
+  ]);
+  await expect(muster.run("logs", "d")).rejects.toThrow("a database, an instance or a host d does not exist");
+  expect((await get("logs/b", VIEWER)).statusCode).toBe(403);
+});
+
 test("networks and tags, and the events that tell of them", async () => {
   await muster.run("networks", "create", "lan", "10.1.0.0/24", "--gateway", "10.1.0.1");
   await muster.run("networks", "connect", "lan", "--bridge", "br0", "--vlan", "7");

@@ -1,0 +1,80 @@
+import { PassThrough } from "node:stream";
+
+import { expect, test } from "vitest";
+
+import { MeshAgentLogs } from "#agent/issues/agent-logs.ts";
+import { createLog } from "#agent/log/logger.ts";
+import { LOG_BYTES_MAX, LOG_LINES_MAX } from "#shared/lib/limits.ts";
+import { FakeClock } from "#test/support/fake-clock.ts";
+import { FakeMesh } from "#test/support/fake-mesh.ts";
+import { LocalRegistry } from "#test/support/local-registry.ts";
+
+const NEVER = new AbortController().signal;
+
+/** `log` is that of the agent `far`; `read` and `asker` are at another one. */
+async function twoAgents(format: "json" | "pretty" = "json") {
+  const clock = new FakeClock();
+  const mesh = new FakeMesh({ clock });
+  const log = await createLog({ level: "info", format, host: "far" }, new PassThrough().resume());
+  const common = { clock, registry: new LocalRegistry() };
+  new MeshAgentLogs({ ...common, transport: mesh.join("far"), keptLog: log.kept }).start();
+  const asker = new MeshAgentLogs({ ...common, transport: mesh.join("near"), keptLog: null });
+  const read = (cursor = "", lines = LOG_LINES_MAX) => asker.read("far", { lines, cursor });
+  return { clock, mesh, log, asker, read };
+}
+
+test.each(["json", "pretty"] as const)("a log in %s is told for people, without secrets", async (format) => {
+  const { log, read } = await twoAgents(format);
+  log.debug({}, "too fine");
+  const fields = { password: "hunter2", why: `muster1.${"a".repeat(20)}\n\u009b2J`, host: "other", n: 1 };
+  log.child({ part: "api" }).warn(fields, "refused");
+  log.error({}, "bare");
+  expect((await read()).text.replaceAll(/^\S+Z /gm, "")).toBe(
+    'WARN api: refused host=other password="[secret]" why="[secret]\\n\\u009b2J" n=1\nERROR bare\n',
+  );
+});
+
+test("a cursor misses no line and repeats none, while only the newest are kept", async () => {
+  const { log, read } = await twoAgents();
+  const numbersIn = (text: string) => [...text.matchAll(/ n=(\d+) /g)].map(([, n]) => Number(n));
+  const followed: number[] = [];
+  let { cursor } = await read();
+  const first = cursor;
+  for (let n = 0; n < 3000; n += 1) {
+    log.warn({ n, pad: "é".repeat(100) }, "line");
+    if (n % 100 < 99) continue;
+    const piece = await read(cursor);
+    followed.push(...numbersIn(piece.text));
+    cursor = piece.cursor;
+  }
+  expect(followed).toEqual(Array.from({ length: 3000 }, (_, n) => n));
+  expect(numbersIn((await read("", 2)).text)).toEqual([2998, 2999]);
+  // Of what is gone, and of a process before this one.
+  for (const old of [first, "0.12345678"]) {
+    const { text } = await read(old);
+    expect(numbersIn(text)).toEqual(followed.slice(-text.split("\n").length + 1));
+    expect(Buffer.byteLength(text)).toBeGreaterThan(LOG_BYTES_MAX / 4);
+    expect(Buffer.byteLength(text)).toBeLessThan(LOG_BYTES_MAX);
+  }
+  log.warn({ huge: "x".repeat(LOG_BYTES_MAX) }, "long");
+  expect((await read(cursor)).text).toMatch(/^\{"level":"warn".{8000,8200}…\n$/);
+});
+
+test("who waits is woken by the next line, and after a quiet while", async () => {
+  const { clock, log, asker, read } = await twoAgents();
+  for (const wake of [() => log.warn({}, "news"), () => clock.advance(20_000)]) {
+    let isWoken = false;
+    const waiting = asker.beyond("far", (await read()).cursor, NEVER).then(() => (isWoken = true));
+    await read();
+    expect(isWoken).toBe(false);
+    await wake();
+    await waiting;
+    expect(clock.timers).toBe(0);
+  }
+});
+
+test("an older agent is said to be that", async () => {
+  const { mesh, asker } = await twoAgents();
+  mesh.join("old");
+  await expect(asker.read("old", { lines: 1, cursor: "" })).rejects.toThrow("too old to send its log");
+});
