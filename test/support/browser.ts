@@ -2,7 +2,7 @@ import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
 
 import axe from "axe-core";
-import { chromium, type Browser, type Page } from "playwright-core";
+import { chromium, type Browser, type BrowserContext, type Page } from "playwright-core";
 import { expect } from "vitest";
 
 import { firstProgram } from "#agent/programs/find.ts";
@@ -46,12 +46,18 @@ export class TestBrowser implements AsyncDisposable {
 
   /** As somebody who has never been there. */
   async open(url: string): Promise<Page> {
-    const page = await this.#browser.newPage({
+    const context = await this.#browser.newContext({
       ignoreHTTPSErrors: true,
       permissions: ["clipboard-read", "clipboard-write"],
       locale: "en-GB",
       reducedMotion: "reduce",
     });
+    return this.openIn(context, url);
+  }
+
+  /** In another tab of somebody who is there already. */
+  async openIn(context: BrowserContext, url: string): Promise<Page> {
+    const page = await context.newPage();
     page.setDefaultTimeout(60_000);
     page.on("pageerror", (error) => this.faults.push(error.stack ?? error.message));
     page.on("console", (message) => {
