@@ -140,6 +140,7 @@ export const WALLS: Walls = {
     "@fastify/*",
     "ajv",
     "ipaddr.js",
+    "light-my-request",
     "@peculiar/x509",
     "reflect-metadata",
   ],

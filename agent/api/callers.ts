@@ -40,6 +40,19 @@ export function markUnixConnection(socket: Socket): void {
   callers.set(socket, UNIX);
 }
 
+/** Stand-ins for connections, of requests that this agent makes to itself. */
+const inner = new WeakSet<Socket>();
+
+/** A request on this stand-in is judged as one from where `request` came, and is neither logged nor counted. */
+export function markInnerConnection(socket: Socket, request: FastifyRequest): void {
+  callers.set(socket, callerOf(request));
+  inner.add(socket);
+}
+
+export function isInner(request: FastifyRequest): boolean {
+  return inner.has(request.raw.socket);
+}
+
 export function callerOf(request: FastifyRequest): Caller {
   const { socket } = request.raw;
   const known = callers.get(socket);

@@ -1,6 +1,6 @@
 import type { FastifyBaseLogger, FastifyContextConfig, FastifyInstance } from "fastify";
 
-import { callerOf, sourceOf } from "#agent/api/callers.ts";
+import { callerOf, isInner, sourceOf } from "#agent/api/callers.ts";
 import type { Log } from "#agent/ports/log.ts";
 
 type Level = "trace" | "debug" | "info" | "warn" | "error";
@@ -82,6 +82,7 @@ const SLOW_MS = 1000;
  */
 export function registerRequestLog(app: FastifyInstance, log: Log): void {
   app.addHook("onResponse", (request, reply, done) => {
+    if (isInner(request)) return done();
     const { method } = request;
     const routine = request.waited ? "stream" : request.routeOptions.config.routine;
     const status = reply.statusCode;

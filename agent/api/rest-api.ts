@@ -22,6 +22,13 @@ import type { FileUsers, GuessLimit, Passwords, TokenSecrets } from "#agent/port
 // A dialect gets its routes, and a schema its check, when it is first needed: most agents never need most of them. The code of all dialects
 // is loaded at the start all the same, because an upgrade replaces the files of an agent that still runs.
 
+declare module "fastify" {
+  interface FastifyInstance {
+    /** Takes a request for the whole API, not this server's part of it. */
+    anyDialect: RestApi["routing"];
+  }
+}
+
 export interface RestApiDeps extends NativeDeps {
   readonly passwords: Passwords;
   readonly tokens: Pick<TokenSecrets, "fits">;
@@ -109,6 +116,7 @@ export class RestApi {
 
   async #make(name: ServerName): Promise<FastifyInstance> {
     const app = createServer(this.#common, (path) => serverOf(path) === name);
+    app.decorate("anyDialect", this.routing);
     this.#deps.onServer?.(app);
     void DIALECT_SERVERS[name](app, { ...this.#deps, jobs: this.#jobs }, this.#options);
     if (name === "native") {

@@ -22,6 +22,8 @@ import { nameOf } from "#shared/registry/queries/members.ts";
 const MINUTE_MS = 60_000;
 const DAY_MS = CURVE_POINTS_MAX * MINUTE_MS;
 const ANSWER_MS_MAX = 2000;
+/** While the two clocks drift apart by less, a point keeps its time from one answer to the next, and is not sent again. Milliseconds. */
+const DRIFT_MS_MAX = 1000;
 /** Of a point: monotonic time, load, memory, disk. NaN: not known. */
 const NUMBERS = 4;
 
@@ -58,6 +60,8 @@ export class DayRecord implements LastDay, Disposable {
   #changes: { peer: MemberId; ms: number; what: string; from: string; to: string }[] = [];
   #sizes = new Map<string, readonly { readonly ms: number; readonly nodes: number }[]>();
   #beat: Disposable | null = null;
+  /** What the wall clock is ahead of the monotonic one. Milliseconds. */
+  #aheadMs = -Infinity;
 
   constructor(deps: Deps) {
     this.#deps = deps;
@@ -185,7 +189,9 @@ export class DayRecord implements LastDay, Disposable {
 
   #wall(monotonicMs: number): number {
     const { clock } = this.#deps;
-    return Math.round(clock.now() - (clock.monotonicMs() - monotonicMs));
+    const aheadMs = clock.now() - clock.monotonicMs();
+    if (Math.abs(aheadMs - this.#aheadMs) > DRIFT_MS_MAX) this.#aheadMs = aheadMs;
+    return Math.round(monotonicMs + this.#aheadMs);
   }
 
   async #ask<S extends TSchema>(host: MemberId, method: string, schema: S, body: Wire): Promise<Static<S>> {

@@ -57,6 +57,21 @@ export const Picture = Type.Object({
 });
 export type Picture = Static<typeof Picture>;
 
+/** Body of PUT live/{id}: all paths, with their queries, whose answers that stream is to tell from now on. */
+export const WatchRequest = Type.Object({ watch: Type.Array(Type.String(), { maxItems: 1024 }) });
+/** Those of them that it will not tell, and why. */
+export const Watching = Type.Object({
+  refused: Type.Array(Type.Object({ url: Type.String(), message: Type.String() })),
+});
+export type Watching = Static<typeof Watching>;
+
+/** GET live, event `answer`: what a GET of a watched path gives. */
+export interface WatchedAnswer {
+  readonly url: string;
+  readonly status: number;
+  readonly body: unknown;
+}
+
 /** GET hosts/{name}/curves: a value a minute, the oldest first. All lists are equally long. */
 export const Curves = Type.Object({
   at_ms: Type.Array(Type.Number()),

@@ -186,3 +186,7 @@ export const HOST_CHANGES_MAX = 1024;
 export const SIZE_CHANGES_MAX = 96;
 /** Hosts in one matrix of round trips. */
 export const ROUND_TRIP_HOSTS_MAX = 6;
+/** Paths that one live stream watches: those of all pages that a browser shows. */
+export const WATCHES_MAX = 64;
+/** Answers that one agent keeps fresh for all live streams together. One user at one address may have asked for half. */
+export const WATCHED_ANSWERS_MAX = 256;

@@ -53,7 +53,7 @@ export async function call<T = unknown>(method: string, url: string, body?: unkn
 }
 
 /** The error forms of all APIs in one. */
-interface ErrorBody {
+export interface ErrorBody {
   readonly error?: { readonly message?: string; readonly details?: string };
   readonly error_details?: { readonly field?: string };
   readonly description?: string;
@@ -61,7 +61,10 @@ interface ErrorBody {
   readonly message?: string;
 }
 
-function refusalOf(status: number, { error, error_details, description, explain, message }: ErrorBody) {
+export function refusalOf(
+  status: number,
+  { error, error_details, description, explain, message }: ErrorBody,
+) {
   const text = error?.details || error?.message || description || explain || message;
   return new Refused(status, text ?? `the agent answers with ${status}`, error_details?.field);
 }

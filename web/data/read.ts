@@ -1,7 +1,8 @@
 import { useEffect, useState } from "preact/hooks";
 
-import { call, messageOf } from "./api.ts";
+import { call, messageOf, refusalOf, Refused, type ErrorBody } from "./api.ts";
 import { news } from "./live.ts";
+import { hear, want, whileShown } from "./tabs.ts";
 
 /** Both null: there is no answer yet. After a failure the last value stays. */
 export interface Read<T> {
@@ -9,10 +10,31 @@ export interface Read<T> {
   readonly error: string | null;
 }
 
-/** What databases are made of. Hosts are asked for lag and sizes, of which no event tells: so with each beat, too. */
-export const DATABASES = ["replicaSets", "masters", "configVersions", "jobs", "beat"];
+/** The answer to a path that changes without the registry, as the stream tells it. The agent says which these are, and when it looks. */
+export function useWatched<T>(url: string | null): Read<T> {
+  const [read, setRead] = useState<Read<T> & { url: string | null }>({ url, value: null, error: null });
+  useEffect(() => {
+    if (url === null) return undefined;
+    return whileShown((over) => {
+      hear(over, (message) => {
+        if (message.type !== "answer" || message.answer.url !== url) return;
+        const { status, body } = message.answer;
+        const next =
+          status === 200
+            ? { value: body as T, error: null }
+            : { error: refusalOf(status, body as ErrorBody).message };
+        setRead((last) => ({ url, value: last.url === url ? last.value : null, ...next }));
+      });
+      want(url, over);
+    });
+  }, [url]);
+  return read.url === url ? read : { value: null, error: null };
+}
 
-/** Reads a path, and again whenever the stream tells of one of these topics. One request is under way at a time. */
+/**
+ * Reads a path, and again whenever the stream tells of one of these topics; after a failure that may pass, at any sign of life. One request
+ * is under way at a time.
+ */
 export function useRead<T>(url: string | null, topics: readonly string[]): Read<T> {
   const [read, setRead] = useState<Read<T> & { url: string | null }>({ url, value: null, error: null });
   useEffect(() => {
@@ -24,11 +46,14 @@ export function useRead<T>(url: string | null, topics: readonly string[]): Read<
       state.isBusy = true;
       while (state.isStale && !state.isOver) {
         state.isStale = false;
+        state.hasFailed = false;
         const next = await call<T>("GET", url).then(
           (value) => ({ value, error: null }),
-          (error: unknown) => ({ error: messageOf(error) }),
+          (error: unknown) => {
+            state.hasFailed = error instanceof Refused && (error.status === 0 || error.status >= 500);
+            return { error: messageOf(error) };
+          },
         );
-        state.hasFailed = next.error !== null;
         if (!state.isOver) setRead((last) => ({ url, value: last.url === url ? last.value : null, ...next }));
       }
       state.isBusy = false;

@@ -53,7 +53,9 @@ export function hasEnded({ status }: Pick<Job, "status">): boolean {
 async function endOf(id: number): Promise<Job> {
   for (;;) {
     const next = Promise.withResolvers<void>();
-    const stop = news.listen(next.resolve);
+    const stop = news.listen(() => {
+      if (news.value.includes("jobs") || news.value.includes("all")) next.resolve();
+    });
     try {
       const job = await call<Job>("GET", NATIVE + path`/jobs/${id}`);
       if (hasEnded(job)) return job;

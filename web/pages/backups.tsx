@@ -1,7 +1,7 @@
 import type { BackupList } from "#shared/contract/databases.ts";
 import type { AgentStatus } from "#shared/contract/native.ts";
 import { NATIVE, send } from "#web/data/api.ts";
-import { useRead } from "#web/data/read.ts";
+import { useRead, useWatched } from "#web/data/read.ts";
 import { bytes, capital, count } from "#web/data/words.ts";
 import { Action } from "#web/parts/action.tsx";
 import { Card, Empty, Item, Loaded, Page } from "#web/parts/frame.tsx";
@@ -11,7 +11,7 @@ import { When } from "#web/parts/marks.tsx";
 const SHOWN_MAX = 10;
 
 export function Backups() {
-  const status = useRead<AgentStatus>(`${NATIVE}/status`, ["beat"]);
+  const status = useWatched<AgentStatus>(`${NATIVE}/status`);
   const read = useRead<BackupList>(`${NATIVE}/databases/backups`, ["jobs"]);
   return (
     <Page title="Backups" about="Of the cluster's own records, and of the data of each database.">

@@ -1,7 +1,7 @@
 import type { BackupList, DatabaseAccess } from "#shared/contract/databases.ts";
 import { call, NATIVE, path } from "#web/data/api.ts";
 import { usePicture } from "#web/data/live.ts";
-import { DATABASES, useRead } from "#web/data/read.ts";
+import { useRead, useWatched } from "#web/data/read.ts";
 import { bytes, capital, count, UNKNOWN, type Tone } from "#web/data/words.ts";
 import { Action } from "#web/parts/action.tsx";
 import { Field } from "#web/parts/field.tsx";
@@ -24,7 +24,7 @@ const STATES: Readonly<Record<Node["state"], readonly [Tone, string]>> = {
 };
 
 export function Database({ name }: { readonly name: string }) {
-  const read = useRead<DatabaseAccess>(NATIVE + path`/databases/sets/${name}`, DATABASES);
+  const read = useWatched<DatabaseAccess>(NATIVE + path`/databases/sets/${name}`);
   const backups = useRead<BackupList>(`${NATIVE}/databases/backups`, ["jobs"]);
   const { issues } = usePicture();
   const set = read.value;

@@ -2,7 +2,7 @@ import type { DatabaseList } from "#shared/contract/databases.ts";
 import { call, NATIVE } from "#web/data/api.ts";
 import { usePicture } from "#web/data/live.ts";
 import { linkTo } from "#web/data/place.ts";
-import { DATABASES, useRead } from "#web/data/read.ts";
+import { useWatched } from "#web/data/read.ts";
 import { bytes, capital, count } from "#web/data/words.ts";
 import { Action } from "#web/parts/action.tsx";
 import { Choice, Field, type Filled } from "#web/parts/field.tsx";
@@ -12,7 +12,7 @@ import { Badge } from "#web/parts/marks.tsx";
 type Copy = DatabaseList["databases"][number];
 
 export function Databases() {
-  const read = useRead<DatabaseList>(`${NATIVE}/databases`, DATABASES);
+  const read = useWatched<DatabaseList>(`${NATIVE}/databases`);
   return (
     <Page
       title="Databases"

@@ -1,7 +1,7 @@
 import type { Sizes } from "#shared/contract/dashboard.ts";
 import { NATIVE, path } from "#web/data/api.ts";
 import { linkTo } from "#web/data/place.ts";
-import { useRead } from "#web/data/read.ts";
+import { useRead, useWatched } from "#web/data/read.ts";
 import { capital, count, type Tone } from "#web/data/words.ts";
 import { Action } from "#web/parts/action.tsx";
 import { Curve } from "#web/parts/curve.tsx";
@@ -51,7 +51,7 @@ export function limitsOf({ min_size: least, max_size: most }: Elastic): string {
 
 export function ElasticCluster({ id }: { readonly id: string }) {
   const read = useRead<{ cluster: Elastic }>(API + path`/clusters/${id}`, ELASTIC);
-  const sizes = useRead<Sizes>(NATIVE + path`/elastic-clusters/${id}/sizes`, [...ELASTIC, "beat"]);
+  const sizes = useWatched<Sizes>(NATIVE + path`/elastic-clusters/${id}/sizes`);
   const nodes = useRead<{ nodes: (Named & { physical_id: string | null })[] }>(
     API + path`/nodes?cluster_id=${id}`,
     ELASTIC,

@@ -3,7 +3,7 @@ import type { Host as HostAnswer } from "#shared/contract/native.ts";
 import { call, NATIVE, path } from "#web/data/api.ts";
 import { usePicture } from "#web/data/live.ts";
 import { linkTo } from "#web/data/place.ts";
-import { useRead } from "#web/data/read.ts";
+import { useWatched } from "#web/data/read.ts";
 import { bytes, capital, count, duration, percent, stateOf, UNKNOWN } from "#web/data/words.ts";
 import { Action } from "#web/parts/action.tsx";
 import { Curve } from "#web/parts/curve.tsx";
@@ -30,13 +30,14 @@ function Member({ host }: { readonly host: LiveHost }) {
   const { name, role, address, zone } = host;
   const url = NATIVE + path`/hosts/${name}`;
   const { issues, host: asked } = usePicture();
-  const read = useRead<HostAnswer>(url, ["members", "beat"]);
+  const read = useWatched<HostAnswer>(url);
   const isUp = host.liveness === "alive";
-  const curves = useRead<Curves>(isUp ? `${url}/curves` : null, ["beat"]);
-  const trips = useRead<RoundTrips>(`${url}/round-trips`, ["members", "beat"]);
-  const changes = useRead<HostChanges>(`${url}/changes`, ["beat"]).value?.changes ?? [];
+  const curves = useWatched<Curves>(isUp ? `${url}/curves` : null);
+  const trips = useWatched<RoundTrips>(`${url}/round-trips`);
+  const changes = useWatched<HostChanges>(`${url}/changes`).value?.changes ?? [];
   const { tone, text } = stateOf(host);
   const programs = [
+    { kind: "agent", name } as const,
     ...host.databases.map((one) => ({ kind: "database", name: one.name }) as const),
     ...host.instances.map((one) => ({ kind: "instance", name: one }) as const),
   ];

@@ -1,7 +1,7 @@
 import type { GanetiInstance, UsageOfInstance } from "#shared/contract/instances.ts";
 import { call, NATIVE, path } from "#web/data/api.ts";
 import { usePicture } from "#web/data/live.ts";
-import { useRead } from "#web/data/read.ts";
+import { useWatched } from "#web/data/read.ts";
 import { bytes, capital, count, UNKNOWN, type Tone } from "#web/data/words.ts";
 import { Action } from "#web/parts/action.tsx";
 import { Console } from "#web/parts/console.tsx";
@@ -9,7 +9,6 @@ import { Card, Facts, Loaded, Page } from "#web/parts/frame.tsx";
 import { Issues } from "#web/parts/issues.tsx";
 import { Badge, HostLink, Stat, When } from "#web/parts/marks.tsx";
 
-export const INSTANCES = ["instances", "jobs", "beat"];
 const MIB = 2 ** 20;
 
 /** By Ganeti's words. */
@@ -32,9 +31,9 @@ export function InstanceBadge({ status }: { readonly status: string }) {
 /** @param props.called its name or uuid */
 export function Instance({ called }: { readonly called: string }) {
   const url = path`/2/instances/${called}`;
-  const read = useRead<GanetiInstance>(url, INSTANCES);
+  const read = useWatched<GanetiInstance>(url);
   const name = read.value?.name ?? called;
-  const usage = useRead<UsageOfInstance>(NATIVE + path`/instances/${name}/usage`, ["beat"]).value?.usage;
+  const usage = useWatched<UsageOfInstance>(NATIVE + path`/instances/${name}/usage`).value?.usage;
   const issues = usePicture().issues.filter(
     ({ kind, subject }) => kind.startsWith("instance_") && subject === name,
   );

@@ -1,15 +1,15 @@
 import type { GanetiInstance } from "#shared/contract/instances.ts";
 import { linkTo } from "#web/data/place.ts";
-import { useRead } from "#web/data/read.ts";
+import { useRead, useWatched } from "#web/data/read.ts";
 import { bytes, count } from "#web/data/words.ts";
 import { Card, Empty, Item, Loaded, Page } from "#web/parts/frame.tsx";
 import { HostLink, Meter } from "#web/parts/marks.tsx";
 
 import { ELASTIC, ElasticBadge, limitsOf, type Elastic } from "./elastic-cluster.tsx";
-import { InstanceBadge, INSTANCES } from "./instance.tsx";
+import { InstanceBadge } from "./instance.tsx";
 
 export function Instances() {
-  const read = useRead<GanetiInstance[]>("/2/instances?bulk=1", INSTANCES);
+  const read = useWatched<GanetiInstance[]>("/2/instances?bulk=1");
   const clusters = useRead<{ clusters: Elastic[] }>("/clustering/v1/clusters", ELASTIC).value?.clusters ?? [];
   return (
     <Page

@@ -1,17 +1,14 @@
 import type { Service, ServiceCluster } from "#shared/contract/services.ts";
 import { call, NATIVE } from "#web/data/api.ts";
-import { useRead } from "#web/data/read.ts";
+import { useWatched } from "#web/data/read.ts";
 import { Action } from "#web/parts/action.tsx";
 import { Field } from "#web/parts/field.tsx";
 import { Card, Empty, Item, Loaded, Page } from "#web/parts/frame.tsx";
 import { Badge, HostLink } from "#web/parts/marks.tsx";
 
-const TOPICS = ["serviceClusters", "members", "beat"];
-
 export function Services() {
-  const read = useRead<{ services: Service[] }>(`${NATIVE}/services`, TOPICS);
-  const clusters = useRead<{ clusters: ServiceCluster[] }>(`${NATIVE}/service-clusters`, TOPICS).value
-    ?.clusters;
+  const read = useWatched<{ services: Service[] }>(`${NATIVE}/services`);
+  const clusters = useWatched<{ clusters: ServiceCluster[] }>(`${NATIVE}/service-clusters`).value?.clusters;
   return (
     <Page title="Services" about="Programs that hosts watch. Those of one cluster stand in for each other.">
       <Loaded read={read}>

@@ -2,7 +2,7 @@ import { useState } from "preact/hooks";
 
 import type { LogPiece } from "#shared/contract/issues.ts";
 import { NATIVE, path } from "#web/data/api.ts";
-import { useRead } from "#web/data/read.ts";
+import { useWatched } from "#web/data/read.ts";
 
 import { useMay } from "./action.tsx";
 import { Card, Loaded } from "./frame.tsx";
@@ -10,7 +10,7 @@ import { Output } from "./marks.tsx";
 
 interface Source {
   readonly label: string;
-  readonly kind: "database" | "instance";
+  readonly kind: "agent" | "database" | "instance";
   readonly name: string;
   readonly host: string;
 }
@@ -20,7 +20,7 @@ export function Log({ of }: { readonly of: readonly Source[] }) {
   const [chosen, choose] = useState("");
   const one = useMay("admin") ? (of.find(({ label }) => label === chosen) ?? of[0]) : undefined;
   const url = one && NATIVE + path`/logs/${one.name}?kind=${one.kind}&host=${one.host}&lines=100`;
-  const read = useRead<LogPiece>(url ?? null, ["beat"]);
+  const read = useWatched<LogPiece>(url ?? null);
   if (one === undefined) return null;
   const choice = (
     <select aria-label="Whose log" value={one.label} onChange={(event) => choose(event.currentTarget.value)}>

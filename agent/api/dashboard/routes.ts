@@ -1,19 +1,21 @@
-import type { FastifyPluginAsync, FastifyReply, FastifyRequest } from "fastify";
+import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
+import type { FastifyReply, FastifyRequest } from "fastify";
+import { Type } from "typebox";
 
 import { holderOf } from "#agent/api/callers.ts";
 import { OPEN, READ_CLUSTER } from "#agent/api/native/gates.ts";
-import type { Principal } from "#agent/api/ports.ts";
+import { Watching, WatchRequest } from "#shared/contract/dashboard.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { EVENT_STREAMS_MAX } from "#shared/lib/limits.ts";
 import { Shares } from "#shared/lib/shares.ts";
 
 import type { ServedFile } from "./files.ts";
-import type { PictureDeps, Pictures } from "./pictures.ts";
+import type { LiveDeps, LiveStreams } from "./live-streams.ts";
 
 const TAKES_GZIP = /\bgzip\b(?!\s*;\s*q=0(?:\.0*)?\s*(?:,|$))/;
 
 /** The dashboard's files, which tell nothing of the cluster, and its stream. Nothing of either is loaded until somebody asks. */
-export const dashboardRoutes: FastifyPluginAsync<PictureDeps> = async (app, deps) => {
+export const dashboardRoutes: FastifyPluginAsyncTypebox<LiveDeps> = async (app, deps) => {
   let files: Promise<ReadonlyMap<string, ServedFile>> | null = null;
   const send = async (request: FastifyRequest, reply: FastifyReply, name: string): Promise<FastifyReply> => {
     files ??= import("./files.ts")
@@ -33,12 +35,12 @@ export const dashboardRoutes: FastifyPluginAsync<PictureDeps> = async (app, deps
     send(request, reply, request.params.file),
   );
 
-  let loaded: Promise<Pictures> | null = null;
+  let loaded: Promise<LiveStreams> | null = null;
   const places = new Shares(EVENT_STREAMS_MAX);
   app.addHook("preClose", async () => (await loaded)?.[Symbol.dispose]());
   app.get("/live", { config: { ...READ_CLUSTER, routine: "stream" } }, async (request, reply) => {
     if (request.method === "HEAD") return reply.type("text/event-stream").send();
-    const pictures = await (loaded ??= import("./pictures.ts").then((made) => new made.Pictures(deps)));
+    const streams = await (loaded ??= import("./live-streams.ts").then((made) => new made.LiveStreams(deps)));
     const out = reply.raw;
     if (out.closed) return reply.hijack();
     const release = places.take(holderOf(request));
@@ -46,9 +48,14 @@ export const dashboardRoutes: FastifyPluginAsync<PictureDeps> = async (app, deps
     reply.type("text/event-stream").hijack();
     out.writeHead(200, reply.getHeaders() as Record<string, string>);
     out.on("close", release).on("error", () => out.destroy());
-    pictures.add(out, () => {
-      app.keeper.admitStill(request);
-      return request.principal as Principal;
-    });
+    streams.add(request, out);
+  });
+
+  const params = Type.Object({ id: Type.String({ maxLength: 64 }) });
+  const schema = { params, body: WatchRequest, response: { 200: Watching } };
+  app.put("/live/:id", { schema, config: { ...READ_CLUSTER, routine: "probe" } }, async (request) => {
+    const refused = (await loaded)?.watch(request.params.id, request, request.body.watch) ?? null;
+    if (refused === null) throw new AppError("not_found", { what: "that stream" });
+    return { refused };
   });
 };

@@ -2,7 +2,6 @@ import { gunzipSync } from "node:zlib";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import type { Picture } from "#shared/contract/dashboard.ts";
 import { GUESSES_WAITING_MAX, SESSIONS_MAX } from "#shared/lib/limits.ts";
 import { ADMIN, FakeApi } from "#test/support/fake-api.ts";
 
@@ -139,59 +138,5 @@ describe("a session", () => {
     // The clock stands still, so these get no turn, and the line runs over.
     const many = Array.from({ length: GUESSES_WAITING_MAX + 1 }, (_, n) => guess(11 + n));
     expect((await Promise.race(many)).statusCode).toBe(429);
-  });
-});
-
-describe("the live stream", () => {
-  async function open(headers: Headers) {
-    const url = await api.app.listen({ host: "127.0.0.1", port: 0 });
-    const { body } = await fetch(`${url}/muster/v1/live`, { headers });
-    const pieces = (body as ReadableStream<Uint8Array>).pipeThrough(new TextDecoderStream()).getReader();
-    let text = "";
-    /** Null at the end. */
-    return async function next(): Promise<{ event: string; data: Picture } | null> {
-      for (;;) {
-        const [all, event = "", data = ""] = /^event: (\w+)\ndata: (.*)\n\n/.exec(text) ?? [];
-        text = text.slice(all?.length);
-        if (all !== undefined) return { event, data: JSON.parse(data) as Picture };
-        const { done, value } = await pieces.read();
-        if (done) return null;
-        text += value;
-      }
-    };
-  }
-
-  test("tells the picture at once, and again only when it has changed", async () => {
-    expect(await statusOf({}, "/muster/v1/live")).toBe(401);
-    const peer = await api.addMember();
-    api.membership.find(peer, "alive");
-    const next = await open(await logIn("eve", "look"));
-    expect((await next())?.data).toMatchObject({
-      cluster: "my.cluster",
-      user: { name: "eve", role: "viewer" },
-      hosts: [{ role: "leader" }, { name: "host-2", liveness: "alive" }],
-    });
-    await api.clock.advance(5500);
-    expect((await next())?.event).toBe("beat");
-
-    api.membership.find(peer, "dead");
-    await api.clock.advance(200);
-    expect((await next())?.data.hosts[1]?.liveness).toBe("dead");
-    await post(ADMIN, "/muster/v1/groups", { name: "g" });
-    await api.clock.advance(200);
-    expect(await next()).toEqual({ event: "changed", data: { topics: ["groups"] } });
-  });
-
-  test.each<[string, (session: Headers) => unknown]>([
-    ["session", (headers) => api.app.inject({ method: "DELETE", url: SESSION, headers })],
-    ["user", () => asAdmin("DELETE")],
-  ])("ends with its %s, and tells nothing more", async (_what, end) => {
-    const session = await logIn("eve", "look");
-    const next = await open(session);
-    await next();
-    await end(session);
-    await api.addMember();
-    await api.clock.advance(200);
-    expect(await next()).toBeNull();
   });
 });

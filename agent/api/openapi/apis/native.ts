@@ -147,11 +147,11 @@ In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`
         ],
         "GET /logs/:name": [
           "readLog",
-          "What a database or an instance has printed",
+          "What a database, an instance or an agent has printed",
           {
             about:
-              "The last `lines`; with the `cursor` of an answer, what has come since. `host` chooses a copy.",
-            steps: { name: "Name or uuid of a database or an instance." },
+              "The last `lines`; with the `cursor` of an answer, what has come since. `host` chooses a copy. A host is meant where no program has the name, or with `kind=agent`.",
+            steps: { name: "Name or uuid of a database, an instance or a host." },
           },
         ],
         "GET /events/recent": [
@@ -383,10 +383,25 @@ In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`
           {
             about: `Server-Sent Events, each with JSON as its data:
 
+- \`stream\` \`{id}\`: at first, for \`PUT live/{id}\`.
 - \`picture\` \`{cluster, host, user, leader, quorum, voters, hosts, issues, more}\`: at first, and whenever it has changed.
+- \`answer\` \`{url, status, body}\`: what a GET of a watched path gives; at first, and whenever it has changed.
+- \`picture_patch\` \`{patch}\`, \`answer_patch\` \`{url, patch}\`: in place of those two, where that is shorter.
+- \`unwatched\` \`{url}\`: no patch of it will follow.
 - \`changed\` \`{topics}\`: these parts of the registry have changed.
-- \`beat\` \`{}\`: every five seconds.`,
+- \`beat\` \`{}\`: every five seconds.
+
+A patch is \`{is}\`, the new value; \`{at}\`, pairs of an object's key and its patch; or \`{from, to, at, add}\`: that slice of a list or text, with \`at\` by index, and \`add\` after it. The stream ends with its login, and when the user's role changes.`,
             answers: { 200: { media: "text/event-stream", body: Text } },
+          },
+        ],
+        "PUT /live/:id": [
+          "watchPaths",
+          "Say which answers a stream of the same login is to tell",
+          {
+            about:
+              "Up to 64 paths, of those that the dashboard shows and that change without the registry: hosts, curves, databases, instances, usage, services, status and logs. Each is answered as a GET by the stream's user would be.",
+            steps: { id: "Of the event `stream`." },
           },
         ],
         "GET /hosts/:name/curves": [

@@ -56,3 +56,12 @@ test("what changes in another host is noted once, and a host that is away is not
   await expect(record.curves(peer)).rejects.toMatchObject({ kind: "peer_unreachable" });
   expect((await record.roundTrips(peer)).rtt_ms.flat()).toEqual([null, null, null, null]);
 });
+
+test("a point keeps its time while the two clocks only jitter", async () => {
+  await using api = new FakeApi();
+  using record = recordOf(api);
+  const first = async () => (await record.curves(SELF_PEER)).at_ms[0];
+  const before = await first();
+  api.clock.jumpWall(1);
+  expect(await first()).toBe(before);
+});

@@ -1,0 +1,29 @@
+import { hostRows } from "#agent/api/native/issues.ts";
+import { viewOf } from "#agent/api/native/views.ts";
+import type { Queries } from "#agent/api/ports.ts";
+import type { Issues } from "#agent/ports/issues.ts";
+import type { Picture } from "#shared/contract/dashboard.ts";
+import { ISSUES_TOLD_MAX } from "#shared/lib/limits.ts";
+import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
+
+/** What this agent has in memory of its cluster; the same for every user. */
+export function pictureOf(queries: Queries, issues: Issues): Omit<Picture, "user"> {
+  const { registry } = queries;
+  const { leader, quorum, config } = queries.status();
+  const members = membersByUid(registry);
+  const all = issues.list();
+  return {
+    cluster: registry.cluster?.name ?? "",
+    host: nameOf(registry, queries.agent.peer),
+    leader: leader === null ? null : nameOf(registry, leader),
+    quorum,
+    voters: config.voters.map((peer) => nameOf(registry, peer)),
+    hosts: hostRows(queries, new Map()).map(({ lag: _lag, clock_offset_ms: _offset, ...row }, at) => {
+      const { peer = "", addr = "", rack_id = null } = members[at] ?? {};
+      const load = viewOf(queries, peer).report?.facts.live.load[0] ?? null;
+      return { ...row, address: addr, zone: rack_id, load };
+    }),
+    issues: all.slice(0, ISSUES_TOLD_MAX),
+    more: Math.max(0, all.length - ISSUES_TOLD_MAX),
+  };
+}

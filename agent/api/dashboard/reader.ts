@@ -1,0 +1,87 @@
+import type { ServerResponse } from "node:http";
+
+import type { FastifyRequest } from "fastify";
+
+import type { Principal } from "#agent/api/ports.ts";
+
+import type { Version } from "./version.ts";
+
+/** The answer to a path that somebody keeps fresh. Null: there is none yet. */
+export interface Watched {
+  readonly version: Version | null;
+}
+
+/**
+ * One live stream, as Server-Sent Events. It keeps no queue, only which versions it has written: while its connection takes nothing it
+ * misses versions, and then gets the newest ones whole.
+ */
+export class Reader {
+  readonly request: FastifyRequest;
+  readonly user: Principal;
+  /** By path. */
+  readonly watched = new Map<string, Watched>();
+  /** What has changed in the registry since it was last told. */
+  readonly topics = new Set<string>();
+  readonly #out: ServerResponse;
+  readonly #answers = new Map<string, symbol>();
+  #picture: symbol | null = null;
+
+  constructor(request: FastifyRequest, out: ServerResponse) {
+    this.request = request;
+    this.user = request.principal as Principal;
+    this.#out = out;
+  }
+
+  /** Whether its login still holds, with the role that it began with. */
+  get mayRead(): boolean {
+    try {
+      this.request.server.keeper.admitStill(this.request);
+      return this.request.principal?.role === this.user.role;
+    } catch {
+      return false;
+    }
+  }
+
+  get isBlocked(): boolean {
+    return this.#out.writableNeedDrain;
+  }
+
+  /** Writes what it lacks, as far as the connection takes it. */
+  catchUp(picture: Version): void {
+    this.#sendPicture(picture);
+    if (this.topics.size > 0 && this.send("changed", JSON.stringify({ topics: [...this.topics] })))
+      this.topics.clear();
+    for (const url of this.#answers.keys())
+      if (!this.watched.has(url) && this.send("unwatched", JSON.stringify({ url })))
+        this.#answers.delete(url);
+    for (const [url, { version }] of this.watched) if (version !== null) this.#sendAnswer(url, version);
+  }
+
+  /** False: the connection takes nothing now. */
+  send(event: string, json: string): boolean {
+    if (this.isBlocked) return false;
+    this.#out.write(`event: ${event}\ndata: ${json}\n\n`);
+    return true;
+  }
+
+  end(): void {
+    if (this.isBlocked) this.#out.destroy();
+    else this.#out.end();
+  }
+
+  #sendPicture({ id, value, patch }: Version): void {
+    if (this.#picture === id || this.isBlocked) return;
+    const { name, role } = this.user;
+    if (patch?.of === this.#picture) this.send("picture_patch", `{"patch":${patch.text}}`);
+    else this.send("picture", JSON.stringify({ ...value, user: { name, role } }));
+    this.#picture = id;
+  }
+
+  #sendAnswer(url: string, { id, text, patch }: Version): void {
+    const has = this.#answers.get(url);
+    if (has === id || this.isBlocked) return;
+    if (patch === null || patch.of !== has) this.send("answer", text);
+    else this.send("answer_patch", `{"url":${JSON.stringify(url)},"patch":${patch.text}}`);
+    this.#answers.set(url, id);
+  }
+}

@@ -1,0 +1,87 @@
+// How the live stream tells what has changed in a value of JSON. The page has this file, too: it imports nothing.
+
+/** A key or an index, and what has changed there. Pairs, since a key may be `__proto__`. */
+type At = readonly (readonly [string | number, Patch])[];
+
+export type Patch =
+  /** The new value. */
+  | { readonly is: unknown }
+  /** Of an object that keeps its keys. */
+  | { readonly at: At }
+  /** Of a list or a text: this slice of it, changed at these indexes of the slice, and `add` after it. */
+  | {
+      readonly from: number;
+      readonly to: number;
+      readonly at: At;
+      readonly add: readonly unknown[] | string;
+    };
+
+/** Most points that a curve, and most lines that a log is expected to have lost at its beginning. */
+const POINTS_GONE_MAX = 3;
+const LINES_GONE_MAX = 256;
+
+/** What makes `after` of `before`; null: they are equal. */
+export function patchOf(before: unknown, after: unknown): Patch | null {
+  if (before === after) return null;
+  if (typeof before === "string" && typeof after === "string") return ofTexts(before, after);
+  if (Array.isArray(before) && Array.isArray(after)) return ofLists(before, after);
+  if (!isObject(before) || !isObject(after)) return { is: after };
+  const [had, has] = [Object.keys(before), Object.keys(after)];
+  if (had.length !== has.length || had.some((key, at) => key !== has[at])) return { is: after };
+  const at = changesAt(has, (key) => patchOf(before[key], after[key]));
+  return at.length === 0 ? null : { at };
+}
+
+/** Leaves `before` as it is; what has not changed is shared with it. */
+export function patched(before: unknown, patch: Patch): unknown {
+  if ("is" in patch) return patch.is;
+  const changes = new Map(patch.at);
+  const next = (value: unknown, key: string | number): unknown => {
+    const change = changes.get(key);
+    return change === undefined ? value : patched(value, change);
+  };
+  if (!("add" in patch))
+    return Object.fromEntries(Object.entries(before as object).map(([key, one]) => [key, next(one, key)]));
+  const { from, to, add } = patch;
+  if (typeof add === "string") return (before as string).slice(from, to) + add;
+  return [...(before as unknown[]).slice(from, to).map(next), ...add];
+}
+
+function ofLists(before: readonly unknown[], after: readonly unknown[]): Patch | null {
+  const without = (from: number) => {
+    const kept = after.slice(0, before.length - from);
+    const at = changesAt([...kept.keys()], (index) => patchOf(before[from + index], kept[index]));
+    return { from, to: from + kept.length, at, add: after.slice(kept.length) };
+  };
+  const cost = ({ at, add }: ReturnType<typeof without>): number => at.length + add.length;
+  let best = without(0);
+  if (cost(best) === 0 && before.length === after.length) return null;
+  const isCurve = before.every((value) => value === null || typeof value === "number");
+  const goneMax = isCurve ? Math.min(POINTS_GONE_MAX, before.length) : 0;
+  for (let from = 1; from <= goneMax; from += 1) {
+    const other = without(from);
+    if (cost(other) < cost(best)) best = other;
+  }
+  return best;
+}
+
+function ofTexts(before: string, after: string): Patch {
+  if (!before.includes("\n")) return { is: after };
+  for (let from = 0, gone = 0; from < before.length && gone <= LINES_GONE_MAX; gone += 1) {
+    if (after.startsWith(before.slice(from)))
+      return { from, to: before.length, at: [], add: after.slice(before.length - from) };
+    from = before.indexOf("\n", from) + 1 || before.length;
+  }
+  return { is: after };
+}
+
+function changesAt<K extends string | number>(keys: readonly K[], changeOf: (key: K) => Patch | null): At {
+  return keys.flatMap((key) => {
+    const change = changeOf(key);
+    return change === null ? [] : [[key, change] as const];
+  });
+}
+
+function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
+  return typeof value === "object" && value !== null && !Array.isArray(value);
+}
