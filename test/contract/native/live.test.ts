@@ -48,7 +48,9 @@ beforeEach(async () => {
   const transport = new FakeMesh({ clock }).join(SELF_PEER);
   const own = new MeshAgentLogs({ clock, registry, transport, keptLog: log.kept });
   outs = [];
-  api.app.addHook("onRequest", async ({ url }, { raw }) => void (url === LIVE && outs.push(raw)));
+  api.app.addHook("onRequest", async ({ url }, { raw }) => {
+    if (url === LIVE) outs.push(raw);
+  });
   await api.createCluster();
   await api.addViewer();
   for (const to of [2, 3]) await api.registry.submit({ type: "level.raise", to }, { by: "agent" });
@@ -102,7 +104,7 @@ test("the picture is told at once, and then only what has changed", async () => 
 
   api.membership.find(peer, "dead");
   await api.clock.advance(200);
-  const { patch } = (await any())?.data as Data;
+  const patch = (await any())?.data.patch as Patch;
   expect(JSON.stringify(patch)).not.toContain("host-1.example");
   expect(patched(picture, patch)).toEqual((await open(VIEWER)).picture);
   await api.app.inject({ method: "POST", url: "/muster/v1/groups", headers: ADMIN, payload: { name: "g" } });
@@ -143,7 +145,7 @@ describe("a watched path", () => {
     host.curves = curvesOf(upTo(101));
     await api.clock.until(() => host.asked === 3);
     for (const { watch, next } of readers) {
-      const { patch } = (await next())?.data as Data;
+      const patch = (await next())?.data.patch as Patch;
       expect(patched(whole, patch)).toEqual({ ...whole, body: host.curves });
       expect(JSON.stringify(patch)).not.toContain("98");
       await watch([]);
@@ -170,11 +172,13 @@ describe("a watched path", () => {
       ["/muster/v1/hosts/host-3", () => api.addMember("12D3KooWThird", "host-3"), "12D3KooWThird"],
     ];
     for (const [url, happen, told] of events) {
-      await watch([url]).then(next);
+      await watch([url]);
+      await next();
       await happen();
       await api.clock.advance(1000);
       expect(JSON.stringify(await next())).toContain(told);
-      await watch([]).then(next);
+      await watch([]);
+      await next();
     }
   });
 

@@ -62,7 +62,7 @@ test("a cursor misses no line and repeats none, while only the newest are kept",
 
 test("who waits is woken by the next line, and after a quiet while", async () => {
   const { clock, log, asker, read } = await twoAgents();
-  for (const wake of [() => log.warn({}, "news"), () => clock.advance(20_000)]) {
+  for (const wake of [async () => log.warn({}, "news"), () => clock.advance(20_000)]) {
     let isWoken = false;
     const waiting = asker.beyond("far", (await read()).cursor, NEVER).then(() => (isWoken = true));
     await read();
