@@ -50,7 +50,7 @@ export function hasEnded({ status }: Pick<Job, "status">): boolean {
   return status === "success" || status === "error" || status === "canceled";
 }
 
-async function endOf(id: number): Promise<Job> {
+export async function endOf(id: number): Promise<Job> {
   for (;;) {
     const next = Promise.withResolvers<void>();
     const stop = news.listen(() => {
