@@ -141,7 +141,7 @@ function Inside() {
           {verdict.title}
         </span>
       </header>
-      <main ref={main} tabIndex={-1} class={lost === null ? "" : "stale"}>
+      <main ref={main} tabIndex={-1} aria-labelledby="title" class={lost === null ? "" : "stale"}>
         {lost !== null && (
           <p class="note bad" role="alert">
             {now.host} has not answered since {new Date(lost).toLocaleTimeString()}, so this page is out of
