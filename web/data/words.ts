@@ -4,6 +4,8 @@ import type { LiveHost, Picture } from "#shared/contract/dashboard.ts";
 export type Tone = "good" | "warn" | "bad" | "lead" | "quiet" | "busy";
 
 export const UNKNOWN = "–";
+/** More silent hosts than this are counted in the headline. */
+const NAMED_MAX = 2;
 
 export function count(n: number, thing: string, things = `${thing}s`): string {
   return `${n.toLocaleString("en")} ${n === 1 ? thing : things}`;
@@ -71,6 +73,13 @@ export function verdictOf({ hosts, voters, quorum, leader, issues, more }: Pictu
   const led = quorum && leader !== null;
   const text = `${votes}, and ${led ? `${leader} leads` : "they are electing a leader"}. ${margin}`;
   const tone = issues.some(({ severity }) => severity === "critical") ? "bad" : "warn";
+  if (silent.length > NAMED_MAX) {
+    const [zone, ...others] = new Set(
+      hosts.flatMap((host) => (host.liveness === "alive" ? [] : [host.zone])),
+    );
+    const where = zone && others.length === 0 ? ` in ${zone}` : "";
+    return say(tone, `${count(silent.length, "host")}${where} do not answer`, text);
+  }
   if (silent.length > 0)
     return say(tone, `${listOf(silent)} ${silent.length === 1 ? "does" : "do"} not answer`, text);
   const wrong = issues.length + more;

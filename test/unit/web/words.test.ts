@@ -32,6 +32,7 @@ test.each([
   [pictureOf("abcde"), "good", "All is well", "survives the loss of any 2."],
   [pictureOf("abcdE"), "warn", "e does not answer", "survives the loss of any one."],
   [pictureOf("abcDE"), "warn", "d and e do not answer", "If one more is lost"],
+  [pictureOf("abcdEFG"), "warn", "3 hosts do not answer", "If one more is lost"],
   [pictureOf("abCDE"), "bad", "The cluster has no majority", "2 of 5 voters answer, and a majority takes 3."],
   [pictureOf("abCD"), "bad", "The cluster has no majority", "a majority takes 3."],
   [pictureOf("abc", { leader: null, quorum: false }), "warn", "No host leads right now", "electing"],
