@@ -3,6 +3,7 @@ import { shellWord, someOf } from "#shared/lib/wording.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 
 import { isThere, type Found, type Known } from "./found.ts";
+import { yieldTo } from "./remedies.ts";
 
 export const START_AGENT = "systemctl restart muster";
 
@@ -23,7 +24,7 @@ function splitOf({ split, registry }: Known): Found[] {
       summary: `the cluster lives a second time, as incarnation ${split.incarnation} with ${host}`,
       meaning: "Both sides take writes, and neither ends by itself.",
       remedy: "Choose the side that goes on. Then, on one host of the OTHER side, which loses its changes:",
-      command: "muster cluster yield",
+      ...yieldTo(host),
     },
   ];
 }

@@ -11,6 +11,7 @@ import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 
 import { START_AGENT } from "./cluster.ts";
 import { isThere, troublesAt, type Found, type Known } from "./found.ts";
+import { allowFailover, backUp, giveMemory, renewCopy, switchWriter } from "./remedies.ts";
 
 const MIB = 2 ** 20;
 
@@ -110,7 +111,7 @@ function withoutWriter(
         ...issue,
         meaning: "Its applications cannot write, and automatic failover is off.",
         remedy: "Let a replica take over:",
-        command: "muster cluster set --automatic-failover on",
+        ...allowFailover(),
       },
     ];
   if (awaited === undefined)
@@ -121,14 +122,14 @@ function withoutWriter(
   return [{ ...issue, meaning, remedy, command: START_AGENT, on: awaited.host }];
 }
 
-function copyIssues({ name, typed, copies }: Whole, hasWriter: boolean): Found[] {
+function copyIssues({ set, name, typed, copies }: Whole, hasWriter: boolean): Found[] {
   return copies.flatMap((copy) =>
     copy.troubles.flatMap(({ kind, why, since }): Found[] => {
       const { host, node, peer } = copy;
       const about = { subject: `${name} on ${host}`, hosts: [host], since };
       const because = why === "" ? "" : `: ${why}`;
       const logs = `muster logs ${typed} --on ${typedName(host, peer)}`;
-      const renew = `muster databases renew ${typedName(`${node.hostname}:${node.name}`, node.uuid)}`;
+      const renew = renewCopy(node, name);
       const fewer = `${name} has one copy less to fail over to.`;
       if (kind === "database_down")
         return [
@@ -140,12 +141,12 @@ function copyIssues({ name, typed, copies }: Whole, hasWriter: boolean): Found[]
             ...(hasWriter
               ? {
                   remedy: `${logs} tells why. If its files are broken, give it the master's data:`,
-                  command: renew,
+                  ...renew,
                 }
               : { remedy: "See why; with broken files and no other copy, restore a backup:", command: logs }),
           },
         ];
-      if (kind === "database_full") return [{ ...about, kind, ...full({ name, typed }, copy, why) }];
+      if (kind === "database_full") return [{ ...about, kind, ...full(name, set, copy, why) }];
       // All else follows from that.
       if (!hasWriter) return [];
       if (kind === "database_adrift")
@@ -157,7 +158,7 @@ function copyIssues({ name, typed, copies }: Whole, hasWriter: boolean): Found[]
             meaning: `Its data grows old, and ${fewer}`,
             remedy:
               "If it reaches the master's port and is not just loading, make it anew; what it has is kept aside:",
-            command: renew,
+            ...renew,
           },
         ];
       if (kind !== "database_faulty") return [];
@@ -175,7 +176,7 @@ function copyIssues({ name, typed, copies }: Whole, hasWriter: boolean): Found[]
   );
 }
 
-function full({ name, typed }: Pick<Whole, "name" | "typed">, { node, engine, host }: Copy, why: string) {
+function full(name: string, { uuid }: ReplicaSet, { node, engine, host }: Copy, why: string) {
   const { option, usual } = ENGINES[engine].memory;
   const limit = bytesIn(node.cfg[option]) ?? usual ?? 0;
   const issue = {
@@ -186,14 +187,14 @@ function full({ name, typed }: Pick<Whole, "name" | "typed">, { node, engine, ho
     return {
       ...issue,
       remedy: `Make room on ${host}, or let another copy take the writes:`,
-      command: `muster databases switch ${typed}`,
+      ...switchWriter({ name, uuid }),
     };
-  const command = `muster databases change ${typed} --memory ${Math.ceil((2 * limit) / MIB)}M`;
-  return { ...issue, remedy: "Delete data, or give it twice the memory if its hosts have that:", command };
+  const twice = giveMemory({ name, uuid }, Math.ceil((2 * limit) / MIB));
+  return { ...issue, remedy: "Delete data, or give it twice the memory if its hosts have that:", ...twice };
 }
 
 /** Any host of a set may have a backup that the others do not know of. */
-function notBackedUp({ name, typed, copies }: Whole): Found[] {
+function notBackedUp({ set, name, copies }: Whole): Found[] {
   const heard = copies.filter((copy) => copy.isThere);
   const ofKind = (wanted: string) =>
     heard.flatMap(({ troubles }) => troubles.filter(({ kind }) => kind === wanted));
@@ -215,7 +216,7 @@ function notBackedUp({ name, typed, copies }: Whole): Found[] {
       summary: `${failed === undefined ? lacking : `the last backup of ${name} has failed`}${told.why === "" ? "" : `: ${told.why}`}`,
       meaning: "What is deleted by mistake is gone on all copies at once.",
       remedy: "Make a backup now:",
-      command: `muster databases backup ${typed}`,
+      ...backUp({ name, uuid: set.uuid }),
     },
   ];
 }

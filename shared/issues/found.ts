@@ -3,6 +3,7 @@ import type { EpochMs } from "#shared/lib/time.ts";
 import type { ClosedPort } from "#shared/model/closed-port.ts";
 import type { HostFacts } from "#shared/model/hardware.ts";
 import type { HostInstances } from "#shared/model/instances.ts";
+import type { RemedyAction } from "#shared/model/issues.ts";
 import type { ServiceReport } from "#shared/model/services.ts";
 import type { Trouble } from "#shared/model/troubles.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -54,6 +55,8 @@ export interface Found {
   readonly command: string;
   /** Left out: on any host. */
   readonly on?: string;
+  /** With its command from remedies.ts. */
+  readonly action?: RemedyAction;
 }
 
 /** What an agent has heard of a host: see its Membership. */

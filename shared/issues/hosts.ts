@@ -6,6 +6,7 @@ import type { Member } from "#shared/registry/records/member.ts";
 
 import { START_AGENT } from "./cluster.ts";
 import { isThere, troublesAt, type Found, type Known } from "./found.ts";
+import { undrain } from "./remedies.ts";
 
 const AGENT_LOG = "journalctl -u muster -p warning -n 30 --no-pager";
 
@@ -107,7 +108,7 @@ function outOfService({ name, uuid, outOfService: state, changedAt }: Member): F
       summary: `${name} is ${state}`,
       meaning: "It gets nothing new, does not vote, and nobody is told when it fails.",
       remedy: "When the work on it is done:",
-      command: `muster undrain ${typedName(name, uuid)}`,
+      ...undrain({ name, uuid }),
     },
   ];
 }

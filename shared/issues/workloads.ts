@@ -1,8 +1,9 @@
-import { shellWord, typedName } from "#shared/lib/wording.ts";
+import { typedName } from "#shared/lib/wording.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
 import { isThere, troublesAt, type Found, type Known } from "./found.ts";
+import { catchUp, enableServices, moveToReplica, recoverNodes, remakeDisks, restart } from "./remedies.ts";
 import { runOf } from "./troubles.ts";
 
 /** What is wrong with instances, elastic clusters and services. */
@@ -37,11 +38,11 @@ function instancesOn(known: Known, { peer, name: host }: Member): Found[] {
             ? {
                 remedy:
                   "Mount or restore them, and it starts by itself. If they are lost for good, give it EMPTY ones:",
-                command: `muster instances remake ${typed}`,
+                ...remakeDisks(instance),
               }
             : {
                 remedy: "Its replica has all of them. Let it run there:",
-                command: `muster instances move ${typed}`,
+                ...moveToReplica(instance),
               }),
         },
       ];
@@ -54,7 +55,7 @@ function instancesOn(known: Known, { peer, name: host }: Member): Found[] {
         summary: `the instance ${name} on ${host} ${end === undefined ? "does not start" : "ends again and again"}${reason === undefined ? "" : `: ${reason}`}`,
         meaning: "It does not serve. Its host tries again, ever later, up to once a minute.",
         remedy: `muster logs ${typed} shows what it printed. Mend that, then:`,
-        command: `muster instances restart ${typed}`,
+        ...restart(instance),
       },
     ];
   });
@@ -95,7 +96,7 @@ function unmirrored({ registry }: Known): Found[] {
         summary: `the replica of the disks of ${name} on ${host} is behind`,
         meaning: "The instance cannot fail over, and its newest data is on one host only.",
         remedy: `It catches up by itself while ${host} answers. If that is lost, add --elsewhere to this, which waits for it:`,
-        command: `muster instances replica ${typedName(name, uuid)}`,
+        ...catchUp({ name, uuid }),
       },
     ];
   });
@@ -112,7 +113,7 @@ function elasticClusters({ registry }: Known): Found[] {
       summary: `the elastic cluster ${name} is not whole: ${reason}`,
       meaning: "Fewer of its nodes serve than are wanted.",
       remedy: "Replace the nodes that have failed:",
-      command: `muster elastic recover ${typedName(name, id)}`,
+      ...recoverNodes({ name, uuid: id }),
     }));
 }
 
@@ -121,7 +122,7 @@ function disabledServices({ registry }: Known): Found[] {
   const called = Map.groupBy(all, ({ name }) => name);
   return all
     .filter(({ disabled }) => disabled)
-    .map(({ name, binary, disabledReason, changedAt }) => ({
+    .map(({ id, name, binary, disabledReason, changedAt }) => ({
       kind: "service_disabled",
       subject: name,
       hosts: [],
@@ -129,6 +130,6 @@ function disabledServices({ registry }: Known): Found[] {
       summary: `the services ${name} are out of use${disabledReason === null ? "" : `: ${disabledReason}`}`,
       meaning: "Nothing new is placed on them.",
       remedy: "When the work on them is done:",
-      command: `muster services enable ${called.get(name)?.length === 1 ? "" : `--binary=${shellWord(binary)} `}${name.startsWith("-") ? "-- " : ""}${shellWord(name)}`,
+      ...enableServices({ name, id }, called.get(name)?.length === 1 ? null : binary),
     }));
 }

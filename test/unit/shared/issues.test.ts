@@ -152,6 +152,54 @@ describe("the list", () => {
     expect(issuesOf(known())).toMatchObject([{ hosts: ["b", "c"], command: "ss -ltnp 'sport = :10000'" }]);
   });
 
+  test("has an action for each command that changes something through the API, and for no other", () => {
+    const { state } = api.registry;
+    const instances = [
+      { uuid: "lost" },
+      { uuid: "mirrored", replica: { host: C, state: "synced" } },
+      { uuid: "failing", made: true, replica: { host: C, state: "behind" } },
+    ].map((one) => {
+      const whole = { ...one, name: one.uuid, host: B, wanted: "up", started: 1, restarted: 0 };
+      state.instances.set(one.uuid, whole as never);
+      return { uuid: one.uuid, state: "failed", lost: one.uuid === "failing" ? [] : ["disk"] };
+    });
+    state.elasticClusters.set("e", { id: "e", name: "farm", status: "error" } as never);
+    state.serviceClusters.set(1, { id: 1, name: "batch", disabled: true } as never);
+    change(C, { outOfService: "drained" });
+    const ofHost = ["halted", "behind", "disk_full", "certificate_expired", "backup_failed"];
+    const ofCopy = ["down", "adrift", "faulty", "full", "backup_failed"];
+    tell(B, {
+      instances: { instances } as never,
+      troubles: [
+        ...ofHost.map((kind) => trouble(kind)),
+        ...ofCopy.map((kind) => trouble(`database_${kind}`, "on-b")),
+        trouble("instance_failing", "failing/1"),
+      ],
+    });
+    const issues = issuesOf({ ...known(), split: { incarnation: 2, peer: C } });
+    expect(issues.map(({ command, action }) => `${command} -> ${action?.label ?? "to copy"}`)).toEqual([
+      "muster cluster yield -> Give up this side",
+      "journalctl -u muster -p warning -n 30 --no-pager -> to copy",
+      "du -xah '' | sort -h | tail -n 20 -> to copy",
+      "muster databases switch shop -> Switch to another copy",
+      "muster instances remake lost -> Give it empty disks",
+      "muster instances move mirrored -> Move to its replica",
+      "muster instances restart failing -> Restart",
+      "systemctl reload muster -> to copy",
+      "muster databases renew b:shop -> Make the copy anew",
+      "muster databases renew b:shop -> Make the copy anew",
+      "muster databases show shop -> to copy",
+      "muster databases backup shop -> Back up now",
+      "muster instances replica failing -> Let it catch up",
+      "muster elastic recover farm -> Recover",
+      "muster doctor -> to copy",
+      "muster backup save registry.backup -> to copy",
+      "muster undrain c -> Put back in service",
+      "muster services enable batch -> Put back in use",
+    ]);
+    expect(issues.filter(({ action, run_on }) => action !== undefined && run_on !== null)).toEqual([]);
+  });
+
   test.each(["$(reboot)", "--force", "a b", "7"])("puts no name like %s into a command", (name) => {
     change(B, { name, uuid: "u-1", outOfService: "drained" });
     tell(C, { troubles: [trouble("disk_full", "/srv/it's; here")] });

@@ -137,7 +137,7 @@ In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`
           "List what is wrong, causes before their effects",
           {
             about:
-              "`kind` and `subject` tell one issue from all others. `command` mends it, typed on the host `run_on`, or on any.",
+              "`kind` and `subject` tell one issue from all others. `command` mends it, typed on the host `run_on`, or on any. `action`, where there is one, lists the calls that do the same.",
           },
         ],
         "GET /overview": ["getOverview", "The issues, and how each host is"],

@@ -1,0 +1,176 @@
+import { shellWord, typedName } from "#shared/lib/wording.ts";
+import type { RemedyAction, RemedyCall } from "#shared/model/issues.ts";
+
+// The remedies that the API can carry out. Each is said once: as a command for a shell, and as the calls which that command makes.
+
+const NATIVE = "/muster/v1";
+
+export interface Remedy {
+  readonly command: string;
+  readonly action: RemedyAction;
+}
+
+interface Named {
+  readonly name: string;
+  readonly uuid: string;
+}
+
+type Words = Pick<RemedyAction, "label" | "done"> & Partial<Pick<RemedyAction, "role" | "warning">>;
+
+function remedy(command: string, words: Words, ...calls: RemedyCall[]): Remedy {
+  return { command: `muster ${command}`, action: { role: "operator", warning: null, ...words, calls } };
+}
+
+const typed = ({ name, uuid }: Named): string => typedName(name, uuid);
+const setPath = ({ uuid }: Named): string => `${NATIVE}/databases/sets/${encodeURIComponent(uuid)}`;
+const instancePath = ({ uuid }: Named): string => `/2/instances/${encodeURIComponent(uuid)}`;
+
+/** It is the side of the asked agent that yields. */
+export function yieldTo(other: string): Remedy {
+  return remedy(
+    "cluster yield",
+    {
+      label: "Give up this side",
+      done: "This side has given way; its hosts have to join again",
+      role: "admin",
+      warning: `The side with ${other} goes on. The host that you are asking and all others of its side leave the cluster, and their changes since the split are lost but for a backup on each.`,
+    },
+    { method: "POST", path: `${NATIVE}/cluster/yield` },
+  );
+}
+
+export function undrain(host: Named): Remedy {
+  return remedy(
+    `undrain ${typed(host)}`,
+    { label: "Put back in service", done: `${host.name} is back in service` },
+    { method: "PUT", path: `/2/nodes/${encodeURIComponent(host.uuid)}/role?auto-promote=1`, body: "regular" },
+  );
+}
+
+export function allowFailover(): Remedy {
+  return remedy(
+    "cluster set --automatic-failover on",
+    {
+      label: "Turn failover on",
+      done: "Automatic failover is on",
+      role: "admin",
+      warning:
+        "This holds for all databases. Writes that have reached no replica are lost when one takes over.",
+    },
+    { method: "PATCH", path: `${NATIVE}/cluster`, body: { settings: { automatic_failover: true } } },
+  );
+}
+
+export function renewCopy(copy: Named & { readonly hostname: string }, database: string): Remedy {
+  const { hostname, name, uuid } = copy;
+  return remedy(
+    `databases renew ${typedName(`${hostname}:${name}`, uuid)}`,
+    {
+      label: "Make the copy anew",
+      done: `The copy of ${database} on ${hostname} has the data of its master`,
+      warning: `The copy of ${database} on ${hostname} gets the data of its master. What only it has leaves the database, and is kept aside on its host.`,
+    },
+    {
+      method: "POST",
+      path: `${NATIVE}/databases/${encodeURIComponent(uuid)}/renew`,
+      body: { keep_copy: true },
+    },
+  );
+}
+
+export function switchWriter(set: Named): Remedy {
+  return remedy(
+    `databases switch ${typed(set)}`,
+    { label: "Switch to another copy", done: `Another copy takes the writes of ${set.name}` },
+    { method: "POST", path: `${setPath(set)}/switch`, body: {} },
+  );
+}
+
+export function giveMemory(set: Named, mebibytes: number): Remedy {
+  return remedy(
+    `databases change ${typed(set)} --memory ${mebibytes}M`,
+    { label: `Give it ${mebibytes} MiB`, done: `${set.name} may use ${mebibytes} MiB`, role: "admin" },
+    { method: "PATCH", path: setPath(set), body: { memory_mb: mebibytes } },
+  );
+}
+
+export function backUp(set: Named): Remedy {
+  return remedy(
+    `databases backup ${typed(set)}`,
+    { label: "Back up now", done: `${set.name} is backed up` },
+    { method: "POST", path: `${NATIVE}/databases/${encodeURIComponent(set.uuid)}/backup` },
+  );
+}
+
+export function remakeDisks(instance: Named): Remedy {
+  const path = instancePath(instance);
+  return remedy(
+    `instances remake ${typed(instance)}`,
+    {
+      label: "Give it empty disks",
+      done: `${instance.name} has new disks`,
+      warning: `${instance.name} starts with empty disks in place of the missing ones. Their data is lost for good: if they can be mounted or restored, do that instead.`,
+    },
+    // That job fails for the missing disks, and has stopped it all the same.
+    { method: "PUT", path: `${path}/shutdown`, may_fail: true },
+    { method: "POST", path: `${path}/recreate-disks`, body: {} },
+    { method: "PUT", path: `${path}/startup` },
+  );
+}
+
+export function moveToReplica(instance: Named): Remedy {
+  return remedy(
+    `instances move ${typed(instance)}`,
+    { label: "Move to its replica", done: `${instance.name} is moved` },
+    { method: "PUT", path: `${instancePath(instance)}/failover`, body: {} },
+  );
+}
+
+export function restart(instance: Named): Remedy {
+  return remedy(
+    `instances restart ${typed(instance)}`,
+    { label: "Restart", done: `${instance.name} is restarted` },
+    { method: "POST", path: `${instancePath(instance)}/reboot` },
+  );
+}
+
+export function catchUp(instance: Named): Remedy {
+  return remedy(
+    `instances replica ${typed(instance)}`,
+    { label: "Let it catch up", done: `The replica of ${instance.name} is up to date` },
+    { method: "POST", path: `${instancePath(instance)}/replace-disks`, body: { mode: "replace_auto" } },
+  );
+}
+
+export function recoverNodes(cluster: Named): Remedy {
+  return remedy(
+    `elastic recover ${typed(cluster)}`,
+    {
+      label: "Recover",
+      done: `${cluster.name} is being recovered`,
+      warning: `Nodes of ${cluster.name} that have failed may be replaced by new ones. What is on their disks is lost then.`,
+    },
+    {
+      method: "POST",
+      path: `/clustering/v1/clusters/${encodeURIComponent(cluster.uuid)}/actions`,
+      body: { recover: { check_capacity: true } },
+    },
+  );
+}
+
+/** @param binary null: no other cluster of services has this name */
+export function enableServices(
+  { name, id }: { readonly name: string; readonly id: number },
+  binary: string | null,
+): Remedy {
+  const which = binary === null ? "" : `--binary=${shellWord(binary)} `;
+  return remedy(
+    `services enable ${which}${name.startsWith("-") ? "-- " : ""}${shellWord(name)}`,
+    { label: "Put back in use", done: `${name} is back in use` },
+    {
+      method: "PATCH",
+      path: `${NATIVE}/service-clusters/${id}`,
+      body: { disabled: false },
+    },
+  );
+}
