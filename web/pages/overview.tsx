@@ -1,26 +1,24 @@
 import { useEffect, useState } from "preact/hooks";
 
-import type { LiveHost } from "#shared/contract/dashboard.ts";
+import type { LiveHost, Picture } from "#shared/contract/dashboard.ts";
 import { usePicture } from "#web/data/live.ts";
 import { linkTo } from "#web/data/place.ts";
 import { bytes, capital, count, memoryUsed, percent, stateOf, UNKNOWN, verdictOf } from "#web/data/words.ts";
 import { useMay } from "#web/parts/action.tsx";
+import { HostMap, MapLegend } from "#web/parts/host-map.tsx";
 import { Icon } from "#web/parts/icon.tsx";
 import { Issues } from "#web/parts/issues.tsx";
 import { Badge, Meter, Stat } from "#web/parts/marks.tsx";
 
-/** With more hosts than this, each is a name and a colour. */
+/** With more hosts than this, each is a square on a map. */
 const TILES_MAX = 24;
 const CHIPS_MAX = 4;
 
 export function Overview() {
   const now = usePicture();
   const { tone, title, text } = verdictOf(now);
-  const [filter, setFilter] = useState("");
   useEffect(() => void (document.title = `${title} · ${now.cluster}`), [title, now.cluster]);
   const isCrowd = now.hosts.length > TILES_MAX;
-  const shown = now.hosts.filter(({ name }) => !isCrowd || name.includes(filter));
-  const zones = [...Map.groupBy(shown, ({ zone }) => zone)];
   return (
     <>
       <header class={`verdict ${tone}`}>
@@ -28,7 +26,7 @@ export function Overview() {
           <Icon name={tone === "good" ? "good" : "warn"} />
         </span>
         <div class="grow">
-          <h1>{title}</h1>
+          <h1 id="title">{title}</h1>
           <p class="muted">{text}</p>
         </div>
         {useMay("admin") && (
@@ -37,31 +35,90 @@ export function Overview() {
           </a>
         )}
       </header>
-      <Issues issues={now.issues} more={now.more} />
-      <Totals hosts={now.hosts} />
-      {isCrowd && (
+      <div class={isCrowd ? "column crowd" : "column"}>
+        <Issues issues={now.issues} more={now.more} />
+        <div class="column">
+          <Totals hosts={now.hosts} />
+          {isCrowd ? <Crowd {...now} /> : <Zones hosts={now.hosts} />}
+        </div>
+      </div>
+    </>
+  );
+}
+
+/** By name, and those in no zone last. */
+function zonesOf(hosts: readonly LiveHost[]): (readonly [name: string, hosts: LiveHost[]])[] {
+  const zones = [...Map.groupBy(hosts, ({ zone }) => zone)];
+  return zones
+    .toSorted(([a], [b]) => (a === null ? 1 : b === null ? -1 : a.localeCompare(b, "en", { numeric: true })))
+    .map(([zone, own]) => [zone ?? (zones.length > 1 ? "In no zone" : "Hosts"), own]);
+}
+
+function Zones({ hosts: all }: { readonly hosts: readonly LiveHost[] }) {
+  return (
+    <div class="zones">
+      {zonesOf(all).map(([zone, hosts]) => (
+        <section key={zone} class="zone" style={{ "--hosts": Math.min(hosts.length, 6) }}>
+          <header>
+            <h2>{zone}</h2>
+            <span class="muted small">{count(hosts.length, "host")}</span>
+          </header>
+          <div class="tiles">
+            {hosts.map((host) => (
+              <Tile key={host.name} {...host} />
+            ))}
+          </div>
+        </section>
+      ))}
+    </div>
+  );
+}
+
+/** A map of squares; once a search has left few enough, their tiles. */
+function Crowd({ hosts, issues }: Picture) {
+  const [search, setSearch] = useState("");
+  const words = search.toLowerCase().split(" ").filter(Boolean);
+  // An issue with several hosts also lists those that are not at fault.
+  const troubled = new Set(issues.flatMap((issue) => (issue.hosts.length === 1 ? issue.hosts : [])));
+  const found = hosts.filter((host) => {
+    const { name, address, zone, role, databases, instances } = host;
+    const known = [
+      name,
+      address,
+      zone,
+      role,
+      stateOf(host).text,
+      troubled.has(name) ? "needs attention" : "",
+      ...databases.map((one) => one.name),
+      ...instances,
+    ];
+    const text = known.join(" ").toLowerCase();
+    return words.every((word) => text.includes(word));
+  });
+  const isMap = found.length > TILES_MAX;
+  return (
+    <>
+      <div class="row finder">
         <input
           type="search"
-          aria-label="Find a host"
-          placeholder="Find a host"
-          onInput={(event) => setFilter(event.currentTarget.value)}
+          aria-label="Find hosts"
+          placeholder="Find by name, state, or what runs there"
+          onInput={(event) => setSearch(event.currentTarget.value)}
         />
-      )}
-      <div class="zones">
-        {zones.map(([zone, hosts]) => (
-          <section key={zone} class="zone" style={{ "--hosts": Math.min(hosts.length, 6) }}>
-            <header>
-              <h2>{zone ?? (zones.length > 1 ? "In no zone" : "Hosts")}</h2>
-              <span class="muted small">{count(hosts.length, "host")}</span>
-            </header>
-            <div class={isCrowd ? "row" : "tiles"}>
-              {hosts.map((host) =>
-                isCrowd ? <Speck key={host.name} {...host} /> : <Tile key={host.name} {...host} />,
-              )}
-            </div>
-          </section>
-        ))}
+        <span class="muted small grow" role="status">
+          {words.length > 0 && `${found.length} of ${count(hosts.length, "host")}`}
+        </span>
+        {isMap && <MapLegend />}
       </div>
+      {isMap ? (
+        <div class="card maps">
+          {zonesOf(found).map(([zone, own]) => (
+            <HostMap key={zone} zone={zone} hosts={own} troubled={troubled} />
+          ))}
+        </div>
+      ) : (
+        <Zones hosts={found} />
+      )}
     </>
   );
 }
@@ -94,7 +151,7 @@ function Totals({ hosts }: { readonly hosts: readonly LiveHost[] }) {
         value={new Set(copies.map((one) => one.replicaset)).size}
         about={count(copies.length, "copy", "copies")}
       />
-      <Stat label="Instances" value={instances} about={`on ${count(running, "host")}`} />
+      <Stat label="Instances" value={instances.toLocaleString("en")} about={`on ${count(running, "host")}`} />
     </section>
   );
 }
@@ -139,17 +196,8 @@ function Tile(host: LiveHost) {
             {count(instances.length, "instance")}
           </span>
         )}
-        {databases.length + instances.length === 0 && <span class="muted small">Nothing runs here yet</span>}
+        {databases.length + instances.length === 0 && <span class="muted small">Nothing runs here</span>}
       </div>
-    </a>
-  );
-}
-
-function Speck(host: LiveHost) {
-  const { tone, text } = stateOf(host);
-  return (
-    <a href={linkTo("hosts", host.name)}>
-      <Badge tone={tone}>{tone === "good" ? host.name : `${host.name} · ${text}`}</Badge>
     </a>
   );
 }

@@ -15,6 +15,8 @@ interface Props {
   /** The least role that may; the agent judges that again. */
   readonly needs: Role;
   readonly kind?: "primary" | "danger";
+  /** The id of what tells this button from others of its name. */
+  readonly about?: string;
   /** With it, a dialog asks first; `children` are its text and fields. */
   readonly ask?: string;
   readonly children?: ComponentChildren;
@@ -46,7 +48,13 @@ export function Action(props: Props) {
   };
   return (
     <>
-      <button type="button" class={kind} aria-disabled={state === "busy"} onClick={() => void start()}>
+      <button
+        type="button"
+        class={kind}
+        aria-describedby={props.about}
+        aria-disabled={state === "busy"}
+        onClick={() => void start()}
+      >
         {label}
       </button>
       {state === "asking" && <Question {...props} onClose={() => setState("idle")} />}
@@ -67,7 +75,11 @@ function Question({
   const id = useId();
   const [isBusy, setBusy] = useState(false);
   const [fault, setFault] = useState<string | null>(null);
-  useLayoutEffect(() => dialog.current?.showModal(), []);
+  useLayoutEffect(() => {
+    // The focus goes past its text, which is read out only as the dialog's description.
+    dialog.current?.querySelector("h2 + p")?.setAttribute("id", `${id}-text`);
+    dialog.current?.showModal();
+  }, [id]);
   const submit = async (form: HTMLFormElement): Promise<void> => {
     setBusy(true);
     try {
@@ -79,7 +91,7 @@ function Question({
     setBusy(false);
   };
   return (
-    <dialog ref={dialog} aria-labelledby={id} onClose={onClose}>
+    <dialog ref={dialog} aria-labelledby={id} aria-describedby={`${id}-text`} onClose={onClose}>
       <form
         class="stack"
         onSubmit={(event) => {

@@ -1,24 +1,18 @@
-import { useEffect, useState } from "preact/hooks";
+import type { ComponentChildren } from "preact";
+import { useEffect, useId, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 
-import { call, messageOf, NATIVE, path, send } from "#web/data/api.ts";
+import { messageOf } from "#web/data/api.ts";
 import { capital } from "#web/data/words.ts";
+import { notify } from "#web/data/work.ts";
+import { sentFor } from "#web/terminal/keys.ts";
+import { Screen, type Line } from "#web/terminal/screen.ts";
+import { ConsoleSession } from "#web/terminal/session.ts";
 
 import { useMay } from "./action.tsx";
-import { Field, filledIn } from "./field.tsx";
 import { Card } from "./frame.tsx";
 import { Output } from "./marks.tsx";
 
-const CHARS_KEPT_MAX = 100_000;
-/** Control sequences of ECMA-48, and returns. */
-const CONTROLS = /\p{Cc}\[[0-?]*[ -/]*[@-~]|\r/gu;
-
-interface Piece {
-  readonly data: string;
-  readonly next: number;
-  readonly ended: string | null;
-}
-
-/** An instance's serial console, line by line: it emulates no terminal. */
+/** The serial console of a machine, or what another instance prints. */
 export function Console({ instance }: { readonly instance: string }) {
   const [isOpen, setOpen] = useState(false);
   if (!useMay("admin")) return null;
@@ -30,7 +24,7 @@ export function Console({ instance }: { readonly instance: string }) {
   return (
     <Card title="Console" aside={toggle}>
       {isOpen ? (
-        <Lines instance={instance} />
+        <Terminal instance={instance} />
       ) : (
         <p class="muted">The serial port of a machine; of other instances, what they print.</p>
       )}
@@ -38,63 +32,101 @@ export function Console({ instance }: { readonly instance: string }) {
   );
 }
 
-function Lines({ instance }: { readonly instance: string }) {
-  const [text, setText] = useState("");
+function Terminal({ instance }: { readonly instance: string }) {
+  const [session, setSession] = useState<ConsoleSession | null>(null);
+  const [lines, setLines] = useState<readonly Line[]>([]);
   const [ended, setEnded] = useState<string | null>(null);
-  /** Where typing goes; null: nowhere. */
-  const [input, setInput] = useState<string | null>(null);
   useEffect(() => {
     const over = new AbortController();
-    const read = async (): Promise<void> => {
-      const opened = await call<{ session: string; read_only?: boolean }>(
-        "POST",
-        NATIVE + path`/instances/${instance}/console`,
-        { kind: "serial" },
-      );
-      const url = NATIVE + path`/consoles/${opened.session}`;
-      if (opened.read_only !== true) setInput(url);
-      const decoder = new TextDecoder();
-      try {
-        for (let from = 0; ;) {
-          const piece = (await (
-            await send("GET", `${url}?from=${from}`, undefined, over.signal)
-          ).json()) as Piece;
-          const more = decoder.decode(
-            Uint8Array.from(atob(piece.data), (char) => char.charCodeAt(0)),
-            { stream: true },
-          );
-          setText((last) => (last + more).slice(-CHARS_KEPT_MAX));
-          if (piece.ended !== null) return setEnded(piece.ended);
-          from = piece.next;
-        }
-      } finally {
-        // Failing that, it ends within a minute.
-        await call("DELETE", url).catch(() => null);
-      }
+    const read = async (): Promise<string> => {
+      const opened = await ConsoleSession.open(instance);
+      const screen = new Screen(opened);
+      setSession(opened);
+      setLines(screen.lines());
+      return opened.read((text) => {
+        screen.write(text);
+        setLines(screen.lines());
+      }, over.signal);
     };
-    read().catch((error: unknown) => setEnded(messageOf(error)));
+    read().then(setEnded, (error: unknown) => setEnded(messageOf(error)));
     return () => over.abort();
   }, [instance]);
 
-  const type = (form: HTMLFormElement, url: string): void => {
-    const data = btoa(String.fromCharCode(...new TextEncoder().encode(`${filledIn(form)("line")}\r`)));
-    form.reset();
-    call("POST", url, { data }).catch((error: unknown) => setEnded(messageOf(error)));
-  };
+  const isBlank = session?.isSerial !== true && lines.every(({ runs }) => runs.length === 0);
+  const output = (
+    <Output
+      isLive
+      label={`Console of ${instance}`}
+      text={isBlank ? "" : lines.map((line) => <Row key={line.key} line={line} />)}
+    />
+  );
   return (
     <>
-      <Output text={text.replaceAll(CONTROLS, "")} label={`Console of ${instance}`} />
-      {ended !== null && <p class="note warn">{capital(ended)}</p>}
-      {ended === null && input !== null && (
-        <form
-          onSubmit={(event) => {
-            event.preventDefault();
-            type(event.currentTarget, input);
-          }}
-        >
-          <Field label="Type a line" name="line" required={false} hint="Enter sends it." />
-        </form>
+      {session?.isSerial ? <Keyboard session={ended === null ? session : null}>{output}</Keyboard> : output}
+      {ended !== null && (
+        <p class="note warn" role="alert">
+          {capital(ended)}
+        </p>
       )}
     </>
+  );
+}
+
+function Row({ line }: { readonly line: Line }) {
+  return useMemo(
+    () => (
+      <div>{line.runs.map(({ text, look }) => (look === "" ? text : <span class={look}>{text}</span>))}</div>
+    ),
+    [line],
+  );
+}
+
+/** Keys go to the guest as they are typed. Only the guest echoes them, so a password is never on the page. */
+function Keyboard(props: {
+  /** Null: it has ended. */
+  readonly session: ConsoleSession | null;
+  readonly children: ComponentChildren;
+}) {
+  const field = useRef<HTMLTextAreaElement>(null);
+  const hint = useId();
+  useLayoutEffect(() => field.current?.focus(), []);
+  const type = (text: string): void =>
+    void props.session
+      ?.type(text)
+      .catch((error: unknown) => notify("bad", `Not all keys have arrived: ${messageOf(error)}`));
+  const takeText = (from: HTMLTextAreaElement): void => {
+    type(from.value.replaceAll("\n", "\r"));
+    from.value = "";
+  };
+  // Who has marked text wants to copy it.
+  const takeFocus = (): void => {
+    if (getSelection()?.type !== "Range") field.current?.focus();
+  };
+  return (
+    <div class="terminal" onClick={takeFocus}>
+      {props.children}
+      <textarea
+        ref={field}
+        class="unseen"
+        aria-label="Keys for the console"
+        aria-describedby={hint}
+        readOnly={props.session === null}
+        autocomplete="off"
+        autocapitalize="none"
+        autocorrect="off"
+        spellcheck={false}
+        onKeyDown={(event) => {
+          const sent = event.isComposing || props.session === null ? null : sentFor(event);
+          if (sent === null) return;
+          event.preventDefault();
+          type(sent);
+        }}
+        onInput={(event) => event.isComposing || takeText(event.currentTarget)}
+        onCompositionEnd={(event) => takeText(event.currentTarget)}
+      />
+      <p id={hint} class="muted small" hidden={props.session === null}>
+        Enter brings a prompt. Keys go to the machine, Tab and Ctrl+C too; Shift+Tab leaves.
+      </p>
+    </div>
   );
 }

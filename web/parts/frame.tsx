@@ -33,7 +33,7 @@ export function Page(
             </a>
           )}
           <div class="row">
-            <h1>{title}</h1>
+            <h1 id="title">{title}</h1>
             {badge}
           </div>
           {about && <p class="muted">{about}</p>}

@@ -1,39 +1,26 @@
+import { useId, useState } from "preact/hooks";
+
 import type { Issue } from "#shared/contract/issues.ts";
-import type { ServiceCluster } from "#shared/contract/services.ts";
 import { call, NATIVE, path } from "#web/data/api.ts";
+import { linkTo, place } from "#web/data/place.ts";
+import { useStore } from "#web/data/store.ts";
+import { count } from "#web/data/words.ts";
+import { endOf } from "#web/data/work.ts";
 
 import { Action } from "./action.tsx";
 import { Badge, Copy, When } from "./marks.tsx";
 
-/** What is wrong, each with its remedy: a button where the cluster can do it, and always the command. */
+/** So many of one kind are shown unasked: a hundred silent hosts must not hide a database without a writer. */
+const ALIKE_MAX = 2;
+
+/** What is wrong, each with its remedy: a button where the API can do it, and always the command. */
 export function Issues({ issues, more = 0 }: { readonly issues: readonly Issue[]; readonly more?: number }) {
   if (issues.length === 0) return null;
   return (
     <section class="card" aria-label="What is wrong">
       <ul class="list issues">
-        {issues.map((issue) => (
-          <li key={`${issue.kind} ${issue.subject}`}>
-            <Badge tone={issue.severity === "critical" ? "bad" : "warn"}>
-              {issue.severity === "critical" ? "Critical" : "Warning"}
-            </Badge>
-            <div class="grow">
-              <p>
-                <b>{issue.summary}</b>{" "}
-                <span class="muted small">
-                  · <When ms={issue.since_ms} />
-                </span>
-              </p>
-              <p class="muted">{issue.meaning}</p>
-              <details>
-                <summary>What to do</summary>
-                <p>
-                  {issue.remedy} {issue.run_on !== null && <span class="muted">(on {issue.run_on})</span>}
-                </p>
-                <Copy text={issue.command} what="the command" />
-              </details>
-            </div>
-            <Remedy {...issue} />
-          </li>
+        {[...Map.groupBy(issues, ({ kind }) => kind)].map(([kind, alike]) => (
+          <Alike key={kind} issues={alike} />
         ))}
       </ul>
       {more > 0 && <p class="muted">And {more} more.</p>}
@@ -41,27 +28,91 @@ export function Issues({ issues, more = 0 }: { readonly issues: readonly Issue[]
   );
 }
 
-/** Only what loses nothing is done by one click. */
-function Remedy({ kind, subject }: Issue) {
-  const offer = (label: string, done: string, run: () => Promise<unknown>) => (
-    <Action needs="operator" {...{ label, done, run }} />
+function Alike({ issues }: { readonly issues: readonly Issue[] }) {
+  const [isOpen, setOpen] = useState(false);
+  const shown = issues.length > ALIKE_MAX ? 1 : ALIKE_MAX;
+  const rest = issues.slice(shown);
+  const one = (issue: Issue) => <One key={issue.subject} {...issue} />;
+  return (
+    <>
+      {issues.slice(0, shown).map(one)}
+      {rest.length > 0 && (
+        <li class="alike">
+          <button type="button" class="plain" aria-expanded={isOpen} onClick={() => setOpen(!isOpen)}>
+            {count(rest.length, "more like it", "more like it")}
+          </button>
+        </li>
+      )}
+      {isOpen && rest.map(one)}
+    </>
   );
-  switch (kind) {
-    case "host_drained":
-      return offer("Put back in service", `${subject} is back in service`, () => setRole(subject, "regular"));
-    case "database_not_backed_up":
-      return offer("Back up now", `${subject} is backed up`, () => backUp(subject));
-    case "instance_failing":
-      return offer("Restart", `${subject} is restarted`, () =>
-        call("POST", path`/2/instances/${subject}/reboot`),
+}
+
+function One(issue: Issue) {
+  const { severity, summary, since_ms, meaning, remedy, command, run_on, action } = issue;
+  const id = useId();
+  const page = pageOf(issue);
+  const isThere = page?.[0] === useStore(place)[0];
+  return (
+    <li>
+      <Badge tone={severity === "critical" ? "bad" : "warn"}>
+        {severity === "critical" ? "Critical" : "Warning"}
+      </Badge>
+      <div class="grow">
+        <p>
+          <b id={id}>{page === null || isThere ? summary : <a href={linkTo(...page)}>{summary}</a>}</b>{" "}
+          <span class="muted small">
+            · <When ms={since_ms} />
+          </span>
+        </p>
+        <p class="muted">{meaning}</p>
+        <details>
+          <summary aria-describedby={id}>What to do{run_on !== null && ` on ${run_on}`}</summary>
+          <p>{remedy}</p>
+          <Copy text={command} what="the command" />
+        </details>
+      </div>
+      {action && (
+        // By its key, a question that is open goes away when the remedy becomes another one.
+        <Action
+          key={command}
+          label={action.label}
+          needs={action.role}
+          about={id}
+          run={() => carryOut(action)}
+          done={action.done}
+          {...(action.warning !== null && { kind: "danger", ask: `${action.label}?` })}
+        >
+          <p>{action.warning}</p>
+        </Action>
+      )}
+    </li>
+  );
+}
+
+/** Where one sees more of what it is about. */
+function pageOf({ kind, subject, hosts: [host] }: Issue): readonly string[] | null {
+  if (subject === "") return null;
+  if (kind.startsWith("database_")) return ["databases", subject.replace(/ on \S+$|:\d+$/, "")];
+  if (kind.startsWith("instance_")) return ["instances", subject];
+  if (kind.startsWith("elastic_")) return ["instances"];
+  if (kind.startsWith("service_")) return ["services"];
+  return host === undefined ? null : ["hosts", host];
+}
+
+/** Answers with the answer to the last call. All before it are Ganeti's, which answers with the number of a job. */
+async function carryOut({ calls }: NonNullable<Issue["action"]>): Promise<unknown> {
+  let answer: unknown;
+  for (const [at, { method, path: url, body, may_fail }] of calls.entries()) {
+    answer = await call(method, url, body);
+    if (at === calls.length - 1) break;
+    const { status, operations } = await endOf(Number(answer));
+    if (status !== "success" && may_fail !== true)
+      throw new Error(
+        operations.find(({ error }) => error !== null)?.error?.message ?? "the job was canceled",
       );
-    case "elastic_degraded":
-      return offer("Recover", `${subject} is being recovered`, () => actOnElastic(subject, { recover: {} }));
-    case "service_disabled":
-      return offer("Put back in use", `${subject} is back in use`, () => enableServices(subject));
-    default:
-      return null;
   }
+  return answer;
 }
 
 export function setRole(host: string, role: "regular" | "drained"): Promise<unknown> {
@@ -74,11 +125,4 @@ export function backUp(database: string): Promise<unknown> {
 
 export function actOnElastic(cluster: string, action: object): Promise<unknown> {
   return call("POST", path`/clustering/v1/clusters/${cluster}/actions`, action);
-}
-
-async function enableServices(name: string): Promise<unknown> {
-  const { clusters } = await call<{ clusters: ServiceCluster[] }>("GET", `${NATIVE}/service-clusters`);
-  const [meant, other] = clusters.filter((one) => one.name === name && one.disabled);
-  if (meant === undefined || other !== undefined) throw new Error("choose them on the page Services");
-  return call("PATCH", `${NATIVE}/service-clusters/${meant.id}`, { disabled: false });
 }

@@ -1,5 +1,5 @@
 import type { ComponentChildren } from "preact";
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
 
 import { news } from "#web/data/live.ts";
 import { linkTo } from "#web/data/place.ts";
@@ -85,22 +85,31 @@ export function Copy(props: { readonly text: string; readonly what: string; read
       >
         <Icon name={isCopied ? "good" : "copy"} />
       </button>
+      <span class="unseen" role="status">
+        {isCopied && "Copied"}
+      </span>
     </div>
   );
 }
 
 /** What a program has printed. It follows the end unless the reader has scrolled away from there. */
-export function Output({ text, label }: { readonly text: string; readonly label: string }) {
+export function Output(props: {
+  readonly text: ComponentChildren;
+  readonly label: string;
+  /** A screen reader reads out what is added. */
+  readonly isLive?: true;
+}) {
+  const { text, label, isLive } = props;
   const box = useRef<HTMLPreElement>(null);
   const follows = useRef(true);
-  useEffect(() => {
+  useLayoutEffect(() => {
     if (follows.current) box.current?.scrollTo(0, box.current.scrollHeight);
   }, [text]);
   return (
     <pre
       ref={box}
       class="output"
-      role="group"
+      role={isLive ? "log" : "group"}
       tabIndex={0}
       aria-label={label}
       onScroll={({ currentTarget: { scrollHeight, scrollTop, clientHeight } }) =>

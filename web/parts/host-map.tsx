@@ -1,0 +1,119 @@
+import { useState } from "preact/hooks";
+
+import type { LiveHost } from "#shared/contract/dashboard.ts";
+import { linkTo } from "#web/data/place.ts";
+import { count, memoryUsed, percent, stateOf, type Tone } from "#web/data/words.ts";
+
+import { Badge } from "./marks.tsx";
+
+/** Hosts that are not well are named below the map, up to so many in a zone. */
+const NAMED_MAX = 3;
+const WORST_FIRST: readonly Tone[] = ["bad", "warn", "quiet"];
+
+interface Cell {
+  readonly name: string;
+  readonly tone: Tone;
+  readonly text: string;
+  readonly memory: number | null;
+  readonly votes: boolean;
+}
+
+/** @param troubled the hosts that an issue is about */
+function cellOf(host: LiveHost, troubled: ReadonlySet<string>): Cell {
+  const state = stateOf(host);
+  const isTroubled = state.tone === "good" && troubled.has(host.name);
+  return {
+    name: host.name,
+    ...(isTroubled ? { tone: "warn", text: "Needs attention" } : state),
+    memory: host.liveness === "alive" ? memoryUsed(host) : null,
+    votes: host.role === "leader" || host.role === "voter",
+  };
+}
+
+/** A square for each host of a zone, filled as its memory is. It is one stop of the Tab key; arrows move within it. */
+export function HostMap(props: {
+  readonly zone: string;
+  readonly hosts: readonly LiveHost[];
+  readonly troubled: ReadonlySet<string>;
+}) {
+  const [chosen, choose] = useState(0);
+  const cells = props.hosts.map((host) => cellOf(host, props.troubled));
+  const unwell = WORST_FIRST.flatMap((tone) => cells.filter((cell) => cell.tone === tone));
+  const up = props.hosts.filter(({ liveness }) => liveness === "alive").length;
+  return (
+    <section class="map">
+      <header>
+        <h2>{props.zone}</h2>
+        <span class="muted small">
+          {up} of {cells.length} up
+        </span>
+      </header>
+      <div class="cells" role="toolbar" aria-label={`Hosts: ${props.zone}`} onKeyDown={moveFocus}>
+        {cells.map(({ name, tone, text, memory, votes }, at) => (
+          <a
+            key={name}
+            class={`${tone}${votes ? " votes" : ""}`}
+            href={linkTo("hosts", name)}
+            aria-label={[name, text, votes && "votes", memory !== null && `memory ${percent(memory)}`]
+              .filter(Boolean)
+              .join(" · ")}
+            style={{ "--used": percent(memory ?? 0) }}
+            tabIndex={at === Math.min(chosen, cells.length - 1) ? 0 : -1}
+            onFocus={() => choose(at)}
+          />
+        ))}
+      </div>
+      {unwell.length > 0 && (
+        <div class="row">
+          {unwell.slice(0, NAMED_MAX).map(({ name, tone, text }) => (
+            <a key={name} href={linkTo("hosts", name)}>
+              <Badge tone={tone}>
+                {name} · {text}
+              </Badge>
+            </a>
+          ))}
+          {unwell.length > NAMED_MAX && (
+            <span class="muted small">and {count(unwell.length - NAMED_MAX, "other")}</span>
+          )}
+        </div>
+      )}
+    </section>
+  );
+}
+
+function moveFocus(event: KeyboardEvent): void {
+  const cells = [...(event.currentTarget as HTMLElement).children] as HTMLElement[];
+  const at = cells.indexOf(event.target as HTMLElement);
+  const across = cells.filter(({ offsetTop }) => offsetTop === cells[0]?.offsetTop).length;
+  const places: Readonly<Record<string, number>> = {
+    ArrowLeft: at - 1,
+    ArrowRight: at + 1,
+    ArrowUp: at - across,
+    ArrowDown: at + across,
+    Home: 0,
+    End: cells.length - 1,
+  };
+  const to = places[event.key];
+  // Alt with an arrow is the browser's way back.
+  if (to === undefined || event.altKey || event.metaKey) return;
+  event.preventDefault();
+  cells[to]?.focus();
+}
+
+export function MapLegend() {
+  return (
+    <ul class="row legend muted small" aria-hidden="true">
+      {Object.entries({
+        good: "Up, filled as its memory",
+        "good votes": "Votes",
+        warn: "Needs attention",
+        bad: "Down",
+      }).map(([look, text]) => (
+        <li key={look} class="row">
+          <i class={look} />
+          {text}
+        </li>
+      ))}
+    </ul>
+  );
+}

@@ -1,0 +1,33 @@
+/** What matters of a KeyboardEvent. */
+interface Pressed {
+  readonly key: string;
+  readonly ctrlKey: boolean;
+  readonly shiftKey: boolean;
+  readonly altKey: boolean;
+  readonly metaKey: boolean;
+}
+
+const NAMED = new Map([
+  ["Enter", "\r"],
+  ["Backspace", "\u007F"],
+  ["Tab", "\t"],
+  ["Escape", "\u001B"],
+  ["ArrowUp", "\u001B[A"],
+  ["ArrowDown", "\u001B[B"],
+  ["ArrowRight", "\u001B[C"],
+  ["ArrowLeft", "\u001B[D"],
+  ["Home", "\u001B[H"],
+  ["End", "\u001B[F"],
+  ["Delete", "\u001B[3~"],
+  ["PageUp", "\u001B[5~"],
+  ["PageDown", "\u001B[6~"],
+]);
+
+/** What a terminal sends for a key that is no text. Null: it is the browser's, as are text, pasting, and Shift+Tab, which leads out. */
+export function sentFor({ key, ctrlKey, shiftKey, altKey, metaKey }: Pressed): string | null {
+  // On Windows, AltGr is Ctrl with Alt.
+  if (metaKey || altKey || (shiftKey && key === "Tab")) return null;
+  if (!ctrlKey) return NAMED.get(key) ?? null;
+  if (shiftKey || !/^[a-uw-z[\\\]]$/i.test(key)) return null;
+  return String.fromCharCode(key.toUpperCase().charCodeAt(0) - 64);
+}

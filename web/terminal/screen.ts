@@ -1,0 +1,248 @@
+// As much of a VT100 as a login, a shell and an editor use. All other sequences are swallowed, and none is ever answered.
+
+/** A serial line tells no size, and this is what guests assume. */
+const COLUMNS = 80;
+const ROWS = 24;
+const PAST_LINES_MAX = 1000;
+/** Of a program's output, which the page wraps by itself. */
+const OUTPUT_COLUMNS = 1000;
+/** What has not ended by then was no sequence. */
+const SEQUENCE_CHARS_MAX = 512;
+
+const ESC = "\u001B";
+/** What follows ESC, once it is whole: a control sequence, a string such as a window's title, or a short one (ECMA-48). */
+const WHOLE = /^(?:\[[0-?]*[ -/]*[^ -?]|[\]PX^_].*\p{Cc}|[ -/]+[^ -/]|[^ -/[\]PX^_])$/su;
+const CONTROL_SEQUENCE = /^\[(\??)([\d;:]*)([@-~])$/;
+/** Red to cyan in the page's own colours, which can be read in both themes. Black and white are plain. */
+const COLOURS = ["", "bad", "good", "warn", "lead", "lead", "lead", ""];
+
+/** Text of one look: names of classes. */
+export interface Run {
+  readonly text: string;
+  readonly look: string;
+}
+
+export interface Line {
+  /** Stays with the line while it scrolls. */
+  readonly key: number;
+  readonly runs: readonly Run[];
+}
+
+interface Row {
+  readonly key: number;
+  readonly cells: Run[];
+}
+
+const BLANK: Run = { text: " ", look: "" };
+const blanks = (n: number): Run[] => Array.from({ length: n }, () => BLANK);
+const within = (n: number, most: number): number => Math.max(0, Math.min(n, most));
+
+/** What a terminal shows of all that was written to it. */
+export class Screen {
+  /** False: no terminal's driver stands between, so a line feed is a return, too. */
+  readonly #isSerial: boolean;
+  readonly #columns: number;
+  readonly #past: Line[] = [];
+  #keys = 0;
+  readonly #rows = Array.from({ length: ROWS }, () => this.#newRow());
+  /** `x` is one beyond the last column after that was written: the line wraps only if more comes. */
+  #x = 0;
+  #y = 0;
+  #saved = { x: 0, y: 0 };
+  /** The rows that scroll. */
+  #top = 0;
+  #bottom = ROWS - 1;
+  #pen = { colour: "", isBold: false, isInverse: false };
+  /** What has come since ESC; null: no sequence has begun. */
+  #sequence: string | null = null;
+
+  constructor({ isSerial }: { readonly isSerial: boolean }) {
+    this.#isSerial = isSerial;
+    this.#columns = isSerial ? COLUMNS : OUTPUT_COLUMNS;
+  }
+
+  /** A piece may end in the middle of a sequence. */
+  write(text: string): void {
+    for (const char of text) {
+      if (char === ESC) this.#sequence = "";
+      else if (this.#sequence !== null) this.#extend(this.#sequence + char);
+      else if (/\p{Cc}/u.test(char)) this.#control(char);
+      else this.#print(char);
+    }
+  }
+
+  /** The oldest first. A line that has scrolled away is the same object each time. */
+  lines(): readonly Line[] {
+    const last = Math.max(
+      this.#y,
+      this.#rows.findLastIndex(({ cells }) => cells.length > 0),
+    );
+    const shown = this.#rows.slice(0, last + 1).map(({ key, cells }, y) => {
+      if (y !== this.#y || !this.#isSerial) return lineOf({ key, cells });
+      const padded = [...cells, ...blanks(this.#x + 1 - cells.length)];
+      return lineOf({
+        key,
+        cells: padded.map((cell, x) => (x === this.#x ? { ...cell, look: "cursor" } : cell)),
+      });
+    });
+    return [...this.#past, ...shown];
+  }
+
+  #newRow(): Row {
+    return { key: (this.#keys += 1), cells: [] };
+  }
+
+  /** Those of the cursor's row, which reach up to the cursor at least. */
+  #cells(): Run[] {
+    const { cells } = this.#rows[this.#y] as Row;
+    if (cells.length < this.#x) cells.push(...blanks(this.#x - cells.length));
+    return cells;
+  }
+
+  #print(text: string): void {
+    if (this.#x >= this.#columns) {
+      this.#x = 0;
+      this.#feed();
+    }
+    const { colour, isBold, isInverse } = this.#pen;
+    const look = `${colour}${isBold ? " bold" : ""}${isInverse ? " inverse" : ""}`.trim();
+    this.#cells()[this.#x] = { text, look };
+    this.#x += 1;
+  }
+
+  #control(char: string): void {
+    if (char === "\r" || (char === "\n" && !this.#isSerial)) this.#x = 0;
+    if (char === "\n") this.#feed();
+    if (char === "\b") this.#move(Math.min(this.#x, this.#columns - 1) - 1);
+    if (char === "\t") this.#move(this.#x + 8 - (this.#x % 8));
+  }
+
+  #move(x: number, y = this.#y): void {
+    this.#x = within(x, this.#columns - 1);
+    this.#y = within(y, ROWS - 1);
+  }
+
+  #feed(): void {
+    if (this.#y === this.#bottom) {
+      if (this.#top === 0) this.#keep(this.#rows.slice(0, 1));
+      this.#scroll(this.#top, 1);
+    } else this.#y = within(this.#y + 1, ROWS - 1);
+  }
+
+  #keep(rows: readonly Row[]): void {
+    this.#past.push(...rows.map(lineOf));
+    this.#past.splice(0, this.#past.length - PAST_LINES_MAX);
+  }
+
+  /** Moves the rows from `top` on up, or down if `by` is negative. */
+  #scroll(top: number, by: number): void {
+    if (top > this.#bottom) return;
+    const [out, into] = by > 0 ? [top, this.#bottom] : [this.#bottom, top];
+    for (let n = Math.min(Math.abs(by), ROWS); n > 0; n -= 1) {
+      this.#rows.splice(out, 1);
+      this.#rows.splice(into, 0, this.#newRow());
+    }
+  }
+
+  #extend(sequence: string): void {
+    const isWhole = WHOLE.test(sequence);
+    this.#sequence = isWhole || sequence.length > SEQUENCE_CHARS_MAX ? null : sequence;
+    if (!isWhole) return;
+    const [, mark, numbers = "", final = ""] = CONTROL_SEQUENCE.exec(sequence) ?? [];
+    if (mark === "") this.#obey(final, numbers.split(";").map(Number));
+    // An editor comes or goes: there is no second screen, so it gets an empty one.
+    else if (mark === "?" && numbers === "1049") {
+      this.#obey("J", [2]);
+      this.#move(0, 0);
+    } else if (sequence === "7") this.#saved = { x: this.#x, y: this.#y };
+    else if (sequence === "8") this.#move(this.#saved.x, this.#saved.y);
+    else if (sequence === "M" && this.#y === this.#top) this.#scroll(this.#top, -1);
+    else if (sequence === "M") this.#move(this.#x, this.#y - 1);
+  }
+
+  #obey(final: string, numbers: readonly number[]): void {
+    const [first = 0, second = 0] = numbers.map((one) => within(one || 0, this.#columns));
+    const [n, x, y] = [first || 1, this.#x, this.#y];
+    switch (final) {
+      case "A":
+        return this.#move(x, y - n);
+      case "B":
+        return this.#move(x, y + n);
+      case "C":
+        return this.#move(x + n);
+      case "D":
+        return this.#move(x - n);
+      case "G":
+        return this.#move(n - 1);
+      case "d":
+        return this.#move(x, n - 1);
+      case "H":
+      case "f":
+        return this.#move(second - 1, n - 1);
+      case "J":
+        return this.#eraseRows(first);
+      case "K":
+        return this.#eraseInRow(first);
+      case "L":
+        return this.#scroll(y, -n);
+      case "M":
+        return this.#scroll(y, n);
+      case "P":
+        return void this.#cells().splice(x, n);
+      case "X":
+        return void this.#cells().splice(x, n, ...blanks(Math.min(n, this.#columns - x)));
+      case "@":
+        this.#cells().splice(x, 0, ...blanks(n));
+        return void this.#cells().splice(this.#columns);
+      case "r":
+        this.#bottom = within((second || ROWS) - 1, ROWS - 1);
+        this.#top = within(n - 1, this.#bottom);
+        return this.#move(0, 0);
+      case "m":
+        return this.#choosePen(numbers);
+      default:
+        return undefined;
+    }
+  }
+
+  /** 0: from the cursor on; 1: up to it; 2: all. */
+  #eraseInRow(part: number): void {
+    if (part === 1) this.#cells().splice(0, this.#x + 1, ...blanks(this.#x + 1));
+    else this.#cells().splice(part === 0 ? this.#x : 0);
+  }
+
+  /** What a whole screen had is kept above it: a login prompt clears the messages of the boot. */
+  #eraseRows(part: number): void {
+    if (part > 2) return;
+    if (part === 2 || (part === 0 && this.#x + this.#y === 0)) {
+      this.#keep(this.#rows.slice(0, this.#rows.findLastIndex(({ cells }) => cells.length > 0) + 1));
+      this.#rows.splice(0, ROWS, ...this.#rows.map(() => this.#newRow()));
+      return;
+    }
+    this.#eraseInRow(part);
+    for (const { cells } of part === 0 ? this.#rows.slice(this.#y + 1) : this.#rows.slice(0, this.#y))
+      cells.length = 0;
+  }
+
+  #choosePen(codes: readonly number[]): void {
+    for (let at = 0; at < codes.length; at += 1) {
+      const code = codes[at] as number;
+      if (code === 0) this.#pen = { colour: "", isBold: false, isInverse: false };
+      if (code === 1 || code === 22) this.#pen.isBold = code === 1;
+      if (code === 7 || code === 27) this.#pen.isInverse = code === 7;
+      if ([3, 9].includes(Math.floor(code / 10))) this.#pen.colour = COLOURS[code % 10] ?? "";
+      // One of 256 colours, or of all: the numbers that follow are no codes.
+      if (code === 38 || code === 48) at += codes[at + 1] === 5 ? 2 : 4;
+    }
+  }
+}
+
+function lineOf({ key, cells }: Row): Line {
+  const runs: { text: string; look: string }[] = [];
+  for (const cell of cells) {
+    const last = runs.at(-1);
+    if (last?.look === cell.look) last.text += cell.text;
+    else runs.push({ ...cell });
+  }
+  return { key, runs };
+}
