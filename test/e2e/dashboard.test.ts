@@ -1,11 +1,20 @@
 import { join } from "node:path";
 
-import type { Locator, Page } from "playwright-core";
+import type { Page } from "playwright-core";
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "vitest";
 
 import { LEVEL_KNOWN } from "#shared/registry/level.ts";
 import { ADMIN, TestFleet, untilVoters, type AgentProcess } from "#test/support/agents.ts";
-import { CHROMIUM, inspect, nextNotice, TestBrowser } from "#test/support/browser.ts";
+import {
+  CHROMIUM,
+  focused,
+  inspect,
+  nextNotice,
+  press,
+  see,
+  tabTo,
+  TestBrowser,
+} from "#test/support/browser.ts";
 import { MusterCommand } from "#test/support/muster-command.ts";
 
 // Goal: a person with a browser makes a cluster of idle agents, runs it, sees it fail, and recovers it. Each test goes on from the one before.
@@ -24,6 +33,8 @@ let browser: TestBrowser;
 let agents: [AgentProcess, AgentProcess, AgentProcess, AgentProcess];
 /** Of the administrator, at the first agent. */
 let page: Page;
+/** The host with the copy of shop that the first switch has left alone. */
+let bystander: string;
 
 beforeAll(async () => {
   if (CHROMIUM === null) return;
@@ -37,9 +48,6 @@ afterAll(() => stack.disposeAsync());
 beforeEach(({ skip }) => skip(CHROMIUM === null, "needs Chromium, which .ci/setup installs"));
 afterEach(() => expect(browser?.faults.splice(0) ?? []).toEqual([]));
 
-const press = (within: Page | Locator, name: string) =>
-  within.getByRole("button", { name, exact: true }).click();
-const see = (within: Page | Locator, text: string | RegExp) => within.getByText(text).first().waitFor();
 const heading = (at: Page, name: string | RegExp) => at.getByRole("heading", { level: 1, name }).waitFor();
 const go = (name: string) => page.getByRole("navigation").getByRole("link", { name }).click();
 const follow = (name: string | RegExp) => page.getByRole("main").getByRole("link", { name }).first().click();
@@ -124,6 +132,7 @@ test("a database is created, backed up, and its master switched", async () => {
 
   const access = async () => (await agents[0].get("/muster/v1/databases/sets/shop")).json;
   const { nodes, urls, password } = await access();
+  bystander = nodes[2].host;
   const heir = page.getByRole("group", { name: `Copy on ${nodes[1].host}` });
   await press(heir, "Switch here");
   await confirm("Switch here");
@@ -140,6 +149,73 @@ test("a database is created, backed up, and its master switched", async () => {
   expect(await page.locator(".copy").allTextContents()).not.toContainEqual(expect.stringContaining(password));
   await see(page, "3 of 3");
   await inspect(page, "database", BOTH);
+});
+
+test("with the keyboard alone one logs in, finds a database and switches its master", async () => {
+  const at = await browser.open(agents[1].url);
+  const { keyboard } = at;
+  const arrived = (name: string | RegExp) => focused(at.getByRole("main", { name })).waitFor();
+  await focused(at.getByLabel("User")).waitFor();
+  await keyboard.type(ADMIN.username);
+  await keyboard.press("Tab");
+  await keyboard.type(`${ADMIN.password}\n`);
+  await arrived(/./);
+
+  await at.reload();
+  await at.getByRole("navigation").waitFor();
+  await keyboard.press("Tab");
+  const skip = focused(at.getByRole("button", { name: "Skip to the page" }));
+  expect((await skip.boundingBox())?.width).toBeGreaterThan(50);
+  await keyboard.press("Enter");
+  await arrived(/./);
+
+  await tabTo(at.getByRole("navigation").getByRole("link", { name: "Databases" }), "Shift+Tab");
+  await keyboard.press("Enter");
+  await arrived("Databases");
+  await tabTo(at.getByRole("main").getByRole("link", { name: /^shop/ }));
+  await keyboard.press("Enter");
+  await arrived("shop");
+  expect(await at.title()).toBe("shop · muster");
+  expect(await at.locator("[aria-current=page]").textContent()).toBe("Databases");
+
+  await see(at, "3 of 3");
+  const host = bystander;
+  const copy = at.getByRole("group", { name: `Copy on ${host}` });
+  const opener = copy.getByRole("button", { name: "Switch here" }).first();
+  const dialog = at.getByRole("dialog");
+  await tabTo(opener);
+  await keyboard.press("Enter");
+  await focused(dialog.getByRole("button", { name: "Cancel" })).waitFor();
+  expect((await dialog.ariaSnapshot()).split("\n")).toEqual([
+    `- dialog "Let ${host} take the writes of shop?":`,
+    `  - heading "Let ${host} take the writes of shop?" [level=2]`,
+    expect.stringMatching(/^ {2}- paragraph: Writes pause/),
+    '  - button "Cancel"',
+    '  - button "Switch here"',
+  ]);
+  const described = at.locator(`[id="${await dialog.getAttribute("aria-describedby")}"]`);
+  expect(await described.allTextContents()).toEqual([expect.stringMatching(/^Writes pause/)]);
+  // Beyond its last button come the browser's own controls, and never the page behind it.
+  for (const key of ["Tab", "Tab", "Tab", "Shift+Tab", "Shift+Tab", "Shift+Tab"]) {
+    await keyboard.press(key);
+    expect(await at.locator(":focus:not(dialog, dialog *)").count()).toBe(0);
+  }
+  await keyboard.press("Escape");
+  await dialog.waitFor({ state: "detached" });
+  await focused(opener).waitFor();
+
+  await keyboard.press("Space");
+  await tabTo(dialog.getByRole("button", { name: "Switch here" }));
+  await keyboard.press("Enter");
+  expect(await nextNotice(at)).toBe(`${host} takes the writes of shop`);
+  await see(copy, "Takes writes");
+  // Its button is gone.
+  await arrived("shop");
+
+  await tabTo(at.getByRole("button", { name: "Log out" }), "Shift+Tab");
+  await keyboard.press("Enter");
+  await focused(at.getByLabel("User")).waitFor();
+  await at.close();
 });
 
 test("a version is applied and rolled back, and what users have written stays text", async () => {
@@ -190,7 +266,7 @@ test("an elastic cluster is resized, and an instance shows what it prints", asyn
   await inspect(page, "elastic-cluster");
   await page.getByRole("listitem").filter({ hasText: "Active" }).getByRole("link").first().click();
   await press(page, "Open console");
-  await see(page.getByRole("group", { name: /^Console of/ }), MARKUP);
+  await see(page.getByRole("log", { name: /^Console of/ }), MARKUP);
   await inspect(page, "instance");
 });
 
@@ -218,6 +294,17 @@ test("services, jobs, the audit and backups have their pages", async () => {
   await go("Services");
   await see(page, "4 of 4 up");
   await inspect(page, "services");
+  await new MusterCommand(agents[0]).must(
+    "services",
+    "disable",
+    "prod.example.com",
+    "--binary",
+    "muster-agent",
+  );
+  await go("Overview");
+  await press(page, "Put back in use");
+  await told("prod.example.com is back in use");
+  await page.getByText("are out of use").waitFor({ state: "detached" });
   await go("Jobs");
   await see(page, /^Create database/);
   await inspect(page, "jobs");
@@ -269,7 +356,14 @@ test("the page says that a host was killed, and one can log in without a majorit
   await first?.stop("SIGKILL");
   await heading(page, new RegExp(`${first?.name}.* not answer`));
   console.log(`the page said so after ${Math.round(performance.now() - killedMs)} ms`);
-  await see(page.getByRole("region", { name: "What is wrong" }), `${first?.name} does not answer`);
+  await see(page.getByRole("banner").getByRole("status"), new RegExp(`${first?.name}.* not answer`));
+  const lost = page
+    .getByRole("listitem")
+    .filter({ has: page.getByText(`${first?.name} does not answer`, { exact: true }) });
+  await lost.getByText(`What to do on ${first?.name}`).click();
+  await press(lost, "Copy the command");
+  await see(lost.getByRole("status"), "Copied");
+  expect(await page.evaluate("navigator.clipboard.readText()")).toBe("systemctl restart muster");
   await inspect(page, "overview-trouble", BOTH);
 
   await Promise.all(agents.slice(1).map((agent) => agent.stop("SIGKILL")));

@@ -2,7 +2,7 @@ import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
 
 import axe from "axe-core";
-import { chromium, type Browser, type BrowserContext, type Page } from "playwright-core";
+import { chromium, type Browser, type BrowserContext, type Locator, type Page } from "playwright-core";
 import { expect } from "vitest";
 
 import { firstProgram } from "#agent/programs/find.ts";
@@ -18,8 +18,14 @@ const FORMS = {
   "dark-360": { colorScheme: "dark", width: 360, height: 740 },
   dark: { colorScheme: "dark", width: 1280, height: 800 },
   "light-2560": { colorScheme: "light", width: 2560, height: 1300 },
+  "light-360": { colorScheme: "light", width: 360, height: 740 },
+  "dark-2560": { colorScheme: "dark", width: 2560, height: 1300 },
 } as const;
 type Form = keyof typeof FORMS;
+const PICTURED: readonly Form[] = ["light", "dark-360", "dark", "light-2560"];
+
+/** More stops than any page has. */
+const TABS_MAX = 80;
 
 /** Good news goes away by itself, maybe before a slow test has looked. */
 const KEEP_NOTICES = `
@@ -85,11 +91,29 @@ export async function nextNotice(page: Page): Promise<string> {
   );
 }
 
+export const press = (within: Page | Locator, name: string): Promise<void> =>
+  within.getByRole("button", { name, exact: true }).click();
+
+export const see = (within: Page | Locator, text: string | RegExp): Promise<void> =>
+  within.getByText(text).first().waitFor();
+
+/** The same, while it has the focus. */
+export const focused = (what: Locator): Locator => what.and(what.page().locator(":focus"));
+
+/** Presses the key until that has the focus. */
+export async function tabTo(what: Locator, key: "Tab" | "Shift+Tab" = "Tab"): Promise<void> {
+  await what.waitFor({ state: "attached" });
+  for (let tabs = 0; (await focused(what).count()) === 0; tabs += 1) {
+    if (tabs === TABS_MAX) throw new Error(`${key} does not reach ${String(what)}`);
+    await what.page().keyboard.press(key);
+  }
+}
+
 /** Once all is loaded, axe finds nothing on the page, and the page is no wider than the window. */
 export async function inspect(page: Page, name: string, forms: readonly Form[] = ["light"]): Promise<void> {
   await page.waitForFunction(() => !(globalThis as unknown as Window).document.querySelector("[aria-busy]"));
   if (await page.evaluate("window.axe === undefined")) await page.evaluate(`${axe.source}; null`);
-  for (const form of SCREENSHOTS === undefined ? forms : (Object.keys(FORMS) as Form[])) {
+  for (const form of new Set([...forms, ...(SCREENSHOTS === undefined ? [] : PICTURED)])) {
     await show(page, form);
     if (SCREENSHOTS !== undefined) {
       await mkdir(SCREENSHOTS, { recursive: true });
@@ -97,7 +121,7 @@ export async function inspect(page: Page, name: string, forms: readonly Form[] =
       const height = await page.evaluate<number>("document.documentElement.scrollHeight");
       await page.setViewportSize({ width: FORMS[form].width, height });
       await page.screenshot({ path: join(SCREENSHOTS, `${name}-${form}.png`) });
-      if (form === "dark" || form === "light-2560") continue;
+      if (!forms.includes(form) && form !== "dark-360") continue;
     }
     const { violations } = await page.evaluate<axe.AxeResults>(
       "axe.run({ preload: false, resultTypes: ['violations'] })",
@@ -115,7 +139,7 @@ interface Window {
   readonly document: { querySelector(selector: string): unknown };
 }
 
-async function show(page: Page, form: Form): Promise<void> {
+export async function show(page: Page, form: Form): Promise<void> {
   const { colorScheme, ...size } = FORMS[form];
   await page.emulateMedia({ colorScheme });
   await page.setViewportSize(size);

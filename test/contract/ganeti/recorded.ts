@@ -80,12 +80,12 @@ export class GanetiCluster implements AsyncDisposable {
 
   readonly #hosts: HostTasks[] = [];
 
-  private constructor(more: Pick<RestApiDeps, "usages">) {
+  private constructor(more: Pick<RestApiDeps, "consoles" | "usages">) {
     const ganetiUsers = new GanetiUsers({ log: this.log }, { path: this.usersFile });
     this.api = new FakeApi({}, { ganetiUsers, ...more });
   }
 
-  static async start(more: Pick<RestApiDeps, "usages"> = {}): Promise<GanetiCluster> {
+  static async start(more: Pick<RestApiDeps, "consoles" | "usages"> = {}): Promise<GanetiCluster> {
     const cluster = new GanetiCluster(more);
     const { api } = cluster;
     writeFileSync(cluster.usersFile, USERS);
