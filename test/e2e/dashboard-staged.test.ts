@@ -158,17 +158,26 @@ describe("a remedy", () => {
     expect(jobs().slice(before.length)).toEqual(["OP_INSTANCE_RECREATE_DISKS"]);
     await press(page, "Cancel");
   });
+
+  test("says that it has failed after its issue has left the list", async () => {
+    await page.route("**/recreate-disks", async (route) => {
+      await wrong().waitFor({ state: "detached" });
+      await route.fulfill({ status: 502, json: { message: "no room" } });
+    });
+    await press(page, "Give it empty disks");
+    await press(page.getByRole("dialog"), "Give it empty disks");
+    expect(await nextNotice(page)).toBe("Give it empty disks has failed: no room");
+  });
 });
 
 test("one logs in at the serial console of a machine", async () => {
   cluster.api.registry.state.instances.set(web().uuid, { ...web(), kind: "vm" });
-  await wrong()
-    .getByRole("link", { name: /^disks of the instance web/ })
-    .click();
+  await page.goto(`${url}/#/instances/web`);
   await press(page, "Open console");
   const { keyboard } = page;
   const screen = page.getByRole("log", { name: "Console of web" });
   const line = (text: string) => screen.locator("div").getByText(text, { exact: true }).first().waitFor();
+  const prompt = () => screen.locator("div:last-child").getByText("ready>", { exact: true }).waitFor();
   const keys = page.getByRole("textbox", { name: "Keys for the console" });
   await focused(keys).waitFor();
   await line("login:");
@@ -205,14 +214,16 @@ test("one logs in at the serial console of a machine", async () => {
   await keyboard.type("(echo sleeps; exec sleep 999)\n");
   await line("sleeps");
   await keyboard.press("Control+c");
-  await screen.locator("div:last-child").getByText("ready>", { exact: true }).waitFor();
+  await prompt();
   await page.evaluate("navigator.clipboard.writeText('echo ended $?\\n')");
   await keyboard.press("Control+v");
   await line("ended 130");
+  await prompt();
   for (const key of ["ArrowUp", "ArrowLeft", "ArrowLeft", "b", "y", "Space", "Enter"])
     await keyboard.press(key);
   await line("ready> echo ended by $?");
   await line("ended by 0");
+  await prompt();
   await inspect(page, "console", ["dark-360"]);
 
   await keyboard.press("Control+d");

@@ -86,7 +86,9 @@ function Question({
       void follow(await run(filledIn(form)), label, done);
       dialog.current?.close();
     } catch (error) {
-      setFault(capital(messageOf(error)));
+      // It may have been closed meanwhile, or have gone with its button.
+      if (dialog.current?.open) setFault(capital(messageOf(error)));
+      else notify("bad", `${label} has failed: ${messageOf(error)}`);
     }
     setBusy(false);
   };
