@@ -1,3 +1,5 @@
+import { isDeepStrictEqual } from "node:util";
+
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
@@ -65,6 +67,9 @@ interface Deps {
 /** Who starts one is told when it ends within so long. Milliseconds. */
 const FIRST_MOMENTS_MS = 500;
 const FIRST_CHECK_MS = 50;
+
+/** This host knew less than the cluster: the round begins anew. */
+class Outdated extends Error {}
 
 /** Makes one instance on this host be as the registry wants it, round by round. Whatever a round finds half done, the next one goes on from there. */
 export class InstanceKeeper implements AsyncDisposable {
@@ -200,6 +205,7 @@ export class InstanceKeeper implements AsyncDisposable {
     const waiting = [...this.#waiting];
     this.#waiting.clear();
     const outcome = await this.#step(signal).catch((error: unknown): Outcome => {
+      if (error instanceof Outdated) return AGAIN;
       const why = error instanceof Error ? error.message : String(error);
       if (why !== this.#report?.why)
         this.#deps.log.warn({ err: error }, "an instance is not as it is to be yet");
@@ -373,14 +379,16 @@ export class InstanceKeeper implements AsyncDisposable {
       try {
         if (instance.migration !== undefined) return going;
         const wanted = wantedOf(registry.state, self, instance);
-        await driver.adjust?.(wanted, instance.disks, () => storage.change(instance));
+        const confirm = (): Promise<void> => this.#confirm(instance);
+        const makeDisks = (): Promise<Place> => storage.change(instance, confirm);
+        await driver.adjust?.(wanted, instance.disks, { makeDisks, confirm });
       } finally {
         this.primary.follow(instance);
       }
       return going;
     } catch (error) {
       // Of one that has just ended the next round tells.
-      if ((await driver.see(this.#uuid)).state !== "up") return AGAIN;
+      if (error instanceof Outdated || (await driver.see(this.#uuid)).state !== "up") return AGAIN;
       return { ...going, why: error instanceof Error ? error.message : String(error) };
     }
   }
@@ -399,7 +407,7 @@ export class InstanceKeeper implements AsyncDisposable {
     // A replica that has never been whole is of no use.
     if (folder !== null && (await readHistory(folder, uuid))?.unfinished !== undefined)
       await storage.remove(uuid, diskTemplate);
-    return storage.make(instance, async (place) => {
+    const install = async (place: Place): Promise<void> => {
       if (driver.install === undefined) return;
       // Why the last attempt has failed stays known.
       if (this.#report?.state !== "failed") this.#tell({ state: "making", settled: false, waitMs: 0 });
@@ -407,7 +415,15 @@ export class InstanceKeeper implements AsyncDisposable {
       const either = AbortSignal.any([signal, this.#installing.signal]);
       await driver.install(instance, place, either);
       await this.#deps.definitions?.install(instance, place, either);
-    });
+    };
+    return storage.make(instance, install, () => this.#confirm(instance));
+  }
+
+  /** After a restart, or when it is cut off, this host may not know of a disk or a card that the instance has got. */
+  async #confirm({ host, disks, nics }: Instance): Promise<void> {
+    await this.#deps.registry.readBarrier({ timeoutMs: BARRIER_MS });
+    const now = this.#instance;
+    if (!isDeepStrictEqual([now?.host, now?.disks, now?.nics], [host, disks, nics])) throw new Outdated();
   }
 
   /** It is not to run; but its disks are to be what the registry says. */

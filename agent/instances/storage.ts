@@ -35,6 +35,9 @@ interface Options {
   readonly stopped?: AbortSignal;
 }
 
+/** Is asked before a disk is removed that the instance does not name, and rejects unless that is what the cluster says now. */
+type Confirm = () => Promise<void>;
+
 interface Mark {
   readonly installed: number;
   readonly disks: ReadonlySet<string>;
@@ -68,7 +71,7 @@ export class Storage {
    *
    * @param install is called when all of them are new, with raw files; they count as made once it has resolved
    */
-  async make(instance: Stored, install?: (place: Place) => Promise<void>): Promise<Place> {
+  async make(instance: Stored, install?: (place: Place) => Promise<void>, confirm?: Confirm): Promise<Place> {
     const { uuid, diskTemplate, disks, installed } = instance;
     const holder = this.#holderOf(instance);
     const mark = await readMark(holder.folder);
@@ -83,15 +86,15 @@ export class Storage {
       }
       return this.#complete(instance, null, false);
     }
-    return this.#keep(instance, mark, false);
+    return this.#keep(instance, mark, false, confirm);
   }
 
   /** The same for one that runs. */
-  async change(instance: Stored): Promise<Place> {
+  async change(instance: Stored, confirm?: Confirm): Promise<Place> {
     const mark = await readMark(this.folderOf(instance));
     if (mark !== null && mark.installed < instance.installed)
       throw new Error("it is to be installed anew; restart it");
-    return this.#keep(instance, mark, true);
+    return this.#keep(instance, mark, true, confirm);
   }
 
   /** For one that comes while it runs: empty disks to copy its own to; or those that it is writing to, which are left alone. */
@@ -214,9 +217,9 @@ export class Storage {
   }
 
   /** Of one whose disks were made before. */
-  async #keep(instance: Stored, mark: Mark | null, isInUse: boolean): Promise<Place> {
+  async #keep(instance: Stored, mark: Mark | null, isInUse: boolean, confirm?: Confirm): Promise<Place> {
     const { folder } = this.#holderOf(instance);
-    if (mark !== null) return this.#complete(instance, mark, isInUse);
+    if (mark !== null) return this.#complete(instance, mark, isInUse, confirm);
     if (!DISK_TEMPLATES[instance.diskTemplate].hasDisks) return this.placeOf(instance);
     throw new DisksLost(
       folder,
@@ -225,16 +228,17 @@ export class Storage {
   }
 
   /** @param mark null: all are new */
-  async #complete(instance: Stored, mark: Mark | null, isInUse: boolean): Promise<Place> {
+  async #complete(instance: Stored, mark: Mark | null, isInUse: boolean, confirm?: Confirm): Promise<Place> {
     const [store, holder] = [this.#storeOf(instance), this.#holderOf(instance)];
     const { folder } = holder;
     const there = await store.list(holder);
     const lost = mark === null ? [] : await this.#lostOf(instance, mark, there);
     if (lost.length > 0) throw new DisksLost(folder, lost);
+    const isWanted = (disk: string): boolean => instance.disks.some(({ uuid }) => uuid === disk);
+    if (![...there.keys(), ...(await RAW_FILES.list(holder)).keys()].every(isWanted)) await confirm?.();
     await makeHome(folder);
     for (const name of await readdir(folder))
       if (name.startsWith(SCRATCH)) await rm(join(folder, name), { recursive: true, force: true });
-    const isWanted = (disk: string): boolean => instance.disks.some(({ uuid }) => uuid === disk);
     for (const disk of there.keys()) if (!isWanted(disk)) await store.remove(holder, disk);
     const taken = isInUse ? [] : await takeIn(store, holder, instance.disks);
     for (const disk of instance.disks) {

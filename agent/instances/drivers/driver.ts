@@ -114,10 +114,8 @@ export interface Driver extends AsyncDisposable {
   install?(wanted: Pick<Wanted, "system">, place: Place, signal: AbortSignal): Promise<void>;
   /**
    * Gives one that runs these disks and cards. Rejects with the reason; it goes on all the same. Left out: they count from its next start.
-   *
-   * @param make makes the disks on the host what they are to be
    */
-  adjust?(wanted: Wanted, disks: Instance["disks"], make: () => Promise<Place>): Promise<void>;
+  adjust?(wanted: Wanted, disks: Instance["disks"], adjusting: Adjusting): Promise<void>;
   /** Lets one go on here whose migration has ended so. */
   conclude?(uuid: string): Promise<void>;
   /** See MachineDriver. */
@@ -143,3 +141,11 @@ export interface Runner extends Driver {
 
 /** No kind is without one. */
 export type Drivers = Readonly<Record<InstanceKind, Driver>>;
+
+/** What the keeper does for a driver that changes the devices of one that runs. */
+export interface Adjusting {
+  /** Makes the disks on the host what they are to be. */
+  readonly makeDisks: () => Promise<Place>;
+  /** Comes before a device is taken away, and rejects unless that is what the cluster says now. */
+  readonly confirm: () => Promise<void>;
+}

@@ -6,6 +6,7 @@ import { fileURLToPath } from "node:url";
 import { Type, type Static } from "typebox";
 
 import type {
+  Adjusting,
   Driver,
   Launch,
   Limits,
@@ -157,7 +158,7 @@ export class MachineDriver implements Driver {
   }
 
   /** Makes its disks and cards what is wanted, and sees to it that it goes on. */
-  async adjust(wanted: Wanted, disks: Devices["disks"], make: () => Promise<Place>): Promise<void> {
+  async adjust(wanted: Wanted, disks: Devices["disks"], adjusting: Adjusting): Promise<void> {
     const { uuid } = wanted;
     const note = await this.#notes.demand(uuid);
     if (note.migration !== undefined) return;
@@ -167,7 +168,7 @@ export class MachineDriver implements Driver {
       const cards = await this.#deps.taps.trafficOf(note.machine.cards.filter(({ link }) => link !== ""));
       this.#traffic.set(uuid, { uuid, ...(await diskTrafficOf(monitor)), ...cards });
       await changeDevices(monitor, note.machine, devices, {
-        makeDisks: make,
+        ...adjusting,
         // Root has given a volume to its unit.
         share: async (path, form) =>
           form === "volume" && process.getuid?.() !== 0 ? undefined : home.share(path),

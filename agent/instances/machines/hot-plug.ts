@@ -1,6 +1,6 @@
 import { Type } from "typebox";
 
-import type { Place } from "#agent/instances/drivers/driver.ts";
+import type { Adjusting, Place } from "#agent/instances/drivers/driver.ts";
 import {
   backendName,
   cardBackend,
@@ -35,8 +35,7 @@ const BACKENDS = {
 type Kind = keyof typeof BACKENDS;
 
 /** What is to be done on the host for that. */
-interface Host {
-  readonly makeDisks: () => Promise<Place>;
+interface Host extends Adjusting {
   /** Lets QEMU open a file. */
   readonly share: (path: string, form: Place["form"]) => Promise<void>;
   readonly connect: (card: MachineCard) => Promise<Connection>;
@@ -53,6 +52,7 @@ export async function changeDevices(
 ): Promise<void> {
   const changes = changesTo(before, wanted);
   if (isUnchanged(changes)) return;
+  if (changes.removed.disks.length + changes.removed.cards.length > 0) await host.confirm();
   let machine = before;
   const noteDown = (changed: Partial<Machine>): Promise<void> => {
     machine = { ...machine, ...changed };

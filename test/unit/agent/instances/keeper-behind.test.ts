@@ -1,7 +1,13 @@
-import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 
 import { FakeDriver, type FakeRuns } from "#agent/instances/drivers/fake.ts";
 import { InstanceKeeper } from "#agent/instances/keeper.ts";
+import { Storage } from "#agent/instances/storage.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { forAllKinds, wantInstance, withHosts } from "#test/support/instances.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
@@ -44,7 +50,12 @@ beforeEach(() => {
   news = () => undefined;
   starts = 0;
   onGone.mockClear();
-  keeper = new InstanceKeeper(
+  keeper = keeperWith(WITHOUT_DISKS.storage);
+});
+afterEach(() => keeper[Symbol.asyncDispose]());
+
+function keeperWith(storage: ConstructorParameters<typeof InstanceKeeper>[0]["storage"]): InstanceKeeper {
+  return new InstanceKeeper(
     {
       registry: {
         state: log.state,
@@ -62,13 +73,13 @@ beforeEach(() => {
       drivers: forAllKinds(new CountedDriver(runs)),
       leases: { take: async () => Infinity, drop: () => undefined, has: () => true },
       ...WITHOUT_DISKS,
+      storage,
       onChange: () => undefined,
       onGone,
     },
     UUID,
   );
-});
-afterEach(() => keeper[Symbol.asyncDispose]());
+}
 
 test("an instance that was made while the agent was away goes on", async () => {
   const up = { state: "up", run: 99, memory: 128, vcpus: 1 } as const;
@@ -92,4 +103,29 @@ test("one that was stopped while the agent was away is not started", async () =>
   keeper.start();
   await clock.until(() => keeper.report?.state === "down" || starts > 0);
   expect(starts).toBe(0);
+});
+
+test.each([
+  { wanted: "up", isKnown: true },
+  { wanted: "down", isKnown: true },
+  { wanted: "down", isKnown: false },
+])("a disk that this host knows nothing of stays if the cluster does: %o", async ({ wanted, isKnown }) => {
+  const local = await mkdtemp(join(tmpdir(), "muster-unit-"));
+  onTestFinished(() => rm(local, { recursive: true }));
+  const storage = new Storage({ local, shared: null });
+  create();
+  if (wanted === "down") log.must({ type: "instance.stop", uuid: UUID, grace_s: 0 });
+  const disks = [{ uuid: "d-1", name: null, size: 1 }];
+  const place = await storage.make({ ...(log.state.instances.get(UUID) as Instance), disks, made: false });
+  const file = place.disks[0]?.path ?? "";
+  await writeFile(file, "kept", { flag: "r+" });
+  if (isKnown) news = () => log.must({ type: "instance.change", uuid: UUID, disks });
+  keeper = keeperWith(storage);
+  keeper.start();
+  await clock.until(() => keeper.report?.state === wanted);
+  const begin = await readFile(file, "utf8").then(
+    (text) => text.slice(0, 4),
+    () => null,
+  );
+  expect(begin).toBe(isKnown ? "kept" : null);
 });
