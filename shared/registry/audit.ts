@@ -13,7 +13,7 @@ const NAME_CHARS_MAX = 80;
 const SUBJECTS = ["instance_name", "network_name", "group_name", "node_name", "of", "name"];
 
 /**
- * Notes a command of a caller that has just changed something, in the same entry of the log, and forgets the oldest note. Notes are part of the
+ * Notes a command of a caller that has just changed something, in the same entry of the log, and forgets one if there are too many. Notes are part of the
  * state's hash. They have no versions and are no changes, so nobody is woken by one.
  */
 export function audit(
@@ -33,22 +33,57 @@ export function audit(
   }
   const id = state.nextAuditId;
   state.nextAuditId += 1;
+  const byUser = idsByUser(state.audit);
+  // Keys in order: so it is hashed and saved at a third of the cost (canonicalJson).
   state.audit.set(id, {
-    id,
+    action: op?.name ?? command.type,
     at: state.at,
     by,
     host: state.members.get(origin)?.name ?? origin,
+    id,
+    objects: [...objects],
     via:
       via === undefined
         ? null
         : { api: via.api, request: via.request, ...(via.token !== undefined && { token: via.token }) },
-    action: op?.name ?? command.type,
-    objects: [...objects],
   });
+  if (byUser.get(by)?.push(id) === undefined) byUser.set(by, [id]);
   const noted: Touched[] = [{ topic: "audit", op: "set", id: String(id) }];
-  const oldest = id - AUDIT_ENTRIES_MAX;
-  if (state.audit.delete(oldest)) noted.push({ topic: "audit", op: "delete", id: String(oldest) });
+  if (state.audit.size > AUDIT_ENTRIES_MAX) {
+    const forgotten = takeOldestOfBusiest(byUser);
+    state.audit.delete(forgotten);
+    noted.push({ topic: "audit", op: "delete", id: String(forgotten) });
+  }
   remark(state, noted);
+}
+
+/** The ids of each user's notes, the oldest first. */
+type IdsByUser = Map<string, number[]>;
+/** Follows from the notes, which nothing but `audit` changes. */
+const INDEXES = new WeakMap<RegistryState["audit"], IdsByUser>();
+
+function idsByUser(notes: RegistryState["audit"]): IdsByUser {
+  const known = INDEXES.get(notes);
+  if (known !== undefined) return known;
+  const groups = Map.groupBy(
+    [...notes.values()].toSorted((a, b) => a.id - b.id),
+    ({ by }) => by,
+  );
+  const made = new Map([...groups].map(([by, own]) => [by, own.map(({ id }) => id)]));
+  INDEXES.set(notes, made);
+  return made;
+}
+
+/** So a user who writes much pushes out their own notes, and not those of the others. Of users with as many, the oldest note goes. */
+function takeOldestOfBusiest(byUser: IdsByUser): number {
+  let most = { by: "", count: 0, oldest: 0 };
+  for (const [by, ids] of byUser) {
+    const [count, oldest] = [ids.length, ids[0] ?? 0];
+    if (count > most.count || (count === most.count && oldest < most.oldest)) most = { by, count, oldest };
+  }
+  byUser.get(most.by)?.shift();
+  if (most.count === 1) byUser.delete(most.by);
+  return most.oldest;
 }
 
 /** By its name, while it is there and has one. */

@@ -153,7 +153,7 @@ export const IDEMPOTENCY_KEYS_MAX = 8192;
 export const IDEMPOTENCY_KEY_AGE_MS_MAX = 3_600_000;
 /** Most that one entry of the log adds to the time by which idempotency keys age. Milliseconds. */
 export const LOG_LEAP_MS_MAX = 60_000;
-/** Changes of callers that are noted down; the oldest is forgotten first. */
+/** Changes of callers that are noted down; beyond that, the oldest of the user with most is forgotten. */
 export const AUDIT_ENTRIES_MAX = 2048;
 
 /** Records that one refusal names. Refusals are kept in the registry, so they must stay small. */

@@ -95,7 +95,7 @@ function advance(state: RegistryState, at: EpochMs): void {
   state.term += 1;
   // A level's snapshot has no counters of later ones.
   for (const { name, counter } of collectionsAt(state.level)) {
-    // Nothing refers to the notes of the audit, and they are forgotten by counting.
+    // Nothing refers to the notes of the audit.
     if (counter !== null && name !== "audit") state[counter] += RECOVERY_ID_GAP;
   }
 }

@@ -4,9 +4,11 @@ import { auditCommand } from "#agent/cli/audit.ts";
 import type { AuditEntry } from "#shared/contract/audit.ts";
 import { AUDIT_ENTRIES_MAX } from "#shared/registry/limits.ts";
 import { recovered } from "#shared/registry/recovery.ts";
+import { applyEntry } from "#shared/registry/reduce.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
 import { CommandLine } from "#test/support/command-line.ts";
 import { ADMIN, FakeApi, SELF_PEER, VIEWER } from "#test/support/fake-api.ts";
+import { RegistryLog } from "#test/support/registry-log.ts";
 
 let api: FakeApi;
 beforeEach(async () => {
@@ -101,6 +103,25 @@ test("it keeps the newest ones, through snapshots and a recovery", async () => {
   const ids = (await entries("limit=9999")).map(({ id }) => id);
   expect([ids.length, ids[0], ids.at(-1)]).toEqual([AUDIT_ENTRIES_MAX, 11, AUDIT_ENTRIES_MAX + 10]);
   expect(decodeState(encodeState(state)).audit).toEqual(state.audit);
+});
+
+test("who writes much pushes out nobody else's, and an agent that has started anew forgets the same", () => {
+  const log = new RegistryLog(decodeState(encodeState(api.registry.state)));
+  const rename = (by: string, times: number) => {
+    for (let done = 0; done < times; done += 1) {
+      const command = { type: "zone.rename", id: 1, name: `zone ${log.state.index}` };
+      log.apply(command, { by, via: { api: "native", request: "PUT /" } });
+    }
+  };
+  const counted = (user: string) => [...log.state.audit.values()].filter(({ by }) => by === user).length;
+  rename("ann", 3);
+  rename("script", AUDIT_ENTRIES_MAX + 9);
+  expect([counted("ann"), counted("script")]).toEqual([3, AUDIT_ENTRIES_MAX - 3]);
+  const [anew, known] = [decodeState(encodeState(log.state)), log.entries.length];
+  rename("ann", AUDIT_ENTRIES_MAX);
+  expect([counted("ann"), counted("script")]).toEqual([AUDIT_ENTRIES_MAX / 2, AUDIT_ENTRIES_MAX / 2]);
+  for (const entry of log.entries.slice(known)) applyEntry(anew, entry);
+  expect(encodeState(anew)).toBe(encodeState(log.state));
 });
 
 test("the command line shows those that are asked for", async () => {
