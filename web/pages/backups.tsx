@@ -46,8 +46,9 @@ export function Backups() {
         </Loaded>
       </Card>
       <Loaded read={read}>
-        {({ backups, late }) => (
+        {({ backups, late, not_reached }) => (
           <>
+            <NotReached hosts={not_reached} />
             {late.map(({ replicaset, name, error }) => (
               <p key={replicaset} class="note warn">
                 The backup of {name ?? replicaset} is overdue{error === null ? "." : `: ${error}`}
@@ -88,6 +89,13 @@ export function Backups() {
         )}
       </Loaded>
     </Page>
+  );
+}
+
+export function NotReached({ hosts = [] }: { readonly hosts: readonly string[] | undefined }) {
+  if (hosts.length === 0) return null;
+  return (
+    <p class="note warn">No answer from {hosts.join(", ")}: backups that lie only there are left out.</p>
   );
 }
 

@@ -10,7 +10,7 @@ import { backUp, Issues } from "#web/parts/issues.tsx";
 import { Log } from "#web/parts/log.tsx";
 import { Badge, Copy, HostLink, Stat, When } from "#web/parts/marks.tsx";
 
-import { BackupItems } from "./backups.tsx";
+import { BackupItems, NotReached } from "./backups.tsx";
 
 type Node = DatabaseAccess["nodes"][number];
 
@@ -88,9 +88,12 @@ export function Database({ name }: { readonly name: string }) {
         <Card title="Backups">
           <Loaded read={backups}>
             {(all) => (
-              <BackupItems
-                backups={all.backups.filter((one) => one.replicaset === set.replicaset).slice(0, 5)}
-              />
+              <>
+                <NotReached hosts={all.not_reached} />
+                <BackupItems
+                  backups={all.backups.filter((one) => one.replicaset === set.replicaset).slice(0, 5)}
+                />
+              </>
             )}
           </Loaded>
         </Card>
