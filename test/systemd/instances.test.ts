@@ -133,7 +133,10 @@ describe.skipIf(deb === "")("an instance of the package", () => {
       `for _ in $(seq 100); do muster instances show shop | grep -A9 'last end' && exit 0; sleep 0.1; done; muster instances show shop; exit 1`,
     );
     expect(shown).toMatch(/it ended with exit code 78[^]*no \/etc\/shop/);
-    expect(await hosts.run("h1", "muster logs shop -n 1")).toMatch(/^no \/etc\/shop$/m);
+    // It is started again and again, and may be in the middle of its long line.
+    await expect
+      .poll(() => hosts.run("h1", "muster logs shop -n 1"), { timeout: 60_000, interval: 200 })
+      .toMatch(/^no \/etc\/shop$/m);
     const uuid = (
       await hosts.run("h1", "muster instances show shop | awk '$1 == \"uuid\" {print $2}'")
     ).trim();

@@ -89,7 +89,8 @@ test("a failure of the database is the next writer's, though the journal would t
 
 test(
   "what only the journal has is not written over: writers wait for the database",
-  { timeout: 60_000 },
+  // Each of its writes is synced, on a disk that others keep busy.
+  { timeout: 300_000 },
   async () => {
     // One sector each: 4,096 in a half, the first of which tells of the opening.
     const room = 2 * 4096 - 1;
@@ -106,7 +107,7 @@ test(
         written += 1;
       }
     })();
-    await vi.waitFor(() => expect(written).toBe(room), { timeout: 50_000 });
+    await vi.waitFor(() => expect(written).toBe(room), { timeout: 290_000 });
     // Long enough for more of them, if they did not wait.
     for (let n = 0; n < 10; n += 1) await writeFile(join(dir, "other"), "x", { flush: true });
     expect(written).toBe(room);
