@@ -69,6 +69,7 @@ test("those that look", async () => {
   const wanted = [
     [mentioned("muster status"), two.name],
     [mentioned("muster host two", { two: two.name }), two.name],
+    [mentioned("muster logs two", { two: two.name }), " INFO "],
     [mentioned("muster events"), "web1"],
     [mentioned("muster audit"), "web1"],
     [mentioned("muster databases"), "shop"],

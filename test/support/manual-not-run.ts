@@ -17,7 +17,7 @@ export const NOT_RUN: readonly { readonly why: string; readonly commands: readon
       "npm run test:netns",
       "npm run test:systemd",
       "npx vitest run -c test/vitest.config.ts FILE",
-      "MUSTER_TEST_SCREENSHOTS=/tmp/screenshots npm run test:all -- test/e2e/dashboard.test.ts",
+      "MUSTER_TEST_SCREENSHOTS=/tmp/screenshots npm run test:all -- test/e2e/dashboard",
     ],
   },
   {
