@@ -235,7 +235,8 @@ export class Storage {
     const lost = mark === null ? [] : await this.#lostOf(instance, mark, there);
     if (lost.length > 0) throw new DisksLost(folder, lost);
     const isWanted = (disk: string): boolean => instance.disks.some(({ uuid }) => uuid === disk);
-    if (![...there.keys(), ...(await RAW_FILES.list(holder)).keys()].every(isWanted)) await confirm?.();
+    const arrived = store.raw === undefined ? [] : (await RAW_FILES.list(holder)).keys();
+    if (![...there.keys(), ...arrived].every(isWanted)) await confirm?.();
     await makeHome(folder);
     for (const name of await readdir(folder))
       if (name.startsWith(SCRATCH)) await rm(join(folder, name), { recursive: true, force: true });

@@ -5,7 +5,7 @@ import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "vitest
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { LEVEL_KNOWN } from "#shared/registry/level.ts";
 import { ADMIN, TestFleet, type AgentProcess } from "#test/support/agents.ts";
-import { CHROMIUM, TestBrowser } from "#test/support/browser.ts";
+import { CHROMIUM, see, TestBrowser } from "#test/support/browser.ts";
 import { MusterCommand } from "#test/support/muster-command.ts";
 
 // Goal: pages that nobody touches ask for nothing and still show what happens, in more tabs than a browser has connections. Each test goes on
@@ -24,7 +24,6 @@ let shop: DatabaseAccess;
 let tabs: { first: Page; host: Page; database: Page };
 const requests: string[] = [];
 
-const see = (page: Page, text: string | RegExp) => page.getByText(text).first().waitFor();
 const logOf = (page: Page) => page.getByRole("group", { name: /^Log of/ });
 
 async function openTab(from: Page, place: string): Promise<Page> {

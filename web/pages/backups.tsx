@@ -2,7 +2,7 @@ import type { BackupList } from "#shared/contract/databases.ts";
 import type { AgentStatus } from "#shared/contract/native.ts";
 import { NATIVE, send } from "#web/data/api.ts";
 import { useRead, useWatched } from "#web/data/read.ts";
-import { bytes, capital, count } from "#web/data/words.ts";
+import { bytes, capital, count, listOf } from "#web/data/words.ts";
 import { Action } from "#web/parts/action.tsx";
 import { Card, Empty, Item, Loaded, Page } from "#web/parts/frame.tsx";
 import { backUp } from "#web/parts/issues.tsx";
@@ -94,9 +94,7 @@ export function Backups() {
 
 export function NotReached({ hosts = [] }: { readonly hosts: readonly string[] | undefined }) {
   if (hosts.length === 0) return null;
-  return (
-    <p class="note warn">No answer from {hosts.join(", ")}: backups that lie only there are left out.</p>
-  );
+  return <p class="note warn">No answer from {listOf(hosts)}: backups that lie only there are left out.</p>;
 }
 
 export function BackupItems({ backups }: Pick<BackupList, "backups">) {
