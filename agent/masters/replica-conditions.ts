@@ -4,7 +4,7 @@ import type { Registry } from "#agent/ports/registry.ts";
 import { placesOf } from "#shared/databases/seats.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
-import type { EngineStatus } from "#shared/model/engines.ts";
+import { isStreaming, type EngineStatus } from "#shared/model/engines.ts";
 import type { ReplicaCondition } from "#shared/sentinel/sentinel-command.ts";
 
 /** How old an answer may be before its host is asked again, and before it counts for nothing. Milliseconds. */
@@ -40,7 +40,7 @@ export class ReplicaConditions {
     const report = known.statuses.find((status) => status.uuid === uuid)?.report ?? null;
     if (report === null) return { isLinked: false, offset: 0 };
     return {
-      isLinked: report.replication.some(({ error }) => error === null),
+      isLinked: report.replication.some(isStreaming),
       offset: ENGINES[place.engine].measure.progress(report.position),
     };
   }

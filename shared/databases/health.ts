@@ -86,6 +86,7 @@ function isPrimary(database: OwnDatabase): boolean {
 function isReplica(database: OwnDatabase, { lagMax, hasTags }: Wish): boolean {
   const { isOff, inService, report, lag } = database;
   if (!isRunning(database) || report?.takesWrites === true || isOff || !inService || hasTags) return false;
+  if (report?.diverged === true) return false;
   return lagMax === null || (lag !== null && lag <= lagMax);
 }
 

@@ -20,6 +20,11 @@ const ReplicationLink = Type.Object({
 });
 export type ReplicationLink = Readonly<Static<typeof ReplicationLink>>;
 
+/** Whether writes come over it as they are made. One that still brings the first data has no error, and no lag either. */
+export function isStreaming(link: ReplicationLink | undefined): link is ReplicationLink & { lagS: number } {
+  return link?.error === null && link.lagS !== null;
+}
+
 /** The last restore of a replica set that data goes back to: see Master in the registry. */
 export const Generation = Type.Object({ replicaset: Text, index: Type.Integer({ minimum: 0 }) });
 export type Generation = Readonly<Static<typeof Generation>>;

@@ -4,7 +4,7 @@ import { backupsTold } from "#shared/databases/backups.ts";
 import { keepsQuorum } from "#shared/databases/quorum.ts";
 import { placesOf, priorityOf } from "#shared/databases/seats.ts";
 import { ENGINES, EngineKind } from "#shared/model/engine-kinds.ts";
-import type { EngineReport, EngineStatus } from "#shared/model/engines.ts";
+import { isStreaming, type EngineReport, type EngineStatus } from "#shared/model/engines.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { RegisteredNode } from "#shared/registry/records/node.ts";
@@ -56,7 +56,7 @@ export async function databaseView(
         host: node.hostname,
         address: node.uri,
         takes_writes: takesWrites,
-        state: stateOf({ off, takesWrites, report, isLinked: link !== undefined && link.error === null }),
+        state: stateOf({ off, takesWrites, report, isLinked: isStreaming(link) }),
         lag: takesWrites || off ? null : lagOf(report),
         lag_s: takesWrites || off ? null : (link?.lagS ?? null),
         data_bytes: report?.dataBytes ?? null,

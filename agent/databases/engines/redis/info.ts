@@ -139,14 +139,19 @@ type Link = Omit<ReplicationLink, "uuid">;
 
 function linkToMaster(info: Info, address: string): Link {
   const state = info.get("master_link_status") ?? "";
-  const downS = info.get("master_link_down_since_seconds");
   const silentS = numberOf(info, "master_last_io_seconds_ago");
   return {
     address,
     state,
     lagS: state === "up" && silentS >= 0 ? silentS : null,
-    error: downS === undefined || downS === "-1" ? null : `down for ${downS} s`,
+    error: state === "up" ? null : whyDown(info),
   };
+}
+
+/** Null: nothing is wrong, it gets its first data. */
+function whyDown(info: Info): string | null {
+  if (!isUnconnected(info)) return `down for ${info.get("master_link_down_since_seconds")} s`;
+  return info.get("master_sync_in_progress") === "1" ? null : "it was not reached yet";
 }
 
 /** `slave0:ip=10.0.0.2,port=6379,state=online,offset=14,lag=0` */

@@ -31,6 +31,7 @@ const STATES = {
   safe: { ...REPLICA, report: { ...REPORT, promise: "safe" } },
   drained: { ...REPLICA, inService: false },
   off: { ...REPLICA, isOff: true },
+  diverged: { ...REPLICA, report: { ...REPORT, diverged: true } },
   loading: { ...REPLICA, report: { ...REPORT, history: [] } },
   stopped: { ...REPLICA, report: null, lag: null },
 } as const satisfies Record<string, OwnDatabase>;
@@ -43,7 +44,7 @@ const ask = (url: string, ...databases: readonly OwnDatabase[]) => {
 const well = (url: string) =>
   Object.entries(STATES).flatMap(([name, database]) => (ask(url, database).status === 200 ? [name] : []));
 
-const RUNNING = ["primary", "replica", "safe", "drained", "off"];
+const RUNNING = ["primary", "replica", "safe", "drained", "off", "diverged"];
 test.each([
   ["/", ["primary"]],
   ["/shop", ["primary"]],

@@ -108,6 +108,20 @@ describe("report", () => {
       { ...link, state: "down", lagS: null, error: "down for 9 s" },
     ]);
   });
+
+  test.each([
+    ["-1", "0", "it was not reached yet"],
+    // As Redis 6 says it.
+    ["1766000000", "0", "it was not reached yet"],
+    ["-1", "1", null],
+  ])("of a replica that never had its master: down since %s, loading %s", (since, loading, error) => {
+    const never = [
+      "master_link_status:down",
+      `master_link_down_since_seconds:${since}`,
+      `master_sync_in_progress:${loading}`,
+    ];
+    expect(reportOf(info(...REPLICA, ...never), KNOWN).replication).toMatchObject([{ lagS: null, error }]);
+  });
 });
 
 test("a master replicates from nobody", () => {
