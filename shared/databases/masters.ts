@@ -1,5 +1,7 @@
 import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
+import { isStreaming, type ReplicationLink } from "#shared/model/engines.ts";
 import type { Master } from "#shared/registry/records/master.ts";
+import { hasAll } from "./heirs.ts";
 import {
   compareRanks,
   holdsData,
@@ -61,7 +63,8 @@ function review(view: SetView, master: Master, node: string): MasterStep {
   const isReplaced = view.failover && (isLost || isLapsed || isStuck(view, master, node));
   if (isReplaced) return release(null, wish === node ? view.version : version);
   if (wish !== node && view.version > version && mayBegin(view, seatOf(view, wish))) {
-    const isReady = hasBegun(view, master, node) && replicates(view, wish, node);
+    // One that is lost tells nothing any more.
+    const isReady = (isLost || hasBegun(view, master, node)) && replicates(view, wish, node);
     return isReady ? release(wish, view.version) : { type: "ask", nodes: [wish, node] };
   }
   const isOut = isUp(view, seat) && !mayBegin(view, seat);
@@ -82,9 +85,13 @@ function reliefOf(view: SetView, node: string): readonly string[] {
 }
 
 /** Whether a replica gets all that the master writes, so that it can follow at once. */
-function keepsUp({ reportOf }: SetView, next: string, node: string): boolean {
-  const link = reportOf(next)?.replication.find(({ uuid }) => uuid === node);
-  return link?.error === null && link.lagS !== null && link.lagS <= LAG_S_MAX;
+function keepsUp(view: SetView, next: string, node: string): boolean {
+  const link = linkOf(view, next, node);
+  return isStreaming(link) && link.lagS <= LAG_S_MAX;
+}
+
+function linkOf({ reportOf }: SetView, from: string, to: string): ReplicationLink | undefined {
+  return reportOf(from)?.replication.find(({ uuid }) => uuid === to);
 }
 
 /** Whether its host is alive, but cut off from the registry or not well, while another one could go on. */
@@ -108,10 +115,18 @@ function hasBegun(view: SetView, master: Master, node: string): boolean {
   return isFirst || view.reportOf(node)?.takesWrites === true;
 }
 
-/** Whether the next master has begun to replicate; the former one would wait in vain for one that has not. */
+/**
+ * Whether the next master will get all that the present one has: else nobody takes writes while it waits for that in vain. Data of its own is not
+ * enough. A former master has some, and may have to give it up before it follows.
+ */
 function replicates(view: SetView, next: string, node: string): boolean {
-  const has = hasData(view, next);
-  return has === true || (has === false && hasData(view, node) === false);
+  const [seat, report, own] = [seatOf(view, next), view.reportOf(next), view.reportOf(node)];
+  if (seat === undefined || report === null) return false;
+  if (!holdsData(report, seat.engine)) return hasData(view, node) === false;
+  if (own === null) return true;
+  return (
+    report.diverged !== true && (isStreaming(linkOf(view, next, node)) || hasAll(seat.engine, report, own))
+  );
 }
 
 /** Null while it does not answer. */

@@ -81,10 +81,7 @@ export function switchSteps(scene: Scene, known: KnownSet, { to, force }: Static
     );
   const peer = master.place?.peer ?? "";
   if (heardFrom(scene, peer) === null)
-    return refused(
-      what,
-      `${host}, which takes the writes, does not answer: another copy takes them soon by itself`,
-    );
+    return refused(what, `${host}, which takes the writes, does not answer: ${afterLoss(scene)}`);
   const best = able.toSorted((a, b) => priorityOf(a.node.cfg) - priorityOf(b.node.cfg));
   const params: HandOver = { replicaset: set.uuid, node: master.uuid, to: best.map(({ uuid }) => uuid) };
   return {
@@ -93,6 +90,12 @@ export function switchSteps(scene: Scene, known: KnownSet, { to, force }: Static
     ],
     log: [],
   };
+}
+
+function afterLoss({ registry }: Scene): string {
+  return registry.cluster?.settings.automaticFailover === false
+    ? "let the copy with most data take them: muster cluster set --automatic-failover on"
+    : "another copy takes them soon by itself";
 }
 
 export function mayLead(scene: Scene, copy: Copy): boolean {

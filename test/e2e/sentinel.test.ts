@@ -6,6 +6,7 @@ import { promisify } from "node:util";
 
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
+import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { LEVEL_KNOWN } from "#shared/registry/level.ts";
 import { RedisClient } from "#test/engines/clients.ts";
 import { AUTH, formCluster, TestFleet, type AgentProcess } from "#test/support/agents.ts";
@@ -68,8 +69,16 @@ const theMaster = () =>
     return databases.findIndex(({ address }) => address === master);
   }, LONG);
 /** The next one. */
-const otherMaster = (before: number) =>
-  vi.waitFor(async () => expect(await theMaster()).not.toBe(before), LONG);
+const otherMaster = (before: number, after: string) =>
+  vi.waitFor(async () => expect(await theMaster(), after).not.toBe(before), LONG);
+
+/** Without that, a master that is killed may have no heir, and rightly goes on once it is back. */
+const untilAllFollow = () =>
+  vi.waitFor(async () => {
+    const [agent] = agents as [AgentProcess];
+    const { nodes } = (await agent.get("/muster/v1/databases/sets/shop")).json as DatabaseAccess;
+    expect(nodes.map(({ state }) => state)).toEqual(["writes", "follows", "follows"]);
+  }, LONG);
 
 interface Target {
   readonly database: Database;
@@ -80,6 +89,7 @@ interface Target {
 /** What makes another instance the master. */
 const FAULTS: readonly (readonly [what: string, happens: (target: Target) => Promise<unknown>])[] = [
   ["master killed", ({ database }) => killDatabase(database)],
+  // Also to the one that was just killed, which has yet to be made anew.
   [
     "master switched",
     async ({ next }) => {
@@ -177,7 +187,7 @@ test("HAProxy follows the master by the health checks", async () => {
     agent: agents[at] as AgentProcess,
     next: uuids[(at + 1) % uuids.length],
   });
-  await otherMaster(at);
+  await otherMaster(at, "master switched");
   await vi.waitFor(() => write("2"), LONG);
   const master = databases[await theMaster()] as Database;
   expect(await client.read(master.address, "balanced")).toBe("2");
@@ -201,13 +211,14 @@ test(
     await writeSince(0);
     const pauses = new Map(applications.map((one) => [one.name, new Map<string, number[]>()]));
     for (let n = 0; n < FAILOVERS; n += 1) {
+      const [what, happens] = FAULTS[n % FAULTS.length] as (typeof FAULTS)[number];
+      if (what !== "master switched") await untilAllFollow();
       const at = await theMaster();
       const [database, agent] = [databases[at], agents[at]] as [Database, AgentProcess];
       const next = uuids[(at + 1) % uuids.length];
-      const [what, happens] = FAULTS[n % FAULTS.length] as (typeof FAULTS)[number];
       const fromMs = Date.now();
       await happens({ database, agent, next });
-      await otherMaster(at);
+      await otherMaster(at, `${n + 1}: ${what}`);
       await writeSince(Date.now());
       for (const one of applications) {
         const known = pauses.get(one.name);

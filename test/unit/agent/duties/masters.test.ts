@@ -56,7 +56,12 @@ function makeDuty(): Masters {
         if (report === null) throw new AppError("peer_timeout", { peer });
         return (member?.engines ?? []).map(({ uuid }) => {
           const said = report?.(uuid) ?? null;
-          return { uuid, applied: 1, error: null, report: said } as EngineStatus;
+          return {
+            uuid,
+            applied: 1,
+            error: null,
+            report: said && { replication: [], ...said },
+          } as EngineStatus;
         });
       },
     },

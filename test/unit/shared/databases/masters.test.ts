@@ -181,6 +181,46 @@ describe("a set with a master", () => {
   ])("%s", (_what, its, step) => expect(decide(its)).toEqual(step));
 });
 
+describe("a version that names another master", () => {
+  const down = { ...LINK, state: "down", lagS: null };
+  const takesWrites = { position: "new:900", takesWrites: true, replication: [] } as unknown as EngineReport;
+  const named = (report: Partial<EngineReport>, more: Case = {}): MasterStep =>
+    decide({
+      version: 2,
+      wish: "b",
+      engine: "redis",
+      master: { former: "b" },
+      reportOf: (node) => (node === "a" ? takesWrites : { ...takesWrites, takesWrites: false, ...report }),
+      ...more,
+    });
+
+  test.each<[string, Partial<EngineReport>]>([
+    ["is a former master that has restarted", { position: "old:950", restored: true }],
+    ["has writes that the master lacks", { position: "new:950", diverged: true }],
+    ["still gets its first data", { position: "own:1", replication: [down] }],
+    ["has lost its master", { position: "new:800", replication: [{ ...down, error: "down for 9 s" }] }],
+    ["follows the master before", { position: "old:800", replication: [{ ...LINK, uuid: "c" }] }],
+  ])("leaves the writes where they are while that one %s", (_what, report) =>
+    expect(named(report)).toEqual(ask("b", "a")),
+  );
+
+  test.each<[string, Partial<EngineReport>]>([
+    ["gets the writes as they are made", { position: "new:800", replication: [LINK] }],
+    ["has all of them already", { position: "new:900", replication: [down] }],
+  ])("is followed when that one %s", (_what, report) => expect(named(report)).toEqual(release("b", 2)));
+
+  test("is followed without failover when a master is dead that was not the first one", () => {
+    const step = decide({
+      master: { former: "c" },
+      answers: { b: 9, c: 9 },
+      failover: false,
+      version: 2,
+      wish: "b",
+    });
+    expect(step).toEqual(release("b", 2));
+  });
+});
+
 describe("a set with a master on a host that is drained", () => {
   const behind = { ...LINK, lagS: 60 };
   test.each<[string, Case, object | null]>([

@@ -15,7 +15,7 @@ function served() {
 function planned(
   log: ReturnType<typeof served>,
   to?: string,
-  hosts = [offers(), offers(), offers()],
+  hosts: Parameters<typeof sceneOf>[1] = [offers(), offers(), offers()],
 ): unknown {
   const set = log.state.replicaSets.get(SET);
   if (set === undefined) throw new Error("there is no set");
@@ -47,4 +47,12 @@ test("a copy that is off, may not lead or is drained gets none, and is told with
     "the copy on tnt2.public.i may not lead: its replica-priority is 0; the copy on tnt3.public.i is off",
   );
   expect(planned(log, "host-9")).toMatch(/^host-9 has no copy; tnt1.public.i, /);
+});
+
+test("of a master whose host is silent it says who goes on: without failover, nobody by itself", () => {
+  const log = served();
+  const hosts = [undefined, offers(), offers()];
+  expect(planned(log, "b", hosts)).toMatch(/does not answer: another copy takes them soon by itself$/);
+  log.must({ type: "cluster.configure", automatic_failover: false });
+  expect(planned(log, "b", hosts)).toMatch(/: muster cluster set --automatic-failover on$/);
 });
