@@ -44,6 +44,8 @@ export class AdminRequests implements Voting {
 
   async lead(to: MemberId | null): Promise<MemberId> {
     const { leader } = await this.#request(METHOD.lead, { to }, TRANSFER_MS_MAX, () => this.#lead(to));
+    // The former leader may have heard of the next one before this agent, whose next answers would name the former one.
+    await this.#until((known) => known === leader);
     return leader;
   }
 
@@ -113,10 +115,15 @@ export class AdminRequests implements Voting {
   }
 
   /** Who leads; waits a moment for an election. */
-  async #leader(): Promise<MemberId | null> {
+  #leader(): Promise<MemberId | null> {
+    return this.#until((known) => known !== null);
+  }
+
+  /** Who leads as far as this agent knows, once that is as wanted or a moment has passed. */
+  async #until(isWanted: (leader: MemberId | null) => boolean): Promise<MemberId | null> {
     const { clock, leadership } = this.#deps;
     const endMs = clock.monotonicMs() + LEADER_MS_MAX;
-    while (leadership().leader === null && clock.monotonicMs() < endMs) await clock.sleep(RETRY_MS);
+    while (!isWanted(leadership().leader) && clock.monotonicMs() < endMs) await clock.sleep(RETRY_MS);
     return leadership().leader;
   }
 }

@@ -91,6 +91,23 @@ test("a leader to whom the link is still to come is waited for", async () => {
   await clock.until(() => led === "peer-2", 2000);
 });
 
+test("whoever was asked to hand leadership over knows the next leader when it answers", async () => {
+  const clock = new FakeClock();
+  const heardMs = clock.monotonicMs() + 500;
+  const leadership = () => ({ leader: clock.monotonicMs() < heardMs ? "peer-2" : "peer-3", term: 1 });
+  const requests = new AdminRequests({
+    clock,
+    transport: { self: "peer-1", request: async () => ({ leader: "peer-3" }) },
+    leadership,
+    missing: () => [],
+    ...({} as Pick<ConstructorParameters<typeof AdminRequests>[0], "transfer" | "keeper" | "duties">),
+  });
+  let known: string | null = null;
+  void requests.lead(null).then(() => (known = leadership().leader));
+  await clock.until(() => known !== null, 2000);
+  expect(known).toBe("peer-3");
+});
+
 describe("taking a vote", () => {
   test("of a voter: a standby is caught up and takes its place, and it gets none back at once", async () => {
     const replicas = await Replicas.form(4);
