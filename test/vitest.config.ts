@@ -43,7 +43,7 @@ const ALONE = ["disk", "engines", "neighbours"].map((name) => `test/e2e/${name}.
 /** Files one after the other in a process, which loads the source once: half the time. What a test changes of the process, it puts back. */
 const shared = { isolate: false, hookTimeout: 60 * SECONDS };
 /** Emulated guests take a core each: they keep each other company. */
-const MACHINES = ["test/engines/machines.test.ts", "test/e2e/machines.test.ts"];
+const MACHINES = ["engines/machines", "e2e/machines", "e2e/replicas"].map((name) => `test/${name}.test.ts`);
 const CLUSTER = "test/e2e/cluster.test.ts";
 
 /** `npm run test:all` runs all of these; `npm test`, a newcomer's, needs nothing but Node: it leaves out programs, mesh, engines and e2e, and simulates fewer seeds. */

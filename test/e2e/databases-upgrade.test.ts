@@ -157,7 +157,8 @@ async function start(agent: AgentProcess, main: string): Promise<void> {
 /** As the upgrade of a host does it, while databases and writes go on. */
 async function replace(agent: AgentProcess, main: string, cluster: Cluster): Promise<void> {
   const { agents, databases, sets } = cluster;
-  expect(await agent.stop()).toBe(0);
+  // On a busy machine its time may be over while it still configures a database. That must lose nothing either.
+  if ((await agent.stop()) !== 0) await agent.untilSaid("could not stop in order within the limit");
   const before = agent.output.length;
   await start(agent, main);
   const found = () => agent.output.slice(before).match(/.*found an? (?:instance|process) running.*/g) ?? [];
