@@ -26,6 +26,7 @@ interface World {
   readonly backup: Vclock;
   /** The database of that node, if it takes writes and can be reached. */
   masterFor(host: MastersHost, node: string): FakeDatabase | null;
+  sourcesOf(host: MastersHost): readonly FakeDatabase[];
 }
 
 /** How many writes of each database are here: in the order in which they were made, so the number says which. */
@@ -121,7 +122,10 @@ export class MastersHost {
     const { node: uuid, isRunning } = this.database;
     const takesWrites = this.database.takesWrites(this.nowMs());
     const generation = { replicaset: SET, index: this.database.generation };
-    const report = isRunning ? { position: this.database.position(), takesWrites, generation } : null;
+    const replication = this.#world.sourcesOf(this).map(({ node }) => ({ uuid: node, lagS: 0, error: null }));
+    const report = isRunning
+      ? { position: this.database.position(), takesWrites, generation, replication }
+      : null;
     return [{ uuid, applied: 1, error: null, report: report as EngineStatus["report"] }];
   }
 

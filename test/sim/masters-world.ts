@@ -312,14 +312,21 @@ export class MastersWorld {
     return new Set(this.hosts.filter((host) => !isDead(host)).map(({ peer }) => peer));
   }
 
+  /** The databases whose writes that of this host gets now. */
+  sourcesOf(to: MastersHost): readonly FakeDatabase[] {
+    return this.hosts.flatMap((from) => {
+      const [own, other] = [to.database, from.database];
+      const isLinked = own?.isRunning === true && other?.isRunning === true && this.#hear(to, from);
+      return isLinked && own.generation === other.generation ? [other] : [];
+    });
+  }
+
   /** Everybody gets from everybody what they have made, in order. */
   #replicate(): void {
     for (const to of this.hosts) {
-      for (const from of this.hosts) {
-        if (to.database?.isRunning !== true || from.database?.isRunning !== true || !this.#hear(to, from))
-          continue;
-        if (to.database.generation !== from.database.generation || !this.prng.chance(0.3)) continue;
-        for (const [node, writes] of from.database.data) {
+      for (const from of this.sourcesOf(to)) {
+        if (to.database === null || !this.prng.chance(0.3)) continue;
+        for (const [node, writes] of from.data) {
           to.database.data.set(node, Math.max(writes, to.database.data.get(node) ?? 0));
         }
       }
