@@ -143,7 +143,7 @@ test("with a password and a replica it wants that password, keeps its uid, and o
   await vi.waitFor(() => client.write(endpoint, "b", "x"), LONG);
   expect(await client.missing(endpoint, ["a", "b"])).toEqual([]);
   expect((await send(other, "GET", `/v1/bdbs/${uid}/availability`)).status).toBe(200);
-  // Nobody but its guard is left there to end the writes.
-  await expect(client.write(nodes[0]?.address ?? "", "c", "x")).rejects.toThrow("NOREPLICAS");
+  // Nobody but its guard is left there to end the writes. It sends clients away, too, which may meet this one.
+  await expect(client.write(nodes[0]?.address ?? "", "c", "x")).rejects.toThrow(/NOREPLICAS|Socket closed/);
   await master.start();
 });
