@@ -1,7 +1,13 @@
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { CfgRefused, Diverged, type Engine, type WantedEngine } from "#agent/databases/engines/engine.ts";
+import {
+  CfgRefused,
+  Diverged,
+  EngineUnreachable,
+  type Engine,
+  type WantedEngine,
+} from "#agent/databases/engines/engine.ts";
 import type { OpenLogins } from "#shared/registry/queries/logins.ts";
 import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/configuration.ts";
 import { assignmentOf, type Assignment } from "#shared/databases/assignment.ts";
@@ -53,6 +59,8 @@ export class Follower implements AsyncDisposable {
   #refused: number | null = null;
   /** Whether the process has ended with them. What was only refused may be taken at its next start. */
   #isDeadly = false;
+  /** Given once another process has the place of the one that has refused. */
+  #replaced = new AbortController();
   /** Of the process, since it last followed its configuration. */
   #starts = 0;
   /** Until when it is left as it was made last: see #mayWait. Null: it may be anything by now. */
@@ -97,7 +105,13 @@ export class Follower implements AsyncDisposable {
   /** The process of the database has started, or was found running. */
   started(): void {
     this.#starts += 1;
-    if (!this.#isDeadly) this.#refused = null;
+    if (!this.#isDeadly && this.#refused !== null) {
+      // It was the former process that refused.
+      this.#refused = null;
+      this.error = null;
+      this.#replaced.abort(new EngineUnreachable("it has started anew"));
+      this.#replaced = new AbortController();
+    }
     this.wake();
   }
 
@@ -229,16 +243,16 @@ export class Follower implements AsyncDisposable {
     const wakes = this.#wakes;
     this.#made = null;
     const exists = wanted.replicaSet.exists === true || memory.known.promoted?.replicaset === replicaset;
-    const configure = async (to: WantedEngine): Promise<void> => {
+    const configure = async (to: WantedEngine, outdated?: AbortSignal): Promise<void> => {
       const replicaSet = to.replicaSet && { ...to.replicaSet, exists };
-      const changed = await engine.configure({ ...to, replicaSet });
+      const changed = await engine.configure({ ...to, replicaSet }, outdated);
       if (changed.length > 0) log.info({ version, changed }, "a database follows its configuration");
       this.#starts = 0;
     };
     // What it refuses must not keep it from following another master, nor from starting: so first with the options that it has taken.
     const { applied } = memory.known;
     if (this.#refused === version && applied !== null && applied !== version) {
-      await configure(assignment.following(master, applied) ?? wanted);
+      await configure(assignment.following(master, applied) ?? wanted, this.#replaced.signal);
       await memory.change({ follows: { replicaset, master } });
     }
     await configure(wanted);

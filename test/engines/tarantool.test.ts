@@ -21,6 +21,15 @@ beforeEach(async () => {
 });
 afterEach(() => harness[Symbol.asyncDispose]());
 
+test("is not started with options that were meant for the process before it", async () => {
+  const { engine } = await harness.start();
+  const replaced = new AbortController();
+  const configured = engine.configure(ALONE, replaced.signal);
+  replaced.abort(new EngineUnreachable("it has started anew"));
+  await expect(configured).rejects.toThrow("it has started anew");
+  expect(await engine.report()).toMatchObject({ configured: false });
+});
+
 describe("a master that stood still, or was busy, while its lease ended", () => {
   /** Until then it does nothing else. */
   const BUSY = `

@@ -38,8 +38,10 @@ export interface Engine extends AsyncDisposable {
    * Throws CfgRefused when the engine cannot take an option, and leaves everything as it was: an option that would end the process is
    * refused before it gets there. Never makes a database that replicates take writes; `promote` does,
    * also after each restart of the database.
+   *
+   * @param outdated given once it was meant for a former process: an engine that is started by its first options rejects with the reason then
    */
-  configure(wanted: WantedEngine): Promise<readonly string[]>;
+  configure(wanted: WantedEngine, outdated?: AbortSignal): Promise<readonly string[]>;
   /** Throws CfgRefused for options of the operator that it would not take, as far as it can tell without setting any. */
   judge(cfg: WantedEngine["cfg"]): Promise<void>;
   /**

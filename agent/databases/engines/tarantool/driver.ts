@@ -77,8 +77,8 @@ export class TarantoolEngine implements Engine {
     });
   }
 
-  configure(wanted: WantedEngine): Promise<readonly string[]> {
-    return this.#inTurn(() => this.#configure(wanted));
+  configure(wanted: WantedEngine, outdated?: AbortSignal): Promise<readonly string[]> {
+    return this.#inTurn(() => this.#configure(wanted, outdated));
   }
 
   load(wanted: WantedEngine): Promise<void> {
@@ -154,8 +154,9 @@ export class TarantoolEngine implements Engine {
     await this.#turn;
   }
 
-  async #configure(wanted: WantedEngine): Promise<readonly string[]> {
+  async #configure(wanted: WantedEngine, outdated?: AbortSignal): Promise<readonly string[]> {
     let look = await this.#look();
+    outdated?.throwIfAborted();
     const self: Database = { ...this.#options, version: look.version };
     const isStarted = look.status === "bare";
     if (isStarted) {

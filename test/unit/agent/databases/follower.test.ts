@@ -20,6 +20,7 @@ let registry: LocalRegistry;
 let memory: DatabaseMemory & { known: Memory };
 let follower: Follower;
 let taking: string | null;
+let withdrawable: AbortSignal | undefined;
 let fails: Error | null;
 let rivals: string | null;
 let elsewhere: string | null;
@@ -78,7 +79,8 @@ beforeEach(async () => {
     clock,
     log: new RecordingLog(),
     engine: {
-      configure: async (wanted) => {
+      configure: async (wanted, outdated) => {
+        if (outdated !== undefined) withdrawable = outdated;
         told.push(wanted);
         if (fails !== null) throw fails;
         for (const [name, value] of Object.entries(refuses)) {
@@ -233,7 +235,10 @@ test("what is refused while it runs is tried first when it has started anew", as
   expect(follower).toMatchObject({ applied: 1, refused: 2, error: "memory: is refused" });
   const before = told.length;
   refuses = {};
+  // The options from before may still be on their way to the former process.
+  expect(withdrawable?.aborted).toBe(false);
   follower.started();
+  expect([withdrawable?.aborted, follower.error]).toEqual([true, null]);
   await clock.advance(0);
   expect(told.slice(before).map(({ cfg }) => cfg)).toEqual([{ memory: 1 }]);
   expect(follower).toMatchObject({ applied: 2, refused: null, error: null });
