@@ -11,7 +11,7 @@ import { isOlder } from "#shared/lib/compare-versions.ts";
 // authority.
 
 /** For each level but the first: the version of this product that came with it. Level 1 is all that 0.1.0 knows. */
-const CAME_WITH = ["0.2.0", "0.3.0"] as const;
+const CAME_WITH = ["0.2.0", "0.3.0", "0.4.0"] as const;
 
 /** The highest level that this program knows. */
 export const LEVEL_KNOWN = 1 + CAME_WITH.length;

@@ -124,7 +124,7 @@ describe("the leader is replaced last", () => {
     expect((await late.join(agents)).status).toBe(200);
     const { error_details } = (await late.untilState("error")).json.bootstrap_status;
     expect(error_details.message).toMatch(
-      /runs muster 0\.1\.0, the cluster needs 0\.3\.0 or newer; upgrade it/,
+      /runs muster 0\.1\.0, the cluster needs 0\.4\.0 or newer; upgrade it/,
     );
   });
 });

@@ -37,7 +37,7 @@ export function forAllKinds(driver: Driver): Drivers {
 }
 
 /** A cluster of so many members that knows instances. */
-export function withHosts(count: number, { level = 2 }: { readonly level?: 2 | 3 } = {}): RegistryLog {
+export function withHosts(count: number, { level = 2 }: { readonly level?: 2 | 3 | 4 } = {}): RegistryLog {
   const log = new RegistryLog();
   const software = { software_version: versionOfLevel(level) };
   log.must(makeCluster(makeMember(1, software)));

@@ -5,7 +5,7 @@ import { basename, dirname, join } from "node:path";
 import { brotliDecompressSync } from "node:zlib";
 
 /** Versions that people run, and upgrade from. */
-export type ReleasedVersion = "0.1.0" | "0.2.0";
+export type ReleasedVersion = "0.1.0" | "0.2.0" | "0.3.0";
 
 /** The agent as it was released before, in a folder of its own: what a cluster still runs while it is upgraded host by host. */
 export class Released implements AsyncDisposable {

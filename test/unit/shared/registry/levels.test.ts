@@ -76,9 +76,9 @@ describe("the level", () => {
   test("is what the program's version came with", () => {
     expect(levelOfVersion(SOFTWARE_VERSION)).toBe(LEVEL_KNOWN);
     expect(["0.1.0", "0.1.9", "0.2.0", "0.2.9", "0.3.0", "1.0.0", "", "x"].map(levelOfVersion)).toEqual([
-      1, 1, 2, 2, 3, 3, 1, 1,
+      1, 1, 2, 2, 3, 4, 1, 1,
     ]);
-    expect([1, 2, 3].map(versionOfLevel)).toEqual(["0.1.0", "0.2.0", "0.3.0"]);
+    expect([1, 2, 3, 4].map(versionOfLevel)).toEqual(["0.1.0", "0.2.0", "0.3.0", "0.4.0"]);
   });
 
   test("rises once every member's program knows the next one, and never falls", () => {

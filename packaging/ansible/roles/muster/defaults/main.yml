@@ -1,5 +1,5 @@
 # The package on this machine, as `npm run package` has made it. Required.
-# muster_package: dist/muster_0.3.0_amd64.deb
+# muster_package: dist/muster_0.4.0_amd64.deb
 muster_cluster: my.cluster
 muster_admin: admin
 # Password of the first administrator; keep it in a vault. Needed when the cluster is made.
