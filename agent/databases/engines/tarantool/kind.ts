@@ -17,7 +17,7 @@ import { INIT_FILE, TarantoolEngine } from "./driver.ts";
 import { takeIdentity } from "./identity.ts";
 import { OwnConsole } from "./own-console.ts";
 import { uuidOfTarantool } from "./own-uuid.ts";
-import { mendJournal } from "./torn-journal.ts";
+import { isIntact, mendJournal } from "./torn-journal.ts";
 
 export const TARANTOOL: EngineDriver = {
   versionIn: (text) => /^Tarantool (\S+)/.exec(text)?.[1] ?? null,
@@ -26,6 +26,10 @@ export const TARANTOOL: EngineDriver = {
   host: hostTarantool,
   open: async (_, { folder: cwd, files, memoryBytes, signal }, fits) => {
     const snapshots = files.filter((name) => name.endsWith(".snap"));
+    // `xlog.pairs` skips damaged blocks, and a starting engine does not read vinyl's runs.
+    for (const name of [...(fits ? [] : snapshots), ...files.filter((one) => /\.(?:run|index)$/.test(one))])
+      if (!(await isIntact(join(cwd, name), signal)))
+        throw new Error(`it cannot be opened: ${name} is damaged`);
     const asked = fits ? [pathOf("open.lua"), String(memoryBytes)] : [pathOf("read.lua"), ...snapshots];
     await runAside(["tarantool", ...asked], { cwd, signal });
   },

@@ -1,4 +1,4 @@
--- Reads every record of the snapshots that it is given. Whatever has changed in them is an error.
+-- Decodes every record of the given snapshots. Damaged blocks are skipped, so the caller verifies the checksums first.
 local records = 0
 for _, path in ipairs(arg) do
     for _ in require('xlog').pairs(path) do records = records + 1 end

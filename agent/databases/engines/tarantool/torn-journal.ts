@@ -42,6 +42,15 @@ export async function mendJournal(folder: string): Promise<void> {
   }
 }
 
+/** Whether every block of a finished file matches its checksum, up to the end marker. Snapshots and vinyl's files have the journal's format. */
+export async function isIntact(path: string, signal: AbortSignal): Promise<boolean> {
+  if (!(await isClosed(path))) return false;
+  await using file = await open(path, "r");
+  const { size } = await file.stat();
+  const { begin } = await wholeUntil(file, size);
+  return begin > 0 && (await lastBlockEnd(file, begin, size - 4, signal)) === size - 4;
+}
+
 /** `nothing`: not even its header is there. */
 async function mend(path: string): Promise<"nothing" | "begun" | "cut" | "whole"> {
   await using file = await open(path, "r+");
@@ -73,14 +82,20 @@ async function wholeUntil(
   return { begin, end: await lastBlockEnd(file, begin, size) };
 }
 
-async function lastBlockEnd(file: FileHandle, begin: number, size: number): Promise<number> {
+async function lastBlockEnd(
+  file: FileHandle,
+  begin: number,
+  size: number,
+  signal?: AbortSignal,
+): Promise<number> {
   let at = begin;
   let [from, piece] = [at, await read(file, at, READ_BYTES)];
   while (at < size) {
+    signal?.throwIfAborted();
     const block = readBlock(piece, at - from);
     if (block === "torn") return at;
     if (typeof block === "number") at += block;
-    else if (from + piece.length >= size) return at;
+    else if (from + piece.length >= size || at + block.needs > size) return at;
     else [from, piece] = [at, await read(file, at, Math.max(READ_BYTES, block.needs))];
   }
   return at;
