@@ -158,6 +158,7 @@ export const WALLS: Walls = {
     OWN,
     "#shared/contract/**",
     "#shared/lib/**",
+    "#agent/files/backup-directory.ts",
     "#agent/programs/qemu.ts",
     "#agent/programs/containers.ts",
     "#agent/programs/definitions.ts",

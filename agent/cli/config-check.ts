@@ -9,6 +9,7 @@ import type { Command } from "commander";
 import { isPlain } from "#shared/lib/paths.ts";
 import { REDIS_FILES } from "#shared/lib/redis-files.ts";
 
+import { backupPathFaults } from "./backup-path.ts";
 import { NoAnswer } from "./client.ts";
 import { brokenBucketKey, brokenEngineFiles, type EngineFiles } from "./engine-files.ts";
 import { lackedByGuests, lackedByVolumes, type SystemFiles } from "./guest-needs.ts";
@@ -85,9 +86,13 @@ export async function checkSettings(file: string | undefined) {
   const settings = await settingsIn(file);
   const rights = await rightsOf(UNIT);
   const wishes = wishesOf(settings);
+  const { backup_path: backups, backup_s3_key_file: keyFile } = settings.database ?? {};
   const advice = [
     ...(await brokenEngineFiles(settings.engines ?? [], CREDENTIALS)),
-    ...(await brokenBucketKey(settings.database?.backup_s3_key_file, CREDENTIALS)),
+    ...(await brokenBucketKey(keyFile, CREDENTIALS)),
+    ...(backups === undefined || keyFile !== undefined
+      ? []
+      : await backupPathFaults(backups, String(settings["data_dir"]))),
     ...(await lackedByGuests(settings.systems ?? [], existsSync(PRIVILEGED))),
     ...(await lackedByVolumes(settings.volume_group, existsSync(PRIVILEGED))),
     ...(rights === null ? [] : adviceFor(wishes, rights)),

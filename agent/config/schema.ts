@@ -93,7 +93,10 @@ const TABLE = {
     about: "its bucket, which is there",
     otherwise: "none",
   },
-  "database.backup_s3_key_file": path("file with ACCESS_KEY:SECRET_KEY for it", "none"),
+  "database.backup_s3_key_file": path(
+    "file with ACCESS_KEY:SECRET_KEY for it, and any session token on the next line",
+    "none",
+  ),
   "database.backup_s3_prefix": {
     kind: "text",
     schema: Type.String({ maxLength: 256 }),

@@ -1,3 +1,4 @@
+import { BackupDirectory } from "#agent/files/backup-directory.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { BucketSetting, DatabaseBackupSetting } from "#agent/ports/database-backups.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
@@ -26,17 +27,19 @@ interface Deps {
   readonly neighbours: Pick<Neighbours, "statusOf">;
 }
 
+type Setting = DatabaseBackupSetting & { readonly dataDir: string };
+
 /** The backups that this host makes, has and can reach. */
 export class BackupOffice implements Disposable {
   readonly #deps: Deps;
   /** Null: the data is not backed up. */
-  readonly #setting: DatabaseBackupSetting | null;
+  readonly #setting: Setting | null;
   #keeper: BackupKeeper | null = null;
   /** Opened when it is first needed. */
   #store: Promise<BackupStore> | null = null;
   readonly #stack = new DisposableStack();
 
-  constructor(deps: Deps, setting: DatabaseBackupSetting | null) {
+  constructor(deps: Deps, setting: Setting | null) {
     this.#deps = deps;
     this.#setting = setting;
   }
@@ -50,6 +53,11 @@ export class BackupOffice implements Disposable {
     const { backups } = this.#deps;
     const setting = this.#setting;
     if (setting === null || backups === undefined) return;
+    // Records the mount, which may be gone before this host's first backup. That backup reports any failure.
+    if (setting.bucket === undefined)
+      void new BackupDirectory({ path: setting.place, dataDir: setting.dataDir })
+        .requireMounted()
+        .catch(() => {});
     const store = (): Promise<BackupStore> => this.#storeOf(setting);
     const list = async () => this.#keeper?.list() ?? (await store()).list(AbortSignal.timeout(LIST_MS_MAX));
     const source = {
@@ -104,9 +112,11 @@ export class BackupOffice implements Disposable {
     this.#stack.dispose();
   }
 
-  #storeOf({ place: folder, bucket }: DatabaseBackupSetting): Promise<BackupStore> {
+  #storeOf({ place: folder, bucket, dataDir }: Setting): Promise<BackupStore> {
     this.#store ??=
-      bucket === undefined ? Promise.resolve(new FolderStore({ folder })) : openBucket(this.#deps, bucket);
+      bucket === undefined
+        ? Promise.resolve(new FolderStore({ folder, dataDir }))
+        : openBucket(this.#deps, bucket);
     return this.#store;
   }
 }

@@ -119,7 +119,7 @@ export class Databases implements AsyncDisposable {
     this.#endWithAgent = endWithAgent;
     this.#neighbours = new Neighbours(deps);
     const office = { ...deps, neighbours: this.#neighbours };
-    this.#backups = this.#stack.use(new BackupOffice(office, backups ?? null));
+    this.#backups = this.#stack.use(new BackupOffice(office, backups ? { ...backups, dataDir } : null));
   }
 
   /** Finds out who the databases are. None is started or touched. */

@@ -4,13 +4,15 @@ import { join } from "node:path";
 import { Type, type Static } from "typebox";
 import { Value } from "typebox/value";
 
+import { BackupDirectory } from "#agent/files/backup-directory.ts";
 import { makeFolder } from "#agent/files/make-folder.ts";
 import { syncFolder, writeWhole } from "#agent/files/whole-file.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { SystemUser } from "#agent/supervision/users.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { exportOf } from "#shared/instances/exports.ts";
+import { exportOf, importDifferences, settingsNotImported } from "#shared/instances/exports.ts";
+import { errorCode } from "#shared/lib/error-code.ts";
 import { EXPORTS_PER_HOST_MAX, INSTANCE_KINDS, InstanceExport } from "#shared/model/instances.ts";
 import { Peer } from "#shared/registry/records/fields.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -29,6 +31,10 @@ const Manifest = Type.Object({
   files: Type.Array(PlainUuid),
   params: Type.Record(Type.String(), Type.String()),
   hvparams: Type.Optional(Type.Record(Type.String(), Type.String())),
+  /** Id of the cluster that wrote the export. Absent before 0.4. */
+  cluster: Type.Optional(Type.String()),
+  /** See settingsNotImported. Absent before 0.4. */
+  settings: Type.Optional(Type.Record(Type.String(), Type.String())),
 });
 type Manifest = Static<typeof Manifest>;
 
@@ -49,10 +55,12 @@ interface Deps {
 export class Exports {
   readonly #deps: Deps;
   readonly #folder: string;
+  readonly #directory: BackupDirectory;
 
-  constructor(deps: Deps, options: { readonly folder: string }) {
+  constructor(deps: Deps, options: { readonly folder: string; readonly dataDir: string }) {
     this.#deps = deps;
     this.#folder = options.folder;
+    this.#directory = new BackupDirectory({ path: options.folder, dataDir: options.dataDir });
   }
 
   folderOf(name: string): string {
@@ -76,25 +84,48 @@ export class Exports {
     const instance = this.#demand(uuid);
     const folder = this.folderOf(instance.name);
     const unfinished = join(this.#folder, `${UNFINISHED}${uuid}`);
+    await this.#requireReplaceable(instance.name);
     await makeFolder(this.#folder, 0o700);
     const arrival = { into: unfinished, disks: instance.disks, signal };
     try {
       await this.#deps.transfers.bring({ kind: "instance", of: uuid }, from, arrival);
+      // Copying can take hours.
+      await this.#requireReplaceable(instance.name);
     } catch (error) {
       // Nobody may ever ask for it again, and it may be as large as the disks.
       await rm(unfinished, { recursive: true, force: true });
       throw error;
     }
-    const manifest = `${JSON.stringify(manifestOf(instance), null, 2)}\n`;
+    const cluster = this.#deps.registry.state.cluster?.id;
+    const manifest = `${JSON.stringify({ ...manifestOf(instance), cluster }, null, 2)}\n`;
     await writeWhole(join(unfinished, MANIFEST), manifest, 0o600);
-    await rm(folder, { recursive: true, force: true });
+    // The previous export is deleted only once the new one is in place.
+    const previous = `${unfinished}.previous`;
+    await rm(previous, { recursive: true, force: true });
+    await rename(folder, previous).catch(ignoreMissing);
     await rename(unfinished, folder);
     await syncFolder(this.#folder);
+    await rm(previous, { recursive: true, force: true });
     return null;
   }
 
+  /** Rejects if the share is not mounted, or if the export would replace anything but an earlier export of this cluster. */
+  async #requireReplaceable(name: string): Promise<void> {
+    const folder = this.folderOf(name);
+    try {
+      await this.#directory.requireMounted();
+      if (((await readdir(folder).catch(ignoreMissing)) ?? []).length === 0) return;
+      const found = await readManifest(folder).catch(() => null);
+      const isOwn = [undefined, this.#deps.registry.state.cluster?.id].includes(found?.cluster);
+      if (!isOwn || found?.name.toLowerCase() !== name.toLowerCase())
+        throw new Error(`${folder} is not this cluster's export of that instance: move it away first`);
+    } catch (error) {
+      throw new AppError("change_refused", { what: `export ${name}`, reason: (error as Error).message });
+    }
+  }
+
   /** What a job asks of the host of a new instance: its disks become those of the export, and its program is told the same. */
-  async read({ params, signal }: HostTask): Promise<null> {
+  async read({ params, signal, tell }: HostTask): Promise<null> {
     const { uuid, export: name, from } = formed(Reading, params);
     const { registry, transfers, folderOf, hold, ownerOf } = this.#deps;
     using _held = await hold(uuid, signal);
@@ -103,7 +134,7 @@ export class Exports {
     const { disks, system } = this.#demand(uuid);
     const arrival = { into: unfinished, disks, owner: await ownerOf(system), signal };
     await transfers.bring({ kind: "export", of: name }, from, arrival);
-    const { files, params: told, hvparams } = await readManifest(unfinished);
+    const { files, params: told, hvparams, settings } = await readManifest(unfinished);
     const instance = this.#demand(uuid);
     await rm(join(unfinished, MANIFEST));
     await renameDisks(unfinished, instance.disks, files);
@@ -117,6 +148,7 @@ export class Exports {
     } as const;
     const { result } = await registry.submit(change, { by: "agent", timeoutMs: ANSWER_MS_MAX });
     if (!result.ok) throw AppError.of(result.refusal);
+    for (const line of importDifferences(settings, instance)) tell(line);
     return null;
   }
 
@@ -130,6 +162,10 @@ export class Exports {
 /** No instance is called like that. */
 const UNFINISHED = ".arriving-";
 
+function ignoreMissing(error: unknown): undefined {
+  if (errorCode(error) !== "ENOENT") throw error;
+}
+
 function isWhole(name: string): boolean {
   return !name.startsWith(UNFINISHED);
 }
@@ -141,5 +177,11 @@ async function readManifest(folder: string): Promise<Manifest> {
 function manifestOf(instance: Instance): Manifest {
   const files = instance.disks.map(({ uuid }) => uuid);
   const { params, hvparams } = instance;
-  return { ...exportOf(instance), files, params, ...(hvparams && { hvparams }) };
+  return {
+    ...exportOf(instance),
+    files,
+    params,
+    settings: settingsNotImported(instance),
+    ...(hvparams && { hvparams }),
+  };
 }

@@ -166,7 +166,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
     this.#transfers = this.#stack.use(new Transfers({ ...deps, ...disks, exportOf }));
     this.#exports = new Exports(
       { registry, transfers: this.#transfers, ...disks, ...replacing },
-      { folder: options.exports },
+      { folder: options.exports, dataDir },
     );
     const { self } = deps.transport;
     const reception = { registry, clock, self, storage: this.#storage, ...disks, ...replacing };

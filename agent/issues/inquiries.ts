@@ -1,6 +1,8 @@
 import { Type, type Static, type TSchema } from "typebox";
 
+import { BackupDirectory } from "#agent/files/backup-directory.ts";
 import type { Clock } from "#agent/ports/clock.ts";
+import type { DatabaseBackupSetting } from "#agent/ports/database-backups.ts";
 import type { Inventory } from "#agent/ports/inventory.ts";
 import type { Inquiries, LogWish } from "#agent/ports/issues.ts";
 import type { Membership } from "#agent/ports/membership.ts";
@@ -44,15 +46,22 @@ interface Deps {
   readonly programOf: (wish: LogWish) => { readonly folder: string; readonly unit: string } | null;
 }
 
+interface Options {
+  readonly name: string;
+  readonly dataDir: string;
+  readonly database: { readonly backups: DatabaseBackupSetting };
+}
+
 /** Asks other hosts what is not gossiped, when an operator wants to know; and answers them. */
 export class MeshInquiries implements Inquiries {
   readonly #deps: Deps;
-  readonly #options: { readonly name: string; readonly dataDir: string };
+  readonly #options: Options;
   /** Under way: whoever asks meanwhile shares them. */
   #lags: Promise<ReadonlyMap<MemberId, number>> | null = null;
   #sync: Promise<number | string> | null = null;
+  #backupProbe: Promise<string | null> | null = null;
 
-  constructor(deps: Deps, options: { readonly name: string; readonly dataDir: string }) {
+  constructor(deps: Deps, options: Options) {
     this.#deps = deps;
     this.#options = options;
   }
@@ -105,12 +114,17 @@ export class MeshInquiries implements Inquiries {
       const { rttMs } = membership.view(member.peer);
       return { host: member.name, rttMs, there: await knockAt(member), back: await back };
     });
-    const [syncMs, ...reached] = await Promise.all([this.#syncTime(), ...others]);
+    const [syncMs, backups, ...reached] = await Promise.all([
+      this.#syncTime(),
+      this.#backupDirectory(),
+      ...others,
+    ]);
     return findingsOf({
       host,
       now: clock.now(),
       folder,
       syncMs,
+      ...(backups && { backups }),
       isSynchronized: inventory.current().live.clock.synchronized,
       clocksOff: clocksOff({ self: transport.self, membership, registry: state }),
       certificate: certificate(),
@@ -144,11 +158,26 @@ export class MeshInquiries implements Inquiries {
   async #syncTime(): Promise<number | string> {
     const { clock } = this.#deps;
     this.#sync ??= syncTime(this.#options.dataDir, clock).finally(() => (this.#sync = null));
+    return this.#inTime(this.#sync, "it hangs");
+  }
+
+  async #backupDirectory(): Promise<Measured["backups"]> {
+    const { dataDir, database } = this.#options;
+    const { place: path, bucket } = database.backups;
+    if (bucket !== undefined) return undefined;
+    this.#backupProbe ??= new BackupDirectory({ path, dataDir })
+      .fault()
+      .finally(() => (this.#backupProbe = null));
+    return { path, fault: await this.#inTime(this.#backupProbe, `${path} does not respond`) };
+  }
+
+  /** The probe's result, or `timedOut` if the disk hangs. */
+  async #inTime<T>(probe: Promise<T>, timedOut: T): Promise<T> {
     const over = new AbortController();
-    const late = clock.sleep(SYNC_MS_MAX, over.signal).catch(() => undefined);
-    const found = await Promise.race([this.#sync, late]);
+    const late = this.#deps.clock.sleep(SYNC_MS_MAX, over.signal).catch(() => undefined);
+    const found = await Promise.race([probe, late.then(() => timedOut)]);
     over.abort();
-    return found ?? "it hangs";
+    return found;
   }
 
   async #output(wish: LogWish): Promise<Piece> {

@@ -30,3 +30,37 @@ export function findExport(
   }
   return null;
 }
+
+/** Settings that an import takes from its request and not from the export, by label. Metadata values are left out, as they may be secret. */
+export function settingsNotImported({
+  tags,
+  metadata,
+  autoBalance,
+  disks,
+  nics,
+}: Instance): Record<string, string> {
+  const fields = ["name", "mac", "ip", "mode", "link", "vlan"] as const;
+  const settings: (readonly [string, string])[] = [
+    ["tags", tags.join(", ")],
+    ["metadata keys", Object.keys(metadata).toSorted().join(", ")],
+    ["auto_balance", String(autoBalance)],
+    ...disks.map(({ name }, i) => [`disk ${i} name`, name ?? ""] as const),
+    ...nics.flatMap((nic, i) => fields.map((field) => [`NIC ${i} ${field}`, nic[field] ?? ""] as const)),
+  ];
+  return Object.fromEntries(settings.filter(([, value]) => value !== ""));
+}
+
+/** Lines for the job log on how an imported instance differs from the exported one. */
+export function importDifferences(
+  saved: Readonly<Record<string, string>> | undefined,
+  instance: Instance,
+): readonly string[] {
+  if (saved === undefined)
+    return [
+      "The export does not record tags, metadata, auto_balance, disk names or NIC settings: check them.",
+    ];
+  const now = settingsNotImported(instance);
+  return Object.entries(saved)
+    .filter(([label, value]) => now[label] !== value)
+    .map(([label, value]) => `${label}: ${value} in the export, ${now[label] ?? "not set"} now`);
+}

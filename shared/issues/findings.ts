@@ -27,6 +27,8 @@ export interface Measured {
   readonly folder: string;
   /** Or why nothing could be written. */
   readonly syncMs: number | string;
+  /** The directory for database backups. Absent: they go to an object store. */
+  readonly backups?: { readonly path: string; readonly fault: string | null };
   readonly isSynchronized: boolean | null;
   readonly clocksOff: readonly { readonly host: string; readonly offsetMs: number }[];
   readonly certificate: Served | null;
@@ -41,7 +43,7 @@ export interface Measured {
 
 /** Of each check what is wrong, or one line that says what was found well. */
 export function findingsOf(measured: Measured): Finding[] {
-  return [ports, names, mesh, disk, clock, certificate].flatMap((check) => check(measured));
+  return [ports, names, mesh, disk, backupDirectory, clock, certificate].flatMap((check) => check(measured));
 }
 
 const well = (check: string, text: string): Finding => ({ check, text, remedy: null });
@@ -117,6 +119,13 @@ function disk({ folder, syncMs }: Measured): Finding[] {
   const remedy = "move what keeps that disk busy elsewhere, or data_dir to a faster local disk";
   const text = `a synced write in ${folder} takes ${syncMs.toFixed(1)} ms`;
   return [{ check: "disk", text, remedy: syncMs > SYNC_MS_MAX ? remedy : null }];
+}
+
+function backupDirectory({ backups }: Measured): Finding[] {
+  if (backups === undefined) return [];
+  if (backups.fault === null) return [well("backups", `the agent can write to ${backups.path}`)];
+  const remedy = "fix the mount or the permissions of database.backup_path; then: muster config check";
+  return [{ check: "backups", text: backups.fault, remedy }];
 }
 
 function clock({ host: own, isSynchronized, clocksOff }: Measured): Finding[] {

@@ -1,8 +1,11 @@
-import { readdir, readFile, writeFile } from "node:fs/promises";
+import { execFileSync } from "node:child_process";
+import { mkdtemp, readdir, readFile, rm, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
 import { join } from "node:path";
 
-import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 
+import { SystemClock } from "#agent/clock/system-clock.ts";
 import { fetchBackup } from "#agent/databases/backups/fetching.ts";
 import { FolderStore } from "#agent/databases/backups/folder-store.ts";
 import { openDump } from "#agent/databases/backups/opening.ts";
@@ -23,7 +26,8 @@ describe.each([
   let all: TestHosts;
   let client: TestClient;
   let [a, b] = [] as unknown as [TestHost, TestHost];
-  const storeOf = (host: TestHost) => new FolderStore({ folder: host.backups });
+  const storeOf = (host: TestHost) =>
+    new FolderStore({ folder: host.backups, dataDir: host.setting.workDir });
   let first: DatabaseBackup;
 
   beforeAll(async () => {
@@ -59,6 +63,18 @@ describe.each([
     expect(new Set(ids).size).toBe(2);
     expect((await storeOf(a).list()).map(({ id }) => id)).toEqual(expect.arrayContaining(ids));
     for (const id of ids) await storeOf(a).remove(id);
+  }, 60_000);
+
+  test("another cluster's backup with the same set and job number is neither reused nor expired", async () => {
+    const store = storeOf(a);
+    const foreign = "2020-01-01T000000Z-host-shop.0123456789";
+    const expired = first.id.replace(/^\d+/, "2020");
+    const source = { folder: join(b.backups, first.id), files: first.files.map(({ name }) => name) };
+    await store.save({ ...source, about: { ...first, id: foreign, at: 1, job: 10 } }, signal);
+    await store.save({ ...source, about: { ...first, id: expired, at: 1 } }, signal);
+    const { id } = (await a.carryOut(BACK_UP, 10)) as { readonly id: string };
+    expect(await readdir(a.backups)).toEqual([foreign, id]);
+    for (const one of [foreign, id]) await store.remove(one);
   }, 60_000);
 
   test("a backup that was changed is neither brought back nor opened", async () => {
@@ -97,3 +113,31 @@ describe.each([
     120_000,
   );
 });
+
+test("damage to Tarantool's files is found without loading them", async () => {
+  const folder = await mkdtemp(join(tmpdir(), "muster-snapshot-"));
+  onTestFinished(() => rm(folder, { recursive: true }));
+  const program = `box.cfg({feedback_enabled = false, checkpoint_count = 1, log_level = 1})
+    for _, engine in ipairs({'memtx', 'vinyl'}) do
+      local space = box.schema.space.create(engine, {engine = engine})
+      space:create_index('id')
+      for id = 1, 500 do space:insert({id, require('digest').urandom(10000)}) end
+    end
+    box.snapshot()
+    io.write(table.concat(box.backup.start(), ' '))
+    os.exit()`;
+  const files = execFileSync("tarantool", ["-e", program], { cwd: folder, encoding: "utf8" }).split(" ");
+  const dump = { engine: "tarantool", folder, files, memoryBytes: 2 ** 50 } as const;
+  const check = () =>
+    openDump({ clock: new SystemClock() }, dump, { scratch: join(folder, "scratch"), signal });
+  expect(await check()).toBe("read");
+  for (const ending of [".snap", ".run"]) {
+    const path = join(folder, files.find((name) => name.endsWith(ending)) ?? "");
+    const intact = await readFile(path);
+    for (const damaged of [Buffer.from(intact).fill(0, 500_000, 500_016), intact.subarray(0, 500_000)]) {
+      await writeFile(path, damaged);
+      await expect(check()).rejects.toThrow(`${ending} is damaged`);
+    }
+    await writeFile(path, intact);
+  }
+}, 60_000);

@@ -1,8 +1,8 @@
 import { execFile } from "node:child_process";
-import { randomBytes } from "node:crypto";
+import { createHash, randomBytes } from "node:crypto";
 import { mkdir, mkdtemp, readdir, rm, writeFile } from "node:fs/promises";
 import { once } from "node:events";
-import { createServer, request as requestHttp } from "node:http";
+import { createServer, request as requestHttp, type IncomingMessage } from "node:http";
 import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -10,20 +10,23 @@ import { buffer } from "node:stream/consumers";
 import { promisify } from "node:util";
 
 import S3rver from "@20minutes/s3rver";
-import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
+import { afterAll, beforeAll, beforeEach, describe, expect, test, vi } from "vitest";
 
 import { SystemClock } from "#agent/clock/system-clock.ts";
 import type { BucketSetting } from "#agent/ports/database-backups.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import { BucketClient } from "#agent/databases/backups/bucket-client.ts";
+import { BucketClient, textsIn } from "#agent/databases/backups/bucket-client.ts";
 import { BucketStore } from "#agent/databases/backups/bucket-store.ts";
 import { fetchBackup } from "#agent/databases/backups/fetching.ts";
 import type { NewBackup } from "#agent/databases/backups/store.ts";
 import { epochMs } from "#shared/lib/time.ts";
+import { HAS_SEAWEED, startSeaweed } from "#test/support/seaweed.ts";
 
 // Against a store that checks signatures by an implementation of its own.
 
 const clock = new SystemClock();
+/** Two days ahead, and without pauses between retries. */
+const later = { sleep: async () => {}, now: () => epochMs(clock.now() + 2 * 86_400_000) } as unknown as Clock;
 const { signal } = new AbortController();
 const stack = new AsyncDisposableStack();
 let folder: string;
@@ -106,10 +109,17 @@ test("a backup is there whole, with files of any size, and is brought back as it
 async function through(change: {
   readonly sent?: (body: Buffer) => Buffer;
   readonly etag?: string;
+  /** A status and an error code to respond with; false: the request is passed on. */
+  readonly fails?: (request: IncomingMessage, body: Buffer) => readonly [number, string] | false;
 }): Promise<BucketSetting & AsyncDisposable> {
   const proxy = createServer((request, response) => {
     void (async () => {
       const body = await buffer(request);
+      const failure = change.fails?.(request, body) ?? false;
+      if (failure !== false) {
+        response.writeHead(failure[0]).end(`<Error><Code>${failure[1]}</Code></Error>`);
+        return;
+      }
       const { method = "", url: path = "", headers } = request;
       const { hostname, port } = setting.endpoint;
       const onward = requestHttp({ hostname, port, method, path, headers }, (answer) => {
@@ -161,22 +171,123 @@ test("a wrong key is told without a word of it", async () => {
   );
 });
 
-test("what was left behind on its way goes after a day, with all of its objects", async () => {
-  const client = new BucketClient({ clock }, setting);
-  const put = (name: string) => client.ask("PUT", `muster/one cluster/left/${name}`, { body: "x" }, signal);
-  for (const name of ["1.snap", "512/0/1.run"]) await put(name);
-  const left = async () => {
-    const query = { "list-type": "2", prefix: "muster/one cluster/left/" };
-    return (await client.ask("GET", "", { query }, signal)).body.includes("<Contents>");
-  };
-  const backup = await made("next", { "1.snap": randomBytes(9) });
-  await store.save(backup, signal);
-  expect(await left(), "it may still be on its way").toBe(true);
-  const later = { sleep: clock.sleep.bind(clock), now: () => epochMs(clock.now() + 2 * 86_400_000) };
-  await new BucketStore({ clock: later as Clock }, setting).save(backup, signal);
-  expect(await left()).toBe(false);
-  await store.remove("next", signal);
-}, 120_000);
+test.each([
+  [200, "InternalError"],
+  [400, "RequestTimeout"],
+] as const)("status %i with %s is retried", async (status, code) => {
+  let tries = 0;
+  await using flaky = await through({ fails: () => (tries += 1) === 1 && [status, code] });
+  const { body } = await new BucketClient({ clock: later }, flaky).ask(
+    "POST",
+    "big",
+    { query: { uploads: "" } },
+    signal,
+  );
+  expect(String(body)).toContain("<UploadId>");
+});
+
+test("uploads carry the checksum for Object Lock, and a 404 for a delete is no failure", async () => {
+  await using strict = await through({
+    fails: ({ method, headers }, body) => {
+      if (method === "DELETE") return [404, "NoSuchKey"];
+      return (
+        method === "PUT" &&
+        headers["content-md5"] !== createHash("md5").update(body).digest("base64") && [400, "InvalidRequest"]
+      );
+    },
+  });
+  const locked = new BucketStore({ clock }, { ...strict, prefix: "locked" });
+  await locked.save(await made("locked", { "1.snap": randomBytes(9) }), signal);
+  await expect(locked.remove("missing", signal)).resolves.toBeUndefined();
+});
+
+test("an archived backup is skipped and kept, but a new backup has to be readable", async () => {
+  await using cold = await through({
+    fails: ({ method, url = "" }) =>
+      method === "GET" && url.includes("/archived") && [403, "InvalidObjectState"],
+  });
+  const files = { "1.snap": randomBytes(9) };
+  const direct = new BucketStore({ clock }, { ...setting, prefix: "cold" });
+  const archived = await direct.save(await made("archived", files), signal);
+  const tiered = new BucketStore({ clock: later }, { ...cold, prefix: "cold" });
+  const fresh = await tiered.save(await made("fresh", files), signal);
+  await expect(tiered.save(await made("archived-at-once", files), signal)).rejects.toThrow(
+    "InvalidObjectState",
+  );
+  expect(await tiered.list(signal)).toEqual([fresh]);
+  await tiered.sweep(() => true, signal);
+  expect(await direct.list(signal)).toEqual([archived, fresh]);
+});
+
+test("a session token is sent and signed", async () => {
+  const keyFile = join(folder, "temporary");
+  await writeFile(keyFile, "S3RVER:S3RVER\r\nFwoG/token+1==\r\n");
+  await using sts = await through({
+    fails: ({ headers }) =>
+      (headers["x-amz-security-token"] !== "FwoG/token+1==" ||
+        !String(headers.authorization).includes("security-token")) && [403, "InvalidToken"],
+  });
+  expect(await new BucketStore({ clock }, { ...sts, keyFile, prefix: "none" }).list(signal)).toEqual([]);
+});
+
+describe.runIf(HAS_SEAWEED)("SeaweedFS", () => {
+  let real: BucketSetting;
+  let client: BucketClient;
+  const keys = async (query: Readonly<Record<string, string>>) =>
+    textsIn(String((await client.ask("GET", "", { query }, signal)).body), "Key");
+
+  beforeAll(async () => {
+    const { endpoint, keyFile } = stack.use(await startSeaweed(join(folder, "seaweed")));
+    real = { ...setting, endpoint, keyFile };
+    client = new BucketClient({ clock: later }, real);
+    const patiently = { timeout: 90_000, interval: 200 };
+    await vi.waitFor(() => client.ask("PUT", "", {}, signal), patiently);
+    await vi.waitFor(() => client.ask("PUT", "ready", { body: "x" }, signal), patiently);
+  }, 180_000);
+
+  test("a bucket with Object Lock takes a multipart backup and returns it", async () => {
+    const bucket = { ...real, bucket: "locked" };
+    const admin = new BucketClient({ clock }, bucket);
+    await admin.ask("PUT", "", { headers: { "x-amz-bucket-object-lock-enabled": "true" } }, signal);
+    const rule = "<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule>";
+    const body = `<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>${rule}</ObjectLockConfiguration>`;
+    await admin.ask("PUT", "", { query: { "object-lock": "" }, body }, signal);
+    const locked = new BucketStore({ clock }, bucket);
+    const files = {
+      "1.snap": randomBytes(17 * 2 ** 20),
+      "512/0/1 (copy)+.run": randomBytes(9),
+      "empty.vylog": Buffer.alloc(0),
+    };
+    const backup = await locked.save(await made("real", files), signal);
+    expect(await locked.list(signal)).toEqual([backup]);
+    await fetchBackup(locked, backup, join(folder, "from-seaweed"), signal);
+    expect(await locked.piece("real", "512/0/1 (copy)+.run", 9, signal)).toHaveLength(0);
+    await locked.remove("real", signal);
+    expect(await locked.list(signal)).toEqual([]);
+  }, 120_000);
+
+  test.each(["", "muster/"])(
+    "a sweep under '%s' deletes only the cluster's stale objects and uploads",
+    async (prefix) => {
+      const foreign = [`${prefix}postgres/base.tar`, `${prefix}staging/ours/1.snap`, "others/ours/1.snap"];
+      const all = [...foreign, `${prefix}ours/1.snap`, `${prefix}ours/512/0/1.run`];
+      for (const key of all) {
+        await client.ask("PUT", key, { body: "x" }, signal);
+        await client.ask("POST", key, { query: { uploads: "" } }, signal);
+      }
+      const left = async (query: Readonly<Record<string, string>>) =>
+        [...new Set(all).intersection(new Set(await keys(query)))].toSorted();
+      const sweep = (at: Clock) =>
+        new BucketStore({ clock: at }, { ...real, prefix }).sweep((id) => id === "ours", signal);
+      await sweep(clock);
+      expect(await left({ "list-type": "2" }), "recent objects stay").toEqual(all.toSorted());
+      await sweep(later);
+      expect(await left({ "list-type": "2" })).toEqual(foreign.toSorted());
+      expect(await left({ uploads: "" })).toEqual(foreign.toSorted());
+    },
+    120_000,
+  );
+});
 
 test("a list that comes in pages is read to its end", async () => {
   const asked: string[] = [];

@@ -196,7 +196,9 @@ test("a node is told what its profile says, however long", async () => {
 
 test("a copy is made while it stands still, and another instance of that", async () => {
   const params = { PORT: "80" };
-  await order(createInstance(scene(), wantInstance(1, { disk_template: "file", disks: DISKS, params })));
+  await order(
+    createInstance(scene(), wantInstance(1, { disk_template: "file", disks: DISKS, params, tags: ["shop"] })),
+  );
   await vi.waitFor(() => stat(place("home", "began")), LONG);
   await writeFile(place("disk-d-1"), "precious", { flag: "r+" });
   const before = await pid();
@@ -212,7 +214,10 @@ test("a copy is made while it stands still, and another instance of that", async
     params: { HOST: "b" },
   });
   const from = { peer: SELF, name: "web1.example.com" };
-  expect(await order(importInstance(scene(), wish, from))).toMatchObject({ status: "success" });
+  expect(await order(importInstance(scene(), wish, from))).toMatchObject({
+    status: "success",
+    log: expect.arrayContaining([expect.objectContaining({ text: "tags: shop in the export, not set now" })]),
+  });
   expect(await beginOf(join(host.root, "disks", "i-2", "disk-d-2"))).toBe("precious");
   expect((await stat(join(host.root, "disks", "i-2", "disk-d-2"))).size).toBe(2 * 1024 ** 3);
   const began = () => readFile(join(host.root, "disks", "i-2", "home", "began"), "utf8");

@@ -1,3 +1,4 @@
+import { createHash } from "node:crypto";
 import { once } from "node:events";
 import { readFile } from "node:fs/promises";
 import { request as requestHttp, type IncomingHttpHeaders, type IncomingMessage } from "node:http";
@@ -18,6 +19,8 @@ const ANSWER_BYTES_MAX = 8 * 2 ** 20;
 const WAITS_MS = [500, 2000, 8000] as const;
 /** Answers that say so: too many requests, and failures of the store. */
 const PASSING = new Set([429, 500, 502, 503, 504]);
+/** Error codes of transient failures, which may come with status 200 or 400. */
+const TRANSIENT_CODES = new Set(["InternalError", "RequestTimeout", "ServiceUnavailable", "SlowDown"]);
 const TEXT_CHARS_MAX = 300;
 
 type Method = "GET" | "PUT" | "POST" | "DELETE";
@@ -37,10 +40,13 @@ interface Answer {
 export class BucketRefused extends Error {
   override readonly name = "BucketRefused";
   readonly status: number;
+  /** The S3 error code; empty if the response has none. */
+  readonly code: string;
 
-  constructor(message: string, status: number) {
+  constructor(message: string, status: number, code = "") {
     super(message);
     this.status = status;
+    this.code = code;
   }
 }
 
@@ -65,7 +71,8 @@ export class BucketClient {
       try {
         return await this.#ask(method, key, wish, { access, signal });
       } catch (error) {
-        const mayPass = !(error instanceof BucketRefused) || PASSING.has(error.status);
+        const mayPass =
+          !(error instanceof BucketRefused) || PASSING.has(error.status) || TRANSIENT_CODES.has(error.code);
         const waitMs = WAITS_MS[tries];
         if (!mayPass || waitMs === undefined || signal.aborted) throw error;
         await this.#clock.sleep(waitMs, signal);
@@ -85,6 +92,12 @@ export class BucketClient {
       .join("/");
     const query = Object.entries(wish.query ?? {}).map((pair) => pair.map(escaped).join("="));
     const host = inHostName ? `${bucket}.${endpoint.host}` : endpoint.host;
+    // A bucket with Object Lock refuses uploads without this header.
+    const checksum = method === "PUT" && {
+      "content-md5": createHash("md5")
+        .update(wish.body ?? "")
+        .digest("base64"),
+    };
     const signed = aws4.sign(
       {
         service: "s3",
@@ -92,7 +105,7 @@ export class BucketClient {
         method,
         host,
         path: `/${path}${query.length === 0 ? "" : `?${query.join("&")}`}`,
-        headers: { "content-type": "application/octet-stream", ...wish.headers },
+        headers: { "content-type": "application/octet-stream", ...checksum, ...wish.headers },
         ...(wish.body === undefined ? {} : { body: wish.body as string }),
       },
       access,
@@ -120,17 +133,20 @@ export class BucketClient {
     }
     const body = Buffer.concat(pieces);
     const { statusCode: status = 0, headers } = response;
-    // An upload of many parts may fail after its answer has begun.
-    const hasFailed = status >= 300 || (method === "POST" && body.includes("<Error>"));
-    if (hasFailed) throw new BucketRefused(this.#reason(status, body.toString("utf8")), status);
+    // Google Cloud Storage returns 404 for deleting a missing key, where S3 returns 204.
+    if (method === "DELETE" && status === 404) return { headers, body };
+    // A write may fail after status 200 was sent.
+    const hasFailed = status >= 300 || (method !== "GET" && /<Error[\s>]/.test(body.toString("utf8")));
+    if (hasFailed) throw this.#refusal(status, body.toString("utf8"));
     return { headers, body };
   }
 
-  #reason(status: number, text: string): string {
-    const [code = `status ${status}`] = textsIn(text, "Code");
+  #refusal(status: number, text: string): BucketRefused {
+    const [code] = textsIn(text, "Code");
     const [message = ""] = textsIn(text, "Message");
     const { endpoint, bucket } = this.#setting;
-    return `the bucket ${bucket} at ${endpoint.host} answers ${code}: ${message}`.slice(0, TEXT_CHARS_MAX);
+    const reason = `the bucket ${bucket} at ${endpoint.host} answers ${code ?? `status ${status}`}: ${message}`;
+    return new BucketRefused(reason.slice(0, TEXT_CHARS_MAX), status, code);
   }
 
   /** Read each time, so that another one counts at once. */

@@ -4,10 +4,11 @@ import { join } from "node:path";
 
 import type { Clock } from "#agent/ports/clock.ts";
 import type { BucketSetting } from "#agent/ports/database-backups.ts";
+import { UNFINISHED_MS_MAX } from "#shared/databases/backup-ids.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import { BucketClient, BucketRefused, textsIn } from "./bucket-client.ts";
-import { ABOUT, aboutIn, UNFINISHED_MS_MAX, withFiles, type BackupStore, type NewBackup } from "./store.ts";
+import { ABOUT, aboutIn, withFiles, type BackupStore, type NewBackup } from "./store.ts";
 
 /** What is sent at once, and held in memory for that; larger only where a file would have too many parts. Bytes. */
 const PART_BYTES = 16 * 2 ** 20;
@@ -18,6 +19,14 @@ const PIECE_BYTES = 2 * 2 ** 20;
 const CLEAN_MS_MAX = 5000;
 /** Descriptions of backups that are read at once. */
 const READS_MAX = 8;
+
+interface Upload {
+  /** The key without the prefix. */
+  readonly name: string;
+  readonly uploadId: string;
+  /** When the upload started; 0 if the store does not report that. */
+  readonly atMs: number;
+}
 
 /** Backups in a bucket of a store that speaks the protocol of S3, each under its id. */
 export class BucketStore implements BackupStore {
@@ -48,7 +57,6 @@ export class BucketStore implements BackupStore {
   }
 
   async save({ folder, files, about }: NewBackup, signal: AbortSignal): Promise<DatabaseBackup> {
-    await this.#sweep(signal);
     try {
       const saved = [];
       for (const name of files)
@@ -56,6 +64,8 @@ export class BucketStore implements BackupStore {
       const backup = withFiles(about, saved);
       const text = `${JSON.stringify(backup, null, 2)}\n`;
       await this.#ask("PUT", `${about.id}/${ABOUT}`, { body: text }, signal);
+      // `list` skips forbidden objects, so a key without read access has to fail here.
+      await this.piece(about.id, ABOUT, 0, signal);
       return backup;
     } catch (error) {
       await this.remove(about.id, AbortSignal.timeout(CLEAN_MS_MAX)).catch(() => {});
@@ -108,6 +118,8 @@ export class BucketStore implements BackupStore {
       }
     } catch (error) {
       if (error instanceof AppError && error.kind === "not_found") return null;
+      // The object is archived, or belongs to another user of the bucket.
+      if (error instanceof BucketRefused && error.status === 403) return null;
       throw error;
     }
     const about = aboutIn(Buffer.concat(pieces).toString("utf8"));
@@ -116,7 +128,7 @@ export class BucketStore implements BackupStore {
     return about;
   }
 
-  /** Of all backups that have begun. */
+  /** Names of all directories under the prefix, including those of other programs. */
   async #ids(signal: AbortSignal): Promise<readonly string[]> {
     const pages = await this.#pages({ prefix: this.#prefix, delimiter: "/" }, signal);
     return pages.flatMap((xml) =>
@@ -214,26 +226,53 @@ export class BucketStore implements BackupStore {
     return hash.digest("hex");
   }
 
-  /** What was left behind when an agent ended. Where the store does not list it, it may have a rule of its own for that. */
-  async #sweep(signal: AbortSignal): Promise<void> {
-    const isOld = (atMs: number): boolean => this.#clock.now() - atMs > UNFINISHED_MS_MAX;
-    const whole = new Set((await this.list(signal)).map(({ id }) => id));
-    for (const id of (await this.#ids(signal)).filter((one) => !whole.has(one))) {
+  async sweep(isAbandoned: (id: string) => boolean, signal: AbortSignal): Promise<void> {
+    const isRecent = (atMs: number): boolean => this.#clock.now() - atMs <= UNFINISHED_MS_MAX;
+    for (const { name, uploadId, atMs } of await this.#uploads(signal)) {
+      const [id = ""] = name.split("/");
+      if (isAbandoned(id) && !isRecent(atMs))
+        await this.#ask("DELETE", name, { query: { uploadId } }, signal);
+    }
+    for (const id of await this.#ids(signal)) {
+      if (!isAbandoned(id) || this.#known.has(id)) continue;
       const objects = await this.#objects(`${id}/`, signal);
-      // One that a later version has made is whole, too.
-      const isUnfinished = !objects.some(({ name }) => name === `${id}/${ABOUT}`);
-      if (isUnfinished && objects.every(({ atMs }) => isOld(atMs))) await this.remove(id, signal);
+      // A backup with backup.json is complete, even if this version cannot read it.
+      if (!objects.some(({ name, atMs }) => name === `${id}/${ABOUT}` || isRecent(atMs)))
+        await this.remove(id, signal);
     }
-    const query = { uploads: "", prefix: this.#prefix };
-    const said = await this.#client.ask("GET", "", { query }, signal).catch((error: unknown) => {
-      if (error instanceof BucketRefused) return null;
-      throw error;
-    });
-    for (const [, inner = ""] of said?.body.toString("utf8").matchAll(/<Upload>(.*?)<\/Upload>/gs) ?? []) {
+  }
+
+  /** Multipart uploads under the prefix. Some stores match a prefix only against whole keys, so the whole bucket is listed as a fallback. */
+  async #uploads(signal: AbortSignal): Promise<readonly Upload[]> {
+    const found = await this.#listUploads({ prefix: this.#prefix }, signal);
+    return found.length > 0 || this.#prefix === "" ? found : this.#listUploads({}, signal);
+  }
+
+  /** Empty if the store does not allow the call. */
+  async #listUploads(
+    query: Readonly<Record<string, string>>,
+    signal: AbortSignal,
+  ): Promise<readonly Upload[]> {
+    const response = await this.#client
+      .ask("GET", "", { query: { uploads: "", ...query } }, signal)
+      .catch((error: unknown) => {
+        if (error instanceof BucketRefused) return null;
+        throw error;
+      });
+    const xml = response?.body.toString("utf8") ?? "";
+    const page = [...xml.matchAll(/<Upload>(.*?)<\/Upload>/gs)].flatMap(([, inner = ""]) => {
       const [[key = ""], [uploadId = ""]] = [textsIn(inner, "Key"), textsIn(inner, "UploadId")];
-      if (isOld(Date.parse(textsIn(inner, "Initiated")[0] ?? "")))
-        await this.#client.ask("DELETE", key, { query: { uploadId } }, signal);
-    }
+      const atMs = Date.parse(textsIn(inner, "Initiated")[0] ?? "") || 0;
+      return key.startsWith(this.#prefix) && uploadId !== ""
+        ? [{ name: key.slice(this.#prefix.length), uploadId, atMs }]
+        : [];
+    });
+    const [[key = ""], [upload = ""]] = [textsIn(xml, "NextKeyMarker"), textsIn(xml, "NextUploadIdMarker")];
+    if (textsIn(xml, "IsTruncated")[0] !== "true" || upload === query["upload-id-marker"]) return page;
+    return [
+      ...page,
+      ...(await this.#listUploads({ ...query, "key-marker": key, "upload-id-marker": upload }, signal)),
+    ];
   }
 }
 

@@ -3,13 +3,15 @@ import { createReadStream } from "node:fs";
 import { open, readFile, readdir, rename, rm, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
 
+import { BackupDirectory } from "#agent/files/backup-directory.ts";
 import { makeFolder } from "#agent/files/make-folder.ts";
 import { spaceUnder } from "#agent/files/space.ts";
 import { syncFolder, writeWhole } from "#agent/files/whole-file.ts";
+import { UNFINISHED_MS_MAX } from "#shared/databases/backup-ids.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
-import { ABOUT, aboutIn, UNFINISHED_MS_MAX, withFiles, type BackupStore, type NewBackup } from "./store.ts";
+import { ABOUT, aboutIn, withFiles, type BackupStore, type NewBackup } from "./store.ts";
 
 /** Ends the name of a backup that is on its way. */
 const UNFINISHED = ".unfinished";
@@ -20,9 +22,11 @@ const RESERVE = 0.1;
 /** Backups as folders in a folder of this host, which may be a mounted one that others have, too. */
 export class FolderStore implements BackupStore {
   readonly place: string;
+  readonly #directory: BackupDirectory;
 
-  constructor(options: { readonly folder: string }) {
-    this.place = options.folder;
+  constructor({ folder, dataDir }: { readonly folder: string; readonly dataDir: string }) {
+    this.place = folder;
+    this.#directory = new BackupDirectory({ path: folder, dataDir });
   }
 
   async list(): Promise<readonly DatabaseBackup[]> {
@@ -34,14 +38,16 @@ export class FolderStore implements BackupStore {
       names.map(async (name) => {
         if (name.endsWith(UNFINISHED)) return null;
         const text = await readFile(join(this.place, name, ABOUT), "utf8").catch(() => null);
-        return text === null ? null : aboutIn(text);
+        const about = text === null ? null : aboutIn(text);
+        // A copy under another name cannot be read by its id, and retention would count the backup twice.
+        return about?.id === name ? about : null;
       }),
     );
     return found.flatMap((one) => one ?? []);
   }
 
   async save({ folder, files, about }: NewBackup, signal: AbortSignal): Promise<DatabaseBackup> {
-    await this.#sweep();
+    await this.#directory.requireMounted();
     const unfinished = join(this.place, `${about.id}${UNFINISHED}`);
     await makeFolder(unfinished, 0o700);
     try {
@@ -82,15 +88,15 @@ export class FolderStore implements BackupStore {
   }
 
   async lacksFor(bytes: number): Promise<number> {
+    await this.#directory.requireMounted();
     await makeFolder(this.place, 0o700);
     const { totalBytes, freeBytes } = await spaceUnder(this.place);
     return Math.max(0, bytes + totalBytes * RESERVE - freeBytes);
   }
 
-  async #sweep(): Promise<void> {
-    await makeFolder(this.place, 0o700);
-    for (const name of await readdir(this.place)) {
-      if (!name.endsWith(UNFINISHED)) continue;
+  async sweep(isAbandoned: (id: string) => boolean): Promise<void> {
+    for (const name of await readdir(this.place).catch(() => [])) {
+      if (!name.endsWith(UNFINISHED) || !isAbandoned(name.slice(0, -UNFINISHED.length))) continue;
       const path = join(this.place, name);
       const { mtimeMs } = await stat(path);
       if (Date.now() - mtimeMs > UNFINISHED_MS_MAX) await rm(path, { recursive: true, force: true });

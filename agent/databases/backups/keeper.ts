@@ -8,11 +8,11 @@ import { Rounds } from "#agent/supervision/rounds.ts";
 import type { Engine, EngineDump } from "#agent/databases/engines/engine.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import type { EngineStatus } from "#shared/model/engines.ts";
 import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/configuration.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
+import { isAbandonedBackup, isOwnBackup, newBackupId } from "#shared/databases/backup-ids.ts";
 import { backupDelayMs, backupsToRemove, isBackupLate, type BackupSeat } from "#shared/databases/backups.ts";
 import { hasAll } from "#shared/databases/heirs.ts";
 import { openDump } from "./opening.ts";
@@ -39,6 +39,8 @@ const DUMPED_EVERY_MS = 200;
 const DUMP_MS_MAX = 3_600_000;
 /** How long a replica may take to get what its master had when the backup began. Milliseconds. */
 const CATCH_UP_MS_MAX = 60_000;
+/** Deadline for deleting unfinished backups; the next backup continues. Milliseconds. */
+const SWEEP_MS_MAX = 60_000;
 /** How long an agent that stops waits for a backup to be given up. Milliseconds. */
 const STOP_MS_MAX = 500;
 /** Beside the data, so that links to its files can be made there. */
@@ -145,7 +147,8 @@ export class BackupKeeper implements AsyncDisposable {
       const set = source === undefined ? undefined : appliedSetOf(this.#deps.registry.state, node);
       if (source === undefined || set === undefined)
         throw new AppError("change_refused", { what: "back it up", reason: "it is in no replica set" });
-      const done = job === null ? undefined : (await this.list()).find((one) => one.job === job);
+      const done =
+        job === null ? undefined : this.#own(await this.list(), set.uuid).find((one) => one.job === job);
       return (
         done ??
         this.#take(source, { replicaset: set.uuid, job }, AbortSignal.any([signal, this.#stop.signal]))
@@ -189,7 +192,7 @@ export class BackupKeeper implements AsyncDisposable {
       return false;
     }
     const nowMs = clock.now();
-    const ownMs = newestOf(this.#known.filter(({ replicaset }) => replicaset === set.uuid));
+    const ownMs = newestOf(this.#own(this.#known, set.uuid));
     const elsewhere = nodes.flatMap((node) => {
       const heard = this.#heard.get(node.uuid);
       return heard === undefined || clock.monotonicMs() - heard.atMs >= HEARD_MS
@@ -248,8 +251,13 @@ export class BackupKeeper implements AsyncDisposable {
       const { version: engineVersion, position, memoryBytes } = dump;
       const checking = { engine: kind, folder, files, memoryBytes };
       const checked = await openDump({ clock }, checking, { scratch: join(stage, "open"), signal });
-      const id = this.#idFor(`${isoSeconds(epochMs(at)).replaceAll(":", "")}-${host}-${name}`);
+      const id = newBackupId(
+        registry.state,
+        { at, host, node: name },
+        new Set(this.#known.map((one) => one.id)),
+      );
       const about = { version: 1, id, node: name, host, engine: kind, engineVersion, at, position } as const;
+      await this.#sweep(signal);
       await this.#makeRoom(of.replicaset, await bytesOf(folder, files));
       const backup = await store.save(
         { folder, files, about: { ...about, ...of, memoryBytes, checked } },
@@ -290,13 +298,20 @@ export class BackupKeeper implements AsyncDisposable {
     }
   }
 
-  /** Somebody may ask for one in the second in which another was made. */
-  #idFor(text: string): string {
-    const plain = text.replaceAll(/[^\w.-]/g, "_");
-    const taken = new Set(this.#known.map(({ id }) => id));
-    let id = plain;
-    for (let number = 2; taken.has(id); number += 1) id = `${plain}.${number}`;
-    return id;
+  /** The backups that this cluster made of a replica set. Job numbers and the uuids of sets can repeat in other clusters. */
+  #own(backups: readonly DatabaseBackup[], replicaset: string): readonly DatabaseBackup[] {
+    return backups.filter(
+      (one) => one.replicaset === replicaset && isOwnBackup(this.#deps.registry.state, one),
+    );
+  }
+
+  /** Never rejects: a failed cleanup must not prevent a backup. */
+  async #sweep(signal: AbortSignal): Promise<void> {
+    const { registry, store, clock, log } = this.#deps;
+    const deadline = AbortSignal.any([signal, AbortSignal.timeout(SWEEP_MS_MAX)]);
+    await store
+      .sweep((id) => isAbandonedBackup(registry.state, id, clock.now()), deadline)
+      .catch((err: unknown) => log.warn({ err }, "unfinished backups could not be deleted"));
   }
 
   async #dump(engine: BackupSource["engine"], signal: AbortSignal): Promise<EngineDump> {
@@ -313,12 +328,15 @@ export class BackupKeeper implements AsyncDisposable {
   /** Removes what is too old, and what is in the way. Rejects when that is not enough. */
   async #makeRoom(replicaset: string, bytes: number): Promise<void> {
     const { store, clock, log } = this.#deps;
-    const backups = (await this.list()).filter((one) => one.replicaset === replicaset);
+    const backups = this.#own(await this.list(), replicaset);
     const lacksBytes = bytes === 0 ? 0 : await store.lacksFor(bytes);
     const beforeMs = clock.now() - this.#options.keepMs;
     for (const id of backupsToRemove(backups, { beforeMs, lacksBytes })) {
-      await store.remove(id, this.#stop.signal);
-      log.info({ id }, "an older backup is removed");
+      // A locked backup must not prevent new ones.
+      await store.remove(id, this.#stop.signal).then(
+        () => log.info({ id }, "an older backup is removed"),
+        (err: unknown) => log.warn({ err, id }, "an older backup could not be deleted"),
+      );
     }
     await this.list();
     const lacks = bytes === 0 ? 0 : await store.lacksFor(bytes);

@@ -15,9 +15,6 @@ export interface NewBackup {
 /** Says what a backup is. It is one of its files, and comes last. */
 export const ABOUT = "backup.json";
 
-/** A backup that was left behind on its way goes after that time. Milliseconds. */
-export const UNFINISHED_MS_MAX = 86_400_000;
-
 /** From where backups can be read. */
 export interface BackupSource {
   /** The next piece of a file from there on, of whatever size suits; none at its end. */
@@ -33,6 +30,8 @@ export interface BackupStore extends BackupSource {
   /** Resolves once it is there to stay. Rejects when there is no room for it. */
   save(backup: NewBackup, signal: AbortSignal): Promise<DatabaseBackup>;
   remove(id: string, signal: AbortSignal): Promise<void>;
+  /** Deletes the files of unfinished backups whose ids `isAbandoned` accepts, and nothing else. */
+  sweep(isAbandoned: (id: string) => boolean, signal: AbortSignal): Promise<void>;
   /** How much more room it needs for so many bytes; 0: it has enough, or nobody can tell. */
   lacksFor(bytes: number): Promise<number>;
 }

@@ -2,7 +2,7 @@ import { createHash } from "node:crypto";
 import { addAbortListener } from "node:events";
 import { createReadStream } from "node:fs";
 import { open, readdir, rename, rm, stat } from "node:fs/promises";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 
 import { makeFolder } from "#agent/files/make-folder.ts";
 import { syncFolder } from "#agent/files/whole-file.ts";
@@ -14,6 +14,9 @@ import { errorCode } from "#shared/lib/error-code.ts";
 const SILENT_MS_MAX = 60_000;
 /** Until an image that could not be had is asked for again. Milliseconds. */
 const RETRY_MS = 10_000;
+
+/** Names that the cache creates: a checksum, or an unfinished download or disk. */
+const CACHED = /^(?:[\da-f]{64}|[\da-f]{128}|[\da-f-]{36,128}\.coming)$/;
 
 /** The images that this host's settings name. One from a server is fetched when it is first needed, and kept for as long as they name it. */
 export class Images implements Disposable {
@@ -28,11 +31,12 @@ export class Images implements Disposable {
     this.#folder = options.folder;
   }
 
-  /** Removes all but these, and what has come in part. */
+  /** Removes unfinished downloads and all cached images but these. Files that an operator put there stay. */
   async keep(images: readonly Image[]): Promise<void> {
-    const wanted = new Set(images.map(({ checksum }) => checksum));
+    const wanted = new Set(images.flatMap(({ checksum, source }) => [checksum, basename(source)]));
     for (const name of await readdir(this.#folder).catch(() => []))
-      if (!wanted.has(name)) await rm(join(this.#folder, name), { force: true, recursive: true });
+      if (CACHED.test(name) && !wanted.has(name))
+        await rm(join(this.#folder, name), { force: true, recursive: true });
   }
 
   /** A path for what is made of an image on its way to that disk. What is left there goes at the next start. */

@@ -37,7 +37,7 @@ beforeEach(async () => {
       hold: () => Promise.reject(new Error("nothing is to stand still here")),
       ownerOf: async () => null,
     },
-    { folder },
+    { folder, dataDir: folder },
   );
 });
 afterEach(() => rm(folder, { recursive: true }));
@@ -62,4 +62,20 @@ test("an export takes the place of the former one, and one that fails leaves tha
   expect(await disk()).toBe("second");
   expect(await readdir(folder)).toEqual(["web1.example.com"]);
   expect(await exports.list()).toHaveLength(1);
+});
+
+test("an export replaces one of an older version, but not another cluster's or other files", async () => {
+  content = "first";
+  await write();
+  const path = join(exports.folderOf("web1.example.com"), "instance.json");
+  const manifest = JSON.parse(await readFile(path, "utf8")) as object;
+  content = "second";
+  await writeFile(path, JSON.stringify({ ...manifest, cluster: "another" }));
+  await expect(write()).rejects.toThrow("move it away");
+  await rm(path);
+  await expect(write()).rejects.toThrow("move it away");
+  expect(await disk()).toBe("first");
+  await writeFile(path, JSON.stringify({ ...manifest, cluster: undefined, settings: undefined }));
+  await write();
+  expect(await disk()).toBe("second");
 });

@@ -1,0 +1,110 @@
+import { createHash } from "node:crypto";
+import { mkdtemp, readFile, realpath, rmdir, stat } from "node:fs/promises";
+import { basename, dirname, join, resolve } from "node:path";
+
+import { writeWhole } from "./whole-file.ts";
+
+/**
+ * A directory for backups or exports, which may be on a share. While the share is not mounted, writes would land on the local disk. A mount is
+ * expected if fstab lists it, or if the directory was on it when it was last used.
+ */
+export class BackupDirectory {
+  readonly #path: string;
+  readonly #dataDir: string;
+  readonly #fstab: string;
+  /** A file in the data directory that holds the last mount point. */
+  readonly #record: string;
+
+  constructor(options: { readonly path: string; readonly dataDir: string; readonly fstab?: string }) {
+    this.#path = resolve(options.path);
+    this.#dataDir = options.dataDir;
+    this.#fstab = options.fstab ?? "/etc/fstab";
+    const key = createHash("sha256").update(this.#path).digest("hex").slice(0, 12);
+    this.#record = join(options.dataDir, `mount-${key}`);
+  }
+
+  /** Describes the expected mount that is missing; null if there is none. Writes nothing. */
+  async missingMount(): Promise<string | null> {
+    const { real } = await located(this.#path);
+    const expected = mountPointsIn(await textOf(this.#fstab)).map((point) => ({
+      point,
+      remedy: `remove it from ${this.#fstab}`,
+    }));
+    const recorded = await textOf(this.#record);
+    if (recorded !== "") expected.push({ point: recorded, remedy: `delete ${this.#record}` });
+    for (const { point, remedy } of expected) {
+      const isAbove = contains(point, real) || contains(point, this.#path);
+      if (!isAbove || (await this.#holdsData(point))) continue;
+      if ((await mountPointOf(point)) !== (await located(point)).real)
+        return `${point} is not mounted, so ${this.#path} is on the wrong disk: mount it, or ${remedy} if it is gone for good`;
+    }
+    return null;
+  }
+
+  /** Rejects if an expected mount is missing; otherwise records the current mount. */
+  async requireMounted(): Promise<void> {
+    const missing = await this.missingMount();
+    if (missing !== null) throw new Error(missing);
+    const point = await mountPointOf(this.#path);
+    if (!(await this.#holdsData(point)) && point !== (await textOf(this.#record)))
+      await writeWhole(this.#record, point, 0o600);
+  }
+
+  /** The directory, or the ancestor in which it would be created. */
+  async nearestExisting(): Promise<string> {
+    return (await located(this.#path)).existing;
+  }
+
+  /** Why this process cannot store a backup here; null if it can. Never rejects. */
+  async fault(): Promise<string | null> {
+    try {
+      const missing = await this.missingMount();
+      if (missing === null) await rmdir(await mkdtemp(join(await this.nearestExisting(), ".muster-probe-")));
+      return missing;
+    } catch (error) {
+      return `the agent cannot write to ${this.#path} (${(error as NodeJS.ErrnoException).code})`;
+    }
+  }
+
+  /** The disk of the data directory is no share, and the operator may move that directory to another disk. */
+  async #holdsData(point: string): Promise<boolean> {
+    return contains(point, (await located(this.#dataDir)).real);
+  }
+}
+
+/** See fstab(5). Bind mounts are left out, because they need not change the device number. */
+function mountPointsIn(fstab: string): readonly string[] {
+  return fstab.split("\n").flatMap((line) => {
+    const [source = "", point = "", , options = ""] = line.trim().split(/\s+/);
+    if (source.startsWith("#") || !point.startsWith("/") || /(?:^|,)r?bind(?:,|$)/.test(options)) return [];
+    return [resolve(point.replaceAll(String.raw`\040`, " "))];
+  });
+}
+
+/** Compares device numbers, and so ignores the bind mounts that systemd makes for ReadWritePaths. */
+async function mountPointOf(path: string): Promise<string> {
+  let { existing: point } = await located(path);
+  const { dev } = await stat(point);
+  while (point !== "/" && (await stat(dirname(point))).dev === dev) point = dirname(point);
+  return point;
+}
+
+/** A path with its symbolic links resolved, and the part of it that exists. */
+async function located(path: string): Promise<{ readonly real: string; readonly existing: string }> {
+  try {
+    const real = await realpath(path);
+    return { real, existing: real };
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== "ENOENT") throw error;
+    const { real, existing } = await located(dirname(path));
+    return { real: join(real, basename(path)), existing };
+  }
+}
+
+function contains(directory: string, path: string): boolean {
+  return directory === "/" || `${path}/`.startsWith(`${directory}/`);
+}
+
+function textOf(file: string): Promise<string> {
+  return readFile(file, "utf8").catch(() => "");
+}

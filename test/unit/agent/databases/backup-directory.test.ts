@@ -1,0 +1,73 @@
+import { spawnSync } from "node:child_process";
+import { chmod, chown, mkdir, mkdtemp, readdir, rm, symlink, utimes, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+
+import { afterEach, beforeEach, expect, test } from "vitest";
+
+import { backupPathFaults } from "#agent/cli/backup-path.ts";
+import { FolderStore } from "#agent/databases/backups/folder-store.ts";
+import { BackupDirectory } from "#agent/files/backup-directory.ts";
+
+let [root, dataDir, share, path] = ["", "", "", ""];
+
+beforeEach(async () => {
+  root = await mkdtemp(join(tmpdir(), "muster-backups-"));
+  [dataDir, share] = [join(root, "data"), join(root, "the share")];
+  path = join(share, "backups");
+  for (const directory of [dataDir, share]) await mkdir(directory);
+});
+afterEach(() => rm(root, { recursive: true }));
+
+test("a share in fstab has to be mounted, also behind a link", async () => {
+  const fstab = join(root, "fstab");
+  const line = `nas:/backups\t${root}/the\\040share/ nfs nofail 0 0\n`;
+  await symlink(share, join(root, "link"));
+  const directory = new BackupDirectory({ path: join(root, "link", "backups"), dataDir, fstab });
+  await writeFile(fstab, `/dev/a / ext4 defaults\n#${line}nas:/other ${root}/the nfs defaults\n`);
+  expect(await directory.fault()).toBeNull();
+  await writeFile(fstab, line);
+  expect(await directory.fault()).toContain(`${share} is not mounted`);
+  expect(await readdir(share)).toEqual([]);
+});
+
+test("a share that was mounted before has to be mounted, until its record is deleted", async ({ skip }) => {
+  if (spawnSync("mount", ["-t", "tmpfs", "tmpfs", share]).status !== 0) skip();
+  const use = () => new FolderStore({ folder: path, dataDir }).lacksFor(1);
+  await use()
+    .then(use)
+    .finally(() => spawnSync("umount", [share]));
+  await expect(use()).rejects.toThrow(`${share} is not mounted`);
+  expect(await readdir(share)).toEqual([]);
+  const [advice = ""] = await backupPathFaults(path, dataDir);
+  await rm(/delete (\S+)/.exec(advice)?.[1] ?? "");
+  await use();
+});
+
+test("a file in place of the directory is reported", async () => {
+  await writeFile(path, "");
+  expect(await new BackupDirectory({ path, dataDir }).fault()).toContain("ENOTDIR");
+  expect(await backupPathFaults(path, dataDir)).toEqual([expect.stringContaining("ENOTDIR")]);
+});
+
+test.runIf(process.getuid?.() === 0)(
+  "root checks the directory with the rights of the agent's user",
+  async () => {
+    const nobody = 65_534;
+    for (const directory of [root, share]) await chmod(directory, 0o755);
+    await chown(dataDir, nobody, nobody);
+    expect(await backupPathFaults(path, dataDir)).toEqual([expect.stringContaining("EACCES")]);
+    await chown(share, nobody, nobody);
+    expect(await backupPathFaults(path, dataDir)).toEqual([]);
+    expect(await readdir(share)).toEqual([]);
+  },
+);
+
+test("a sweep leaves the unfinished files of others", async () => {
+  for (const name of ["ours", "ours.unfinished", "theirs.unfinished"]) {
+    await mkdir(join(share, name));
+    await utimes(join(share, name), 1, 1);
+  }
+  await new FolderStore({ folder: share, dataDir }).sweep((id) => id === "ours");
+  expect(await readdir(share)).toEqual(["ours", "theirs.unfinished"]);
+});

@@ -1,0 +1,23 @@
+import { mkdtemp, readdir, rm, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+
+import { expect, onTestFinished, test } from "vitest";
+
+import { Images } from "#agent/instances/guests/images.ts";
+import { FakeClock } from "#test/support/fake-clock.ts";
+
+test("the image cache deletes only what it created and no longer needs", async () => {
+  const folder = await mkdtemp(join(tmpdir(), "muster-images-"));
+  onTestFinished(() => rm(folder, { recursive: true }));
+  using images = new Images({ clock: new FakeClock() }, { folder });
+  const [used, local, unused] = ["a".repeat(64), "b".repeat(64), "c".repeat(128)];
+  for (const name of [used, local, unused, `${used}.coming`, "debian.qcow2"])
+    await writeFile(join(folder, name), "");
+  await writeFile(images.scratchFor(crypto.randomUUID()), "");
+  await images.keep([
+    { source: "http://127.0.0.1/a", checksum: used },
+    { source: join(folder, local), checksum: null },
+  ]);
+  expect(await readdir(folder)).toEqual([used, local, "debian.qcow2"]);
+});
