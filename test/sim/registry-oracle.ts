@@ -1781,7 +1781,7 @@ function blames(trail: Trail, name: string, since: number): boolean {
 }
 
 /** The level that a version knows, of those that the simulation draws. */
-const levelIn = (version: string): number => ["0.1.0", "0.2.0", "0.3.0"].indexOf(version) + 1 || 1;
+const levelIn = (version: string): number => ["0.1.0", "0.2.0", "0.3.0", "0.4.0"].indexOf(version) + 1 || 1;
 
 const isSet = (peer: string | null): boolean => peer !== null;
 

@@ -26,8 +26,8 @@ beforeEach(async () => {
   api = new FakeApi();
   await api.createCluster();
   await api.addViewer();
-  await api.registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
-  await api.registry.submit({ type: "level.raise", to: LEVEL_KNOWN }, { by: "agent" });
+  for (let to = 2; to <= LEVEL_KNOWN; to += 1)
+    await api.registry.submit({ type: "level.raise", to }, { by: "agent" });
   muster = await CommandLine.over(api, (program: Command) => {
     for (const add of [
       screenCommands,
