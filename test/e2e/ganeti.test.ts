@@ -334,7 +334,7 @@ test("a drained node does not vote, and a candidate takes over from the master",
   const leader = await leaderOf(agents, asked);
   const drained = agents.find((agent) => agent !== leader && agent !== asked) as AgentProcess;
   expect((await voters()).toSorted()).toEqual(["host-1", "host-2", "host-3"]);
-  await client.job("SetNodeRole", [asked.name, "master", true]);
+  await client.job("SetNodeRole", [asked.name, "master"]);
   expect(await leaderOf(agents, asked)).toBe(asked);
   expect(await client.call("GetNodeRole", [asked.name])).toBe("master");
 

@@ -47,6 +47,7 @@ const CHOSEN: Readonly<Record<string, Chosen>> = {
   "node-get-lock": { status: 200, as: "?lock=1" },
   "node-delete-501": { status: 200, asked: "?dry-run=1", as: "DELETE /2/nodes/N" },
   "node-add-501": { status: 403, says: "administrator of the cluster", as: "POST /2/nodes" },
+  "role-put-set-master": { status: 200, asked: "?dry-run=1", as: '"master"' },
   "node-modify": { status: 400, says: "at least one modification", as: "POST /2/nodes/N/modify" },
   "node-modify-nothing": { status: 400, says: "at least one modification", as: "POST /2/nodes/N/modify" },
 

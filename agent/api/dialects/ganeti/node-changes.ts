@@ -51,8 +51,8 @@ export const nodeChangeRoutes: FastifyPluginAsync<Deps> = async (app, { queries,
     const promote = flagIn(request, "auto-promote") || flagIn(request, "auto_promote");
     const name = "OP_NODE_SET_PARAMS";
     const common = { node_name: node, force, auto_promote: promote };
-    // Whoever copies a role from one node to another means no handover: Ganeti refuses it.
-    if (wanted === "master" && force) {
+    // Ganeti refuses this role. Here it hands leadership over, with or without `force`.
+    if (wanted === "master") {
       await lead({ queries, commands }, node, flagIn(request, "dry-run"));
       return submit(jobs, request, {
         name,

@@ -222,7 +222,7 @@ A body needs \`Content-Type: application/json\`. Parameters that an opcode does 
           job({
             body: Role,
             query: {
-              force: bit("allows `master`, which hands leadership over."),
+              force: bit("is accepted, and changes nothing."),
               "auto-promote": bit("lets another node become a candidate."),
             },
           }),
