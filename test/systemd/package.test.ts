@@ -170,4 +170,17 @@ describe.skipIf(deb === "")("the package", () => {
     );
     expect(left).toBe("");
   });
+
+  test("is purged when its data directory is a mount point, and spares what is mounted below it", async () => {
+    await hosts.run(
+      "h2",
+      `mkdir -p /var/lib/muster /srv/purged/disk/backups /srv/purged/share/empty; touch /srv/purged/share/backup
+       mount --bind /srv/purged/disk /var/lib/muster
+       apt-get install -y /srv/${basename(deb)}; test -d /var/lib/muster/store
+       mount --bind /srv/purged/share /var/lib/muster/backups
+       apt-get purge -y muster`,
+    );
+    const left = await hosts.run("h2", "cd /var/lib/muster; find . | sort | xargs");
+    expect(left.trim()).toBe(". ./backups ./backups/backup ./backups/empty");
+  });
 });
