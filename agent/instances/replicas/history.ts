@@ -11,6 +11,8 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const FILE = "history.json";
+/** Version of the file's format. Agents before 0.4.0 wrote this format without the field. */
+const FORMAT = 1;
 
 /** What lies beside the disks of a guest that several hosts may run. */
 const History = Type.Object({
@@ -22,20 +24,39 @@ const History = Type.Object({
 });
 export type History = Readonly<Static<typeof History>>;
 
+class NewerHistory extends Error {}
+
 /** Null: there is none. */
 export async function readHistory(folder: string, uuid: string): Promise<History | null> {
-  const text = await readFile(join(folder, FILE), "utf8").catch(() => null);
+  const path = join(folder, FILE);
+  const text = await readFile(path, "utf8").catch(() => null);
   if (text === null) return null;
+  const { format = FORMAT, ...found } = fieldsOf(text);
+  if (typeof format === "number" && format > FORMAT)
+    throw new NewerHistory(
+      `${path} has format ${format}, and this agent reads format ${FORMAT}; upgrade muster`,
+    );
+  if (format !== FORMAT || !Value.Check(History, found))
+    throw new Error(`${path} is damaged; remove it if these disks are the newest`);
+  return found.uuid === uuid ? found : null;
+}
+
+/** A `catch` handler for replicas, which rebuild a damaged history but must not overwrite one of a newer format. */
+export function nullIfDamaged(error: unknown): null {
+  if (error instanceof NewerHistory) throw error;
+  return null;
+}
+
+function fieldsOf(text: string): Readonly<Record<string, unknown>> {
   try {
-    const found = Value.Parse(History, JSON.parse(text));
-    return found.uuid === uuid ? found : null;
+    return { ...(JSON.parse(text) as object) };
   } catch {
-    throw new Error(`${join(folder, FILE)} is damaged; remove it if these disks are the newest`);
+    return {};
   }
 }
 
 export function writeHistory(folder: string, history: History): Promise<void> {
-  return writeWhole(join(folder, FILE), `${JSON.stringify(history)}\n`, 0o600);
+  return writeWhole(join(folder, FILE), `${JSON.stringify({ format: FORMAT, ...history })}\n`, 0o600);
 }
 
 /** Notes down that its host writes them from now on. Rejects when they know of a later one than this host does. */

@@ -15,7 +15,7 @@ import { unknownWriter, type Writers } from "#shared/instances/writers.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { DiskFile } from "./disk-file.ts";
-import { readHistory, writeHistory } from "./history.ts";
+import { nullIfDamaged, readHistory, writeHistory } from "./history.ts";
 import {
   COMPARE,
   Comparing,
@@ -138,7 +138,7 @@ export class Secondary {
     const { uuid, name, diskTemplate, replica } = instance;
     const folder = storage.folderOf(instance);
     const madeAt = replica?.madeAt;
-    const before = await readHistory(folder, uuid).catch(() => null);
+    const before = await readHistory(folder, uuid).catch(nullIfDamaged);
     const stranger = madeAt === undefined ? unknownWriter(before?.writers ?? [], writers) : undefined;
     if (stranger !== undefined)
       throw new Error(
@@ -155,7 +155,7 @@ export class Secondary {
       await remove();
       return make();
     });
-    const history = (await readHistory(folder, uuid).catch(() => null)) ?? { uuid, unfinished: 0 };
+    const history = (await readHistory(folder, uuid).catch(nullIfDamaged)) ?? { uuid, unfinished: 0 };
     await writeHistory(folder, { ...history, writers });
     return { place, wasWhole: history.unfinished === undefined };
   }
