@@ -20,7 +20,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 
 // In the data folder, which only the agent's user may read:
 // - store/, store.journal: the registry, its log, and who this host is. store.canary and store.proof test the disk.
-// - peer-key.json: the host's key. login-keys/: what logins of databases are encrypted with. api-certificate.pem, api-key.pem.
+// - peer-key.json: the host's key. login-keys/: what logins of databases are encrypted with. api-certificate.pem, api-cross-certificate.pem, api-key.pem.
 // - hardware.json: processor and hypervisor, read once after each boot.
 // - engines/: what the agent remembers of each database. balancers/: each HAProxy's output and `admin` socket. persist/backups/.
 

@@ -1,3 +1,4 @@
+import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 
 import {
@@ -7,6 +8,7 @@ import {
   factsOf,
   type TlsIdentity,
 } from "#agent/api/certificate.ts";
+import { CROSS_FILE, servedChain } from "#agent/api/served-chain.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { ServedCertificate } from "#agent/ports/credentials.ts";
 import type { ApiListener } from "#agent/ports/listen.ts";
@@ -123,8 +125,12 @@ export class CertificateKeeper implements ServedCertificate, Disposable {
     const notAfter = epochMs(
       Math.min(facts.notAfter, issuer === null ? Infinity : factsOf(issuer.certificate, []).notAfter),
     );
-    this.#served = { certificate: tls.certificate, notAfter, maker: makerOf(facts) };
-    return tls;
+    const maker = makerOf(facts);
+    const cross =
+      maker === "authority" ? await readFile(join(directory, CROSS_FILE), "utf8").catch(() => "") : "";
+    const certificate = servedChain(tls.certificate, cross);
+    this.#served = { certificate, notAfter, maker };
+    return { ...tls, certificate };
   }
 }
 

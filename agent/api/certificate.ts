@@ -6,7 +6,8 @@ import { createSecureContext } from "node:tls";
 import { fileURLToPath } from "node:url";
 
 import { toWire } from "#agent/api/certificate-wire.ts";
-import type { CertificateSubject } from "#agent/api/x509.ts";
+import { CROSS_FILE } from "#agent/api/served-chain.ts";
+import type { CertificateSubject, MadeCertificate } from "#agent/api/x509.ts";
 import { writeWhole } from "#agent/files/whole-file.ts";
 import { runTool } from "#agent/programs/tool.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -79,6 +80,7 @@ export async function ensureCertificate(options: CertificateOptions): Promise<Tl
   const now = await readFiles(paths);
   // An operator has put other files there meanwhile.
   if (now.certificate !== certificate || now.key !== key) return ensureCertificate(options);
+  if (made.cross !== undefined) await writeWhole(join(options.directory, CROSS_FILE), made.cross, 0o644);
   // In this order: if this is cut short, what is there alone can be told to be of this agent's making.
   await writeWhole(paths.certificate, made.certificate, 0o644);
   if (key === null) await writeWhole(paths.key, made.key, 0o600);
@@ -154,7 +156,7 @@ function makeCertificate(
   options: CertificateOptions,
   signing: Signing,
   key: KeyObject | null,
-): Promise<TlsIdentity> {
+): Promise<MadeCertificate> {
   const { hostname, calledBy, addresses, now } = options;
   const { notBefore, notAfter } = signing.issuer === undefined ? validityFrom(now) : issuedValidityFrom(now);
   const isAddress = (name: string): boolean => isIP(name) !== 0;
@@ -172,7 +174,7 @@ function makeCertificate(
 }
 
 /** The subject goes in and the pair comes out by pipes: the key is never in a file of the child's, nor in a process list. */
-export async function askChild(subject: CertificateSubject): Promise<TlsIdentity> {
+export async function askChild(subject: CertificateSubject): Promise<MadeCertificate> {
   const working = runTool([process.execPath, CHILD], { timeout: CHILD_MS_MAX, killSignal: "SIGKILL" });
   working.child.stdin?.on("error", () => undefined).end(toWire(subject)); // A child that is gone says so below.
   const { stdout } = await working.catch(
@@ -182,7 +184,7 @@ export async function askChild(subject: CertificateSubject): Promise<TlsIdentity
       throw new Error(`the certificate could not be made: ${late}${stderr.slice(-STDERR_CHARS_MAX)}`);
     },
   );
-  return JSON.parse(stdout) as TlsIdentity;
+  return JSON.parse(stdout) as MadeCertificate;
 }
 
 async function readFiles(paths: TlsIdentity): Promise<{ [file in keyof TlsIdentity]: string | null }> {

@@ -2,7 +2,11 @@
 import "reflect-metadata";
 import { createPrivateKey, createPublicKey, webcrypto } from "node:crypto";
 
+import { AsnConvert } from "@peculiar/asn1-schema";
+import * as asn1 from "@peculiar/asn1-x509";
 import * as x509 from "@peculiar/x509";
+
+import { HOST_CA_UNIT } from "./served-chain.ts";
 
 /** Who a certificate is for, and for how long. */
 export interface CertificateSubject {
@@ -20,15 +24,22 @@ export interface CertificateSubject {
   readonly issuer?: { readonly certificate: string; readonly key: string };
 }
 
+/** All in PEM. */
+export interface MadeCertificate {
+  /** With the chain of its issuer. An agent's self-signed one is followed by the host CA: see served-chain.ts. */
+  readonly certificate: string;
+  readonly key: string;
+  /** The issuer's name and key, signed by the host CA. Absent: there is no issuer. */
+  readonly cross?: string;
+}
+
 const ALGORITHM = { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" } as const;
 
 /** Longest name that a certificate may have (RFC 5280, appendix A). */
 const NAME_CHARS_MAX = 64;
 
-/** A certificate (RFC 5280) with the chain of its issuer, and its key. Both in PEM. */
-export async function makeCertificate(
-  subject: CertificateSubject,
-): Promise<{ readonly certificate: string; readonly key: string }> {
+/** A certificate as in RFC 5280. */
+export async function makeCertificate(subject: CertificateSubject): Promise<MadeCertificate> {
   const keys =
     subject.key === null
       ? await webcrypto.subtle.generateKey(ALGORITHM, true, ["sign", "verify"])
@@ -56,25 +67,66 @@ export async function makeCertificate(
     webcrypto,
   );
   const pkcs8 = await webcrypto.subtle.exportKey("pkcs8", keys.privateKey);
+  const byHostCa = as === "agent" ? await signedByHostCa(subject, keys) : "";
   return {
-    certificate: `${certificate.toString("pem")}\n${issuer?.certificate ?? ""}`,
+    certificate: `${certificate.toString("pem")}\n${issuer?.certificate ?? byHostCa}`,
     key: `${x509.PemConverter.encode(pkcs8, "PRIVATE KEY")}\n`,
+    ...(issuer !== undefined && { cross: byHostCa }),
   };
 }
 
+/** The host CA's own certificate or, where there is an issuer, its cross-certificate for that issuer. The host CA has the host's key. */
+async function signedByHostCa(subject: CertificateSubject, keys: webcrypto.CryptoKeyPair): Promise<string> {
+  const { issuer, notBefore, notAfter } = subject;
+  const id = await x509.SubjectKeyIdentifierExtension.create(keys.publicKey, false, webcrypto);
+  const name = new x509.Name([{ OU: [HOST_CA_UNIT] }, { CN: [id.keyId] }]);
+  const cluster = issuer && new x509.X509Certificate(x509.PemConverter.decodeFirst(issuer.certificate));
+  const certificate = await x509.X509CertificateGenerator.create(
+    {
+      subject: cluster?.subjectName ?? name,
+      publicKey: cluster?.publicKey ?? keys.publicKey,
+      issuer: name,
+      signingKey: keys.privateKey,
+      signingAlgorithm: ALGORITHM,
+      notBefore,
+      notAfter,
+      extensions: [
+        ...usesOfCa(cluster === undefined ? 1 : 0),
+        new x509.AuthorityKeyIdentifierExtension(id.keyId),
+        ...(cluster?.getExtensions(x509.SubjectKeyIdentifierExtension) ?? [id]),
+        // In both certificates, because some clients ignore the constraints of a trust anchor.
+        nameConstraintsOf(subject),
+      ],
+    },
+    webcrypto,
+  );
+  return `${certificate.toString("pem")}\n`;
+}
+
+/** Permits only the names and addresses of this host: RFC 5280, section 4.2.1.10. */
+function nameConstraintsOf({ dnsNames, addresses }: CertificateSubject): x509.Extension {
+  const subtrees = [
+    ...dnsNames.map((dNSName) => ({ dNSName })),
+    ...addresses.map((address) => ({ iPAddress: `${address}/${address.includes(":") ? 128 : 32}` })),
+  ].map((name) => new asn1.GeneralSubtree({ base: new asn1.GeneralName(name) }));
+  const value = new asn1.NameConstraints({ permittedSubtrees: new asn1.GeneralSubtrees(subtrees) });
+  return new x509.Extension(asn1.id_ce_nameConstraints, true, AsnConvert.serialize(value));
+}
+
+function usesOfCa(pathLength: number): x509.Extension[] {
+  return [
+    new x509.BasicConstraintsExtension(true, pathLength, true),
+    new x509.KeyUsagesExtension(x509.KeyUsageFlags.keyCertSign, true),
+    new x509.ExtendedKeyUsageExtension([x509.ExtendedKeyUsage.serverAuth]),
+  ];
+}
+
 function usesOf({ as, dnsNames, addresses }: CertificateSubject): x509.Extension[] {
-  const { digitalSignature, keyCertSign } = x509.KeyUsageFlags;
-  const forServers = new x509.ExtendedKeyUsageExtension([x509.ExtendedKeyUsage.serverAuth]);
-  if (as === "authority")
-    return [
-      new x509.BasicConstraintsExtension(true, 0, true),
-      new x509.KeyUsagesExtension(keyCertSign, true),
-      forServers,
-    ];
+  if (as === "authority") return usesOfCa(0);
   return [
     new x509.BasicConstraintsExtension(false, undefined, true),
-    new x509.KeyUsagesExtension(digitalSignature, true),
-    forServers,
+    new x509.KeyUsagesExtension(x509.KeyUsageFlags.digitalSignature, true),
+    new x509.ExtendedKeyUsageExtension([x509.ExtendedKeyUsage.serverAuth]),
     new x509.SubjectAlternativeNameExtension([
       ...dnsNames.map((value) => ({ type: "dns" as const, value })),
       ...addresses.map((value) => ({ type: "ip" as const, value })),

@@ -1,3 +1,4 @@
+import { X509Certificate } from "node:crypto";
 import { mkdir, readFile, writeFile } from "node:fs/promises";
 import { join, resolve } from "node:path";
 
@@ -122,7 +123,9 @@ async function writeTrusted(
     const chains = await Promise.all(
       agents.map((agent) => readFile(join(agent.dir, "data", "api-certificate.pem"), "utf8")),
     );
-    const areIssued = chains.every((chain) => chain.split("BEGIN CERTIFICATE").length > 2);
+    const areIssued = chains
+      .map((chain) => new X509Certificate(chain))
+      .every(({ issuer, subject }) => issuer !== subject);
     if (areIssued || Date.now() >= deadline) return writeFile(path, chains.join(""));
     await new Promise((go) => setTimeout(go, POLL_MS));
   }
