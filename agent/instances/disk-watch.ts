@@ -14,6 +14,7 @@ import {
 } from "#shared/instances/reserve.ts";
 import { DISK_TEMPLATES } from "#shared/model/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
+import { pruneRetired } from "./disks/retired.ts";
 import type { Drivers } from "./drivers/driver.ts";
 import type { Storage } from "./storage.ts";
 
@@ -30,7 +31,7 @@ interface Deps {
   readonly log: Log;
   readonly registry: Pick<Registry, "state">;
   readonly drivers: Drivers;
-  readonly storage: Pick<Storage, "folderOf" | "onDisksOf">;
+  readonly storage: Pick<Storage, "local" | "folderOf" | "onDisksOf">;
   /** Uuids of those that run. */
   readonly running: () => readonly string[];
 }
@@ -96,6 +97,7 @@ export class DiskWatch implements AsyncDisposable {
       this.#before = null;
       return nextLookMs(disk);
     }
+    await pruneRetired(this.#deps.storage.local).catch((error: unknown) => this.#complain(error));
     const before = this.#before;
     const isOld = before === null || clock.monotonicMs() - before.atMs > WEIGHED_MS_MAX;
     if (!isOld && (disk.freeBytes >= reserveOf(disk) || disk.freeBytes >= before.freeBytes))

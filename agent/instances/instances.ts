@@ -438,7 +438,8 @@ export class Instances implements LocalInstances, AsyncDisposable {
     if (this.#keepers.size === 0) this.#measuring?.rest(IDLE_MEASURE_MS);
     // LVM may hang on a disk that fails.
     void this.#volumes?.measure().then((isNews) => isNews && this.#changes.add());
-    for (const clean of [() => this.#sweep(), () => this.#tidy()]) await clean().catch(() => undefined); // Later: nobody can be asked now.
+    for (const clean of [() => this.#sweep(), () => this.#tidy(), () => this.#storage.prune()])
+      await clean().catch(() => undefined); // Later: nobody can be asked now.
     try {
       const exported = await this.#exports.list();
       const room = this.#offer.systems.length > 0 ? await this.#storage.room() : null;

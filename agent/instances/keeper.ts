@@ -16,6 +16,7 @@ import {
 } from "#shared/model/instances.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import { fateOf, isMigrationAsked } from "#shared/instances/migration.ts";
+import { isReplaced } from "#shared/registry/queries/elastic.ts";
 import { hasOwnDisks, isPinned } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Definitions } from "./definitions/definitions.ts";
@@ -38,7 +39,7 @@ import {
 import { claim, readHistory } from "./replicas/history.ts";
 import type { Primary } from "./replicas/primary.ts";
 import { StartTimes } from "./start-times.ts";
-import { DisksLost, type Storage } from "./storage.ts";
+import { DisksLost, type Install, type Storage } from "./storage.ts";
 import type { Transfers } from "./transfers.ts";
 import { wantedOf } from "./wanted.ts";
 
@@ -52,7 +53,7 @@ interface Deps {
   readonly self: MemberId;
   readonly drivers: Drivers;
   readonly leases: Pick<InstanceLeases, "take" | "drop" | "has">;
-  readonly storage: Pick<Storage, "make" | "change" | "remove" | "folderOf">;
+  readonly storage: Pick<Storage, "make" | "change" | "retire" | "remove" | "folderOf">;
   /** Sees to its replica, if it has one. */
   readonly primary: Pick<Primary, keyof Primary>;
   readonly transfers: Pick<Transfers, "fetch">;
@@ -407,14 +408,14 @@ export class InstanceKeeper implements AsyncDisposable {
     // A replica that has never been whole is of no use.
     if (folder !== null && (await readHistory(folder, uuid))?.unfinished !== undefined)
       await storage.remove(uuid, diskTemplate);
-    const install = async (place: Place): Promise<void> => {
+    const install: Install = async (place, exposeDataDisks) => {
       if (driver.install === undefined) return;
       // Why the last attempt has failed stays known.
       if (this.#report?.state !== "failed") this.#tell({ state: "making", settled: false, waitMs: 0 });
       this.#installing = new AbortController();
       const either = AbortSignal.any([signal, this.#installing.signal]);
       await driver.install(instance, place, either);
-      await this.#deps.definitions?.install(instance, place, either);
+      await this.#deps.definitions?.install(instance, { ...place, exposeDataDisks }, either);
     };
     return storage.make(instance, install, () => this.#confirm(instance));
   }
@@ -482,6 +483,7 @@ export class InstanceKeeper implements AsyncDisposable {
     await this.primary.letGo();
     await driver.remove(this.#uuid);
     this.#deps.leases.drop(this.#uuid);
+    if (isReplaced(this.#deps.registry.state, instance)) await this.#deps.storage.retire(instance);
     await this.#deps.storage.remove(this.#uuid, instance.diskTemplate);
     await this.#say({ type: "instance.deleted", uuid: this.#uuid, term: instance.term });
     return { state: "stopping", settled: false, waitMs: 0 };

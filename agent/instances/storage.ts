@@ -1,4 +1,16 @@
-import { copyFile, link, lstat, mkdir, mkdtemp, readdir, readFile, rename, rm } from "node:fs/promises";
+import {
+  copyFile,
+  link,
+  lstat,
+  mkdir,
+  mkdtemp,
+  mkdtempDisposable,
+  open,
+  readdir,
+  readFile,
+  rename,
+  rm,
+} from "node:fs/promises";
 import { dirname, join } from "node:path";
 
 import { makeFolder } from "#agent/files/make-folder.ts";
@@ -9,6 +21,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import { pack, type Packing } from "./archive.ts";
 import { qcow2Files } from "./disks/qcow2-files.ts";
 import { DISK, RAW_FILES, rawFileOf, takenBy } from "./disks/raw-files.ts";
+import { pruneRetired, retire, RETIRED, retiredEntries } from "./disks/retired.ts";
 import { SCRATCH, type DiskStore, type Holder } from "./disks/store.ts";
 import type { Place } from "./drivers/driver.ts";
 import { plainUuid } from "./names.ts";
@@ -38,6 +51,12 @@ interface Options {
 /** Is asked before a disk is removed that the instance does not name, and rejects unless that is what the cluster says now. */
 type Confirm = () => Promise<void>;
 
+/** Installs a system. Data disks that survive a reinstall are at their paths in `place` only after `exposeDataDisks`, which may have to copy them. */
+export type Install = (
+  place: Place,
+  exposeDataDisks: (signal: AbortSignal) => Promise<void>,
+) => Promise<void>;
+
 interface Mark {
   readonly installed: number;
   readonly disks: ReadonlySet<string>;
@@ -59,6 +78,7 @@ export class Storage {
   readonly local: string;
   readonly #shared: string | null;
   readonly #stores: Readonly<Record<DiskForm, DiskStore | undefined>>;
+  #pruningShared: Promise<void> | null = null;
 
   constructor({ local, shared, volumes, stopped = new AbortController().signal }: Options) {
     this.local = local;
@@ -69,24 +89,42 @@ export class Storage {
   /**
    * Makes what is missing, and makes disks as large as they are to be. Rejects with DisksLost when what was there is gone.
    *
-   * @param install is called when all of them are new, with raw files; they count as made once it has resolved
+   * @param install is called for a new installation, with raw files; the disks count as made once it has resolved
    */
-  async make(instance: Stored, install?: (place: Place) => Promise<void>, confirm?: Confirm): Promise<Place> {
+  async make(instance: Stored, install?: Install, confirm?: Confirm): Promise<Place> {
     const { uuid, diskTemplate, disks, installed } = instance;
     const holder = this.#holderOf(instance);
     const mark = await readMark(holder.folder);
-    if (
-      mark === null ? !instance.made || !DISK_TEMPLATES[diskTemplate].hasDisks : mark.installed < installed
-    ) {
-      await this.remove(uuid, diskTemplate);
-      await makeHome(holder.folder);
-      if (install !== undefined) {
-        for (const disk of disks) await RAW_FILES.make(holder, disk, { isNew: true, isInUse: false });
-        await install(placeIn(RAW_FILES, holder, disks));
-      }
-      return this.#complete(instance, null, false);
+    const isNew =
+      mark === null ? !instance.made || !DISK_TEMPLATES[diskTemplate].hasDisks : mark.installed < installed;
+    if (!isNew) return this.#keep(instance, mark, false, confirm);
+    if (mark === null) await this.remove(uuid, diskTemplate);
+    const kept = mark === null ? [] : await this.#retireSystem(instance, mark);
+    await makeHome(holder.folder);
+    if (install !== undefined) {
+      for (const disk of disks)
+        if (!kept.includes(disk.uuid)) await RAW_FILES.make(holder, disk, { isNew: true, isInUse: false });
+      await install(placeIn(RAW_FILES, holder, disks), (signal) => this.#copyToRaw(instance, kept, signal));
     }
-    return this.#keep(instance, mark, false, confirm);
+    return this.#complete(instance, null, false, confirm);
+  }
+
+  /** Moves all files of an instance aside, before `remove` would delete them. */
+  async retire(instance: Stored): Promise<void> {
+    const folder = this.folderOf(instance);
+    if ((await readMark(folder)) === null) return;
+    const paths = (await readdir(folder)).map((name) => join(folder, name));
+    await retire(dirname(folder), instance, paths);
+  }
+
+  /** Deletes retired files that have expired, or whose space is needed. */
+  async prune(): Promise<void> {
+    await pruneRetired(this.local);
+    // A share may hang, so the caller does not wait for it, and only one pass runs there.
+    if (this.#shared !== null)
+      this.#pruningShared ??= pruneRetired(this.#shared)
+        .catch(() => undefined)
+        .finally(() => (this.#pruningShared = null));
   }
 
   /** The same for one that runs. */
@@ -154,7 +192,7 @@ export class Storage {
   /** Uuids of all instances of which this host has a folder of its own. */
   async known(): Promise<readonly string[]> {
     const names = await readdir(this.local).catch(() => []);
-    return names.filter((name) => !name.endsWith(ARRIVING));
+    return names.filter((name) => name !== RETIRED && !name.endsWith(ARRIVING));
   }
 
   /** Uuids of those whose disks have not all come. */
@@ -171,10 +209,10 @@ export class Storage {
   /** What disks may take on this host together: what is free, and what they take already. MiB. */
   async room(): Promise<number> {
     let { freeBytes: bytes } = await spaceUnder(this.local);
-    for (const uuid of await this.known()) {
-      const names = await readdir(join(this.local, uuid)).catch(() => []);
-      for (const name of names)
-        if (name.startsWith(DISK)) bytes += await takenBy(join(this.local, uuid, name));
+    const own = (await this.known()).map((uuid) => join(this.local, uuid));
+    for (const folder of [...own, ...(await retiredEntries(this.local))]) {
+      const names = await readdir(folder).catch(() => []);
+      for (const name of names) if (name.startsWith(DISK)) bytes += await takenBy(join(folder, name));
     }
     return Math.floor(bytes / MIB);
   }
@@ -216,6 +254,36 @@ export class Storage {
     return store;
   }
 
+  /** Clears the first disk and the home directory for a reinstall. Resolves with the uuids of the data disks, which stay. */
+  async #retireSystem(instance: Stored, { installed }: Mark): Promise<readonly string[]> {
+    const [store, holder] = [this.#storeOf(instance), this.#holderOf(instance)];
+    const { uuid, folder } = holder;
+    const [first] = instance.disks;
+    const files = first === undefined ? [] : [store, RAW_FILES].map((one) => one.pathOf(holder, first.uuid));
+    const paths = (await readdir(folder)).map((name) => join(folder, name));
+    const system = paths.filter((path) => path === join(folder, HOME) || files.includes(path));
+    await retire(dirname(folder), { uuid, installed }, system);
+    // A logical volume is no file of the directory, and cannot be retired.
+    if (first !== undefined) await store.remove(holder, first.uuid);
+    await pruneRetired(dirname(folder), (first?.size ?? 0) * MIB);
+    return [...(await store.list(holder)).keys(), ...(await RAW_FILES.list(holder)).keys()];
+  }
+
+  /** A raw file later replaces its disk (see `takeIn`), so it gets its name only when it is complete and synced. */
+  async #copyToRaw(instance: Stored, disks: readonly string[], signal: AbortSignal): Promise<void> {
+    const [store, holder] = [this.#storeOf(instance), this.#holderOf(instance)];
+    if (store.raw === undefined) return;
+    const present = await RAW_FILES.list(holder);
+    for (const disk of disks.filter((uuid) => !present.has(uuid))) {
+      await using scratch = await mkdtempDisposable(join(holder.folder, SCRATCH));
+      const copy = rawFileOf(scratch.path, disk);
+      await store.raw.write(holder, disk, copy, signal);
+      await using file = await open(copy);
+      await file.sync();
+      await rename(copy, rawFileOf(holder.folder, disk));
+    }
+  }
+
   /** Of one whose disks were made before. */
   async #keep(instance: Stored, mark: Mark | null, isInUse: boolean, confirm?: Confirm): Promise<Place> {
     const { folder } = this.#holderOf(instance);
@@ -227,7 +295,7 @@ export class Storage {
     );
   }
 
-  /** @param mark null: all are new */
+  /** @param mark null: a new installation, whose missing disks are not lost */
   async #complete(instance: Stored, mark: Mark | null, isInUse: boolean, confirm?: Confirm): Promise<Place> {
     const [store, holder] = [this.#storeOf(instance), this.#holderOf(instance)];
     const { folder } = holder;

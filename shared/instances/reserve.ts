@@ -48,3 +48,15 @@ export function fillerOf(before: Weighed, now: Weighed): string | null {
   const [most] = grown.toSorted((a, b) => b.bytes - a.bytes);
   return most !== undefined && most.bytes >= gone * PART_MIN ? most.uuid : null;
 }
+
+/** How long the files of a reinstalled or replaced instance are kept. Milliseconds. */
+const RETIRED_MS_MAX = 24 * 3_600_000;
+
+/** Whether retired files may stay. They never take the space of instances, nor the tenth of a disk that backups leave free. */
+export function isRetiredKept(
+  { totalBytes, freeBytes }: DiskRoom,
+  { ageMs, neededBytes }: { readonly ageMs: number; readonly neededBytes: number },
+): boolean {
+  const left = { totalBytes, freeBytes: freeBytes - neededBytes };
+  return ageMs < RETIRED_MS_MAX && !isShort(left) && left.freeBytes > totalBytes * RESERVE_PART;
+}

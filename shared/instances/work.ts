@@ -133,14 +133,20 @@ export function restartInstance(scene: Scene, instance: Instance, graceS = GRACE
   return orderTo(scene, instance, restart, START_MS_MAX + graceS * 1000);
 }
 
-/** Makes its disks anew, empty. It has to be down. */
+/** Installs the system on the first disk again, and keeps the other disks. The instance has to be down. */
 export function reinstallInstance(
   scene: Scene,
   instance: Instance,
   changes: Pick<CommandOf<"instance.reinstall">, "system" | "params"> = {},
 ): InstanceWork {
   const { uuid } = instance;
-  const work = orderTo(scene, instance, { type: "instance.reinstall", uuid, ...changes }, MAKE_MS_MAX);
+  const keep = scene.registry.level >= 4 && ({ keep_data: true } as const);
+  const work = orderTo(
+    scene,
+    instance,
+    { type: "instance.reinstall", uuid, ...changes, ...keep },
+    MAKE_MS_MAX,
+  );
   return { ...work, steps: [...verifying(scene, instance, changes), ...work.steps, madeBy(uuid)] };
 }
 

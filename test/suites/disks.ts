@@ -92,6 +92,30 @@ export function diskSuite({ volumes, read, write, lose, ...form }: DiskSubject):
     });
   });
 
+  test("a reinstall keeps all disks but the first, also through a failed attempt", async () => {
+    const two = { ...first, disks: [...first.disks, disk("d-2", 4)] };
+    const place = await storage.make(two);
+    await write(pathIn(place), 0, "old system");
+    await write(pathIn(place, 1), 0, "orders");
+    const again = { ...two, installed: 8 };
+    await expect(storage.make(again, () => Promise.reject(new Error("broken")))).rejects.toThrow("broken");
+    await storage.make(again, (raw) => writeAt(pathIn(raw), 0, "new"));
+    expect([await seen(place), await seen(place, 1)]).toEqual([
+      { MiB: 4, 0: "new" },
+      { MiB: 4, 0: "orders" },
+    ]);
+  });
+
+  test("an installer that asks for the data disks gets them with their content", async () => {
+    const two = { ...first, disks: [...first.disks, disk("d-2", 4)] };
+    await write(pathIn(await storage.make(two), 1), 0, "orders");
+    const place = await storage.make({ ...two, installed: 8 }, async (raw, exposeDataDisks) => {
+      await exposeDataDisks(new AbortController().signal);
+      await writeAt(pathIn(raw, 1), 512, "added");
+    });
+    expect(await seen(place, 1)).toEqual({ MiB: 4, 0: "orders", 512: "added" });
+  });
+
   test("a disk that is lost is made anew only when that is asked for", async () => {
     const place = await storage.make(first);
     await lose(pathIn(place));

@@ -5,6 +5,7 @@ export const WITHOUT_DISKS = {
   storage: {
     make: async () => ({ home: "/", disks: [] }),
     change: async () => ({ home: "/", disks: [] }),
+    retire: nothing,
     remove: nothing,
     folderOf: () => "/",
   },

@@ -63,7 +63,14 @@ export class Definitions {
   }
 
   /** Resolves once these empty disks have its system, and would after a power cut; at once where that is no definition. */
-  async install(instance: Instance, { disks }: Pick<Place, "disks">, signal: AbortSignal): Promise<void> {
+  async install(
+    instance: Instance,
+    {
+      disks,
+      exposeDataDisks,
+    }: Pick<Place, "disks"> & { readonly exposeDataDisks: (signal: AbortSignal) => Promise<void> },
+    signal: AbortSignal,
+  ): Promise<void> {
     const { registry, clock } = this.#deps;
     const { uuid, name, system, installed, started, params } = instance;
     if (instance.kind !== "vm" || !this.#options.variants.has(system)) return;
@@ -87,6 +94,7 @@ export class Definitions {
         disks: disks.map(({ path, size }) => ({ path, size })),
       };
       const either = AbortSignal.any([signal, attempt.canceled.signal]);
+      await exposeDataDisks(either);
       await runScripts(order, { ...this.#options, signal: either, tell });
       for (const { path } of disks) {
         await using file = await open(path);

@@ -3,6 +3,7 @@ import { fnv1a52, fnv1a64 } from "#shared/registry/digest.ts";
 import { ELASTIC_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** A cluster's nodes, in the order of their numbers. */
@@ -65,4 +66,13 @@ export function nodeName({ config }: Pick<ElasticCluster, "config">, index: numb
     return kind === "R" ? text : text.toLowerCase();
   });
   return name.slice(0, ELASTIC_NAME_CHARS_MAX);
+}
+
+/** Whether the elastic node of this instance has been given another instance, by an update or a recovery. */
+export function isReplaced(
+  { elasticNodes }: Pick<RegistryState, "elasticNodes">,
+  { uuid, metadata }: Pick<Instance, "uuid" | "metadata">,
+): boolean {
+  const node = elasticNodes.get(metadata["elastic_node"] ?? "");
+  return node !== undefined && node.instance !== uuid;
 }

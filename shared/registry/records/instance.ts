@@ -111,9 +111,9 @@ export const Instance = Type.Object({
   restarted: Count,
   /** What it is given to end by itself when it is stopped. Seconds. */
   graceS: Count,
-  /** Index since which its disks are what they are: older ones are emptied. */
+  /** Index of the last order to install it: an older first disk is replaced. */
   installed: Count,
-  /** Whether they were made since then. Where they are missing now, they are lost, and are not made again unasked. */
+  /** Whether its disks were made, and may hold data. Where they are missing now, they are lost, and are not made again unasked. */
   made: Type.Boolean(),
   /** It is being deleted: its host removes what it has of it, and then this record. */
   deleting: Type.Optional(Type.Literal(true)),

@@ -127,7 +127,9 @@ const operate = ruleSince(
     const touched = known.flatMap((node) => {
       const uuid = node.instance;
       const does = (type: "start" | "stop" | "restart" | "reinstall"): readonly Touched[] =>
-        command(state, `instance.${type}`, { uuid }, moment);
+        type === "reinstall" && state.level >= 4
+          ? command(state, "instance.reinstall", { uuid, keep_data: true }, moment)
+          : command(state, `instance.${type}`, { uuid }, moment);
       const steps = {
         reboot: ["start", "restart"],
         rebuild: ["stop", "reinstall", "start", "restart"],

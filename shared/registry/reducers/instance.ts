@@ -198,16 +198,25 @@ const restart = ruleSince(
   },
 );
 
-/** Its disks are made anew, empty, for this system or another one. */
+/**
+ * Installs this system, or another one, on the first disk. With `keep_data` an instance with further disks stays `made`, so that neither a move
+ * nor a failover leaves them behind.
+ */
 const reinstall = ruleSince(
   2,
-  { uuid: Uuid, system: Type.Optional(system), params: Type.Optional(params) },
-  (state, { uuid, ...changes }, moment) => {
+  {
+    uuid: Uuid,
+    system: Type.Optional(system),
+    params: Type.Optional(params),
+    keep_data: newSince(4, Type.Optional(Type.Literal(true))),
+  },
+  (state, { uuid, keep_data: keepsData = false, ...changes }, moment) => {
     const known = state.instances.get(uuid);
     if (known === undefined) return missing(uuid);
     if (known.wanted === "up") return marked(known, "reinstall");
     const replica = known.replica && { replica: newReplica(known.replica.host, moment) };
-    const anew = { installed: moment.index, made: false, source: null, ...replica };
+    const emptied = keepsData && known.disks.length > 1 ? {} : { made: false, source: null };
+    const anew = { installed: moment.index, ...emptied, ...replica };
     const { system: runs = known.system, params: told = known.params } = changes;
     return done([put(state, { ...known, system: runs, params: told, ...anew }, moment)]);
   },

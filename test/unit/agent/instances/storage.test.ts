@@ -1,10 +1,12 @@
-import { mkdir, mkdtemp, readFile, rm, stat, symlink, writeFile } from "node:fs/promises";
+import { mkdir, mkdtemp, readdir, readFile, rm, stat, symlink, utimes, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
 import { afterEach, beforeEach, expect, test } from "vitest";
 
+import { spaceUnder } from "#agent/files/space.ts";
 import { Storage } from "#agent/instances/storage.ts";
+import { isRetiredKept } from "#shared/instances/reserve.ts";
 
 let root: string;
 let storage: Storage;
@@ -49,3 +51,44 @@ test.each(["../outside", "..", "a/b", ""])(
     await expect(storage.discard(uuid)).rejects.toThrow("malformed");
   },
 );
+
+const retired = (...names: readonly string[]) => join(root, "disks", "muster-retired", ...names);
+
+test("the former system is kept after a reinstall, and a failed attempt does not replace it", async (context) => {
+  context.skip(
+    !isRetiredKept(await spaceUnder(root), { ageMs: 0, neededBytes: 2 ** 30 }),
+    "the disk is too full to keep anything",
+  );
+  await storage.make({ ...instance, disks: [disk] });
+  await writeFile(path("disk-d-1"), "old system");
+  await writeFile(path("home", "notes"), "notes");
+  const again = { ...instance, disks: [disk], installed: 8 };
+  await expect(storage.make(again, () => Promise.reject(new Error("broken")))).rejects.toThrow("broken");
+  await storage.make(again);
+  await storage.prune();
+  expect(await readdir(path("home"))).toEqual([]);
+  expect(await readFile(retired("i-1.7", "disk-d-1"), "utf8")).toBe("old system");
+  expect(await readFile(retired("i-1.7", "home", "notes"), "utf8")).toBe("notes");
+  expect(await storage.known()).toEqual(["i-1"]);
+});
+
+test("retired files expire, and other files beside them stay", async () => {
+  await storage.make({ ...instance, disks: [disk] });
+  await storage.retire({ ...instance, disks: [disk] });
+  await storage.remove("i-1", "file");
+  expect(await readdir(retired("i-1.7"))).toEqual(["disk-d-1", "home", "installed"]);
+  await mkdir(retired("rescued"));
+  for (const name of ["i-1.7", "rescued"]) await utimes(retired(name), 0, 0);
+  await storage.prune();
+  expect(await readdir(retired())).toEqual(["rescued"]);
+});
+
+test.each([
+  [{ hours: 23, free: 200, needed: 50 }, true],
+  [{ hours: 25, free: 200, needed: 0 }, false],
+  [{ hours: 1, free: 90, needed: 0 }, false],
+  [{ hours: 1, free: 200, needed: 150 }, false],
+])("on a disk of 1000 GiB, retired files with %j are kept: %s", ({ hours, free, needed }, isKept) => {
+  const space = { totalBytes: 1000 * 2 ** 30, freeBytes: free * 2 ** 30 };
+  expect(isRetiredKept(space, { ageMs: hours * 3_600_000, neededBytes: needed * 2 ** 30 })).toBe(isKept);
+});

@@ -1,0 +1,49 @@
+import { lstat, readdir, rename, rm } from "node:fs/promises";
+import { basename, join } from "node:path";
+
+import { makeFolder } from "#agent/files/make-folder.ts";
+import { spaceUnder } from "#agent/files/space.ts";
+import { syncFolder } from "#agent/files/whole-file.ts";
+import { isRetiredKept } from "#shared/instances/reserve.ts";
+
+/** The directory, beside those of the instances, for files that a reinstall or a replacement has superseded. */
+export const RETIRED = "muster-retired";
+
+/** `UUID.INSTALLATION`. Entries with other names are never removed. */
+const ENTRY = /^[\w-]+\.\d+$/;
+
+/** Moves the files of one installation aside. After a failed attempt the files of the first attempt stay, and the half-made ones are deleted. */
+export async function retire(
+  root: string,
+  { uuid, installed }: { readonly uuid: string; readonly installed: number },
+  paths: readonly string[],
+): Promise<void> {
+  const entry = join(root, RETIRED, `${uuid}.${installed}`);
+  await makeFolder(entry, 0o700);
+  const retired = await readdir(entry);
+  for (const path of paths) {
+    const name = basename(path);
+    if (retired.includes(name)) await rm(path, { recursive: true, force: true });
+    else await rename(path, join(entry, name));
+  }
+  await syncFolder(entry);
+}
+
+export async function retiredEntries(root: string): Promise<readonly string[]> {
+  const names = await readdir(join(root, RETIRED)).catch(() => []);
+  return names.filter((name) => ENTRY.test(name)).map((name) => join(root, RETIRED, name));
+}
+
+/** Deletes expired entries, and further ones, oldest first, while the file system is short of space. */
+export async function pruneRetired(root: string, neededBytes = 0): Promise<void> {
+  const entries = [];
+  for (const path of await retiredEntries(root)) {
+    // Another host may prune a shared directory at the same time.
+    const found = await lstat(path).catch(() => null);
+    if (found !== null) entries.push({ path, ageMs: Date.now() - found.mtimeMs });
+  }
+  for (const { path, ageMs } of entries.toSorted((a, b) => b.ageMs - a.ageMs)) {
+    if (isRetiredKept(await spaceUnder(root), { ageMs, neededBytes })) return;
+    await rm(path, { recursive: true, force: true });
+  }
+}
