@@ -169,7 +169,7 @@ function tellOthers(
 /** What runs on this host for the cluster, and what jobs ask of it. */
 async function startWork(
   { config, clock, stack, part }: Base,
-  { replica, mesh, logins }: Group,
+  { replica, mesh, logins, engines }: Group,
   {
     databases,
     instances,
@@ -189,7 +189,7 @@ async function startWork(
   const parts = { registry: replica, clock, log: part("jobs") };
   const farewell = farewells(parts, { allowed: config.senlin.webhooksTo });
   const lvm = lvmWorks({ privileged: await findPrivileged() });
-  const founder = new Founder({ registry: replica, logins });
+  const founder = new Founder({ registry: replica, logins, engines, clock });
   const own = [checkCopy(parts), ...databases.works, ...founder.works, ...instances.works, ...lvm, farewell];
   stack.use(new HostTasks(parts, { self: mesh.self, works: [...own, ...works(parts)] })).start();
 }

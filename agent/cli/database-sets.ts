@@ -55,7 +55,10 @@ export function databaseSetCommands(databases: Command): void {
     .option("--memory <size>", "what its data may use, such as 512M or 2G")
     .option("--promise <promise>", "fast, or safe: a write is answered once others have it")
     .option("--port <number>", "on which every host leads to it; one that is free when left out")
-    .option("--from <backup>", "with the data of this backup, or of the newest one of that database")
+    .option(
+      "--from <backup>",
+      "with the data and settings of this backup, or of the newest one of that database",
+    )
     .action(async (name: string, options: Connection & Wishes) => {
       const target = await targetOf(options);
       const { engine, copies, memory, promise, port, from } = options;
@@ -68,9 +71,10 @@ export function databaseSetCommands(databases: Command): void {
         ...(promise === undefined ? {} : { promise }),
         ...(port === undefined ? {} : { port: Number(port) }),
       };
-      await orderedJob(target, "POST", PATH, body);
+      const { log } = await orderedJob(target, "POST", PATH, body);
+      const notes = from === undefined ? [] : [...log.map(({ text }) => text), "The password is new."];
       const access = await settled(target, name);
-      print(options, access, () => databaseText(access, Date.now()));
+      print(options, access, () => withNotes(notes, access));
     });
 
   connecting(

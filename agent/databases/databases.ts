@@ -300,11 +300,12 @@ export class Databases implements AsyncDisposable {
     return null;
   }
 
-  async #dropFor({ params, signal }: HostTask): Promise<unknown> {
+  async #dropFor({ params, signal, tell }: HostTask): Promise<unknown> {
     const uuid = String(params["uuid"]);
     // Those that the settings declare are their operator's.
     if (!(await this.#ordered.has(uuid))) return null;
-    await this.#drop(uuid, { keeps: false });
+    const kept = await this.#drop(uuid, { keeps: params["keeps"] === true });
+    if (kept !== null) tell(`The replica's files are kept in ${kept}.`);
     return this.#untilTold(uuid, { isHere: false, signal });
   }
 

@@ -34,7 +34,7 @@ export async function followFor(
       // It was asked before whether it knows the options and their values.
       const advice = isRefused
         ? `; where that takes a restart, muster databases upgrade ${name ?? "NAME"} --restart brings it about, one copy after the other`
-        : "";
+        : "; the change is stored, and this replica applies it when it can";
       throw new AppError("change_refused", {
         what: "follow the change",
         reason: `${error ?? "the database does not answer"}${advice}`,

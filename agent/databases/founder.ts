@@ -1,9 +1,12 @@
 import { Value } from "typebox/value";
 
+import type { Clock } from "#agent/ports/clock.ts";
+import type { EngineJudges, EngineReports } from "#agent/ports/engines.ts";
 import type { HostTask, HostWork } from "#agent/ports/jobs.ts";
 import type { Logins } from "#agent/ports/logins.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { JOIN, WholeSet } from "#shared/databases/founding.ts";
+import { isJoined } from "#shared/databases/overdue.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
@@ -11,6 +14,7 @@ import type { Command } from "#shared/registry/commands.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import { zonesById } from "#shared/registry/queries/zones.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
+import { versionOf } from "#shared/registry/versions.ts";
 import { changing, drawnPassword } from "./changer.ts";
 import { untilSo } from "./until-so.ts";
 
@@ -18,6 +22,8 @@ import { untilSo } from "./until-so.ts";
 const REPLICATOR = "replicator";
 /** Where hosts are that nobody has put anywhere. */
 const ZONE = "default";
+/** How often a starting engine is polled. Milliseconds. */
+const POLL_MS = 100;
 
 /** A login that is on its way has no registered node yet. */
 const NOBODY = { zoneId: 0, uri: "", cfg: {}, hostname: "", name: "" };
@@ -25,6 +31,8 @@ const NOBODY = { zoneId: 0, uri: "", cfg: {}, hostname: "", name: "" };
 interface Deps {
   readonly registry: Registry;
   readonly logins: Pick<Logins, "open" | "submit">;
+  readonly engines: EngineReports & EngineJudges;
+  readonly clock: Pick<Clock, "sleep">;
 }
 
 /** Makes a replica set have just the databases that it is to have. Their logins are drawn here: no job ever holds them. */
@@ -39,12 +47,12 @@ export class Founder {
     this.works = [{ name: JOIN, carryOut: (task) => this.#join(task) }, changing(deps)];
   }
 
-  async #join({ params, signal }: HostTask): Promise<unknown> {
+  async #join({ job, params, signal }: HostTask): Promise<unknown> {
     const { replicaset, name, promise, port, uid, nodes, ...wish } = Value.Parse(WholeSet, params);
     const { state } = this.#deps.registry;
     const before = state.replicaSets.get(replicaset);
     const fresh = nodes.filter(({ uuid }) => !state.nodes.has(uuid));
-    if (fresh.length > 0) await this.#register({ name, ...wish, nodes }, signal);
+    if (fresh.length > 0) await this.#register({ name, ...wish, nodes }, { job, signal });
     // Where an operator looks after the copies, that stays so.
     const isKept = before === undefined || before.copies !== undefined;
     const all = {
@@ -78,17 +86,16 @@ export class Founder {
     if (nodes.length === 0) return null;
     // Whoever asked for the set uses it next.
     const { registry } = this.#deps;
-    await untilSo(registry, { topics: ["masters"], signal }, () => {
-      const { writer, node = null } = registry.state.masters.get(replicaset) ?? {};
-      return node !== null && writer?.node === node;
-    });
+    await untilSo(registry, { topics: ["masters"], signal }, () =>
+      isJoined(registry.state, { replicaset, nodes }),
+    );
     return null;
   }
 
   /** With the logins and options of those that are there already. */
   async #register(
     { name, engine, memory, nodes, ...asked }: Omit<WholeSet, "replicaset" | "promise" | "port" | "uid">,
-    signal: AbortSignal,
+    { job, signal }: Pick<HostTask, "job" | "signal">,
   ): Promise<void> {
     const { registry, logins } = this.#deps;
     const { state } = registry;
@@ -100,7 +107,11 @@ export class Founder {
     const user = first === undefined ? (given ?? `${name}:${drawnPassword()}`) : first.user;
     const repl_user = first === undefined ? `${REPLICATOR}:${drawnPassword()}` : first.replUser;
     const room = memory === null ? {} : { [ENGINES[engine].memory.option]: memory };
-    const cfg = first?.cfg ?? { ...asked.cfg, ...room };
+    const cfg = first?.cfg ?? {
+      ...(await this.#accepted(asked.saved_cfg ?? {}, nodes, signal)),
+      ...asked.cfg,
+      ...room,
+    };
     for (const { uuid, peer, port } of nodes) {
       if (state.nodes.has(uuid)) continue;
       const uri = `${hostInUrl(state.members.get(peer)?.addr ?? "")}:${port}`;
@@ -115,8 +126,31 @@ export class Founder {
           ...(repl_user === undefined ? {} : { repl_user }),
         },
         signal,
+        job,
       );
     }
+  }
+
+  /** The options that all new replicas accept: their engine may be another version than the one that was backed up. The restore reports the rest. */
+  async #accepted(
+    options: Readonly<Record<string, unknown>>,
+    nodes: WholeSet["nodes"],
+    signal: AbortSignal,
+  ): Promise<Record<string, unknown>> {
+    const { engines, clock } = this.#deps;
+    const accepted = new Map(Object.entries(options));
+    for (const { uuid, peer } of accepted.size === 0 ? [] : nodes) {
+      // An engine that is still starting refuses nothing.
+      while (
+        !(await engines.of(peer).catch(() => [])).some((one) => one.uuid === uuid && one.report !== null)
+      )
+        await clock.sleep(POLL_MS, signal);
+      for (const [name, value] of accepted) {
+        const faults = await engines.judge(peer, [{ uuid, cfg: { [name]: value } }]).catch(() => []);
+        if (faults.length > 0) accepted.delete(name);
+      }
+    }
+    return Object.fromEntries(accepted);
   }
 
   #applied(replicaset: string): ReplicaSet | undefined {
@@ -131,8 +165,15 @@ export class Founder {
     return zonesById(state)[0]?.id ?? 0;
   }
 
-  async #submit(command: Command, signal: AbortSignal): Promise<void> {
-    const { result } = await this.#deps.logins.submit(command, { by: "agent", signal });
+  /** @param job the command is refused if this job changes first, so that it cannot take effect after the job's rollback */
+  async #submit(command: Command, signal: AbortSignal, job?: number): Promise<void> {
+    const { registry, logins } = this.#deps;
+    signal.throwIfAborted();
+    const id = String(job);
+    const guard = job !== undefined && {
+      expect: { topic: "jobs", id, version: versionOf(registry.state, "jobs", id) } as const,
+    };
+    const { result } = await logins.submit(command, { by: "agent", signal, ...guard });
     if (!result.ok) throw AppError.of(result.refusal);
   }
 }

@@ -1,5 +1,5 @@
-import { mkdir, rename, rm } from "node:fs/promises";
-import { join } from "node:path";
+import { mkdir, readdir, rename, rm } from "node:fs/promises";
+import { basename, join } from "node:path";
 import { setTimeout } from "node:timers/promises";
 
 import { Type, type Static } from "typebox";
@@ -56,7 +56,7 @@ export class OrderedDatabases {
     return setting;
   }
 
-  /** Nothing runs there any more. `keeps`: the data stays beside, in the place of what was kept before. Answers where that is. */
+  /** Nothing runs there any more. `keeps`: the data stays beside as NAME.former; data kept earlier moves to NAME.former~N. Answers where that is. */
   async remove(uuid: string, { keeps }: { readonly keeps: boolean }): Promise<string | null> {
     const { databases } = await this.#file.read();
     const known = databases.find((one) => one.uuid === uuid);
@@ -64,10 +64,19 @@ export class OrderedDatabases {
     await this.#file.change((now) => ({ databases: now.databases.filter((one) => one.uuid !== uuid) }));
     const { workDir } = this.#settingOf(known);
     const former = `${workDir}.former`;
-    if (keeps) await rm(former, { recursive: true, force: true });
+    if (keeps) await this.#moveAside(former);
     if (keeps) await rename(workDir, former);
     else await rm(workDir, { recursive: true, force: true });
     return keeps ? former : null;
+  }
+
+  /** No database's name contains a tilde. */
+  async #moveAside(path: string): Promise<void> {
+    const names = new Set(await readdir(this.#folder));
+    if (!names.has(basename(path))) return;
+    let number = 1;
+    while (names.has(`${basename(path)}~${number}`)) number += 1;
+    await rename(path, `${path}~${number}`);
   }
 
   async has(uuid: string): Promise<boolean> {

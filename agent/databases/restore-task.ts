@@ -12,6 +12,7 @@ import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import { DatabaseBackup } from "#shared/model/database-backups.ts";
 import type { EngineReport } from "#shared/model/engines.ts";
 import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/configuration.ts";
+import { settingDifferences, settingsOf } from "#shared/databases/backup-settings.ts";
 import { unfitFor } from "#shared/databases/backups.ts";
 import type { RestoreParams } from "#shared/databases/orders.ts";
 import { fetchBackup } from "./backups/fetching.ts";
@@ -130,6 +131,8 @@ async function prepare(
   const [file = ""] = files;
   if (dump !== undefined && file !== dump.name) await rename(join(folder, file), join(folder, dump.name));
   await renewal.staged.finish(job);
+  const settings = settingsOf(registry.state, uuid, kind);
+  if (settings !== null) for (const line of settingDifferences(backup.settings, settings)) tell(line);
 }
 
 /** Rejects when there is none, or when a later version has made it. */

@@ -1,6 +1,7 @@
 import type { ClusterView, Duty } from "#agent/ports/duties.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
+import { busyTimeoutMs, overdueOutcome } from "#shared/databases/overdue.ts";
 import { SWITCH } from "#shared/databases/switching.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { CommandOf } from "#shared/registry/commands.ts";
@@ -12,11 +13,13 @@ interface Deps {
   readonly log: Log;
 }
 
+type Expiry = CommandOf<"job.expire"> | CommandOf<"job.report">;
+
 /** A step that waits, as this leader first saw it. Monotonic. */
 interface Seen {
   readonly turn: number;
   readonly sinceMs: number;
-  /** When it last had a host that answers, or needed none. */
+  /** When all hosts that it waits for were last alive. */
   heardMs: number;
 }
 
@@ -42,7 +45,7 @@ export class Jobs implements Duty {
   run({ state, nowMs, alive }: ClusterView): void {
     const live = liveJobs(state);
     for (const id of this.#seen.keys()) if (!live.some((job) => job.id === id)) this.#seen.delete(id);
-    let late: { readonly command: CommandOf<"job.expire">; readonly isExpected: boolean } | null = null;
+    let late: { readonly command: Expiry; readonly isExpected: boolean } | null = null;
     for (const job of live) {
       const { id, turn } = job;
       const timeoutMs = timeoutOf(job);
@@ -52,9 +55,12 @@ export class Jobs implements Duty {
         this.#seen.set(id, { turn, sinceMs: nowMs, heardMs: nowMs });
         continue;
       }
-      if (!isInVain(awaitedStep(job), alive)) known.heardMs = nowMs;
-      if (nowMs - known.sinceMs >= timeoutMs || nowMs - known.heardMs >= LOST_MS)
-        late ??= { command: { type: "job.expire", id, turn }, isExpected: endsByTime(awaitedStep(job)) };
+      const step = awaitedStep(job);
+      if (areHostsAlive(step, alive)) known.heardMs = nowMs;
+      const limitMs = step?.do === "hosts" ? busyTimeoutMs(step) : timeoutMs;
+      const silenceMs = step?.do === "hosts" && PRESSING.includes(step.work) ? LOST_MS : timeoutMs;
+      if (nowMs - known.sinceMs >= limitMs || nowMs - known.heardMs >= silenceMs)
+        late ??= { command: expiryOf(state, job), isExpected: endsByTime(step) };
     }
     if (this.#isChanging) return;
     if (late?.isExpected === false)
@@ -67,7 +73,7 @@ export class Jobs implements Duty {
     this.#seen.clear();
   }
 
-  #submit(command: CommandOf<"job.expire"> | CommandOf<"job.advance">): void {
+  #submit(command: Expiry | CommandOf<"job.advance">): void {
     const { registry, log } = this.#deps;
     this.#isChanging = true;
     void registry
@@ -86,9 +92,20 @@ function timeoutOf(job: Job): number | null {
   return step?.do === "hosts" || step?.do === "until" || step?.do === "plan" ? step.timeout_ms : null;
 }
 
-function isInVain(step: JobStep | null, alive: ReadonlySet<MemberId>): boolean {
-  if (step?.do !== "hosts" || !PRESSING.includes(step.work)) return false;
-  return step.tasks.every(({ peer, outcome }) => outcome !== null || !alive.has(peer));
+function areHostsAlive(step: JobStep | null, alive: ReadonlySet<MemberId>): boolean {
+  return step?.do !== "hosts" || step.tasks.every(({ peer, outcome }) => outcome !== null || alive.has(peer));
+}
+
+/** Reports for an overdue host what the registry shows of its task; otherwise the step times out. */
+function expiryOf(state: ClusterView["state"], job: Job): Expiry {
+  const { id, turn } = job;
+  const step = awaitedStep(job);
+  if (step?.do === "hosts")
+    for (const [task, pending] of step.tasks.entries()) {
+      const outcome = pending.outcome === null ? overdueOutcome(state, id, step.work, pending) : null;
+      if (outcome !== null) return { type: "job.report", id, turn, task, outcome };
+    }
+  return { type: "job.expire", id, turn };
 }
 
 function endsByTime(step: JobStep | null): boolean {

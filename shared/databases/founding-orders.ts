@@ -14,7 +14,11 @@ import { upgradeSteps, UpgradeWish } from "./upgrading.ts";
 
 /** The schemas of what can be ordered of replica sets as a whole, by their names. */
 export const DATABASE_ORDERS = {
-  create_database: Type.Object({ set: SetWish }),
+  create_database: Type.Object({
+    set: SetWish,
+    /** The backup to fill it from. Leaders before level 4 ignore the field. */
+    restore: Type.Optional(RestoreWish),
+  }),
   scale_database: Type.Object({
     replicaset: Uuid,
     count: Type.Integer({ minimum: 1, maximum: REPLICA_SET_NODES_MAX }),
@@ -59,7 +63,12 @@ export function planned(order: DatabaseOrder): Steps[number] {
 }
 
 export function databaseSteps(scene: Scene, order: DatabaseOrder): Pick<InstanceWork, "steps" | "log"> {
-  if (order.what === "create_database") return foundSteps(scene, order.set);
+  if (order.what === "create_database")
+    return foundSteps(
+      scene,
+      order.set,
+      order.restore && planned({ what: "restore_database", ...order.restore }),
+    );
   const { registry } = scene;
   const set = registry.replicaSets.get(order.replicaset);
   if (set === undefined)

@@ -10,7 +10,7 @@ import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import { Count, Peer, Uuid } from "#shared/registry/records/fields.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import type { HostsStep } from "#shared/registry/records/job.ts";
+import { ROLLBACK_SINCE, type HostsStep } from "#shared/registry/records/job.ts";
 import { SealedLogin, type RegisteredNode } from "#shared/registry/records/node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -51,6 +51,8 @@ export const WholeSet = Type.Object({
   uid: Type.Optional(Count),
   /** Options of the engine, but for the memory. Absent: none. */
   cfg: Type.Optional(Type.Record(Type.String(), Type.Unknown())),
+  /** Options from a backup. Each is added to `cfg` if the engine accepts it. */
+  saved_cfg: Type.Optional(Type.Record(Type.String(), Type.Unknown())),
   /** What its applications log in with, encrypted for the first of its nodes. Absent: a login of the set's name is drawn. */
   user: Type.Optional(SealedLogin),
   /** Of those that are registered already, only the uuid counts. None: the set ends. */
@@ -80,8 +82,16 @@ const MIB = 2 ** 20;
 
 export type Plan = Pick<InstanceWork, "steps" | "log">;
 
-/** The steps that make the set, and how its hosts were chosen. */
-export function foundSteps(scene: Scene, { copies, apart = false, ...wish }: SetWish): Plan {
+/**
+ * The steps that make the set, and how its hosts were chosen.
+ *
+ * @param restore the step that fills the new set from a backup
+ */
+export function foundSteps(
+  scene: Scene,
+  { copies, apart = false, ...wish }: SetWish,
+  restore?: StepWish,
+): Plan {
   const { name, engine, replicaset } = wish;
   const what = `make the database ${name}`;
   if (scene.registry.shardings.size > 0 && ENGINES[engine].shards)
@@ -104,7 +114,19 @@ export function foundSteps(scene: Scene, { copies, apart = false, ...wish }: Set
     hosting({ name, engine }, nodes),
     joining({ ...wish, port, nodes }, nodes[0]?.peer ?? ""),
     { do: "answer", result: { replicaset, name } },
+    ...(restore === undefined ? [] : [restore]),
   ];
+  if (scene.registry.level >= ROLLBACK_SINCE) {
+    const abandon = {
+      type: "replicaset.abandon",
+      uuid: replicaset,
+      nodes: copies,
+      from_backup: restore !== undefined,
+    } as const;
+    // An application may have written to the placeholder before the restore failed.
+    const drop = dropping(nodes, { keeps: abandon.from_backup });
+    steps.push({ do: "commands", commands: [abandon], only: "rollback" }, { ...drop, only: "rollback" });
+  }
   return { steps, log: [`${name} gets ${found.hosts.map((host) => host.name).join(", ")}`] };
 }
 
@@ -206,8 +228,11 @@ function joining(set: WholeSet, peer: MemberId): StepWish {
 }
 
 /** A host that is lost meanwhile ends its database by itself when it is back, so nobody waits for it. */
-function dropping(nodes: readonly { readonly uuid: string; readonly peer: MemberId }[]): StepWish {
-  const tasks = nodes.map(({ uuid, peer }) => ({ peer, params: { uuid } }));
+function dropping(
+  nodes: readonly { readonly uuid: string; readonly peer: MemberId }[],
+  options: { readonly keeps?: boolean } = {},
+): Extract<StepWish, { do: "hosts" }> {
+  const tasks = nodes.map(({ uuid, peer }) => ({ peer, params: { uuid, ...options } }));
   return { do: "hosts", work: DROP, timeout_ms: START_MS_MAX, tasks, lenient: true };
 }
 

@@ -37,6 +37,6 @@ function shownIn(value: unknown, room: typeof ROOMY, depth: number): unknown {
   );
 }
 
-function isSecret(name: string): boolean {
+export function isSecret(name: string): boolean {
   return SECRET.test(name.toLowerCase().replaceAll("-", "_"));
 }

@@ -10,7 +10,7 @@ type NewStep = NewOp["steps"][number];
 /** One part of an operation. Steps are done one after the other. */
 export type StepWish =
   /** Takes effect as a whole or not at all. Answers with a list of what the commands answer. */
-  | { readonly do: "commands"; readonly commands: readonly Command[] }
+  | { readonly do: "commands"; readonly commands: readonly Command[]; readonly only?: "rollback" }
   /** What the operation results in, whatever its other steps answer. */
   | { readonly do: "answer"; readonly result: unknown }
   | Exclude<NewStep, { readonly do: "commands" | "answer" }>;

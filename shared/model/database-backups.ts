@@ -7,6 +7,24 @@ const Bytes = Type.Integer({ minimum: 0 });
 /** A name that is a folder, too. */
 const BackupId = Type.String({ pattern: "^[A-Za-z0-9][A-Za-z0-9._-]{0,400}$" });
 
+const Limit = Type.Union([Type.Number(), Type.Null()]);
+
+/** How a replica set was configured when it was backed up. Logins are not recorded. Null: not set. */
+const BackupSettings = Type.Object({
+  name: Type.Union([Text, Type.Null()]),
+  promise: Type.Enum(["fast", "safe"]),
+  copies: Type.Integer({ minimum: 1 }),
+  /** Bytes. */
+  memory: Limit,
+  port: Limit,
+  readPort: Limit,
+  /** Engine options that all replicas had in common, except the memory limit. */
+  options: Type.Record(Type.String(), Type.Unknown()),
+  /** Names of the other options, whose values are secret or specific to a host. */
+  omitted: Type.Array(Type.String()),
+});
+export type BackupSettings = Readonly<Static<typeof BackupSettings>>;
+
 /** All data of a replica set as of one moment. What is told of it stands beside its files. */
 export const DatabaseBackup = Type.Object({
   version: Type.Literal(1),
@@ -38,5 +56,7 @@ export const DatabaseBackup = Type.Object({
   checked: Type.Enum(["opened", "read"]),
   /** That has asked for it; null: it was time for one. */
   job: Type.Union([Type.Integer(), Type.Null()]),
+  /** Absent in backups from before 0.4; those versions ignore the field. */
+  settings: Type.Optional(BackupSettings),
 });
 export type DatabaseBackup = Readonly<Static<typeof DatabaseBackup>>;

@@ -7,7 +7,7 @@ import { promisify } from "node:util";
 
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
-import type { DatabaseAccess } from "#shared/contract/databases.ts";
+import type { BackupList, DatabaseAccess } from "#shared/contract/databases.ts";
 import { LEVEL_KNOWN } from "#shared/registry/level.ts";
 import { RedisClient, TarantoolClient, type TestClient } from "#test/engines/clients.ts";
 import { formCluster, TestFleet, type AgentProcess } from "#test/support/agents.ts";
@@ -185,6 +185,9 @@ test.each(["redis", "tarantool"])(
     await client.write(await addressOf(), "a", "x");
     const hasAll = async () => expect(await client.missing(made.nodes[1]?.address ?? "", ["a"])).toEqual([]);
     await vi.waitFor(hasAll, LONG);
+    const [option, value] =
+      engine === "redis" ? ["maxmemory-policy", "volatile-lru"] : ["readahead", "32768"];
+    await must("databases", "change", name, "--option", `${option}=${value}`);
     await must("databases", "backup", name);
     await client.write(await addressOf(), "b", "y");
 
@@ -201,7 +204,34 @@ test.each(["redis", "tarantool"])(
 
     // Also once it is gone itself.
     await must("databases", "delete", name, "--no-backup", "--force");
-    const anew = await databases("create", `${name}-anew`, "--from", name, "--copies", "1");
+    const { backups } = (await (agents[0] as AgentProcess).get("/muster/v1/databases/backups"))
+      .json as BackupList;
+    const { id = "", found_at } = backups.find(({ node }) => node === name) ?? {};
+    const path = join(
+      agents.find((one) => one.name === found_at)?.dir ?? "",
+      "persist",
+      "databases",
+      id,
+      "backup.json",
+    );
+    const about = await readFile(path, "utf8");
+    const create = () => muster("databases", "create", `${name}-anew`, "--from", name, "--copies", "1");
+    // A failed attempt leaves the name free.
+    await writeFile(path, about.replaceAll('"sha256": "', '"sha256": "0'));
+    expect(await create()).toMatchObject({ code: 1, err: expect.stringContaining("is damaged") });
+    // Neither engine accepts this option.
+    await writeFile(path, about.replace('"options": {', '"options": { "snapshot_count": 3,'));
+    const { code, out, err } = await create();
+    expect(code, err).toBe(0);
+    expect(out.match(/^(?!port).* in the backup, .*/gm)).toEqual([
+      "copies: 2 in the backup, 1 now",
+      "option snapshot_count: 3 in the backup, not set now",
+    ]);
+    expect(JSON.parse(about).settings).toMatchObject({
+      memory: 2 ** 26,
+      options: { [option]: expect.anything() },
+    });
+    const anew = await databases("show", `${name}-anew`);
     expect(anew.engine).toBe(engine);
     await using reader = await clientOf(anew);
     expect(await reader.missing(anew.nodes[0]?.address ?? "", ["a", "b"])).toEqual(["b"]);

@@ -4,7 +4,6 @@ import { Type } from "typebox";
 
 import type { Jobs, Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/wire.ts";
-import type { FoundBackup } from "#agent/ports/database-backups.ts";
 import {
   DatabaseAccess,
   DatabaseChange,
@@ -14,11 +13,11 @@ import {
   SwitchRequest,
   UpgradeRequest,
 } from "#shared/contract/databases.ts";
-import { unfitFor } from "#shared/databases/backups.ts";
+import { createFromBackup } from "#shared/databases/create-from-backup.ts";
 import { databaseWish, planned } from "#shared/databases/founding-orders.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { JobWish } from "#shared/jobs/wish.ts";
-import { EngineKind, ENGINES } from "#shared/model/engine-kinds.ts";
+import { EngineKind } from "#shared/model/engine-kinds.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import { nodeCalled } from "#shared/registry/queries/nodes.ts";
 import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
@@ -33,8 +32,6 @@ const COPIES = 3;
 const MIB = 2 ** 20;
 /** Driven as Redis is. Hosts tell this name beside that one where Valkey is what they have of it. */
 const VALKEY = "valkey";
-/** How much more memory a database gets than the data of its backup takes. */
-const ROOM = 1.5;
 /** Without a last backup, when that is false. */
 const DropQuery = Type.Object({ backup: Type.Optional(Type.Boolean()) });
 const Params = Type.Object({ set: Type.String({ minLength: 1, maxLength: 128 }) });
@@ -65,7 +62,7 @@ export const databaseSetRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries:
   const create = { schema: { body: NewDatabase, response: { 202: StartedJob } }, config: WRITE };
   app.post("/databases", create, async (request, reply) => {
     const { registry } = queries;
-    const { name, promise = "fast", memory_mb: size, port = null, from } = request.body;
+    const { name, memory_mb: size, port = null, from } = request.body;
     const backup = from === undefined ? null : await backupCalled(queries, from);
     const { engine: asked = backup?.engine ?? "redis" } = request.body;
     const wanted = asked.toLowerCase();
@@ -79,22 +76,24 @@ export const databaseSetRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries:
     const memory = size === undefined ? null : size * MIB;
     if (setCalled(queries, name) !== undefined)
       throw new AppError("bad_request", { field: "name", rule: "is that of another replica set" });
-    const { copies = Math.min(COPIES, Math.max(1, registry.members.size)) } = request.body;
+    const saved = backup?.settings;
+    const alive = membersByUid(registry).filter(({ peer }) => queries.membership.isAlive(peer)).length;
+    const usual =
+      saved === undefined ? Math.min(COPIES, registry.members.size) : Math.min(saved.copies, alive);
+    const { copies = Math.max(1, usual), promise = saved?.promise ?? "fast" } = request.body;
     const set = {
       replicaset: crypto.randomUUID(),
       name,
       engine,
       promise,
-      memory: backup === null ? memory : memoryFor(backup, engine, memory),
+      memory,
       port,
       copies: Array.from({ length: copies }, () => crypto.randomUUID()),
     };
-    const { replicaset } = set;
-    const after =
+    const wish =
       backup === null
-        ? []
-        : [planned({ what: "restore_database", replicaset, backup: backup.id, from: backup.peer })];
-    const wish = databaseWish({ what: "create_database", set }, name, { after });
+        ? databaseWish({ what: "create_database", set }, name)
+        : createFromBackup(registry, set, backup);
     return begun(request, reply, wish);
   });
 
@@ -177,16 +176,6 @@ function demandValkey({ registry, membership }: Queries): void {
   const names = others.map(({ name }) => name).join(", ");
   const rule = `cannot be valkey: ${names} would run redis-server, which has to go there first`;
   throw new AppError("bad_request", { field: "engine", rule });
-}
-
-/** What a new database needs for the data of a backup. Bytes; null: what its engine takes. Throws bad_request where it would not have that. */
-function memoryFor(backup: FoundBackup, engine: EngineKind, memory: number | null): number | null {
-  const cfg = memory === null ? {} : { [ENGINES[engine].memory.option]: memory };
-  const unfit = unfitFor(backup, { engine, version: null, cfg });
-  if (unfit === null) return memory;
-  if (engine !== backup.engine || memory !== null)
-    throw new AppError("bad_request", { field: "from", rule: `names a backup that does not fit: ${unfit}` });
-  return Math.ceil((backup.memoryBytes * ROOM) / MIB) * MIB;
 }
 
 function setCalled({ registry }: Queries, text: string): ReplicaSet | undefined {

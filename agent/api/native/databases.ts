@@ -20,6 +20,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 import { demandKnown } from "#shared/registry/requirements.ts";
+import { isOwnBackup } from "#shared/databases/backup-ids.ts";
 import { backupsTold } from "#shared/databases/backups.ts";
 import { backUpWish, renewWish, restoreWish } from "#shared/databases/orders.ts";
 import { placesOf } from "#shared/databases/seats.ts";
@@ -134,6 +135,8 @@ export function backupCalled(queries: Queries, text: string): Promise<FoundBacku
     (newestFirst) =>
       newestFirst.find(({ id }) => id === text) ??
       newestFirst.find(({ replicaset }) => replicaset === set) ??
+      // Another cluster in the same store may have a database of that name.
+      newestFirst.find((one) => one.node === text && isOwnBackup(queries.registry, one)) ??
       newestFirst.find(({ node }) => node === text),
   );
 }

@@ -13,6 +13,7 @@ import type { EngineStatus } from "#shared/model/engines.ts";
 import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/configuration.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { isAbandonedBackup, isOwnBackup, newBackupId } from "#shared/databases/backup-ids.ts";
+import { settingsOf } from "#shared/databases/backup-settings.ts";
 import { backupDelayMs, backupsToRemove, isBackupLate, type BackupSeat } from "#shared/databases/backups.ts";
 import { hasAll } from "#shared/databases/heirs.ts";
 import { openDump } from "./opening.ts";
@@ -257,10 +258,11 @@ export class BackupKeeper implements AsyncDisposable {
         new Set(this.#known.map((one) => one.id)),
       );
       const about = { version: 1, id, node: name, host, engine: kind, engineVersion, at, position } as const;
+      const settings = settingsOf(registry.state, uuid, kind);
       await this.#sweep(signal);
       await this.#makeRoom(of.replicaset, await bytesOf(folder, files));
       const backup = await store.save(
-        { folder, files, about: { ...about, ...of, memoryBytes, checked } },
+        { folder, files, about: { ...about, ...of, memoryBytes, checked, ...(settings && { settings }) } },
         signal,
       );
       const tookMs = clock.monotonicMs() - fromMs;

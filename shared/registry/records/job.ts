@@ -8,6 +8,7 @@ import {
   MEMBERS_MAX,
 } from "#shared/registry/limits.ts";
 import { At, Count, Id, Peer } from "#shared/registry/records/fields.ts";
+import { valuesSince } from "#shared/registry/reducers/later-values.ts";
 
 /** A refusal is data here: its facts are not looked into. */
 const RefusalRecord = Type.Unsafe<Refusal>(
@@ -50,14 +51,21 @@ export type Condition = Readonly<Static<typeof Condition>>;
 
 const TimeoutMs = Type.Integer({ minimum: 1, maximum: JOB_STEP_MS_MAX });
 
+/** The level since which an operation can have rollback steps. */
+export const ROLLBACK_SINCE = 4;
+/** Marks a step that is skipped unless an earlier step of its operation fails: see `abort` in reducers/job-run.ts. */
+const Rollback = { only: Type.Optional(valuesSince({ rollback: ROLLBACK_SINCE }, Type.Enum(["rollback"]))) };
+
 /** Commands that take effect together or not at all. */
 export const CommandsStep = Type.Object({
   do: Type.Literal("commands"),
+  ...Rollback,
   commands: Type.Array(Type.Object({ type: Type.String({ maxLength: 64 }) }), { minItems: 1 }),
 });
 /** The step ends when all of its conditions hold. */
 export const UntilStep = Type.Object({
   do: Type.Literal("until"),
+  ...Rollback,
   conditions: Type.Array(Condition, { minItems: 1, maxItems: JOBS_RUNNING_MAX }),
   timeout_ms: TimeoutMs,
   /** It also ends when its time is up, instead of failing. */
@@ -83,6 +91,7 @@ export const FailStep = Type.Object({ do: Type.Literal("fail"), error: RefusalRe
 const Task = { peer: Peer, params: Type.Record(Type.String(), Type.Unknown()) };
 const Hosts = {
   do: Type.Literal("hosts"),
+  ...Rollback,
   /** Which part of the hosts' agents carries it out: see HostWork. */
   work: Type.String({ minLength: 1, maxLength: 64 }),
   timeout_ms: TimeoutMs,

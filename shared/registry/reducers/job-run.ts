@@ -57,14 +57,16 @@ function work(shift: Shift, begun: Job): Job {
       job = changed(job, place, { ...op, status: "success" });
       continue;
     }
+    if (isRollback(step)) {
+      job = changed(job, place, { ...op, steps: rest });
+      continue;
+    }
     const isCanceling = job.status === "canceling";
-    if (isCanceling && !(job.waits && step.do === "hosts")) return ended(job, "canceled", at);
+    if (isCanceling && !(job.waits && step.do === "hosts")) return abort(shift, job, place, null);
     const cause = job.times === undefined ? null : causeOf(shift.state, step, place);
     const taken = take(shift, job, step);
-    if (taken.kind === "failed") {
-      const tried = tookStep(job, cause, at);
-      return isCanceling ? ended(tried, "canceled", at) : failed(tried, place, taken.error, at);
-    }
+    if (taken.kind === "failed")
+      return abort(shift, tookStep(job, cause, at), place, isCanceling ? null : taken.error);
     if (taken.kind === "waits") {
       const waits = step.do !== "commands";
       const turn = waits && !job.waits ? job.turn + 1 : job.turn;
@@ -76,6 +78,31 @@ function work(shift: Shift, begun: Job): Job {
     const over = changed(job, place, { ...op, status: job.status, result, steps: rest });
     job = tookStep(withParts(shift.state, { ...over, waits: false }, step, at), cause, at);
   }
+}
+
+/**
+ * Ends a job whose operation has failed, or is canceled (`error` is null). The commands of the operation's remaining rollback steps run in the same
+ * log entry, so no lost host can prevent them. If they succeed, a failed job runs its other rollback steps, which must be lenient, before it ends.
+ */
+export function abort(shift: Shift, job: Job, place: number, error: Refusal | null): Job {
+  const { at } = shift.moment;
+  const op = job.ops[place] as JobOp;
+  const rollback = job.dryRun ? [] : op.steps.filter(isRollback);
+  const commands = rollback.flatMap((step) => (step.do === "commands" ? step.commands : []));
+  // The job may have failed because its user lost the right to write.
+  const isUndone = commands.length > 0 && perform(shift, { ...job, uid: null }, commands).kind === "done";
+  const noted = isUndone ? logged(job, place, ["Rolling back what this operation created."], at) : job;
+  if (error === null) return ended(noted, "canceled", at);
+  if (!isUndone) return failed(job, place, error, at);
+  const cleanup = rollback.filter((step) => step.do !== "commands").map(({ only: _only, ...step }) => step);
+  const steps: JobStep[] = [...cleanup, { do: "fail", error }];
+  return work(shift, { ...changed(spent(noted, at), place, { ...op, steps }), waits: false });
+}
+
+function isRollback(
+  step: JobStep,
+): step is Extract<JobStep, { do: "commands" | "until" | "hosts" }> & { readonly only: "rollback" } {
+  return "only" in step && step.only === "rollback";
 }
 
 function take(shift: Shift, job: Job, step: JobStep): Taken {

@@ -41,7 +41,7 @@ import {
   UntilStep,
 } from "#shared/registry/records/job.ts";
 import { forgetOld, put, settle } from "#shared/registry/reducers/job-queue.ts";
-import { ended, failed, givenUp, logged, proceed, type Shift } from "#shared/registry/reducers/job-run.ts";
+import { abort, ended, givenUp, logged, proceed, type Shift } from "#shared/registry/reducers/job-run.ts";
 import { answered, spent, takenOver, withParts } from "#shared/registry/reducers/job-times.ts";
 import {
   done,
@@ -242,7 +242,7 @@ export function jobRules(ruleOf: Shift["ruleOf"]) {
             shift,
             fault === null
               ? withoutStep(spent(told, moment.at), steps.map(stepOf))
-              : failed(told, place, fault.refusal, moment.at),
+              : abort(shift, told, place, fault.refusal),
           );
           settle(shift);
         }
@@ -326,13 +326,14 @@ function unfit(steps: Static<typeof NewSteps>): Refused | null {
   return refuse("too_large", { what: "a job that has to wait", limit_bytes: JOB_CHARS_MAX });
 }
 
-function expired({ state, moment }: Shift, begun: Job, step: JobStep): Job {
+function expired(shift: Shift, begun: Job, step: JobStep): Job {
+  const { state, moment } = shift;
   const job = withParts(state, begun, step, moment.at);
   const place = job.ops.findIndex((op) => !hasEnded(op));
   if (step.do === "pause" || (step.do === "until" && step.lenient === true))
     return withoutStep(spent(job, moment.at));
   if (step.do !== "hosts")
-    return failed(job, place, givenUp(job, "what it waited for has not come about in time"), moment.at);
+    return abort(shift, job, place, givenUp(job, "what it waited for has not come about in time"));
   const late = (peer: MemberId): TaskOutcome => {
     const error: Refusal = { kind: "peer_timeout", facts: { peer: nameOf(state, peer) } };
     return { ok: false, error };

@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 
 import { Jobs } from "#agent/duties/jobs.ts";
+import { HOST, JOIN } from "#shared/databases/founding.ts";
 import { SWITCH } from "#shared/databases/switching.ts";
 import { jobCommand } from "#shared/jobs/wish.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
@@ -13,7 +14,12 @@ async function statusAfter(work: string, answers: readonly boolean[]): Promise<s
   const clock = new FakeClock();
   const registry = new LocalRegistry({ clock });
   registry.replace(withHosts(2, { level: 3 }).state);
-  const step = { do: "hosts" as const, work, timeout_ms: 120_000, tasks: [{ peer: "peer-2", params: {} }] };
+  const step = {
+    do: "hosts" as const,
+    work,
+    timeout_ms: 120_000,
+    tasks: [{ peer: "peer-2", params: { replicaset: "gone", nodes: [] } }],
+  };
   const wish = { ops: [{ name: "TEST", params: {}, steps: [step] }], locks: [] };
   await registry.submit(jobCommand(wish, { name: "admin@example.com" }), { by: "test" });
   const duty = new Jobs({ registry, log: new RecordingLog() });
@@ -29,6 +35,10 @@ test.each([
   ["a switch ends once its host is lost", SWITCH, [true, false, false, false], "error"],
   ["but waits for an agent that restarts", SWITCH, [true, false, false, true, false, false], "running"],
   ["other work waits for a host that reboots", "databases.restore", Array(60).fill(false), "running"],
+  ["a busy host gets more time to start a database", HOST, Array(130).fill(true), "running"],
+  ["but not unlimited time", HOST, Array(610).fill(true), "error"],
+  ["a lost host gets no more time", HOST, Array(130).fill(false), "error"],
+  ["a lost host's task succeeds if the registry shows it done", JOIN, Array(130).fill(false), "success"],
 ])("%s", async (_what, work, answers, status) => {
   expect(await statusAfter(work, answers)).toBe(status);
 });

@@ -1,0 +1,70 @@
+import { AppError } from "#shared/errors/app-error.ts";
+import type { JobWish } from "#shared/jobs/wish.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import type { DatabaseBackup } from "#shared/model/database-backups.ts";
+import { ENGINES } from "#shared/model/engine-kinds.ts";
+import { optionsThatVoidSafe } from "#shared/model/safe-options.ts";
+import { ROLLBACK_SINCE } from "#shared/registry/records/job.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { isOwnBackup } from "./backup-ids.ts";
+import { unfitFor } from "./backups.ts";
+import { databaseWish, planned } from "./founding-orders.ts";
+import { usedPorts, type SetWish } from "./founding.ts";
+
+/** A backup and a host that can read it. */
+type Backup = Omit<DatabaseBackup, "files"> & { readonly peer: MemberId };
+
+const MIB = 2 ** 20;
+/** The memory limit, as a multiple of the data's size, where the recorded or default limit is too small. */
+const HEADROOM = 1.5;
+/** Options that count replicas: a smaller set could never acknowledge a write. */
+const COUNTS_REPLICAS = /^(?:min-(?:replicas|slaves)-to-write|replication_synchro_quorum)$/i;
+
+/** The job that creates a database with the backup's data and, where the request is silent, its settings. Throws bad_request if the data does not fit. */
+export function createFromBackup(state: Readonly<RegistryState>, request: SetWish, backup: Backup): JobWish {
+  const { replicaset, name } = request;
+  const set = {
+    ...request,
+    memory: memoryFor(request, backup),
+    port: request.port ?? formerPort(state, name, backup),
+  };
+  const restore = { replicaset, backup: backup.id, from: backup.peer };
+  // Older agents can neither validate saved options nor roll back.
+  if (state.level < ROLLBACK_SINCE)
+    return databaseWish({ what: "create_database", set }, name, {
+      after: [planned({ what: "restore_database", ...restore })],
+    });
+  return databaseWish(
+    { what: "create_database", set: { ...set, saved_cfg: optionsFor(request, backup) }, restore },
+    name,
+  );
+}
+
+/** Bytes; null: the engine's default. */
+function memoryFor({ engine, memory: requested }: SetWish, backup: Backup): number | null {
+  const memory = requested ?? backup.settings?.memory ?? null;
+  const cfg = memory === null ? {} : { [ENGINES[engine].memory.option]: memory };
+  const unfit = unfitFor(backup, { engine, version: null, cfg });
+  if (unfit === null) return memory;
+  if (engine !== backup.engine || requested !== null)
+    throw new AppError("bad_request", { field: "from", rule: `names a backup that does not fit: ${unfit}` });
+  return Math.ceil((backup.memoryBytes * HEADROOM) / MIB) * MIB;
+}
+
+/** A deleted database that returns under its name gets its port back, if that is still free. */
+function formerPort(state: Readonly<RegistryState>, name: string, backup: Backup): number | null {
+  const port = backup.settings?.name === name && isOwnBackup(state, backup) ? backup.settings.port : null;
+  return port === null || usedPorts(state).has(port) ? null : port;
+}
+
+/** The saved options, without those that contradict the new set's promise or size. */
+function optionsFor({ engine, promise, copies }: SetWish, { settings }: Backup): Record<string, unknown> {
+  if (settings === undefined) return {};
+  const unsafe =
+    promise === "safe"
+      ? optionsThatVoidSafe(engine, settings.options, Math.floor(copies.length / 2) + 1)
+      : [];
+  const fits = (name: string): boolean =>
+    !unsafe.includes(name) && (copies.length >= settings.copies || !COUNTS_REPLICAS.test(name));
+  return Object.fromEntries(Object.entries(settings.options).filter(([name]) => fits(name)));
+}

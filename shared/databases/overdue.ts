@@ -1,0 +1,83 @@
+import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/configuration.ts";
+import { nameOf } from "#shared/registry/queries/members.ts";
+import type { HostsStep, TaskOutcome } from "#shared/registry/records/job.ts";
+import type { Master } from "#shared/registry/records/master.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { CHANGE, FOLLOW, JUDGE } from "./changing.ts";
+import { HOST, JOIN, type WholeSet } from "./founding.ts";
+import { RESTORE } from "./orders.ts";
+import { SWITCH } from "./switching.ts";
+
+// A timeout ends a task, but not what the task has already committed to the registry. A job must not report a bare timeout for a change that takes
+// effect.
+
+type State = Readonly<RegistryState>;
+
+/** Work that a busy host may be slow at. A switchover is not among them: its lock would block a forced one. */
+const SLOW_WHEN_BUSY: ReadonlySet<string> = new Set([HOST, JOIN, JUDGE, CHANGE, FOLLOW]);
+const BUSY_FACTOR = 5;
+
+/** How long a step may take while its hosts are alive. Milliseconds. */
+export function busyTimeoutMs({ work, timeout_ms }: HostsStep): number {
+  return SLOW_WHEN_BUSY.has(work) ? timeout_ms * BUSY_FACTOR : timeout_ms;
+}
+
+/** The outcome of a timed-out task according to the registry; null if the registry shows no effect of the task. */
+export function overdueOutcome(
+  state: State,
+  job: number,
+  work: string,
+  { peer, params }: HostsStep["tasks"][number],
+): TaskOutcome | null {
+  const unconfirmed = (fact: string): TaskOutcome => {
+    const reason = `${nameOf(state, peer)} did not finish in time; ${fact}`;
+    return { ok: false, error: { kind: "change_refused", facts: { what: "confirm the change", reason } } };
+  };
+  const node = String(params["node"]);
+  const primary = state.masters.get(appliedSetOf(state, node)?.uuid ?? String(params["replicaset"]));
+  switch (work) {
+    case JOIN: {
+      const set = params as WholeSet;
+      if (isJoined(state, set)) return { ok: true, result: null };
+      return primary?.begun === true && hasMembers(state, set)
+        ? unconfirmed("the database was created, and its primary is starting")
+        : null;
+    }
+    case CHANGE:
+      return unconfirmed("part of the change may be stored: repeat the command");
+    case FOLLOW:
+      return unconfirmed("the change is stored, and that replica applies it when it can");
+    case SWITCH:
+      if (primary === undefined || primary.node === node) return null;
+      return unconfirmed(
+        takesWrites(primary)
+          ? `the primary is now on ${nameOf(state, primary.host ?? "")}`
+          : "a new primary is being chosen",
+      );
+    case RESTORE:
+      if (primary?.restore?.job !== job) return null;
+      return takesWrites(primary)
+        ? { ok: true, result: { backup: params["backup"], copy: null } }
+        : unconfirmed("the restore is committed, and continues on that host");
+    default:
+      return null;
+  }
+}
+
+/** Whether JOIN is complete: the set has the requested members, and has had its first primary unless it is being deleted. */
+export function isJoined(state: State, set: Pick<WholeSet, "replicaset" | "nodes">): boolean {
+  return (
+    hasMembers(state, set) &&
+    (set.nodes.length === 0 || state.masters.get(set.replicaset)?.writer !== undefined)
+  );
+}
+
+function hasMembers(state: State, { replicaset, nodes }: Pick<WholeSet, "replicaset" | "nodes">): boolean {
+  const applied =
+    appliedConfiguration(state)?.replicaSets.find(({ uuid }) => uuid === replicaset)?.nodes ?? [];
+  return applied.map(({ uuid }) => uuid).join() === nodes.map(({ uuid }) => uuid).join();
+}
+
+function takesWrites({ writer, term }: Master): boolean {
+  return writer?.term === term;
+}

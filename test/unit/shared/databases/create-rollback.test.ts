@@ -1,0 +1,159 @@
+import { expect, test } from "vitest";
+
+import { planned } from "#shared/databases/founding-orders.ts";
+import { DROP, foundSteps, JOIN } from "#shared/databases/founding.ts";
+import { RESTORE } from "#shared/databases/orders.ts";
+import { overdueOutcome } from "#shared/databases/overdue.ts";
+import { SWITCH } from "#shared/databases/switching.ts";
+import { jobCommand } from "#shared/jobs/wish.ts";
+import { breaches } from "#shared/registry/invariants.ts";
+import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
+import { awaitedStep } from "#shared/registry/queries/jobs.ts";
+import type { Job } from "#shared/registry/records/job.ts";
+import { demandKnown } from "#shared/registry/requirements.ts";
+import { offers, sceneOf, withHosts } from "#test/support/instances.ts";
+
+/** A job that creates a database, at the moment when its set is applied and its primary is chosen. */
+function creating({
+  level = 4,
+  fromBackup = false,
+}: { readonly level?: 3 | 4; readonly fromBackup?: boolean } = {}) {
+  const log = withHosts(1, { level });
+  const { state } = log;
+  const { liveness, report } = offers();
+  const scene = sceneOf(log, [{ liveness, report: report && { ...report, engines: ["redis"] } }]);
+  const set = {
+    replicaset: "s",
+    name: "shop",
+    engine: "redis",
+    promise: "fast",
+    memory: null,
+    port: null,
+  } as const;
+  const restore = planned({ what: "restore_database", replicaset: "s", backup: "b", from: "peer-1" });
+  const { steps } = foundSteps(scene, { ...set, copies: ["a"] }, fromBackup ? restore : undefined);
+  const id = Number(log.must(jobCommand({ ops: [{ name: "X", params: {}, steps }] }, { name: "a" }))["id"]);
+  const job = () => state.jobs.get(id) as Job;
+  const finishStep = () =>
+    log.must({ type: "job.report", id, turn: job().turn, task: 0, outcome: { ok: true, result: null } });
+  const primary = () => ({ replicaset: "s", term: state.masters.get("s")?.term ?? 0 });
+  const grant = () => log.must({ type: "master.grant", ...primary(), node: "a", position: null, version: 1 });
+  finishStep();
+  log.must({ type: "zone.create", name: "zone" });
+  log.must({
+    type: "member.update",
+    peer: "peer-1",
+    engines: [{ uuid: "a", name: "shop", engine: "redis" }],
+  });
+  log.must({ type: "node.register", uuid: "a", zone_id: 1, uri: "a:1", cfg: {} });
+  log.must({
+    type: "replicaset.create",
+    uuid: "s",
+    name: "shop",
+    copies: 1,
+    nodes: [{ uuid: "a", master: true }],
+  });
+  log.must({ type: "config.apply_set", uuid: "s" });
+  grant();
+  return {
+    log,
+    id,
+    job,
+    finishStep,
+    primary,
+    grant,
+    expire: () => log.must({ type: "job.expire", id, turn: job().turn }),
+    serve: () => log.must({ type: "master.serve", ...primary(), lease_ms: null }),
+    records: () => [
+      state.nodes.size,
+      state.replicaSets.size,
+      state.masters.size,
+      appliedConfiguration(state)?.replicaSets.length,
+    ],
+  };
+}
+const [NONE, ALL] = [
+  [0, 0, 0, 0],
+  [1, 1, 1, 1],
+];
+
+test("a create that times out is rolled back, and fails once its replicas are dropped", () => {
+  const { log, job, expire, finishStep, records } = creating();
+  expire();
+  expect(records()).toEqual(NONE);
+  expect(awaitedStep(job())).toMatchObject({ work: DROP });
+  finishStep();
+  expect(job()).toMatchObject({ status: "error", ops: [{ error: { kind: "peer_timeout" } }] });
+  expect(breaches(log.state)).toEqual([]);
+});
+
+test("a canceled create is rolled back", () => {
+  const { log, id, job, expire, records } = creating();
+  log.must({ type: "job.cancel", id });
+  expire();
+  expect([job().status, records()]).toEqual(["canceled", NONE]);
+});
+
+test("a successful create skips its rollback", () => {
+  const { job, finishStep, records } = creating();
+  finishStep();
+  expect([job().status, job().ops[0]?.result, records()]).toEqual([
+    "success",
+    { replicaset: "s", name: "shop" },
+    ALL,
+  ]);
+});
+
+test("a database that may have acknowledged a write stays", () => {
+  const { job, serve, expire, records } = creating();
+  serve();
+  expire();
+  expect([job().status, records()]).toEqual(["error", ALL]);
+});
+
+test.each([false, true])(
+  "a create from a backup is rolled back until the restore is committed (%s)",
+  (isCommitted) => {
+    const { log, id, job, serve, finishStep, expire, records } = creating({ fromBackup: true });
+    serve();
+    finishStep();
+    if (isCommitted) log.must({ type: "master.restore", replicaset: "s", node: "a", job: id });
+    expire();
+    expect([records(), awaitedStep(job())]).toMatchObject(
+      isCommitted ? [ALL, null] : [NONE, { tasks: [{ params: { keeps: true } }] }],
+    );
+  },
+);
+
+test("level 3 has no rollback steps", () => {
+  const { log, expire, records } = creating({ level: 3 });
+  expire();
+  expect(records()).toEqual(ALL);
+  const steps = [
+    { do: "commands", commands: [{ type: "zone.create", name: "z" }], only: "rollback" },
+  ] as const;
+  expect(() =>
+    demandKnown(log.state, jobCommand({ ops: [{ name: "X", params: {}, steps }] }, { name: "a" })),
+  ).toThrow("rollback");
+});
+
+test("an overdue task ends with what the registry shows", () => {
+  const { log, id, serve, primary, grant } = creating();
+  const task = {
+    peer: "peer-1",
+    params: { replicaset: "s", node: "a", nodes: [{ uuid: "a" }] },
+    outcome: null,
+  };
+  const outcome = (work: string) => JSON.stringify(overdueOutcome(log.state, id, work, task));
+  expect([JOIN, RESTORE, SWITCH].map(outcome)).toEqual(["null", "null", "null"]);
+  serve();
+  expect(outcome(JOIN)).toContain("the database was created");
+  log.must({ type: "master.writes", ...primary() });
+  expect(outcome(JOIN)).toContain('"ok":true');
+  log.must({ type: "master.restore", replicaset: "s", node: "a", job: id });
+  expect(outcome(RESTORE)).toContain("the restore is committed");
+  expect(outcome(SWITCH)).toContain("a new primary is being chosen");
+  grant();
+  log.must({ type: "master.writes", ...primary() });
+  expect(outcome(RESTORE)).toContain('"ok":true');
+});
