@@ -103,7 +103,7 @@ export default defineConfig({
         test: {
           ...together,
           name: `engines-${name}`,
-          include: ["test/engines/redis.test.ts"],
+          include: ["test/engines/redis.test.ts", "test/engines/safe-redis.test.ts"],
           env: { PATH: `${folder}:${process.env["PATH"]}` },
           testTimeout: 60 * SECONDS,
           hookTimeout: 60 * SECONDS,

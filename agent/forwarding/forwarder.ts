@@ -26,8 +26,8 @@ import { CONTROL_SOCKET, Lines } from "./control.ts";
 
 /** The one place that knows where the child's code is. */
 const CHILD = fileURLToPath(new URL("./forwarder-child.ts", import.meta.url));
-/** What the sets, and who takes their writes, are known by. */
-const TOPICS: readonly Topic[] = ["configVersions", "masters", "members"];
+/** Routes depend on the level, the replica sets, their primaries and their hosts. */
+const TOPICS: readonly Topic[] = ["cluster", "configVersions", "masters", "members"];
 /** Until it is looked whether a host from which others read has failed. Milliseconds. */
 const LOOK_AFTER_MS = 500;
 /** Until it is tried again to reach the child. Milliseconds. */

@@ -1,6 +1,7 @@
 import { connect, type Socket } from "node:net";
 
 import { HeldAnswers } from "#shared/forwarding/held-answers.ts";
+import { implicitLogin, LoginRewriter, type PortLogin } from "#shared/forwarding/login-rewriter.ts";
 import type { Route } from "#shared/forwarding/messages.ts";
 
 import type { Confirmer } from "./confirmer.ts";
@@ -22,6 +23,8 @@ export interface Lead {
   readonly target: NonNullable<Route["target"]>;
   /** Says when others have what the client has written. Null: nobody waits for that. */
   readonly confirmer: Pick<Confirmer, "mayWrite" | "confirm"> | null;
+  /** Null: logins pass unchanged. */
+  readonly user: PortLogin | null;
 }
 
 /** A client's connection, and the one to the database that it leads to. */
@@ -98,7 +101,7 @@ export class Passage {
     this.#server = server;
     server.setTimeout(CONNECT_MS_MAX, () => server.destroy());
     server.on("error", () => server.destroy());
-    server.once("connect", () => this.#join(server, lead));
+    server.once("connect", () => this.#logIn(server, lead));
     server.once("close", () => {
       if (this.#server !== server) return;
       // What is held back is still on its way to the client.
@@ -107,7 +110,21 @@ export class Passage {
     });
   }
 
-  #join(server: Socket, { confirmer }: Lead): void {
+  /** A refused login is retried like a refused connection. */
+  #logIn(server: Socket, lead: Lead): void {
+    const command = lead.user && implicitLogin(lead.user);
+    if (command === null) {
+      this.#join(server, lead);
+      return;
+    }
+    server.write(command);
+    server.once("data", (reply: Buffer) => {
+      if (String(reply) === "+OK\r\n") this.#join(server, lead);
+      else server.destroy();
+    });
+  }
+
+  #join(server: Socket, { confirmer, user }: Lead): void {
     const client = this.#client;
     this.#isJoined = true;
     clearTimeout(this.#deadline);
@@ -124,8 +141,9 @@ export class Passage {
       this.#isHeld = () => held.bytes > 0;
       passHeld(server, client, held, confirmer);
     }
-    pass(client, server);
-    for (const bytes of early) server.write(bytes);
+    const send = user === null ? (bytes: Buffer) => server.write(bytes) : rewriting(server, user);
+    pass(client, server, send);
+    for (const bytes of early) send(bytes);
     if (client.readableEnded) server.end();
     if (!server.writableNeedDrain) client.resume();
   }
@@ -142,9 +160,9 @@ export class Passage {
 }
 
 /** Whoever does not read is not written to, and the other side has to wait. */
-function pass(from: Socket, to: Socket): void {
+function pass(from: Socket, to: Socket, send = (bytes: Buffer) => to.write(bytes)): void {
   from.on("data", (bytes: Buffer) => {
-    if (!to.write(bytes)) from.pause();
+    if (!send(bytes)) from.pause();
   });
   to.on("drain", () => from.resume());
   from.once("end", () => end(to));
@@ -176,6 +194,20 @@ function passHeld(
   });
   client.on("drain", flush);
   server.once("end", flush);
+}
+
+/** Like `server.write`, with the client's logins rewritten. */
+function rewriting(server: Socket, user: PortLogin): (bytes: Buffer) => boolean {
+  const rewriter = new LoginRewriter(user);
+  return (bytes) => {
+    if (server.writableEnded) return true;
+    const { pieces, ends } = rewriter.push(bytes);
+    server.cork();
+    for (const piece of pieces) server.write(piece);
+    server.uncork();
+    if (ends) end(server);
+    return !server.writableNeedDrain;
+  };
 }
 
 function end(socket: Socket): void {

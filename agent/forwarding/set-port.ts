@@ -67,7 +67,9 @@ export class SetPort {
   lead(route: Route): void {
     const before = this.#route;
     this.#route = route;
-    if (!isDeepStrictEqual(before, route)) this.#turn();
+    if (isDeepStrictEqual({ ...before, peers: [] }, { ...route, peers: [] }))
+      this.#confirmer?.setPeers(route.peers);
+    else this.#turn();
   }
 
   /** Opens what is not open yet, and closes what is not wanted any more; may be called again and again. */
@@ -93,9 +95,10 @@ export class SetPort {
     clearTimeout(this.#retry);
     this.#confirmer?.close();
     this.#confirmer = null;
-    const { target, safe } = this.#route;
+    const { target, safe, peers, readOnly } = this.#route;
     if (target === null || safe === null) {
-      this.#leadAll(target === null ? null : { target, confirmer: null });
+      const user = readOnly === undefined ? null : ({ login: readOnly, role: "read" } as const);
+      this.#leadAll(target === null ? null : { target, confirmer: null, user });
       return;
     }
     this.#leadAll(null);
@@ -106,10 +109,10 @@ export class SetPort {
       return;
     }
     const confirmer = new Confirmer(target, safe, {
-      onReady: () => {
+      onReady: (user) => {
         this.#unheardMs = null;
         this.#tell(MASTER, null);
-        this.#leadAll({ target, confirmer });
+        this.#leadAll({ target, confirmer, user });
       },
       onLost: (reason) => {
         this.#leadAll(null);
@@ -120,6 +123,7 @@ export class SetPort {
         this.#retry = setTimeout(() => this.#turn(), RETRY_MS);
       },
     });
+    confirmer.setPeers(peers);
     this.#confirmer = confirmer;
   }
 

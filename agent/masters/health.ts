@@ -7,6 +7,7 @@ import type { Log } from "#agent/ports/log.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { checkHealth, type Answer, type OwnDatabase } from "#shared/databases/health.ts";
+import { confirmsAtPort } from "#shared/databases/port-users.ts";
 import { placesOf } from "#shared/databases/seats.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -180,7 +181,9 @@ export class HealthChecks implements AsyncDisposable {
     const { registry, self, clock } = this.#deps;
     const isKnown = clock.monotonicMs() - this.#known.atMs <= COUNTS_MS;
     const places = placesOf(registry.state);
-    return (appliedConfiguration(registry.state)?.replicaSets ?? []).flatMap((set) =>
+    const applied = appliedConfiguration(registry.state);
+    if (applied === null) return [];
+    return applied.replicaSets.flatMap((set) =>
       set.nodes.flatMap(({ uuid, off }): OwnDatabase[] => {
         const place = places.get(uuid);
         if (place?.peer !== self) return [];
@@ -189,7 +192,18 @@ export class HealthChecks implements AsyncDisposable {
         const report = status?.report ?? null;
         const names = { replicaset: set.uuid, setName: set.name ?? set.uuid };
         const lag = this.#lagOf(engine, set.uuid, report);
-        return [{ uuid, engine, ...names, isOff: off, inService, report, lag }];
+        return [
+          {
+            uuid,
+            engine,
+            ...names,
+            isOff: off,
+            confirmsAtPort: confirmsAtPort(applied, set),
+            inService,
+            report,
+            lag,
+          },
+        ];
       }),
     );
   }

@@ -3,6 +3,7 @@ import { appliedConfiguration } from "#shared/registry/queries/configuration.ts"
 import { inClearText, type OpenLogins } from "#shared/registry/queries/logins.ts";
 import type { OpenNode } from "#shared/registry/records/node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { confirmsAtPort, PORT_USERS_LEVEL } from "./port-users.ts";
 import type { Login, Peer, WantedEngine } from "./wanted-engine.ts";
 
 type State = Readonly<RegistryState>;
@@ -58,6 +59,8 @@ export function assignmentOf(state: State, uuid: string, open: OpenLogins = inCl
           exists: isOff || known?.begun === true,
           ...(known?.node === uuidOfMaster && known.position !== null ? { from: known.position } : {}),
           ...(set.promise === undefined ? {} : { promise: set.promise }),
+          ...(state.level >= PORT_USERS_LEVEL && confirmsAtPort(applied, set) && { writesViaPort: true }),
+          ...(set.readPort !== undefined && { hasReadPort: true }),
           ...(isOff ? { isOff } : {}),
         },
       };

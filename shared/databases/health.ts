@@ -9,6 +9,8 @@ export interface OwnDatabase {
   readonly replicaset: string;
   readonly setName: string;
   readonly isOff: boolean;
+  /** Whether the port of its set waits for replicas. An engine with a quorum of its own reports its promise instead. */
+  readonly confirmsAtPort: boolean;
   /** Whether its host is neither drained nor offline. */
   readonly inService: boolean;
   /** Null: it does not answer. */
@@ -37,8 +39,8 @@ const CHECKS: Readonly<Record<string, (database: OwnDatabase, wish: Wish) => boo
   master: isPrimary,
   replica: isReplica,
   "read-only": (database, wish) => isPrimary(database) || isReplica(database, wish),
-  sync: (database, wish) => isReplica(database, wish) && database.report?.promise === "safe",
-  async: (database, wish) => isReplica(database, wish) && database.report?.promise !== "safe",
+  sync: (database, wish) => isReplica(database, wish) && isSafe(database),
+  async: (database, wish) => isReplica(database, wish) && !isSafe(database),
   health: isRunning,
   readiness: isRunning,
 };
@@ -88,6 +90,10 @@ function isReplica(database: OwnDatabase, { lagMax, hasTags }: Wish): boolean {
   if (!isRunning(database) || report?.takesWrites === true || isOff || !inService || hasTags) return false;
   if (report?.diverged === true) return false;
   return lagMax === null || (lag !== null && lag <= lagMax);
+}
+
+function isSafe({ engine, report, confirmsAtPort }: OwnDatabase): boolean {
+  return ENGINES[engine].hasQuorum ? report?.promise === "safe" : confirmsAtPort && report?.tls !== true;
 }
 
 function bodyOf(database: OwnDatabase): object {

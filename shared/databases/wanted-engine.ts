@@ -34,6 +34,9 @@ export interface WantedEngine {
     readonly from?: Position;
     /** A write is to be answered once enough others have it. Absent: at once. */
     readonly promise?: "safe";
+    /** Redis: the application may write only through the port of the set. See port-users.ts. */
+    readonly writesViaPort?: true;
+    readonly hasReadPort?: true;
     /** It belongs to the set, but neither replicates nor takes writes. */
     readonly isOff?: boolean;
   } | null;

@@ -6,6 +6,8 @@ export interface SentCommand {
   readonly name: string;
   /** Its first argument; empty where there is none. */
   readonly argument: string;
+  /** The index after its last byte, in the bytes that completed it. */
+  readonly end: number;
 }
 
 /** Longest word that is read; those that matter are shorter. */
@@ -47,7 +49,7 @@ export class CommandReader {
       }
       if (this.#part === "line") {
         if (byte !== LF) this.#line += String.fromCharCode(byte);
-        else this.#endLine(found);
+        else this.#endLine(found, at);
         // Letters, digits or blanks: a TLS handshake has others at once.
         if (this.#line.length > LINE_MAX || (byte < 32 && byte !== LF && byte !== CR && byte !== 9))
           return null;
@@ -69,7 +71,7 @@ export class CommandReader {
     this.#word = "";
     this.#words -= 1;
     this.#part = this.#words === 0 ? "begin" : "length";
-    if (this.#words === 0) this.#tell(found);
+    if (this.#words === 0) this.#tell(found, to);
     return to;
   }
 
@@ -96,15 +98,18 @@ export class CommandReader {
     }
   }
 
-  #endLine(found: SentCommand[]): void {
-    this.#read = this.#line.split(/\s+/).filter((word) => word !== "");
+  #endLine(found: SentCommand[], end: number): void {
+    this.#read = this.#line
+      .replaceAll(/["']/g, "")
+      .split(/\s+/)
+      .filter((word) => word !== "");
     this.#line = "";
     this.#part = "begin";
-    if (this.#read.length > 0) this.#tell(found);
+    if (this.#read.length > 0) this.#tell(found, end);
   }
 
-  #tell(found: SentCommand[]): void {
+  #tell(found: SentCommand[], end: number): void {
     const [name = "", argument = ""] = this.#read;
-    found.push({ name: name.toLowerCase(), argument: argument.toLowerCase() });
+    found.push({ name: name.toLowerCase(), argument: argument.toLowerCase(), end });
   }
 }

@@ -22,6 +22,9 @@ export const UNKNOWN =
 /** So many answered commands are forgotten at once. */
 const FORGOTTEN_AT_ONCE = 1024;
 
+/** A script chooses its own reply, so even an error may follow a write. */
+const SCRIPTS = new Set(["eval", "evalsha", "fcall"]);
+
 /** Commands that have no answer, many, or one that never ends. */
 function isUncounted({ name, argument }: SentCommand): boolean {
   const never = ["monitor", "sync", "psync", "replconf"];
@@ -36,8 +39,10 @@ export class HeldAnswers {
   readonly #mayWrite: (command: string) => boolean;
   readonly #commands = new CommandReader();
   readonly #answers = new AnswerReader();
-  /** For each command that is not answered yet: whether it may write. */
-  #asked: boolean[] = [];
+  /** The names of the commands that have no reply yet. */
+  #asked: string[] = [];
+  /** Whether Redis is certainly queueing commands: every reply since MULTI was `+QUEUED`. */
+  #isQueueing = false;
   #next = 0;
   #isCounted = true;
   #hasWritten = false;
@@ -68,10 +73,9 @@ export class HeldAnswers {
       return;
     }
     for (const command of commands) {
-      const writes = this.#mayWrite(command.name);
-      this.#hasWritten ||= writes;
+      this.#hasWritten ||= this.#mayWrite(command.name);
       if (isUncounted(command)) this.#isCounted = false;
-      if (this.#isCounted) this.#asked.push(writes);
+      if (this.#isCounted) this.#asked.push(command.name);
     }
   }
 
@@ -128,7 +132,7 @@ export class HeldAnswers {
   #mustWait(): boolean {
     const { isPush, isError, isQueued } = this.#answers;
     if (isPush) return false;
-    const writes = this.#asked[this.#next] ?? true;
+    const name = this.#asked[this.#next];
     this.#next += 1;
     if (this.#next === this.#asked.length) {
       this.#asked = [];
@@ -137,7 +141,9 @@ export class HeldAnswers {
       this.#asked = this.#asked.slice(this.#next);
       this.#next = 0;
     }
-    return writes && !isError && !isQueued;
+    this.#isQueueing = name === "multi" ? !isError : this.#isQueueing && isQueued;
+    if (name === undefined) return !isError;
+    return this.#mayWrite(name) && !this.#isQueueing && (!isError || SCRIPTS.has(name));
   }
 
   #flushLine(gate: Gate | null): void {

@@ -4,10 +4,16 @@ const Port = Type.Integer({ minimum: 1, maximum: 65_535 });
 const Nullable = <T extends Parameters<typeof Type.Union>[0][number]>(schema: T) =>
   Type.Union([schema, Type.Null()]);
 
+const Login = Type.Object({ name: Type.String(), password: Type.String() });
+
+/** A Redis server, and the application's login there. */
+const Server = Type.Object({ host: Type.String(), port: Port, login: Nullable(Login) });
+export type Server = Readonly<Static<typeof Server>>;
+
 const Safe = Type.Object({
   replicas: Type.Integer({ minimum: 1 }),
   /** As whom they are asked. Null: the database asks for no login. */
-  login: Nullable(Type.Object({ name: Type.String(), password: Type.String() })),
+  login: Nullable(Login),
 });
 export type Safe = Readonly<Static<typeof Safe>>;
 
@@ -21,6 +27,10 @@ const Route = Type.Object({
   term: Type.Integer(),
   /** Redis answers before it replicates: the answer to a write is held back until so many replicas have it. Null: it is not. */
   safe: Nullable(Safe),
+  /** With `safe`: all replicas. Absent while older agents may run one without an append-only file: then WAIT alone decides. */
+  peers: Type.Optional(Type.Array(Server)),
+  /** The target of a read port is the primary: clients get the read-only variant of this login. */
+  readOnly: Type.Optional(Login),
 });
 export type Route = Readonly<Static<typeof Route>>;
 

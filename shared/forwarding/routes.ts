@@ -1,4 +1,5 @@
 import { portOf } from "#shared/databases/founding.ts";
+import { confirmsAtPort, PORT_USERS_LEVEL } from "#shared/databases/port-users.ts";
 import { majorityOf } from "#shared/databases/quorum.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { loginOf } from "#shared/databases/assignment.ts";
@@ -6,12 +7,13 @@ import { placesOf } from "#shared/databases/seats.ts";
 import { EngineKind } from "#shared/model/engine-kinds.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import { fnv1a52 } from "#shared/registry/digest.ts";
+import type { Master } from "#shared/registry/records/master.ts";
 import type { RegisteredNode } from "#shared/registry/records/node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { watchedSets, type WatchedNode, type WatchedSet } from "#shared/sentinel/watched-sets.ts";
 
-import type { Route } from "./messages.ts";
+import type { Route, Server } from "./messages.ts";
 
 interface Scene {
   /** This host. */
@@ -23,55 +25,70 @@ interface Scene {
 
 /** Where the ports of all applied replica sets lead. Ports that databases have are left out: clients are there already, and a host would call itself. */
 export function routesOf(state: Readonly<RegistryState>, scene: Scene): readonly Route[] {
-  const { replicaSets = [], nodes = [] } = appliedConfiguration(state) ?? {};
+  const applied = appliedConfiguration(state);
+  if (applied === null) return [];
+  const { replicaSets, nodes } = applied;
   const isLed = ({ port, readPort }: ReplicaSet): boolean => port !== undefined || readPort !== undefined;
   const sets = new Map(replicaSets.filter(isLed).map((set) => [set.uuid, set]));
   if (sets.size === 0) return [];
   const places = placesOf(state);
+  const hasPortUsers = state.level >= PORT_USERS_LEVEL;
+  const loginAt = ({ uuid }: WatchedNode): Server["login"] => {
+    const node = nodes.find((one) => one.uuid === uuid);
+    return node === undefined ? null : loginOf(scene.userOf(node));
+  };
   const routes = watchedSets(state, scene.isAlive, EngineKind.enum).flatMap((watched): Route[] => {
     const { uuid: replicaset, master, takesWrites, epoch: term } = watched;
     const set = sets.get(replicaset);
     if (set === undefined) return [];
     const { port, readPort } = set;
-    const node = nodes.find(({ uuid }) => uuid === master.uuid);
-    const others = majorityOf(set.nodes.filter(({ off }) => !off).length) - 1;
-    const isHeld = places.get(master.uuid)?.engine === "redis" && set.promise === "safe" && others > 0;
-    const safe =
-      isHeld && node !== undefined ? { replicas: others, login: loginOf(scene.userOf(node)) } : null;
-    const writes = { replicaset, target: takesWrites ? targetOf(master) : null, term, safe };
-    const reader = readerOf(watched, {
-      synced: state.masters.get(replicaset)?.synced,
-      isHere: ({ uuid }) => places.get(uuid)?.peer === scene.self,
-      self: scene.self,
-    });
-    // Whoever only reads there may stay when it becomes the master.
-    const reads = { replicaset, target: reader && targetOf(reader), term: 0, safe: null };
+    const isRedis = places.get(master.uuid)?.engine === "redis";
+    const primary = takesWrites ? targetOf(master) : null;
+    const writes = (): Pick<Route, "safe" | "peers"> => {
+      if (!isRedis || !confirmsAtPort(applied, set)) return { safe: null };
+      const replicas = majorityOf(set.nodes.filter(({ off }) => !off).length) - 1;
+      const peers = watched.replicas.map((node) => ({ ...targetOf(node), login: loginAt(node) }));
+      return { safe: { replicas, login: loginAt(master) }, ...(hasPortUsers && { peers }) };
+    };
+    const reads = (): Pick<Route, "target" | "readOnly"> => {
+      const reader = readerOf(watched, {
+        record: state.masters.get(replicaset),
+        isHere: ({ uuid }) => places.get(uuid)?.peer === scene.self,
+        self: scene.self,
+      });
+      if (reader !== undefined) return { target: targetOf(reader) };
+      if (!hasPortUsers) return { target: primary };
+      // The primary stands in only where it can refuse these clients' writes.
+      const readOnly = isRedis ? loginAt(master) : null;
+      return readOnly === null ? { target: null } : { target: primary, readOnly };
+    };
     return [
-      ...(port === undefined ? [] : [{ ...writes, port }]),
-      ...(readPort === undefined ? [] : [{ ...reads, port: readPort }]),
+      ...(port === undefined ? [] : [{ replicaset, port, term, target: primary, ...writes() }]),
+      ...(readPort === undefined ? [] : [{ replicaset, port: readPort, term: 0, safe: null, ...reads() }]),
     ];
   });
   const own = new Set(nodes.map(portOf));
   return routes.filter(({ port }) => !own.has(port));
 }
 
-/** The replica that this host reads from: its own one, else one of those that follow, so that hosts spread. Where none does, the master. */
+/** The replica that this host reads from: its own one, else one of those that follow, so that hosts spread. Never one that is being promoted. */
 function readerOf(
-  { master, replicas, takesWrites }: WatchedSet,
+  { replicas }: WatchedSet,
   {
-    synced,
+    record,
     isHere,
     self,
   }: {
-    readonly synced: readonly string[] | undefined;
+    readonly record: Master | undefined;
     readonly isHere: (node: WatchedNode) => boolean;
     readonly self: MemberId;
   },
-): WatchedNode | null {
-  const following = replicas.filter(({ uuid, isUp }) => isUp && synced?.includes(uuid) !== false);
+): WatchedNode | undefined {
+  const following = replicas.filter(
+    ({ uuid, isUp }) => isUp && uuid !== record?.node && record?.synced?.includes(uuid) !== false,
+  );
   const rankOf = (node: WatchedNode): number => (isHere(node) ? -1 : fnv1a52(`${self} ${node.uuid}`));
-  const [best] = following.toSorted((a, b) => rankOf(a) - rankOf(b));
-  return best ?? (takesWrites ? master : null);
+  return following.toSorted((a, b) => rankOf(a) - rankOf(b))[0];
 }
 
 function targetOf({ host, port }: WatchedNode): NonNullable<Route["target"]> {

@@ -1,8 +1,10 @@
 import { bytesIn } from "#shared/databases/backups.ts";
+import { majorityOf } from "#shared/databases/quorum.ts";
 import { placesOf } from "#shared/databases/seats.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { shellWord, someOf, typedName } from "#shared/lib/wording.ts";
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
+import { optionsThatVoidSafe } from "#shared/model/safe-options.ts";
 import type { Trouble } from "#shared/model/troubles.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
@@ -57,7 +59,12 @@ export function databaseIssues(known: Known): Found[] {
   return [
     ...wholes.flatMap((whole) => {
       const noWriter = withoutWriter(known, whole);
-      return [...noWriter, ...copyIssues(whole, noWriter.length === 0), ...notBackedUp(whole)];
+      return [
+        ...noWriter,
+        ...copyIssues(whole, noWriter.length === 0),
+        ...ignoredOptions(whole),
+        ...notBackedUp(whole),
+      ];
     }),
     ...closedPorts(known, wholes),
   ];
@@ -174,6 +181,27 @@ function copyIssues({ set, name, typed, copies }: Whole, hasWriter: boolean): Fo
       ];
     }),
   );
+}
+
+/** Stored options that the drivers override, because the database is `safe`. */
+function ignoredOptions({ set, name, typed, copies }: Whole): Found[] {
+  if (set.promise !== "safe") return [];
+  const majority = majorityOf(set.nodes.filter(({ off }) => !off).length);
+  const ignoredBy = ({ engine, node }: Copy): string[] => optionsThatVoidSafe(engine, node.cfg, majority);
+  const options = [...new Set(copies.flatMap(ignoredBy))];
+  if (options.length === 0) return [];
+  return [
+    {
+      kind: "database_faulty",
+      subject: name,
+      hosts: copies.filter((copy) => ignoredBy(copy).length > 0).map(({ host }) => host),
+      since: null,
+      summary: `${name} is safe, and ignores its setting of ${options.join(", ")}`,
+      meaning: "With that setting, acknowledged writes could be lost.",
+      remedy: "Change the promise to fast, or remove the setting:",
+      command: `muster databases change ${typed} ${options.map((option) => `--option ${option}=`).join(" ")}`,
+    },
+  ];
 }
 
 function full(name: string, { uuid }: ReplicaSet, { node, engine, host }: Copy, why: string) {

@@ -63,8 +63,8 @@ async function signalAll(agent: AgentProcess, signal: NodeJS.Signals, among = ""
 const seenBy = async (agent: AgentProcess): Promise<DatabaseAccess> =>
   (await agent.get("/muster/v1/databases/sets/ledger")).json as DatabaseAccess;
 
-const clientAt = (host: string) => {
-  const { user, password, port } = access;
+const clientAt = (host: string, port = access.port) => {
+  const { user, password } = access;
   const socket = { host, port: port ?? 0, reconnectStrategy: false } as const;
   return createClient({ socket, username: user ?? "", password: password ?? "" }).on("error", () => {});
 };
@@ -156,4 +156,11 @@ test("nothing that was answered is lost when the master's host ends", async () =
   }
   client.destroy();
   expect(missing).toEqual([]);
+
+  // A client may remember the address that the primary had as a replica.
+  const [primary] = (await seenBy(through)).nodes.map(({ address }) => new URL(`redis://${address}`));
+  const direct = await clientAt(primary?.hostname ?? "", Number(primary?.port)).connect();
+  await expect(direct.set("direct", "x")).rejects.toThrow("NOPERM");
+  expect(await direct.get(answered[0] ?? "")).toBe("x");
+  direct.destroy();
 });

@@ -188,7 +188,7 @@ describe("a Redis that a command of the operator's starts", () => {
   });
 });
 
-test("one that the agent has made lets nobody in without a login, from its first start on", async () => {
+test("one that the agent has made lets nobody in without a login, unless the operator turns protected mode off", async () => {
   const port = await freePort();
   const own = await hosted(port);
   await vi.waitFor(() => own.engine.report(), LONG);
@@ -206,7 +206,18 @@ test("one that the agent has made lets nobody in without a login, from its first
   await own.engine.configure({ ...WANTED, user: null });
   expect(await said()).toContain("NOAUTH");
   expect((await own.engine.report()).warning).toContain("no application can log in");
-  await own.engine.configure(WANTED);
+  const peers = [{ uuid: "other", address: "127.0.0.1:1" }];
+  const replicaSet = { uuid: "set", master: { uuid: own.uuid, address: `127.0.0.1:${port}` }, peers };
+  const unprotected = { user: null, replUser: null, cfg: { "protected-mode": "no" }, replicaSet };
+  for (const user of [null, { name: "default", password: "secret" }, APPLICATION]) {
+    await own.engine.configure(unprotected);
+    await own.reopen();
+    expect(await own.engine.configure(unprotected)).toEqual([]);
+    expect(await said()).toBeNull();
+    expect((await own.engine.report()).warning).toContain("whoever reaches it can change all its data");
+    await own.engine.configure({ ...WANTED, user });
+    expect(await said()).toContain("NOAUTH");
+  }
   expect((await own.engine.report()).warning).toBeUndefined();
   await own.engine.configure({ ...WANTED, user: null });
   expect(await said()).toContain("NOAUTH");

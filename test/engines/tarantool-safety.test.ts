@@ -342,6 +342,21 @@ describe("the promise that a write is answered once others have it", () => {
     await form([a, b, c]);
   });
 
+  test("overrides options that would void it, without a restart", async () => {
+    const wanted = {
+      ...inSet(a, [a, b, c]),
+      cfg: { wal_mode: "write", replication_synchro_quorum: 1, readahead: 32_000 },
+    };
+    await a.engine.configure(wanted);
+    const promised = {
+      ...wanted,
+      replicaSet: wanted.replicaSet && { ...wanted.replicaSet, promise: "safe" as const },
+    };
+    expect(await a.engine.configure(promised)).toContain("wal_mode");
+    expect(await a.engine.configure(promised)).toEqual([]);
+    expect(await a.option("replication_synchro_quorum")).toBe("2");
+  });
+
   test("holds for spaces that are there, for new ones, and until it is taken back", async () => {
     await a.process.look("box.schema.space.create('paid', {is_sync = true}):create_index('pk')");
     expect((await a.engine.report()).promise).toBeUndefined();

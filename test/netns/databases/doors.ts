@@ -27,7 +27,7 @@ export interface Door {
 }
 
 /** One application's connection to the port of a set, which leads to whoever takes the writes. */
-export interface SetDoor {
+export interface SetDoor extends Pick<Door, "remove"> {
   /** Answers with the folder of the database that took it, which is called like that. */
   write(key: string, value: string): Promise<Told<string>>;
 }
@@ -51,7 +51,7 @@ class RedisDoors implements Doorkeeper {
 
   openSet(socket: string): SetDoor {
     const door = new RedisDoor(socket);
-    return { write: (key, value) => door.writeThere(key, value) };
+    return { write: (key, value) => door.writeThere(key, value), remove: (keys) => door.remove(keys) };
   }
 
   async prepare(): Promise<Told<unknown>> {

@@ -116,7 +116,7 @@ export class UsedSet implements AsyncDisposable {
   async fillMemory(): Promise<void> {
     this.#isFilled = true;
     const { doors, name } = this.master;
-    const door = doors[0] as Door;
+    const door = this.#ports[0] ?? (doors[0] as Door);
     for (let n = 0; n < FILLERS_MAX; n += 1) {
       const told = await door.write(`${FILLER}${n}`, "x".repeat(FILLER_BYTES));
       if (told.type === "done") continue;
@@ -130,7 +130,8 @@ export class UsedSet implements AsyncDisposable {
     if (!this.#isFilled) return;
     const keys = Array.from({ length: FILLERS_MAX }, (_, n) => `${FILLER}${n}`);
     const isFree = async (): Promise<boolean> => {
-      const told = await Promise.all(this.members.map(({ doors }) => (doors[0] as Door).remove(keys)));
+      const ways = this.members.map(({ doors }, host) => this.#ports[host] ?? (doors[0] as Door));
+      const told = await Promise.all(ways.map((way) => way.remove(keys)));
       return told.some(({ type }) => type === "done");
     };
     await within("memory is freed", isFree);

@@ -288,3 +288,13 @@ test("a doctor tells a port that is closed one way from a name that is unknown, 
     "a synced write in /data takes 400.0 ms",
   ]);
 });
+
+test("an option that a safe database ignores is a warning", () => {
+  const { nodes, replicaSets } = api.registry.state.configVersions.get(1) as ConfigVersion;
+  Object.assign(nodes[1] ?? {}, { cfg: { appendfsync: "everysec", hz: 20 } });
+  expect(issuesOf(known())).toEqual([]);
+  Object.assign(replicaSets[0] ?? {}, { promise: "safe" });
+  expect(issuesOf(known())).toMatchObject([
+    { severity: "warning", hosts: ["b"], command: "muster databases change shop --option appendfsync=" },
+  ]);
+});

@@ -26,6 +26,14 @@ export const SCRIPTS: Right = {
   whole: ["@scripting"],
 };
 
+/** To change data. */
+export const WRITING: Right = {
+  commands: ["set"],
+  categories: ["@all", "@write", "@string", "@slow"],
+  also: [],
+  whole: ["@write"],
+};
+
 /** What a user's rules say of it by name. */
 export function rulesAbout(right: Right, { rules }: AclUser): string[] {
   return rules.filter((rule) => names(right, rule));

@@ -77,9 +77,17 @@ export class RedisCommands {
     await this.#change(userCommand(user));
   }
 
+  /** The same, and closes the user's connections in the same pipeline, so that its clients look up the primary again. */
+  async setUserAndDisconnect(user: AclUser): Promise<void> {
+    await Promise.all([
+      this.setUser(user),
+      this.#send(["CLIENT", "KILL", "TYPE", "normal", "USER", user.name]),
+    ]);
+  }
+
   /** On top of what it has. */
-  async changeUser(name: string, rule: string): Promise<void> {
-    await this.#change(["ACL", "SETUSER", name, rule]);
+  async changeUser(name: string, ...rules: readonly string[]): Promise<void> {
+    await this.#change(["ACL", "SETUSER", name, ...rules]);
   }
 
   async removeUser(name: string): Promise<void> {

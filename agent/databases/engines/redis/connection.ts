@@ -2,12 +2,12 @@ import { createClient, ErrorReply } from "redis";
 
 import type { Clock } from "#agent/ports/clock.ts";
 import { EngineUnreachable } from "#agent/databases/engines/engine.ts";
+import { DEFAULT_USER } from "#shared/databases/port-users.ts";
 import type { Access } from "./access.ts";
 import { joinAddress } from "./address.ts";
 import { parseInfo, type Info } from "./info.ts";
 import type { RedisMemory } from "./memory.ts";
 import type { Ownership } from "./ownership.ts";
-import { DEFAULT_USER } from "./users.ts";
 
 /** Sends one command. Rejects with an ErrorReply when Redis refuses it. */
 export type Send = (command: readonly string[]) => Promise<unknown>;

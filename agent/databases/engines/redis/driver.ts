@@ -28,10 +28,17 @@ import { judgeIncluded } from "./included.ts";
 import { isBeyond, isUnconnected, masterOf, positionOf, reaches, reportOf } from "./info.ts";
 import type { Info, Start } from "./info.ts";
 import { LeaseEnd } from "./lease-end.ts";
-import { demandWayIn, lacksLogin, setDefaultUser, setReplicationLogin, setUsers } from "./logins.ts";
+import {
+  demandWayIn,
+  lacksLogin,
+  setDefaultUser,
+  setReplicationLogin,
+  setUsers,
+  unconfirmedWriters,
+} from "./logins.ts";
 import type { RedisMemory } from "./memory.ts";
 import { NOTED_BY, NotedPosition } from "./noted-position.ts";
-import { APPEND_ONLY, optionsOf, optionsOfLogin, optionsOfPromise, type Options } from "./options.ts";
+import { APPEND_ONLY, optionsFor, optionsOf, type Options } from "./options.ts";
 import { ownWrites } from "./own-writes.ts";
 import type { Ownership } from "./ownership.ts";
 import { refusalOf } from "./refusal.ts";
@@ -59,6 +66,9 @@ export { fileOf, prepareStart, startAlone, startAsWritten } from "./start.ts";
 
 /** How often a database that is to be promoted is asked how far it is. Milliseconds. */
 const POSITION_EVERY_MS = 10;
+
+const NOT_SAFE_OVER_TLS =
+  "it speaks TLS, so its writes cannot be confirmed and are not safe: muster databases change NAME --promise fast";
 
 interface RedisEngineOptions {
   /** Redis has none of its own. */
@@ -151,16 +161,12 @@ export class RedisEngine implements Engine {
     return this.#call((database) => judgeOptions(database, optionsOf(cfg)));
   }
 
-  configure(wanted: WantedEngine): Promise<readonly string[]> {
+  configure(desired: WantedEngine): Promise<readonly string[]> {
     return this.#call(async (database) => {
+      const wanted = this.#connection.isSecure ? withDirectWrites(desired) : desired;
       const { user, replUser, replicaSet } = wanted;
       const { ownUser } = await database.memory.read();
-      const options = {
-        ...this.#defaults,
-        ...optionsOfPromise(wanted),
-        ...optionsOf(wanted.cfg),
-        ...optionsOfLogin(wanted),
-      };
+      const options = optionsFor(wanted, this.#defaults);
       const info = await database.redis.info();
       const users = inWordsOf(info.get("redis_version") ?? "", usersOf(wanted, ownUser ?? undefined));
       const file = info.get("config_file") ?? "";
@@ -172,12 +178,15 @@ export class RedisEngine implements Engine {
       await this.#setMembership(database, wanted);
       changed.push(
         ...(await setUsers(database, users)),
-        ...(await setDefaultUser(database, user)),
+        ...(await setDefaultUser(database, user, options)),
         ...(await setReplicationLogin(database, replUser)),
         ...(await this.#setMaster(database, replicaSet)),
       );
       await database.memory.change({ set: replicaSet?.uuid ?? null });
-      this.#advice = [await lacksLogin(database, wanted), included];
+      const { login } = await this.#connection.access();
+      const bypass =
+        wanted === desired ? await unconfirmedWriters(database, wanted, login) : NOT_SAFE_OVER_TLS;
+      this.#advice = [await lacksLogin(database, wanted, options), bypass, included];
       this.#peers = replicaSet === null ? [] : [replicaSet.master, ...replicaSet.peers];
       await this.#save(database);
       changed.push(...(await this.#settle(database, await database.redis.info())));
@@ -409,6 +418,13 @@ export class RedisEngine implements Engine {
     }
     this.#files.behind = false;
   }
+}
+
+/** The proxy cannot confirm writes over TLS, so requiring the port would stop all writes. */
+function withDirectWrites(wanted: WantedEngine): WantedEngine {
+  if (wanted.replicaSet?.writesViaPort !== true) return wanted;
+  const { writesViaPort: _, ...replicaSet } = wanted.replicaSet;
+  return { ...wanted, replicaSet };
 }
 
 /** Another one after each start of the process. */

@@ -2,15 +2,21 @@ import { randomBytes } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
 
 import { CfgRefused, type Login, type WantedEngine } from "#agent/databases/engines/engine.ts";
+import { DEFAULT_USER, isOpen } from "#shared/databases/port-users.ts";
 import { isLoopback, splitAddress } from "./address.ts";
-import { barred, COPYING, has, SCRIPTS } from "./barred.ts";
+import { barred, COPYING, has, SCRIPTS, WRITING } from "./barred.ts";
 import type { Options } from "./options.ts";
 import type { RedisMemory } from "./memory.ts";
 import type { Database } from "./database.ts";
-import { DEFAULT_USER, isOpen, isSameUser, passwordRule } from "./users.ts";
+import { isSameUser, passwordRule } from "./users.ts";
 import type { AclUser } from "./users.ts";
 
 const PROTECTED = "protected-mode";
+
+/** Whether the operator has chosen to serve clients without any login. */
+function isUnprotected(user: Login | null, options: Options): boolean {
+  return user === null && options[PROTECTED]?.toLowerCase() === "no";
+}
 
 /** Throws CfgRefused when the other databases of the set could not reach this one, since Redis lets in nobody from elsewhere, or without a login. */
 export async function demandWayIn(
@@ -18,6 +24,7 @@ export async function demandWayIn(
   { user, replUser, replicaSet }: WantedEngine,
   options: Options,
 ): Promise<void> {
+  if (isUnprotected(user, options)) return;
   if ((await memory.read()).isClosed) {
     if (replUser === null && (replicaSet?.peers.length ?? 0) > 0)
       throw new CfgRefused("replUser", "without one, the others of its set cannot log in to get its data");
@@ -51,15 +58,24 @@ export async function setUsers(
     ].filter(({ right, known }) => present !== undefined && user.name in known && !has(right, present));
     const on = user.name !== replicationUser || present?.on !== false;
     const target = { ...lacking.reduce((one, { right }) => barred(right, one), user), on };
-    if (present === undefined || !isSameUser(present, target)) await redis.setUser(target);
+    if (present !== undefined && has(WRITING, present) && !has(WRITING, target))
+      await redis.setUserAndDisconnect(target);
+    else if (present === undefined || !isSameUser(present, target)) await redis.setUser(target);
   }
   for (const name of users.filter((each) => !names.includes(each))) {
     // This one cannot go.
-    if (name === DEFAULT_USER) await redis.setUser({ name, on: false, rules: [] });
+    if (name === DEFAULT_USER) await disableDefaultUser(redis, before);
     else await redis.removeUser(name);
   }
   await memory.change({ users: names });
   return isDeepStrictEqual(await redis.users(), before) ? [] : ["users"];
+}
+
+/** The default user keeps its keys and channels, in case the operator opens the database later. */
+async function disableDefaultUser(redis: Database["redis"], users: readonly AclUser[]): Promise<void> {
+  const rules =
+    users.find(({ name }) => name === DEFAULT_USER)?.rules.filter((rule) => /^[~&]/.test(rule)) ?? [];
+  await redis.setUserAndDisconnect({ name: DEFAULT_USER, on: false, rules: [...rules, "+@all"] });
 }
 
 /**
@@ -78,29 +94,51 @@ export async function ownPassword(memory: RedisMemory, ownUser: string | null): 
 export async function lacksLogin(
   { redis, memory }: Database,
   { user }: WantedEngine,
+  options: Options,
 ): Promise<string | null> {
   if (isOpen(user))
     return "whoever reaches it can change all its data, as it asks for no login: muster databases change NAME --new-password";
   if (user !== null) return null;
   const advice = "muster nodes change NODE --login-file FILE, then muster version apply";
-  if ((await memory.read()).isClosed)
-    return `no application can log in, as it has no login for one: ${advice}`;
   const own = (await redis.users()).find(({ name }) => name === DEFAULT_USER);
-  const letsIn = own?.on === true && own.rules.includes("nopass");
-  return letsIn ? `whoever is on its host can change all its data, as it asks for no login: ${advice}` : null;
+  if (own?.on === true && own.rules.includes("nopass")) {
+    const who = isUnprotected(user, options) ? "reaches it" : "is on its host";
+    return `whoever ${who} can change all its data, as it asks for no login: ${advice}`;
+  }
+  return (await memory.read()).isClosed
+    ? `no application can log in, as it has no login for one: ${advice}`
+    : null;
+}
+
+/** A warning about users that muster does not manage, and that can bypass the port of a `safe` database; null: there are none. */
+export async function unconfirmedWriters(
+  { redis, memory }: Database,
+  { replicaSet }: WantedEngine,
+  agent: Login | null,
+): Promise<string | null> {
+  if (replicaSet?.writesViaPort !== true) return null;
+  const { users, password } = await memory.read();
+  const isAgents = ({ name, rules }: AclUser): boolean =>
+    name === agent?.name || (password !== null && rules.includes(passwordRule(password)));
+  const others = (await redis.users()).filter(
+    (user) => user.on && has(WRITING, user) && !users.includes(user.name) && !isAgents(user),
+  );
+  if (others.length === 0) return null;
+  return `writes as ${others.map(({ name }) => name).join(", ")} at its own address are not safe: let applications use the database's login`;
 }
 
 /**
  * Redis lets everybody in as its default user. Where the application has a login, only the agent may go on to use that one. One that was open before,
- * to applications of which nobody knows, is so again when that login goes.
+ * to applications of which nobody knows, is so again when that login goes. One that began closed is open only while the operator turns protected mode off.
  */
 export async function setDefaultUser(
   { redis, memory }: Database,
   application: Login | null,
+  options: Options,
 ): Promise<readonly string[]> {
   if (application?.name === DEFAULT_USER) return [];
-  const closed = application !== null;
   const { password, isClosed } = await memory.read();
+  const closed = application !== null || (isClosed && !isUnprotected(application, options));
   const user = (await redis.users()).find(({ name }) => name === DEFAULT_USER);
   if (closed && user?.rules.includes("nopass") === true) {
     const own = password ?? randomBytes(24).toString("base64url");
@@ -108,9 +146,10 @@ export async function setDefaultUser(
     await redis.changeUser(DEFAULT_USER, passwordRule(own));
     return ["users"];
   }
-  if (closed || isClosed || password === null) return [];
-  await redis.changeUser(DEFAULT_USER, "nopass");
-  await memory.change({ password: null });
+  if (closed || password === null || (isClosed && user?.rules.includes("nopass") === true)) return [];
+  await redis.changeUser(DEFAULT_USER, "on", "nopass");
+  // The agent's own user still needs the password.
+  if (!isClosed) await memory.change({ password: null });
   return ["users"];
 }
 

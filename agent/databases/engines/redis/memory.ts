@@ -20,7 +20,7 @@ const Memory = Type.Object({
   password: Type.Union([Type.String(), Type.Null()]),
   /** As whom the agent logs in with it. Null: as that user. */
   ownUser: Type.Union([Type.String(), Type.Null()]),
-  /** Nobody but the agent was ever let in without a login of their own, and nobody is to be. */
+  /** The default user began with a password, and keeps it unless the operator turns protected mode off. */
   isClosed: Type.Boolean(),
   /** The `run_id` of the Redis that the agent has last found to be this database. */
   ownRunId: Type.Union([Type.String(), Type.Null()]),

@@ -1,5 +1,6 @@
 import { CfgRefused, type WantedEngine } from "#agent/databases/engines/engine.ts";
-import { isOpen } from "./users.ts";
+import { isOpen } from "#shared/databases/port-users.ts";
+import { DURABLE_REDIS_OPTIONS } from "#shared/model/safe-options.ts";
 
 /** By their names as Redis spells them today. */
 export type Options = Readonly<Record<string, string>>;
@@ -67,16 +68,18 @@ export function optionsOf(cfg: Readonly<Record<string, unknown>>): Options {
   return options;
 }
 
-/** Without a password of its default user, Redis takes connections from its own host only, unless it is told otherwise. */
-export function optionsOfLogin({ user }: WantedEngine): Options {
-  return isOpen(user) ? { "protected-mode": "no" } : {};
-}
-
-/** Redis answers before it replicates. What can be promised is that a replica was there a moment ago: that bounds what a failover loses. */
-export function optionsOfPromise({ replicaSet }: WantedEngine): Options {
-  const isPromised = replicaSet?.promise === "safe" && replicaSet.peers.length > 0;
-  // A replica syncs before it says what it has, so that those who are waited for have a write on their disks.
-  return isPromised ? { [REPLICAS_NEEDED]: "1", [REPLICA_LAG]: "2", appendfsync: "always" } : {};
+/** All options of a database. Those that its login and its promise need override the operator's. */
+export function optionsFor({ cfg, user, replicaSet }: WantedEngine, defaults: Options): Options {
+  const isSafe = replicaSet?.promise === "safe";
+  return {
+    ...defaults,
+    // Without a replica, writes are refused at once instead of waiting for a confirmation.
+    ...(isSafe && replicaSet.peers.length > 0 && { [REPLICAS_NEEDED]: "1", [REPLICA_LAG]: "2" }),
+    ...optionsOf(cfg),
+    ...(isSafe && DURABLE_REDIS_OPTIONS),
+    // While its default user has no password, Redis otherwise accepts connections from its own host only.
+    ...(isOpen(user) && { "protected-mode": "no" }),
+  };
 }
 
 function textOf(name: string, value: unknown): string {

@@ -1,11 +1,12 @@
+import { DEFAULT_USER } from "#shared/databases/port-users.ts";
 import { asIfWithout } from "./append-only.ts";
-import { admitted, barred, COPYING, has, rulesAbout, SCRIPTS } from "./barred.ts";
+import { admitted, barred, COPYING, has, rulesAbout, SCRIPTS, WRITING } from "./barred.ts";
 import type { RedisCommands, Temporary } from "./commands.ts";
 import type { Database } from "./database.ts";
 import type { RedisMemory } from "./memory.ts";
 import { isSince, masterOf, positionOf, type Info } from "./info.ts";
 import { REPLICA_LAG, REPLICAS_NEEDED, SEALED } from "./options.ts";
-import { AGENT_USER, DEFAULT_USER, userCommand, type AclUser } from "./users.ts";
+import { AGENT_USER, userCommand, type AclUser } from "./users.ts";
 
 export async function isSealed(redis: RedisCommands): Promise<boolean> {
   return (await redis.options([REPLICAS_NEEDED]))[REPLICAS_NEEDED] === SEALED;
@@ -111,7 +112,19 @@ export async function save(database: Database): Promise<void> {
   const asIf = [...(await asIfWithout(database))];
   if (!(await memory.read()).alone)
     asIf.push(...(await asIfSealed(redis, memory)), ...(await asIfShut(redis, memory)));
-  await redis.save(asIf);
+  await redis.save([...asIf, ...(await asIfDefaultMayWrite(database))]);
+}
+
+/**
+ * Redis 7.0 and Valkey replay the transactions in the append-only file with the default user's permissions, and silently drop those it may not
+ * run. So a default user that may not write starts with that permission, but disabled until the agent has configured it.
+ */
+async function asIfDefaultMayWrite({ redis, memory }: Database): Promise<readonly Temporary[]> {
+  if ((await memory.read()).ownUser === null) return [];
+  const user = (await redis.users()).find(({ name }) => name === DEFAULT_USER);
+  if (user === undefined || has(WRITING, user)) return [];
+  const set = ["ACL", "SETUSER", DEFAULT_USER, "off", "allkeys", "+@write", "+select"];
+  return [{ set, putBack: userCommand(user) }];
 }
 
 async function asIfSealed(redis: RedisCommands, memory: RedisMemory): Promise<readonly Temporary[]> {

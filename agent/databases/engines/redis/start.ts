@@ -3,6 +3,7 @@ import { join, resolve } from "node:path";
 
 import { writeWhole } from "#agent/files/whole-file.ts";
 import { runTool } from "#agent/programs/tool.ts";
+import { DEFAULT_USER } from "#shared/databases/port-users.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import { optionsIn } from "./data-files.ts";
 import { includeAll } from "./included.ts";
@@ -11,7 +12,7 @@ import { ownPassword } from "./logins.ts";
 import { redisPrograms } from "./programs.ts";
 import type { RedisMemory } from "./memory.ts";
 import { mendAppendOnlyFile } from "./torn-append-only.ts";
-import { AGENT_USER, DEFAULT_USER, passwordRule } from "./users.ts";
+import { AGENT_USER, passwordRule } from "./users.ts";
 
 const VERSION_MS_MAX = 5000;
 

@@ -2,15 +2,16 @@ import { createHash } from "node:crypto";
 
 import { CfgRefused } from "#agent/databases/engines/engine.ts";
 import type { WantedEngine } from "#agent/databases/engines/engine.ts";
+import { DEFAULT_USER, isOpen, portUser, type PortRole } from "#shared/databases/port-users.ts";
 import { isSince } from "./info.ts";
 
-/** Redis's own user for clients that name none. */
-export const DEFAULT_USER = "default";
 /** The agent's, in each Redis that it makes: there an application may be the default user. */
 export const AGENT_USER = "muster-agent";
 
 /** Everything but what would change the database itself, its replication or its seal. Clients find the master by asking each one's role. */
 const APPLICATION_RULES = ["~*", "&*", "+@all", "-@admin", "+role"];
+/** Redis checks it inside scripts and transactions, too. */
+const NO_WRITES = "-@write";
 const REPLICATION_COMMANDS = ["+ping", "+replconf", "+psync"];
 const REPLICATION_RULES = ["resetchannels", "-@all", ...REPLICATION_COMMANDS];
 
@@ -40,13 +41,25 @@ export function usersOf(
   if (user !== null && replUser === null && (replicaSet?.peers.length ?? 0) > 0) {
     throw new CfgRefused("replUser", "with a user, the databases of a replica set need a login of their own");
   }
-  if (user !== null && user.name === replUser?.name) {
-    if (user.password !== replUser.password) throw new CfgRefused("replUser", "one user has two passwords");
-    return [aclUser(user.name, user.password, [...APPLICATION_RULES, ...REPLICATION_COMMANDS])];
-  }
+  const isShared = user !== null && user.name === replUser?.name;
+  if (isShared && user.password !== replUser.password)
+    throw new CfgRefused("replUser", "one user has two passwords");
+  const replication =
+    replUser === null || isShared ? [] : [aclUser(replUser.name, replUser.password, REPLICATION_RULES)];
+  if (user === null) return replication;
+  const { writesViaPort = false, hasReadPort = false } = replicaSet ?? {};
+  const application = (...more: readonly string[]): AclUser =>
+    aclUser(user.name, user.password, [...APPLICATION_RULES, ...more]);
+  const variant = (role: PortRole, ...more: readonly string[]): AclUser => ({
+    ...application(...more),
+    name: portUser(user.name, role),
+  });
+  // The variants come first: a proxy that can log in as the application must find them up to date.
   return [
-    ...(user === null ? [] : [aclUser(user.name, user.password, APPLICATION_RULES)]),
-    ...(replUser === null ? [] : [aclUser(replUser.name, replUser.password, REPLICATION_RULES)]),
+    ...(writesViaPort ? [variant("safe")] : []),
+    ...(hasReadPort ? [variant("read", NO_WRITES)] : []),
+    application(...(writesViaPort ? [NO_WRITES] : []), ...(isShared ? REPLICATION_COMMANDS : [])),
+    ...replication,
   ];
 }
 
@@ -64,11 +77,6 @@ function isImplied(rule: string): boolean {
 
 function isOfChannels(rule: string): boolean {
   return rule.startsWith("&") || rule === "resetchannels";
-}
-
-/** Whether this application needs no login: it is the default user, whose password is empty. */
-export function isOpen(user: WantedEngine["user"]): boolean {
-  return user?.name === DEFAULT_USER && user.password === "";
 }
 
 function aclUser(name: string, password: string, rules: readonly string[]): AclUser {

@@ -6,6 +6,7 @@ import { checkOptions, fixedOptions, type Option } from "./options.ts";
 import { CfgRefused, type Peer, type WantedEngine } from "#agent/databases/engines/engine.ts";
 import { CLOCKS } from "#shared/model/positions.ts";
 import { majorityOf, QUORUM } from "#shared/databases/quorum.ts";
+import { optionsThatVoidSafe } from "#shared/model/safe-options.ts";
 
 /** What a database is, whatever it is wanted to do. */
 export interface Database {
@@ -182,7 +183,12 @@ function setOf(
 }
 
 function targetOf(self: Database, wanted: WantedEngine): Target {
-  const { replicaSet, replUser, cfg } = wanted;
+  const { replicaSet, replUser } = wanted;
+  const ignored =
+    replicaSet?.promise === "safe"
+      ? optionsThatVoidSafe("tarantool", wanted.cfg, majorityOf(replicaSet.peers.length + 1))
+      : [];
+  const cfg = Object.fromEntries(Object.entries(wanted.cfg).filter(([name]) => !ignored.includes(name)));
   const options = checkOptions(cfg, self.hostMemoryBytes);
   const logins = wantedLogins(wanted);
   if (replicaSet === null) return { options, logins, sources: [], isMaster: false };

@@ -20,6 +20,7 @@ const REPLICA: OwnDatabase = {
   replicaset: "set-1",
   setName: "shop",
   isOff: false,
+  confirmsAtPort: false,
   inService: true,
   report: REPORT,
   lag: 2000,
@@ -28,7 +29,7 @@ const PRIMARY = { ...REPLICA, report: { ...REPORT, takesWrites: true }, lag: 0 }
 const STATES = {
   primary: PRIMARY,
   replica: REPLICA,
-  safe: { ...REPLICA, report: { ...REPORT, promise: "safe" } },
+  safe: { ...REPLICA, confirmsAtPort: true },
   drained: { ...REPLICA, inService: false },
   off: { ...REPLICA, isOff: true },
   diverged: { ...REPLICA, report: { ...REPORT, diverged: true } },
@@ -81,4 +82,12 @@ test("what cannot be answered says why", () => {
   expect(ask("/replica")).toMatchObject({ status: 503, body: { error: expect.anything() as unknown } });
   // A lag that nobody knows is too much for whoever has a limit.
   expect(ask("/replica?lag=1TB", { ...REPLICA, lag: null }).status).toBe(503);
+});
+
+test("a Tarantool replica is synchronous once it reports the promise", () => {
+  const pending = { ...STATES.safe, engine: "tarantool" } as const;
+  expect(checkHealth(["sync"], [], [pending]).status).toBe(503);
+  expect(checkHealth(["sync"], [], [{ ...pending, report: { ...REPORT, promise: "safe" } }]).status).toBe(
+    200,
+  );
 });

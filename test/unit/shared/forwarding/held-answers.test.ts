@@ -162,6 +162,19 @@ test("a transaction waits once, when it is carried out", () => {
   expect(one.take()).toBe("*1\r\n+OK\r\n");
 });
 
+test.each([
+  ["at the start", [], ""],
+  ["after a transaction", ["MULTI", "EXEC"], "+OK\r\n*0\r\n"],
+  ["after a discarded transaction", ["MULTI", "DISCARD"], "+OK\r\n+OK\r\n"],
+  ["after a refused MULTI", ["MULTI"], "-NOAUTH\r\n"],
+])("a script waits whatever it returns: %s", (_, before, replies) => {
+  const one = new Connection();
+  one.sent(...before.map((name) => [name]), ["EVAL"], ["EVAL"]);
+  one.got(replies);
+  expect(one.got("+QUEUED\r\n")).not.toBeNull();
+  expect(one.got("-LIMIT reached\r\n")).not.toBeNull();
+});
+
 test("a write that was refused is told at once", () => {
   const one = new Connection();
   one.sent(["SET", "a"]);

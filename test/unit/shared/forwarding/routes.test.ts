@@ -1,5 +1,6 @@
 import { expect, test } from "vitest";
 
+import { assignmentOf } from "#shared/databases/assignment.ts";
 import { routesOf } from "#shared/forwarding/routes.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import { atPorts } from "#shared/sentinel/at-ports.ts";
@@ -13,8 +14,9 @@ function served({
   engine = "redis",
   promise,
   port = 10_000,
-}: { engine?: EngineKind; promise?: "safe"; port?: number } = {}) {
-  const log = withReplicaSet(NODES, { level: 3, engine });
+  level = 4,
+}: { engine?: EngineKind; promise?: "safe"; port?: number; level?: number } = {}) {
+  const log = withReplicaSet(NODES, { level, engine });
   const nodes = NODES.map((uuid, i) => (i === 0 ? { uuid, master: true } : { uuid }));
   log.must({ type: "replicaset.update", uuid: SET, nodes, port, ...(promise && { promise }) });
   log.must({ type: "config.apply" });
@@ -78,4 +80,28 @@ test("the port for reading leads to a replica that follows, on its own host to t
   log.must({ type: "replicaset.update", uuid: SET, nodes, read_port: null });
   log.must({ type: "config.apply" });
   expect(reads()).toBeUndefined();
+});
+
+test.each([
+  ["redis", { target: { host: "a" }, readOnly: { name: "app" } }],
+  ["tarantool", { target: null }],
+] as const)("the read port leads to a primary only where writes can be refused: %s", (engine, route) => {
+  const { log, dead, grant, routes } = served({ engine });
+  const nodes = NODES.map((uuid, i) => ({ uuid, master: i === 0 }));
+  log.must({ type: "replicaset.update", uuid: SET, nodes, read_port: 10_001 });
+  log.must({ type: "config.apply" });
+  grant("a");
+  dead.add("peer-2").add("peer-3");
+  expect(routes()[1]).toMatchObject(route);
+});
+
+test.each([
+  [{ promise: "safe" }, true],
+  [{ promise: "safe", level: 3 }, false],
+  [{ promise: "safe", port: 3301 }, false],
+  [{}, false],
+] as const)("direct writes end, and disks are checked, only where all proxies can confirm: %j", (set, is) => {
+  const { log, routes } = served(set);
+  expect(assignmentOf(log.state, "b")?.following("a")?.replicaSet?.writesViaPort ?? false).toBe(is);
+  expect(routes()[0]?.peers?.map(({ host }) => host)).toEqual(is ? ["b", "c"] : undefined);
 });

@@ -131,7 +131,7 @@ describe("a change", () => {
     expect(changeAt({ 1: 6 }, false)).toMatchObject({ sources: [], follows: false });
   });
 
-  test("wants more than half to have a write where that is promised, unless the operator says how many", () => {
+  test("wants more than half to have a write where that is promised, unless the operator asks for more", () => {
     const quorum = "replication_synchro_quorum";
     const promised = (others: readonly Peer[], cfg = {}): WantedEngine => {
       const wanted = inSet(A, others);
@@ -142,7 +142,10 @@ describe("a change", () => {
     const D = { uuid: "d", address: "d:3301" };
     expect(optionsFor(promised([B]))).toEqual([{ name: quorum, value: 2 }]);
     expect(optionsFor(promised([B, C, D]))).toEqual([{ name: quorum, value: 3 }]);
-    expect(optionsFor(promised([B], { [quorum]: 1 }))).toEqual([{ name: quorum, value: 1 }]);
+    expect(optionsFor(promised([B], { [quorum]: 1, wal_mode: "write" }))).toEqual([
+      { name: quorum, value: 2 },
+    ]);
+    expect(optionsFor(promised([B, C], { [quorum]: 3 }))).toEqual([{ name: quorum, value: 3 }]);
     expect(optionsFor(inSet(A, [B]), { is_safe: true })).toEqual([{ name: quorum, value: null }]);
   });
 

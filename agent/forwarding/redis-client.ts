@@ -1,0 +1,30 @@
+import { serverStateOf, type ServerState } from "#shared/forwarding/durability.ts";
+import type { Server } from "#shared/forwarding/messages.ts";
+
+/** Redis may be configured to close idle connections. Milliseconds. */
+const PING_EVERY_MS = 10_000;
+
+export type RedisClient = Awaited<ReturnType<typeof redisClient>>;
+
+/** A client that is not connected yet, and never reconnects. */
+export async function redisClient({ host, port, login }: Server) {
+  // Most hosts never need the library.
+  const { createClient } = await import("redis");
+  return createClient({
+    RESP: 2,
+    socket: { host, port, reconnectStrategy: false },
+    disableClientInfo: true,
+    maintNotifications: "disabled",
+    pingInterval: PING_EVERY_MS,
+    ...(login === null ? {} : { username: login.name, password: login.password }),
+  });
+}
+
+/** Before 7.0, INFO takes one section at a time. */
+export async function readState(
+  client: RedisClient,
+  ...sections: readonly ("replication" | "persistence" | "stats")[]
+): Promise<ServerState> {
+  const texts = await Promise.all(sections.map((section) => client.sendCommand<string>(["INFO", section])));
+  return serverStateOf(texts.join(""));
+}
