@@ -7,10 +7,10 @@ import { Rounds } from "#agent/supervision/rounds.ts";
 import type { Engine } from "#agent/databases/engines/engine.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineReport } from "#shared/model/engines.ts";
-import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import { mastershipOf, type Mastership } from "#shared/databases/assignment.ts";
+import { handoverChoices, whyExcluded } from "#shared/databases/candidates.ts";
 import { beginningOf, hasAll, Heirs } from "#shared/databases/heirs.ts";
-import { placesOf, seatsOf } from "#shared/databases/seats.ts";
+import { appliedSeats } from "#shared/databases/seats.ts";
 import type { Seat } from "#shared/databases/set-view.ts";
 
 /** How often replicas are asked how far they are. Milliseconds. */
@@ -72,29 +72,25 @@ export class HeirWatch implements AsyncDisposable {
   }
 
   /**
-   * Who could take the writes at once: it has all data, and is not known to refuse writes itself. Null: nobody.
+   * The best replica that can take over at once; null: there is none.
    *
    * @param waitMs for one that answers, and only lacks data yet
    */
   async next(waitMs = 0): Promise<string | null> {
-    const { clock, engine, reportOf } = this.#deps;
+    const { clock, engine, registry, reportOf } = this.#deps;
     const held = this.#held();
     if (held === null) return null;
     const untilMs = clock.monotonicMs() + waitMs;
-    const own = await engine.report();
-    const others = this.#others(held.replicaset).filter(
-      ({ inService, priority }) => inService && priority > 0,
-    );
+    const primary = { node: this.#uuid, report: await engine.report() };
+    const set = appliedSeats(registry.state, held.replicaset);
+    const others = set.seats.filter((seat) => seat.node !== this.#uuid && whyExcluded(seat) === null);
     for (;;) {
-      const asked = others.map(async (seat) => ({ seat, report: await reportOf(seat.node) }));
-      const able = (await Promise.all(asked)).filter(
-        ({ report }) => report !== null && report.refuses === undefined,
-      );
-      const [best] = able
-        .filter(({ seat, report }) => hasAll(seat.engine, report, own))
-        .toSorted((a, b) => a.seat.priority - b.seat.priority);
-      if (best !== undefined) return best.seat.node;
-      if (able.length === 0 || clock.monotonicMs() >= untilMs) return null;
+      const asked = others.map(async (seat) => ({ ...seat, report: await reportOf(seat.node) }));
+      const choices = handoverChoices(await Promise.all(asked), set, primary);
+      const best = choices.find(({ obstacle }) => obstacle === null);
+      if (best !== undefined) return best.node;
+      const mayCatchUp = choices.some(({ obstacle }) => obstacle?.isBehind === true);
+      if (!mayCatchUp || clock.monotonicMs() >= untilMs) return null;
       await clock.sleep(AGAIN_MS);
     }
   }
@@ -157,11 +153,7 @@ export class HeirWatch implements AsyncDisposable {
 
   /** The other databases that replicate in the set. */
   #others(replicaset: string): readonly Seat[] {
-    const { state } = this.#deps.registry;
-    const applied = appliedConfiguration(state);
-    const set = applied?.replicaSets.find(({ uuid }) => uuid === replicaset);
-    if (applied === null || set === undefined) return [];
-    const seats = seatsOf({ ...applied, replicaSets: [set] }, placesOf(state)).get(replicaset) ?? [];
+    const { seats } = appliedSeats(this.#deps.registry.state, replicaset);
     return seats.filter(({ node }) => node !== this.#uuid);
   }
 }

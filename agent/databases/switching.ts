@@ -4,10 +4,10 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { Neighbours } from "./neighbours.ts";
-import { hasAll } from "#shared/databases/heirs.ts";
+import { handoverChoices } from "#shared/databases/candidates.ts";
+import { appliedSeats } from "#shared/databases/seats.ts";
 import { HandOver } from "#shared/databases/switching.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import type { EngineReport } from "#shared/model/engines.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import type { Master } from "#shared/registry/records/master.ts";
@@ -23,7 +23,6 @@ const LOOK_EVERY_MS = 100;
 interface Parts {
   readonly registry: Pick<Registry, "state" | "submit" | "watch">;
   readonly clock: Clock;
-  readonly kind: EngineKind;
   /** Of the one that takes the writes now. */
   readonly report: () => Promise<EngineReport | null>;
   readonly neighbours: Pick<Neighbours, "reportOf">;
@@ -51,7 +50,7 @@ export async function handOver(
   let next: string | null = null;
   // A former life of this agent may have begun it.
   if (master()?.node === node) {
-    next = await readyOne(to, signal, parts).catch((error: unknown) => {
+    next = await readyOne({ replicaset, node, to }, signal, parts).catch((error: unknown) => {
       signal.throwIfAborted();
       throw refused(error instanceof Error ? error.message : String(error));
     });
@@ -76,37 +75,33 @@ export async function handOver(
   return { host: nameOf(writer) };
 }
 
-/** The first of these that keeps up with its master. Rejects with what is wrong with each. */
+/** The best eligible replica among `to`. Rejects with what is wrong with each. */
 async function readyOne(
-  to: readonly string[],
+  { replicaset, node, to }: HandOver,
   signal: AbortSignal,
-  { registry, clock, kind, report, neighbours }: Parts,
+  { registry, clock, report, neighbours }: Parts,
 ): Promise<string> {
   const endsMs = clock.monotonicMs() + LOOK_MS;
   for (;;) {
-    const own = await report();
-    if (own === null) throw new Error("the one that takes them does not answer");
+    const primary = { node, report: await report() };
+    if (primary.report === null) throw new Error("the one that takes them does not answer");
+    const set = appliedSeats(registry.state, replicaset);
+    const seats = set.seats.filter((seat) => to.includes(seat.node));
+    if (seats.length === 0) throw new Error("no such copy replicates in the applied configuration");
     const untilMs = clock.monotonicMs() + CATCH_UP_MS;
-    let last: (EngineReport | null)[];
+    let choices: ReturnType<typeof handoverChoices>;
     do {
-      last = await Promise.all(to.map((node) => neighbours.reportOf(node)));
-      const ready = to.find((_, i) => hasAll(kind, last[i] ?? null, own) && last[i]?.refuses === undefined);
-      if (ready !== undefined) return ready;
+      const asked = seats.map(async (seat) => ({ ...seat, report: await neighbours.reportOf(seat.node) }));
+      choices = handoverChoices(await Promise.all(asked), set, primary);
+      const best = choices.find(({ obstacle }) => obstacle === null);
+      if (best !== undefined) return best.node;
       await clock.sleep(LOOK_EVERY_MS, signal);
     } while (clock.monotonicMs() < untilMs);
     if (clock.monotonicMs() < endsMs) continue;
-    const reasons = to.map((node, i) => {
-      const host = registry.state.nodes.get(node)?.hostname ?? node;
-      return `the copy on ${host} ${whyNotReady(kind, last[i] ?? null, own)}`;
-    });
+    const reasons = choices.map(
+      ({ node: uuid, obstacle }) =>
+        `the copy on ${registry.state.nodes.get(uuid)?.hostname ?? uuid} ${obstacle?.reason}`,
+    );
     throw new Error(reasons.join("; "));
   }
-}
-
-function whyNotReady(kind: EngineKind, report: EngineReport | null, master: EngineReport): string {
-  if (report === null) return "does not answer";
-  if (report.refuses !== undefined) return `would refuse writes: ${report.refuses}`;
-  const { measure, unit } = ENGINES[kind];
-  const behind = measure.progress(master.position) - measure.progress(report.position);
-  return behind > 0 ? `lags ${behind} ${unit} behind` : "does not have its master's data";
 }

@@ -11,6 +11,8 @@ interface Asked {
   /** When it was last asked. */
   sinceMs: number;
   isUnderWay: boolean;
+  /** When the last query began that has ended, with or without a response. */
+  endedSinceMs: number;
   answer: { readonly sinceMs: number; readonly engines: ReadonlyMap<string, EngineStatus> } | null;
 }
 
@@ -29,7 +31,12 @@ export class EngineSurvey {
     const known = this.#hosts.get(peer);
     if (known !== undefined && (known.isUnderWay || nowMs - known.sinceMs < everyMs)) return;
     if (this.#underWay >= HOSTS_ASKED_MAX) return;
-    const asked: Asked = { sinceMs: nowMs, isUnderWay: true, answer: known?.answer ?? null };
+    const asked: Asked = {
+      sinceMs: nowMs,
+      isUnderWay: true,
+      endedSinceMs: known?.endedSinceMs ?? -Infinity,
+      answer: known?.answer ?? null,
+    };
     this.#hosts.set(peer, asked);
     this.#underWay += 1;
     void this.#ask(peer, asked, answered);
@@ -40,6 +47,11 @@ export class EngineSurvey {
     const answer = this.#hosts.get(peer)?.answer ?? null;
     if (answer === null || answer.sinceMs < afterMs) return null;
     return answer.engines.get(node)?.report ?? null;
+  }
+
+  /** Whether no query that began at that time or later has ended yet. */
+  isPending(peer: MemberId, afterMs: number): boolean {
+    return (this.#hosts.get(peer)?.endedSinceMs ?? -Infinity) < afterMs;
   }
 
   /** Never rejects: a host that does not answer says nothing about its databases, and is asked again. */
@@ -55,6 +67,7 @@ export class EngineSurvey {
       // As above.
     } finally {
       asked.isUnderWay = false;
+      asked.endedSinceMs = asked.sinceMs;
       this.#underWay -= 1;
     }
   }

@@ -147,6 +147,7 @@ export class Masters implements Duty {
       quorum: keepsQuorum(own[0]?.engine, set) ? quorumOf(applied, set) : null,
       failover: state.cluster?.settings.automaticFailover ?? true,
       reportOf,
+      isPending: (node) => this.#survey.isPending(peers.get(node) ?? "", askedFromMs),
     });
     if (step === null) return;
     if (step.type === "ask") return ask(step.nodes);

@@ -1,18 +1,7 @@
 import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
-import { isStreaming, type ReplicationLink } from "#shared/model/engines.ts";
 import type { Master } from "#shared/registry/records/master.ts";
-import { hasAll } from "./heirs.ts";
-import {
-  compareRanks,
-  holdsData,
-  isHeir,
-  isUp,
-  mayBegin,
-  seatOf,
-  type MasterStep,
-  type Seat,
-  type SetView,
-} from "./set-view.ts";
+import { rank, whyExcluded, whyIneligible } from "./candidates.ts";
+import { holdsData, isHeir, isUp, mayBegin, seatOf, type MasterStep, type SetView } from "./set-view.ts";
 import { restored, successor } from "./succession.ts";
 
 /**
@@ -31,8 +20,6 @@ export const IDLE_MS_MAX = 20_000;
 
 /** A master has to have lasted this long before it is relieved: one after the other might fail. Milliseconds. */
 export const RELIEVED_AFTER_MS = 60_000;
-/** How far the one that relieves it may be behind. Seconds. */
-const LAG_S_MAX = 2;
 
 export function nextStep(view: SetView): MasterStep {
   const { master } = view;
@@ -62,36 +49,37 @@ function review(view: SetView, master: Master, node: string): MasterStep {
   const isLapsed = view.isLapsed && hasOthers(view, master);
   const isReplaced = view.failover && (isLost || isLapsed || isStuck(view, master, node));
   if (isReplaced) return release(null, wish === node ? view.version : version);
-  if (wish !== node && view.version > version && mayBegin(view, seatOf(view, wish))) {
+  const named = seatOf(view, wish);
+  if (wish !== node && view.version > version && named !== undefined && mayBegin(view, named)) {
+    const primary = { node, report: view.reportOf(node) };
+    const candidate = { ...named, report: view.reportOf(wish) };
     // One that is lost tells nothing any more.
-    const isReady = (isLost || hasBegun(view, master, node)) && replicates(view, wish, node);
+    const isReady =
+      (isLost || hasBegun(view, master, node)) &&
+      whyIneligible(candidate, { type: "version", primary }) === null;
     return isReady ? release(wish, view.version) : { type: "ask", nodes: [wish, node] };
   }
   const isOut = isUp(view, seat) && !mayBegin(view, seat);
-  const relief = isOut && view.lastsMs >= RELIEVED_AFTER_MS ? reliefOf(view, node) : [];
-  if (relief.length === 0) return null;
-  const ready = relief.find((next) => hasBegun(view, master, node) && keepsUp(view, next, node));
-  return ready === undefined ? { type: "ask", nodes: [...relief, node] } : release(ready, version);
+  return isOut && view.lastsMs >= RELIEVED_AFTER_MS ? drain(view, master, node) : null;
 }
 
-/** Who could take the writes from a host that is out of service, the best first. */
-function reliefOf(view: SetView, node: string): readonly string[] {
-  const zone = seatOf(view, node)?.zone;
-  const rankOf = (seat: Seat): readonly number[] => [seat.node === view.wish, seat.zone === zone].map(Number);
-  return view.seats
-    .filter((seat) => seat.node !== node && seat.priority > 0 && mayBegin(view, seat))
-    .toSorted((a, b) => compareRanks(rankOf(b), rankOf(a)))
-    .map((seat) => seat.node);
-}
-
-/** Whether a replica gets all that the master writes, so that it can follow at once. */
-function keepsUp(view: SetView, next: string, node: string): boolean {
-  const link = linkOf(view, next, node);
-  return isStreaming(link) && link.lagS <= LAG_S_MAX;
-}
-
-function linkOf({ reportOf }: SetView, from: string, to: string): ReplicationLink | undefined {
-  return reportOf(from)?.replication.find(({ uuid }) => uuid === to);
+/** Moves the primary off a host that is out of service. */
+function drain(view: SetView, master: Master, node: string): MasterStep {
+  const others = view.seats.filter((seat) => isUp(view, seat) && whyExcluded(seat) === null);
+  if (others.length === 0) return null;
+  const ranked = rank(
+    others.map((seat) => ({ ...seat, report: view.reportOf(seat.node) })),
+    view,
+    node,
+  );
+  const primary = { node, report: view.reportOf(node) };
+  const best = ranked.find(
+    (one) => view.isPending(one.node) || whyIneligible(one, { type: "drain", primary }) === null,
+  );
+  if (best === undefined || best.report === null || !hasBegun(view, master, node))
+    return { type: "ask", nodes: [...ranked.map((one) => one.node), node] };
+  const { replicaset, term, version } = master;
+  return { type: "master.release", replicaset, term, next: best.node, version };
 }
 
 /** Whether its host is alive, but cut off from the registry or not well, while another one could go on. */
@@ -113,20 +101,6 @@ function hasOthers(view: SetView, master: Master): boolean {
 function hasBegun(view: SetView, master: Master, node: string): boolean {
   const isFirst = master.begun !== true || master.former === null;
   return isFirst || view.reportOf(node)?.takesWrites === true;
-}
-
-/**
- * Whether the next master will get all that the present one has: else nobody takes writes while it waits for that in vain. Data of its own is not
- * enough. A former master has some, and may have to give it up before it follows.
- */
-function replicates(view: SetView, next: string, node: string): boolean {
-  const [seat, report, own] = [seatOf(view, next), view.reportOf(next), view.reportOf(node)];
-  if (seat === undefined || report === null) return false;
-  if (!holdsData(report, seat.engine)) return hasData(view, node) === false;
-  if (own === null) return true;
-  return (
-    report.diverged !== true && (isStreaming(linkOf(view, next, node)) || hasAll(seat.engine, report, own))
-  );
 }
 
 /** Null while it does not answer. */

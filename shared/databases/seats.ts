@@ -1,10 +1,11 @@
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import { hostsOfMasters } from "#shared/registry/queries/nodes.ts";
 import type { ConfigVersion } from "#shared/registry/records/config-version.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import type { Seat } from "./set-view.ts";
+import type { Seat, SetView } from "./set-view.ts";
 
 /** Where a database is. */
 export interface Place {
@@ -53,6 +54,18 @@ export function seatsOf(
       return [set.uuid, seats];
     }),
   );
+}
+
+/** The replicating members of one applied replica set, and its configured primary. A set that is not applied has neither. */
+export function appliedSeats(
+  state: Readonly<RegistryState>,
+  replicaset: string,
+): Pick<SetView, "seats" | "wish"> {
+  const applied = appliedConfiguration(state);
+  const set = applied?.replicaSets.find(({ uuid }) => uuid === replicaset);
+  if (applied === null || set === undefined) return { seats: [], wish: "" };
+  const seats = seatsOf({ ...applied, replicaSets: [set] }, placesOf(state)).get(replicaset) ?? [];
+  return { seats, wish: set.master };
 }
 
 /**

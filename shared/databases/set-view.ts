@@ -44,6 +44,8 @@ export interface SetView {
   readonly failover: boolean;
   /** Null while its host has not answered, or the database has not. Where there is no master, it was asked after the last one had ended. */
   readonly reportOf: (node: string) => EngineReport | null;
+  /** Whether a report is missing only because no recent query to its host has ended yet. */
+  readonly isPending: (node: string) => boolean;
 }
 
 export type MasterCommand = CommandOf<"master.release"> | CommandOf<"master.grant">;

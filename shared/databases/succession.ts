@@ -1,3 +1,4 @@
+import { rank, whyIneligible } from "./candidates.ts";
 import { firstMaster } from "./first-master.ts";
 import type { EngineReport, Position } from "#shared/model/engines.ts";
 import type { Master } from "#shared/registry/records/master.ts";
@@ -212,8 +213,8 @@ function answersOf(view: SetView, master: Master): readonly Candidate[] {
   const { position: wanted, began } = master;
   return view.seats.flatMap((seat): Candidate[] => {
     const report = view.reportOf(seat.node);
-    if (report === null || report.stuck === true) return [];
-    if (report.diverged === true && !isNamed(view, master, seat.node)) return [];
+    const occasion = { type: "failover", isForced: isNamed(view, master, seat.node) } as const;
+    if (report === null || whyIneligible({ ...seat, report }, occasion) !== null) return [];
     const { measure } = ENGINES[seat.engine];
     const isWhole = wanted !== null && measure.reaches(report.position, wanted);
     const own = { ...seat, report, isWhole, hasFollowed: null, progress: measure.progress(report.position) };
@@ -241,8 +242,7 @@ function furthest(answers: readonly Candidate[]): Candidate | undefined {
 }
 
 /**
- * The heir with the most data. Among equals: one whose host is in service, then not the former master, which has failed, then the one that
- * the operator prefers, then one in the zone of the former master, then the wished one.
+ * The heir with the most data. Among equals, `rank` decides.
  * A database without data is none to choose: those that have some would take over its emptiness. Only the former master may have
  * written without anybody who replicates; that is so when nobody else has anything.
  */
@@ -252,7 +252,6 @@ function mostAdvanced(
   { answers, isComplete }: { readonly answers: readonly Candidate[]; readonly isComplete: boolean },
 ): Candidate | undefined {
   const { former } = master;
-  const zone = former === null ? undefined : seatOf(view, former)?.zone;
   const holders = answers.filter(holds);
   const able = heirsAmong(view, master, { holders, isComplete });
   if (holders.length === 0 && isComplete) return answers.find(({ node }) => node === former);
@@ -260,13 +259,7 @@ function mostAdvanced(
   const heirs = view.quorum === null ? withLastMoment(able, former) : able;
   const last = view.quorum === null ? lastWriter(heirs, former) : undefined;
   if (last !== undefined) return last;
-  const rankOf = (one: Candidate): readonly number[] => [
-    ...dataRankOf(one),
-    ...[one.inService, one.node !== former, -one.priority, one.zone === zone, one.node === view.wish].map(
-      Number,
-    ),
-  ];
-  return heirs.toSorted((a, b) => compareRanks(rankOf(b), rankOf(a)))[0];
+  return furthest(rank(heirs, view, former));
 }
 
 /**

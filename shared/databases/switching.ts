@@ -4,8 +4,9 @@ import { heardFrom, whyUnfit, type Scene } from "#shared/instances/scene.ts";
 import { REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
 import { Uuid } from "#shared/registry/records/fields.ts";
 import type { RegisteredNode } from "#shared/registry/records/node.ts";
+import { rank, whyExcluded } from "./candidates.ts";
 import { refused, type KnownSet, type Plan } from "./founding.ts";
-import { priorityOf, type Place } from "./seats.ts";
+import { appliedSeats, priorityOf, type Place } from "./seats.ts";
 
 // Another copy takes the writes because somebody wants it, not because the one before has failed.
 
@@ -82,8 +83,15 @@ export function switchSteps(scene: Scene, known: KnownSet, { to, force }: Static
   const peer = master.place?.peer ?? "";
   if (heardFrom(scene, peer) === null)
     return refused(what, `${host}, which takes the writes, does not answer: ${afterLoss(scene)}`);
-  const best = able.toSorted((a, b) => priorityOf(a.node.cfg) - priorityOf(b.node.cfg));
-  const params: HandOver = { replicaset: set.uuid, node: master.uuid, to: best.map(({ uuid }) => uuid) };
+  // The primary's agent ranks again, with reports; older agents keep this order.
+  const applied = appliedSeats(scene.registry, set.uuid);
+  const order = rank(
+    applied.seats.map((seat) => ({ ...seat, report: null })),
+    applied,
+    master.uuid,
+  ).map(({ node }) => node);
+  const best = able.map(({ uuid }) => uuid).toSorted((a, b) => order.indexOf(a) - order.indexOf(b));
+  const params: HandOver = { replicaset: set.uuid, node: master.uuid, to: best };
   return {
     steps: [
       { do: "hosts", work: SWITCH, timeout_ms: SWITCH_MS_MAX, tasks: [{ peer, params: { ...params } }] },
@@ -125,9 +133,9 @@ function goingOn(scene: Scene, replicaset: string, { uuid, node, place }: Copy):
 /** Why a copy may not take the writes, in words that follow its name; null: it may. */
 function whyNot(scene: Scene, { off, node, place }: Copy): string | null {
   if (off) return "is off";
-  if (priorityOf(node.cfg) === 0) return "may not lead: its replica-priority is 0";
   const host = scene.registry.members.get(place?.peer ?? "");
-  return host === undefined ? "is on no host" : whyUnfit(scene, host);
+  if (place === undefined || host === undefined) return "is on no host";
+  return whyUnfit(scene, host) ?? whyExcluded({ ...place, priority: priorityOf(node.cfg) });
 }
 
 function isCalled({ uuid, node: { hostname, name } }: Copy, text: string): boolean {

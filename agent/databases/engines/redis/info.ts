@@ -94,6 +94,8 @@ export function reportOf(
   const history = historiesOf(info);
   if (start !== null && history.length > 0) history.push(splitPosition(start.position).history);
   const takesWrites = master === null && !known.sealed;
+  // A replica's disk is its own, but its memory is full only when the primary's is, which must not prevent a switchover.
+  const isRefusing = takesWrites || known.refuses?.startsWith("MISCONF") === true;
   const links = master === null ? linksToReplicas(info) : [linkToMaster(info, master)];
   return {
     uuid: known.uuid,
@@ -105,7 +107,7 @@ export function reportOf(
     ...(start === null || start.atMost === null ? {} : { atMost: start.atMost }),
     ...(start?.isAll === true ? { isAll: true } : {}),
     ...(history.length > 0 ? { history: [...new Set(history)] } : {}),
-    ...(known.refuses && takesWrites ? { refuses: known.refuses } : {}),
+    ...(known.refuses && isRefusing ? { refuses: known.refuses } : {}),
     ...(known.warning ? { warning: known.warning } : {}),
     ...(info.has("used_memory_dataset") ? { dataBytes: numberOf(info, "used_memory_dataset") } : {}),
     counts: {

@@ -31,7 +31,7 @@ beforeEach(async () => {
 function asked(to: readonly string[]) {
   const wish = { replicaset: SET, node: "a", to: [...to] };
   const report = () => reportOf("a");
-  const parts = { registry, clock, kind: "tarantool", report, neighbours: { reportOf } } as const;
+  const parts = { registry, clock, report, neighbours: { reportOf } } as const;
   return handOver(wish, AbortSignal.timeout(10_000), parts);
 }
 

@@ -78,6 +78,7 @@ function decide({
     isLapsed: false,
     isUp,
     isDown: (peer) => !isUp(peer),
+    isPending: () => false,
     quorum: null,
     failover: true,
     reportOf: (node) => {
@@ -226,7 +227,12 @@ describe("a set with a master on a host that is drained", () => {
   test.each<[string, Case, object | null]>([
     ["hands the writes on to one that gets all of them", {}, release("b", 1)],
     ["first of all in its zone", { zones: { b: 2 } }, release("c", 1)],
-    ["waits until one does", { reportOf: () => reportWith(behind) }, ask("b", "c", "a")],
+    [
+      "waits until one does",
+      { reportOf: (node) => reportWith(behind, node === "a" ? 9 : 5) },
+      ask("b", "c", "a"),
+    ],
+    ["does not take an idle link for lag", { reportOf: () => reportWith(behind) }, release("b", 1)],
     ["stays where all are drained", { drained: ["a", "b", "c"] }, null],
     ["stays while nobody else is there", { answers: { a: 9 } }, null],
     ["stays where only operators decide", { failover: false }, null],

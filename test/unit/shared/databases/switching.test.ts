@@ -34,6 +34,7 @@ test("the master's host hands the writes to whichever copy is best, or to the on
     expect(planned(log, name)).toEqual([["peer-1", ["c"]]]);
   expect(planned(log, "a")).toBe("answer");
   log.must({ type: "node.update", uuid: "b", cfg: { "replica-priority": 200 } });
+  log.must({ type: "config.apply" });
   expect(planned(log)).toEqual([["peer-1", ["c", "b"]]]);
 });
 

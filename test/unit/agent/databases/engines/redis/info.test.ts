@@ -142,3 +142,9 @@ test.each([
 test("a database reaches its own position", () => {
   for (const each of [info(...MASTER), info(...REPLICA)]) expect(reaches(each, positionOf(each))).toBe(true);
 });
+
+test("a replica reports a disk that would refuse writes, but not memory that is as full as its primary's", () => {
+  const known = { uuid: "a", configured: true, sealed: true, peers: [] };
+  const reported = (refuses: string) => reportOf(parseInfo("role:slave"), { ...known, refuses }).refuses;
+  expect([reported("MISCONF disk"), reported("OOM memory")]).toEqual(["MISCONF disk", undefined]);
+});
