@@ -112,18 +112,20 @@ export function planChange(
 
   const names = options.map(({ name }) => name);
   const isSafe = replicaSet?.promise === "safe";
+  const removed = is.options.filter((name) => name !== "listen" && !names.includes(name));
   const targets: readonly Option[] = [
     ...Object.entries(fixedOptions(self.version)).map(([name, value]) => ({ name, value })),
-    ...is.options
-      .filter((name) => name !== "listen" && !names.includes(name))
-      .map((name) => ({ name, value: null })),
+    // A running Tarantool refuses to reset wal_mode, even where it has the default, but accepts the value that it has.
+    ...removed.map((name) => ({ name, value: name === "wal_mode" ? "write" : null })),
     ...(names.includes("listen") ? [] : [{ name: "listen", value: self.listen }]),
     ...(names.includes(QUORUM) || !(isSafe || is.is_safe)
       ? []
       : [{ name: QUORUM, value: isSafe ? majorityOf(replicaSet.peers.length + 1) : null }]),
     ...options,
   ];
-  const different = targets.filter(({ name, value }) => value === null || is.cfg[name] !== value);
+  const different = targets.filter(
+    ({ name, value }) => value === null || removed.includes(name) || is.cfg[name] !== value,
+  );
   const uris = (isMaster ? sourcesOfMaster(is, wanted, sources) : sources.slice(0, 1)).map(({ uri }) => uri);
   const replicates = uris.toSorted().join(" ") === is.sources.toSorted().join(" ") && !hasGivenUp(is);
 
