@@ -158,7 +158,7 @@ test("a replica confirms nothing until it has an append-only file again after a 
   await vi.waitFor(async () => expect(await write()).toEqual(["OK", "OK"]), LONG);
 });
 
-test("a safe database overrides options that void it, and names users that can bypass its port", async () => {
+test("a safe database overrides options that void it, and disconnects and names users that can bypass its port", async () => {
   const one = stack.use(await RedisServer.start());
   const cfg = { appendonly: "no", appendfsync: "everysec", "no-appendfsync-on-rewrite": "yes" };
   const replicaSet = {
@@ -168,7 +168,13 @@ test("a safe database overrides options that void it, and names users that can b
     promise: "safe",
     writesViaPort: true,
   } as const;
-  await one.engine.configure({ user: APPLICATION, replUser: COPIER, cfg, replicaSet });
+  const configure = () => one.engine.configure({ user: APPLICATION, replUser: COPIER, cfg, replicaSet });
+  const earlier = await connect(portOf(one), TESTER);
+  await configure();
+  await expect(earlier.ping()).rejects.toThrow();
+  const later = await connect(portOf(one), TESTER);
+  await configure();
+  expect(await later.ping()).toBe("PONG");
   expect(await Promise.all(Object.keys(cfg).map((name) => one.option(name)))).toEqual([
     "yes",
     "always",

@@ -79,10 +79,12 @@ export class RedisCommands {
 
   /** The same, and closes the user's connections in the same pipeline, so that its clients look up the primary again. */
   async setUserAndDisconnect(user: AclUser): Promise<void> {
-    await Promise.all([
-      this.setUser(user),
-      this.#send(["CLIENT", "KILL", "TYPE", "normal", "USER", user.name]),
-    ]);
+    await Promise.all([this.setUser(user), this.disconnect(user.name)]);
+  }
+
+  /** Closes a user's connections, except this one. */
+  async disconnect(name: string): Promise<void> {
+    await this.#send(["CLIENT", "KILL", "TYPE", "normal", "USER", name]);
   }
 
   /** On top of what it has. */

@@ -34,7 +34,7 @@ import {
   setDefaultUser,
   setReplicationLogin,
   setUsers,
-  unconfirmedWriters,
+  redirectOtherWriters,
 } from "./logins.ts";
 import type { RedisMemory } from "./memory.ts";
 import { NOTED_BY, NotedPosition } from "./noted-position.ts";
@@ -185,7 +185,7 @@ export class RedisEngine implements Engine {
       await database.memory.change({ set: replicaSet?.uuid ?? null });
       const { login } = await this.#connection.access();
       const bypass =
-        wanted === desired ? await unconfirmedWriters(database, wanted, login) : NOT_SAFE_OVER_TLS;
+        wanted === desired ? await redirectOtherWriters(database, wanted, login) : NOT_SAFE_OVER_TLS;
       this.#advice = [await lacksLogin(database, wanted, options), bypass, included];
       this.#peers = replicaSet === null ? [] : [replicaSet.master, ...replicaSet.peers];
       await this.#save(database);

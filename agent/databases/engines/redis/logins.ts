@@ -110,19 +110,27 @@ export async function lacksLogin(
     : null;
 }
 
-/** A warning about users that muster does not manage, and that can bypass the port of a `safe` database; null: there are none. */
-export async function unconfirmedWriters(
+/**
+ * Users that muster does not manage keep their permissions, and so can bypass the port of a `safe` database. Their clients are disconnected once,
+ * so that Sentinel directs them to the port. Returns a warning about these users; null: there are none.
+ */
+export async function redirectOtherWriters(
   { redis, memory }: Database,
   { replicaSet }: WantedEngine,
   agent: Login | null,
 ): Promise<string | null> {
-  if (replicaSet?.writesViaPort !== true) return null;
-  const { users, password } = await memory.read();
+  const { users, password, sentToPort } = await memory.read();
+  if (replicaSet?.writesViaPort !== true) {
+    await memory.change({ sentToPort: false });
+    return null;
+  }
   const isAgents = ({ name, rules }: AclUser): boolean =>
     name === agent?.name || (password !== null && rules.includes(passwordRule(password)));
   const others = (await redis.users()).filter(
     (user) => user.on && has(WRITING, user) && !users.includes(user.name) && !isAgents(user),
   );
+  if (!sentToPort) for (const { name } of others) await redis.disconnect(name);
+  await memory.change({ sentToPort: true });
   if (others.length === 0) return null;
   return `writes as ${others.map(({ name }) => name).join(", ")} at its own address are not safe: let applications use the database's login`;
 }

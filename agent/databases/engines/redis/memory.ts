@@ -34,6 +34,8 @@ const Memory = Type.Object({
   replicasNeeded: Type.String(),
   /** Whether clients may still be connected from when it took writes. */
   hasWriters: Type.Boolean(),
+  /** Whether clients of unmanaged users were disconnected since the database became `safe`. */
+  sentToPort: Type.Boolean(),
   /** The replica set that it replicates in, or did last. */
   set: Type.Union([Type.String(), Type.Null()]),
   /** Whether it has taken writes since it last followed another database. */
@@ -60,6 +62,7 @@ const NOTHING: Memory = {
   firstAppending: null,
   replicasNeeded: "0",
   hasWriters: true,
+  sentToPort: false,
   set: null,
   hasWritten: false,
   sealedAt: null,
