@@ -78,7 +78,7 @@ function riskOf(
 ): string {
   // Redis itself answers before it replicates.
   if (risk === 0 && promise === "safe" && engine === "redis")
-    return `nothing that was written at port ${port}; whoever writes at the address of a copy is answered before others have it`;
+    return `nothing that was written at port ${port}; applications must write there, not at the address of a copy`;
   if (risk === 0 && promise === "safe") return "nothing: each write is answered once others have it";
   if (risk === 0) return "nothing: another copy has all data, but for the last moment";
   if (risk !== null)
