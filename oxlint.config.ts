@@ -141,7 +141,7 @@ export const WALLS: Walls = {
     "ajv",
     "ipaddr.js",
     "light-my-request",
-    "@peculiar/x509",
+    "@peculiar/*",
     "reflect-metadata",
   ],
   "agent/api/ports.ts": PORTS,

@@ -58,6 +58,8 @@ export interface WriteContext {
   /** What the caller's If-Match says of the record that it changes. */
   readonly expect?: Expectation;
   readonly signal?: AbortSignal;
+  /** `dry_run`: the write is not made, and the request ends with its losses. `guard`: it is refused if it loses data as a side effect. */
+  readonly review?: "dry_run" | "guard";
 }
 
 /** What a command was answered that took effect. */

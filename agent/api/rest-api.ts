@@ -12,6 +12,7 @@ import type { DialectOptions, ServerName } from "#agent/api/dialect-servers.ts";
 import { GateKeeper } from "#agent/api/gate.ts";
 import { History } from "#agent/api/history.ts";
 import { ApiJobs } from "#agent/api/jobs.ts";
+import { withLossReview } from "#agent/api/loss-review.ts";
 import type { NativeDeps } from "#agent/api/native/index.ts";
 import { openApiRoutes } from "#agent/api/openapi/routes.ts";
 import { Reads } from "#agent/api/reads.ts";
@@ -118,7 +119,11 @@ export class RestApi {
     const app = createServer(this.#common, (path) => serverOf(path) === name);
     app.decorate("anyDialect", this.routing);
     this.#deps.onServer?.(app);
-    void DIALECT_SERVERS[name](app, { ...this.#deps, jobs: this.#jobs }, this.#options);
+    void DIALECT_SERVERS[name](
+      app,
+      { ...this.#deps, ...withLossReview(this.#deps, this.#jobs) },
+      this.#options,
+    );
     if (name === "native") {
       const names = Object.keys(DIALECT_SERVERS) as ServerName[];
       void app.register(openApiRoutes, { names, routesOf: async (of) => (await this.#server(of)).declared });

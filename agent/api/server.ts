@@ -4,6 +4,7 @@ import type { IncomingMessage } from "node:http";
 import Fastify, { type FastifyInstance, type FastifyRequest, LogController } from "fastify";
 
 import { registerBootstrapWaits, type BootstrapWaits } from "#agent/api/bootstrap-waits.ts";
+import { registerDryRuns, withoutDryRun } from "#agent/api/dry-run.ts";
 import type { GateKeeper } from "#agent/api/gate.ts";
 import { registerHangUps } from "#agent/api/hang-up.ts";
 import type { History } from "#agent/api/history.ts";
@@ -59,6 +60,7 @@ export function createServer(common: Common, owns: (path: string) => boolean): F
   registerJsonBodies(app);
   registerHeaders(app);
   registerGate(app, keeper);
+  registerDryRuns(app);
   registerBootstrapWaits(app, common);
   registerReads(app, common);
   registerRequestLog(app, log);
@@ -77,7 +79,7 @@ const ROOT = /^\/(?:\?|$)/;
 /** The URL by which a request is routed. `/` is Ganeti's for all but a person with a browser. */
 export function urlOf({ url = "/", headers }: Pick<IncomingMessage, "url" | "headers">): string {
   if (ROOT.test(url) && wantsPage(headers)) return "/muster/v1/dashboard";
-  return routedUrl({ url: withSingleSlashes(url), headers });
+  return routedUrl({ url: withSingleSlashes(withoutDryRun(url)), headers });
 }
 
 /** A base URL that ends with a slash makes `//v1/bootstrap` of a path. */

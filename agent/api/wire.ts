@@ -4,6 +4,7 @@ import type { FastifyError, FastifyInstance, FastifyReply, FastifyRequest } from
 
 import type { Gate } from "#agent/api/gate.ts";
 import { SESSION_HEADER } from "#agent/api/auth/sessions.ts";
+import { DryRunEnded, reviewOf, sendLosses } from "#agent/api/dry-run.ts";
 import { hangUpSignal } from "#agent/api/hang-up.ts";
 import type { History } from "#agent/api/history.ts";
 import type { Principal, Target, WriteContext } from "#agent/api/ports.ts";
@@ -115,8 +116,10 @@ export function writeContext(request: FastifyRequest, target: Target | null = nu
   // Judged before anything is done, where that is safe; a repeated key is answered as the first time.
   if (expect !== undefined && key === undefined && history.isPast(expect)) throw preconditionFailed(expect);
   const via = viaOf(request);
+  const review = reviewOf(request);
   return {
     by,
+    ...(review === undefined ? {} : { review }),
     ...(via === null ? {} : { via }),
     ...(key === undefined ? {} : { key }),
     ...(expect === undefined ? {} : { expect }),
@@ -176,6 +179,7 @@ export function sendError(
   toWire: ToWire,
   error: unknown,
 ): FastifyReply {
+  if (error instanceof DryRunEnded) return sendLosses(reply, error.losses);
   const known = toAppError(error);
   const incident = randomUUID();
   // Nobody reads the answer to a caller that hung up; what its going away broke off is no defect.

@@ -1,18 +1,30 @@
-import type { Command } from "commander";
+import type { Command, Option } from "commander";
 
 import { checked } from "#shared/contract/check.ts";
-import { FrozenVersion, VersionDiff, VersionNumber } from "#shared/contract/orchestrator.ts";
+import {
+  FrozenVersion,
+  RolledBack,
+  Spared,
+  VersionDiff,
+  VersionNumber,
+} from "#shared/contract/orchestrator.ts";
 import { visible } from "#shared/lib/visible.ts";
 
 import { NoAnswer, type Target } from "./client.ts";
-import { connecting, print, targetOf, wholeNumber, type Connection } from "./connection.ts";
+import { connecting, listOption, print, targetOf, wholeNumber, type Connection } from "./connection.ts";
 import { listNodes } from "./nodes.ts";
 import { frozenTable } from "./frozen-version.ts";
-import { ask, NEXT_APPLY, order } from "./orchestrator.ts";
+import { forcedIf, reviewLosses } from "./losses.ts";
+import { ask, NEXT_APPLY } from "./orchestrator.ts";
 import { table } from "./print.ts";
 import { listZones } from "./zones.ts";
 
 const VERSIONS_MAX = Number.MAX_SAFE_INTEGER;
+
+interface Scope {
+  readonly database?: readonly string[];
+  readonly force?: true;
+}
 
 /** `muster version diff`, `show`, `apply`, `rollback` and `clean`: of the configuration, not of the program. */
 export function versionCommands(program: Command): void {
@@ -41,17 +53,18 @@ export function versionCommands(program: Command): void {
       print(options, found, () => frozenTable(found));
     });
 
-  connecting(version.command("apply").description("make the staged changes the next version")).action(
-    async (options: Connection) => {
-      const made = await post(await targetOf(options), "version");
+  connecting(version.command("apply").description("make the staged changes the next version"))
+    .option("--force", "also when that removes a managed database, or evicts data")
+    .action(async (options: Connection & Scope) => {
+      const made = await post(await targetOf(options), options, "version");
       print(options, made, () => `version ${made.version} is applied`);
-    },
-  );
+    });
 
   connecting(version.command("rollback").description("bring an older version back, as a new one"))
     .argument("<version>", "its number", wholeNumber(1, VERSIONS_MAX))
-    .option("--force", "also when changes are staged, which are lost")
-    .action(async (number: number, options: Connection & { force?: true }) => {
+    .addOption(databaseOption())
+    .option("--force", "also when staged changes or data are lost")
+    .action(async (number: number, options: Connection & Scope) => {
       const target = await targetOf(options);
       const staged = options.force === true ? 0 : (await readDiff(target)).changes.length;
       if (staged > 0) {
@@ -60,21 +73,48 @@ export function versionCommands(program: Command): void {
           `${staged === 1 ? "a staged change" : `${staged} staged changes`} would be lost; muster version diff shows them, --force rolls back all the same`,
         );
       }
-      const made = await post(target, `version/${number}/rollback`);
-      print(options, made, () => `version ${made.version} is applied, which is version ${number} again`);
+      const made = await post(target, options, `version/${number}/rollback${queryOf(options)}`);
+      print(
+        options,
+        made,
+        () => `version ${made.version} is applied, which is version ${number} again${sparedText(made)}`,
+      );
     });
 
   connecting(
     version.command("clean").description("stage a configuration without replica sets, routers and sharding"),
   )
     .option("--nodes", "without the registered nodes, too")
-    .action(async (options: Connection & { nodes?: true }) => {
+    .addOption(databaseOption())
+    .action(async (options: Connection & Scope & { nodes?: true }) => {
       const target = await targetOf(options);
-      await order(target, "POST", options.nodes === true ? "clean/all" : "clean/cfg");
+      const path = `${options.nodes === true ? "clean/all" : "clean/cfg"}${queryOf(options)}`;
+      const spared = await ask(target, "POST", path, (data) => checked(Spared, data));
       const { version: applied } = await readDiff(target);
       const back = applied === 0 ? "" : `; muster version rollback ${applied} --force brings it back`;
-      print(options, { version: applied }, () => `the staged configuration is clean; ${NEXT_APPLY}${back}`);
+      print(
+        options,
+        { version: applied, ...spared },
+        () => `the staged configuration is clean; ${NEXT_APPLY}${back}${sparedText(spared)}`,
+      );
     });
+}
+
+function databaseOption(): Option {
+  return listOption(
+    "--database <name>",
+    "also this database of muster databases create, which otherwise stays as it is",
+  );
+}
+
+function queryOf({ database = [] }: Scope): string {
+  return database.map((name, i) => `${i === 0 ? "?" : "&"}database=${encodeURIComponent(name)}`).join("");
+}
+
+function sparedText({ unchanged_databases: names }: Spared): string {
+  return names === undefined
+    ? ""
+    : `\nManaged databases are unchanged: ${visible(names.join(", "))}. --database NAME includes one.`;
 }
 
 function readDiff(target: Target): Promise<VersionDiff> {
@@ -85,8 +125,17 @@ function readVersion(target: Target, number: number): Promise<FrozenVersion> {
   return ask(target, "GET", `version/${number}`, (data) => checked(FrozenVersion, data));
 }
 
-function post(target: Target, path: string): Promise<VersionNumber> {
-  return ask(target, "POST", path, asNumber);
+async function post(
+  target: Target,
+  options: Connection & Scope,
+  path: string,
+): Promise<VersionNumber & Spared> {
+  const isAccepted = await reviewLosses(target, options, {
+    method: "POST",
+    path: `/api/v1/${path}`,
+    force: options.force,
+  });
+  return ask(target, "POST", forcedIf(isAccepted, path), (data) => checked(RolledBack, data));
 }
 
 function asNumber(data: unknown): VersionNumber | null {

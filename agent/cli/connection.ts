@@ -33,6 +33,9 @@ export interface Connection {
   readonly timeout?: number;
   readonly wait?: boolean;
   readonly json?: true;
+  /** These two: see RISKY_COMMANDS. */
+  readonly dryRun?: true;
+  readonly yes?: true;
 }
 
 const flags = (): readonly Option[] => [

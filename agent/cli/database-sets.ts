@@ -12,6 +12,7 @@ import { demand, NoAnswer, type Target } from "./client.ts";
 import { connecting, print, targetOf, type Connection } from "./connection.ts";
 import { databaseText } from "./database-text.ts";
 import { orderedJob } from "./jobs.ts";
+import { forcedIf, reviewLosses } from "./losses.ts";
 
 const PATH = "/muster/v1/databases";
 /** How often it is looked whether all is settled after a change, and between two looks. */
@@ -32,6 +33,7 @@ interface Changes extends Omit<Wishes, "engine" | "from"> {
   readonly readPort?: string;
   readonly option?: readonly string[];
   readonly newPassword?: true;
+  readonly force?: true;
 }
 
 interface Switch {
@@ -89,11 +91,18 @@ export function databaseSetCommands(databases: Command): void {
   connecting(databases.command("scale").description("give a replicated database more copies, or fewer"))
     .argument("<name>", "what applications call it, or the uuid of its replica set")
     .argument("<copies>", "on as many hosts")
-    .action(async (name: string, copies: string, options: Connection) => {
+    .option("--force", "also when a staged memory limit evicts data")
+    .action(async (name: string, copies: string, options: Connection & Pick<Changes, "force">) => {
       const target = await targetOf(options);
       const path = `${PATH}/sets/${encodeURIComponent(name)}/scale`;
       const body = { copies: Number(copies) };
-      await orderedJob(target, "POST", path, body);
+      const isAccepted = await reviewLosses(target, options, {
+        method: "POST",
+        path,
+        body,
+        force: options.force,
+      });
+      await orderedJob(target, "POST", forcedIf(isAccepted, path), body);
       const access = await settled(target, name);
       print(options, access, () => databaseText(access, Date.now()));
     });
@@ -110,6 +119,7 @@ export function databaseSetCommands(databases: Command): void {
       const target = await targetOf(options);
       const path = `${PATH}/sets/${encodeURIComponent(name)}/switch`;
       const body = { ...(to !== undefined && { to }), ...(force === true && { force }) };
+      await reviewLosses(target, options, { method: "POST", path, body });
       await orderedJob(target, "POST", path, body);
       const access = await settled(target, name);
       print(options, access, () => databaseText(access, Date.now()));
@@ -126,9 +136,12 @@ export function databaseSetCommands(databases: Command): void {
       const target = await targetOf(options);
       const path = `${PATH}/sets/${encodeURIComponent(name)}/upgrade`;
       const body = restart === true ? { restart } : {};
+      await reviewLosses(target, options, { method: "POST", path, body, warns: true });
       const { log } = await orderedJob(target, "POST", path, body);
       const done =
-        log.length === 0 ? ["all copies run the newest version already"] : log.map(({ text }) => text);
+        log.length === 0
+          ? ["all copies run the newest version already"]
+          : [...new Set(log.map(({ text }) => text))];
       const access = await settled(target, name);
       print(options, access, () => withNotes(done, access));
     });
@@ -148,6 +161,7 @@ export function databaseSetCommands(databases: Command): void {
     .option("--read-port <number>", "on which every host leads to a copy that only reads; none: nowhere")
     .option("--option <name=value>", "an option of its engine; NAME= gives it its default again", gathered)
     .option("--new-password", "draw another password for its applications, and tell it")
+    .option("--force", "also when the data does not fit in the new memory limit")
     .action(async (name: string, more: readonly string[], options: Connection & Changes) => {
       const body = changeIn({ ...options, option: [...(options.option ?? []), ...more] });
       if (Object.keys(body).length === 0)
@@ -155,7 +169,13 @@ export function databaseSetCommands(databases: Command): void {
       const target = await targetOf(options);
       const { replicaset } = await accessTo(target, name);
       const path = `${PATH}/sets/${encodeURIComponent(replicaset)}`;
-      const { log } = await orderedJob(target, "PATCH", path, body);
+      const isAccepted = await reviewLosses(target, options, {
+        method: "PATCH",
+        path,
+        body,
+        force: options.force,
+      });
+      const { log } = await orderedJob(target, "PATCH", forcedIf(isAccepted, path), body);
       const access = await settled(target, replicaset);
       print(options, access, () =>
         withNotes(
@@ -177,11 +197,17 @@ export function databaseSetCommands(databases: Command): void {
       const target = await targetOf(options);
       const { nodes, replicaset, copies } = await accessTo(target, name);
       const hosts = nodes.map(({ host }) => host).join(", ");
-      if (options.force !== true)
+      const path = `${PATH}/sets/${encodeURIComponent(replicaset)}?backup=${options.backup}`;
+      if (
+        !(await reviewLosses(target, options, {
+          method: "DELETE",
+          path,
+          force: options.force ?? options.yes,
+        }))
+      )
         throw new NoAnswer(
           `${name} would end on ${hosts}, and its data would go there${options.backup ? "; a last backup stays" : ""}${copies === null ? "; copies that the settings of their hosts declare go on by themselves, each alone" : ""}; --force does it`,
         );
-      const path = `${PATH}/sets/${encodeURIComponent(replicaset)}?backup=${options.backup}`;
       const job = await orderedJob(target, "DELETE", path);
       print(options, job, () => visible(`${name} is deleted on ${hosts}`));
     });

@@ -10,6 +10,7 @@ import { demand, NoAnswer, type Target } from "./client.ts";
 import { connecting, print, targetOf, type Connection } from "./connection.ts";
 import { accessTo, databaseSetCommands } from "./database-sets.ts";
 import { orderedJob } from "./jobs.ts";
+import { reviewLosses } from "./losses.ts";
 import { bytes, table } from "./print.ts";
 import { findRegistered, listNodes, NODE } from "./nodes.ts";
 
@@ -76,15 +77,23 @@ export function databaseCommands(program: Command): void {
       const backup = chosenBackup(listed, id, database);
       const doubts = id === undefined ? unreachedIn(listed) : [];
       const from = `the backup ${backup.id}, of ${isoSeconds(epochMs(backup.at_ms))}`;
-      if (options.force !== true)
+      const path = `${PATH}/${encodeURIComponent(uuid)}/restore`;
+      const body = { backup: backup.id };
+      if (
+        !(await reviewLosses(target, options, {
+          method: "POST",
+          path,
+          body,
+          force: options.force ?? options.yes,
+          notes: doubts,
+        }))
+      )
         throw new NoAnswer(
           [
             ...doubts,
             `${isSet ? name : set.map((one) => one.name).join(", ")} would get the data of ${from}, and lose all later writes but for a copy that each keeps; --force does it`,
           ].join("; "),
         );
-      const path = `${PATH}/${encodeURIComponent(uuid)}/restore`;
-      const body = { backup: backup.id };
       const job = await orderedJob(target, "POST", path, body);
       const lines = [
         `${name} takes writes with the data of ${from}`,
@@ -106,6 +115,7 @@ export function databaseCommands(program: Command): void {
       const { uuid, name } = findRegistered(await listNodes(target), text);
       const path = `${PATH}/${encodeURIComponent(uuid)}/renew`;
       const body = { keep_copy: options.discard !== true };
+      await reviewLosses(target, options, { method: "POST", path, body });
       const job = await orderedJob(target, "POST", path, body);
       const lines = [`${name} has the data of its master`, ...job.log.map((line) => line.text)];
       print(options, job, () => lines.map(visible).join("\n"));

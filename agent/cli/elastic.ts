@@ -10,8 +10,10 @@ import { visible } from "#shared/lib/visible.ts";
 import { call, NoAnswer, refusedBy, type Answer, type Method, type Target } from "./client.ts";
 import { connecting, print, targetOf, wholeNumber, type Connection } from "./connection.ts";
 import { NotAwaited } from "./jobs.ts";
+import { reviewLosses } from "./losses.ts";
 import { pairs, table } from "./print.ts";
 
+const HEADERS = { "openstack-api-version": "clustering 1.14" };
 const PATH = "/clustering/v1";
 const LOOK_EVERY_MS = 300;
 const CLUSTER = "its name or id";
@@ -97,7 +99,13 @@ export function elasticCommands(program: Command): void {
     .action(async (text: string, options: Connection & { readonly force?: true }) => {
       const target = await targetOf(options);
       const { id, name, nodes } = await clusterAt(target, text);
-      if (options.force !== true)
+      const review = {
+        method: "DELETE",
+        path: `${PATH}${pathOf(id)}`,
+        headers: HEADERS,
+        force: options.force ?? options.yes,
+      } as const;
+      if (!(await reviewLosses(target, options, review)))
         throw new NoAnswer(
           `${name} would go with its ${nodes.length} nodes and their disks; --force does it`,
         );
@@ -138,7 +146,14 @@ async function create(target: Target, name: string, wish: Wish): Promise<string>
 
 async function act(cluster: string, action: object, options: Connection): Promise<void> {
   const target = await targetOf(options);
-  await untilDone(target, await ask(target, "POST", `${pathOf(cluster)}/actions`, action));
+  const path = `${pathOf(cluster)}/actions`;
+  await reviewLosses(target, options, {
+    method: "POST",
+    path: `${PATH}${path}`,
+    body: action,
+    headers: HEADERS,
+  });
+  await untilDone(target, await ask(target, "POST", path, action));
   await show(target, cluster, options);
 }
 
@@ -189,9 +204,7 @@ async function read<T>(target: Target, path: string, as: (body: unknown) => T | 
 }
 
 async function ask(target: Target, method: Method, path: string, body?: object): Promise<Answer> {
-  const answer = await call(target, method, `${PATH}${path}`, body, {
-    headers: { "openstack-api-version": "clustering 1.14" },
-  });
+  const answer = await call(target, method, `${PATH}${path}`, body, { headers: HEADERS });
   if (answer.status < 300) return answer;
   const said = answer.status === 401 ? null : checked(Senlin.SenlinRefusal, answer.json);
   throw said === null

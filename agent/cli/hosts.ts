@@ -13,6 +13,7 @@ import { connecting, print, targetOf, type Connection } from "./connection.ts";
 import { finish } from "./instance-calls.ts";
 import { clockOf, issuesText, stateOf } from "./issues-text.ts";
 import { doneJob, orderedJob } from "./jobs.ts";
+import { reviewLosses } from "./losses.ts";
 import { bytes, pairs } from "./print.ts";
 import { demandOverview } from "./screen.ts";
 import { readStatus } from "./status.ts";
@@ -43,6 +44,13 @@ export function hostCommands(program: Command): void {
     .action(async (text: string, options: Connection & { readonly keepInstances?: true }) => {
       const target = await targetOf(options);
       const { host, row, overview } = await look(target, text);
+      const node = `/2/nodes/${encodeURIComponent(host.name)}`;
+      const moves = !options.keepInstances && row.instances.length > 0;
+      await reviewLosses(
+        target,
+        options,
+        moves ? { method: "POST", path: `${node}/migrate` } : { method: "PUT", path: `${node}/role` },
+      );
       const { done, left } = await drain(target, host, row, options.keepInstances === true);
       if (overview.hosts.filter((one) => one !== row && one.out_of_service === null).length === 2)
         done.push("of the two other hosts one decides alone until it is back, and must not fail");

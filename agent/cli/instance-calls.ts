@@ -3,7 +3,9 @@ import { GanetiInstance, GanetiRefusal } from "#shared/contract/instances.ts";
 import type { Job } from "#shared/contract/jobs.ts";
 
 import { call, NoAnswer, refusedBy, type Method, type Target } from "./client.ts";
+import type { Connection } from "./connection.ts";
 import { doneJob } from "./jobs.ts";
+import { reviewLosses } from "./losses.ts";
 
 // How the commands for instances, hosts, networks and tags speak Ganeti's remote API.
 
@@ -16,6 +18,18 @@ export async function finish(target: Target, method: Method, path: string, body?
     target,
     await ask(target, method, path, (said) => (typeof said === "number" ? said : null), body),
   );
+}
+
+/** The same after `reviewLosses`. */
+export async function finishRisky(
+  target: Target,
+  options: Connection,
+  method: Method,
+  path: string,
+  body?: unknown,
+): Promise<Job> {
+  await reviewLosses(target, options, { method, path, body });
+  return finish(target, method, path, body);
 }
 
 export async function ask<T>(

@@ -3,7 +3,7 @@ import type { Command } from "commander";
 import { visible } from "#shared/lib/visible.ts";
 
 import { connecting, print, targetOf, wholeNumber, type Connection } from "./connection.ts";
-import { finish, INSTANCE, pathOf } from "./instance-calls.ts";
+import { finish, finishRisky, INSTANCE, pathOf } from "./instance-calls.ts";
 
 /** More of `muster instances`: what is done with one now and then. */
 export function instanceCareCommands(instances: Command): void {
@@ -12,7 +12,7 @@ export function instanceCareCommands(instances: Command): void {
   )
     .argument("<instance>", INSTANCE)
     .action(async (instance: string, options: Connection) => {
-      const job = await finish(await targetOf(options), "POST", `${pathOf(instance)}/reboot`);
+      const job = await finishRisky(await targetOf(options), options, "POST", `${pathOf(instance)}/reboot`);
       const lines = [`the instance ${instance} is started anew`, ...job.log.map(({ text }) => text)];
       print(options, job, () => lines.map(visible).join("\n"));
     });
@@ -36,7 +36,13 @@ export function instanceCareCommands(instances: Command): void {
     .requiredOption("--to <host>", "in whose exports_path")
     .action(async (instance: string, options: Connection & { readonly to: string }) => {
       const body = { mode: "local", destination: options.to, shutdown: true };
-      const job = await finish(await targetOf(options), "PUT", `${pathOf(instance)}/export`, body);
+      const job = await finishRisky(
+        await targetOf(options),
+        options,
+        "PUT",
+        `${pathOf(instance)}/export`,
+        body,
+      );
       print(options, job, () => visible(`${options.to} has a copy of ${instance}`));
     });
 }

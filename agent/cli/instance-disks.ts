@@ -6,7 +6,7 @@ import { visible } from "#shared/lib/visible.ts";
 
 import { NoAnswer, type Target } from "./client.ts";
 import { connecting, print, targetOf, type Connection } from "./connection.ts";
-import { ask, asInstance, finish, INSTANCE, pathOf } from "./instance-calls.ts";
+import { ask, asInstance, finish, finishRisky, INSTANCE, pathOf } from "./instance-calls.ts";
 
 interface Replacing {
   readonly to?: string;
@@ -36,7 +36,13 @@ export function diskCommands(instances: Command): void {
     .option("--anew", "make it anew where it is")
     .action(async (instance: string, options: Connection & Replacing) => {
       const target = await targetOf(options);
-      const job = await finish(target, "POST", `${pathOf(instance)}/replace-disks`, bodyOf(options));
+      const job = await finishRisky(
+        target,
+        options,
+        "POST",
+        `${pathOf(instance)}/replace-disks`,
+        bodyOf(options),
+      );
       const { snodes = [] } = await ask(target, "GET", pathOf(instance), asInstance);
       print(
         options,

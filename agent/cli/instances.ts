@@ -14,9 +14,10 @@ import { visible } from "#shared/lib/visible.ts";
 import { NoAnswer, type Target } from "./client.ts";
 import { connecting, listOption, print, targetOf, wholeNumber, type Connection } from "./connection.ts";
 import { consoleCommand } from "./console.ts";
-import { ask, asInstance, finish, INSTANCE, PATH, pathOf } from "./instance-calls.ts";
+import { ask, asInstance, finish, finishRisky, INSTANCE, PATH, pathOf } from "./instance-calls.ts";
 import { demandAllowed, diskCommands } from "./instance-disks.ts";
 import { USAGE_HEAD, usageCells, usageOfAll, usageOfOne, usageRows } from "./instance-usage.ts";
+import { reviewLosses } from "./losses.ts";
 import { bytes, table } from "./print.ts";
 import { readText } from "./text-file.ts";
 
@@ -112,7 +113,7 @@ export function instanceCommands(program: Command): void {
   connecting(instances.command("stop").description("stop an instance; it stays down"))
     .argument("<instance>", INSTANCE)
     .action(async (instance: string, options: Connection) => {
-      const job = await finish(await targetOf(options), "PUT", `${pathOf(instance)}/shutdown`);
+      const job = await finishRisky(await targetOf(options), options, "PUT", `${pathOf(instance)}/shutdown`);
       print(options, job, () => `the instance ${visible(instance)} is stopped`);
     });
 
@@ -127,7 +128,7 @@ export function instanceCommands(program: Command): void {
         throw new NoAnswer(
           `its host ${visible(pnode ?? "")} does not answer; --force deletes it all the same`,
         );
-      const job = await finish(target, "DELETE", pathOf(instance), { ignore_failures: force });
+      const job = await finishRisky(target, options, "DELETE", pathOf(instance), { ignore_failures: force });
       print(options, job, () => `the instance ${visible(instance)} is deleted`);
     });
 
@@ -145,14 +146,11 @@ export function instanceCommands(program: Command): void {
       const { status, admin_state: wanted } = await ask(target, "GET", path, asInstance);
       if (status === "running") throw new NoAnswer("it runs: none of its disks is lost");
       const elsewhere = isAway(status) ? { iallocator: "." } : {};
+      const body = to === undefined ? elsewhere : { nodes: [to] };
+      await reviewLosses(target, options, { method: "POST", path: `${path}/recreate-disks`, body });
       // That job fails for the missing disks, and has stopped it all the same.
       if (wanted === "up") await finish(target, "PUT", `${path}/shutdown`).catch(() => undefined);
-      const job = await finish(
-        target,
-        "POST",
-        `${path}/recreate-disks`,
-        to === undefined ? elsewhere : { nodes: [to] },
-      );
+      const job = await finish(target, "POST", `${path}/recreate-disks`, body);
       if (wanted === "up") await finish(target, "PUT", `${path}/startup`);
       const { pnode } = await ask(target, "GET", path, asInstance);
       print(options, job, () => `the instance ${visible(instance)} is on ${visible(pnode ?? "no host")}`);
@@ -169,7 +167,7 @@ export function instanceCommands(program: Command): void {
           ...(to !== undefined && { target_node: to }),
           ...(evenIfBehind && { ignore_consistency: true }),
         };
-        const job = await finish(target, "PUT", `${pathOf(instance)}/${path}`, body);
+        const job = await finishRisky(target, options, "PUT", `${pathOf(instance)}/${path}`, body);
         const { pnode } = await ask(target, "GET", pathOf(instance), asInstance);
         print(options, job, () => `the instance ${visible(instance)} is on ${visible(pnode ?? "no host")}`);
       });

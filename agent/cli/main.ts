@@ -5,6 +5,7 @@ import { print } from "./connection.ts";
 import { DevRefused } from "./dev/layout.ts";
 import { EXIT } from "./exit-codes.ts";
 import { NotAwaited } from "./jobs.ts";
+import { DryRun } from "./losses.ts";
 import { musterCommand } from "./program.ts";
 import { complain } from "./terminal.ts";
 
@@ -18,7 +19,8 @@ const program = musterCommand();
 try {
   await program.parseAsync();
 } catch (error) {
-  if (error instanceof NotAwaited) print(program.opts(), error.value, () => error.message);
+  if (error instanceof NotAwaited || error instanceof DryRun)
+    print(program.opts(), error.value, () => error.message);
   else if (error instanceof NoAnswer || error instanceof DevRefused) {
     complain(error.message);
     process.exitCode = error instanceof TimedOut ? EXIT.timedOut : EXIT.failed;

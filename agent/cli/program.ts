@@ -40,6 +40,7 @@ import { instanceCareCommands } from "./instance-care.ts";
 import { instanceCommands } from "./instances.ts";
 import { jobCommands } from "./jobs.ts";
 import { groupCommands } from "./groups.ts";
+import { reviewLosses, RISKY_COMMANDS } from "./losses.ts";
 import { listMembers, membersTable, removeMember } from "./members.ts";
 import { networkCommands } from "./networks.ts";
 import { nodeCommands } from "./nodes.ts";
@@ -111,7 +112,12 @@ export function musterCommand(): Command {
     .argument("<host>", "its name, peer id, uuid or uid")
     .option("--force", "also a host that is alive, or alone has disks of instances")
     .action(async (host: string, options: Connection & { force?: true }) => {
-      await removeMember(await targetOf(options), host, options.force === true);
+      const target = await targetOf(options);
+      await reviewLosses(target, options, {
+        method: "DELETE",
+        path: `/muster/v1/members/${encodeURIComponent(host)}`,
+      });
+      await removeMember(target, host, options.force === true);
       print(options, { removed: host }, () => `${host} is out of the cluster`);
     });
 
@@ -121,7 +127,9 @@ export function musterCommand(): Command {
       "also when it alone has disks of instances, or is the last member, which ends the cluster; a backup stays",
     )
     .action(async (options: Connection & { force?: true }) => {
-      const left = await leaveCluster(await targetOf(options), options.force === true);
+      const target = await targetOf(options);
+      await reviewLosses(target, options, { method: "POST", path: "/muster/v1/leave" });
+      const left = await leaveCluster(target, options.force === true);
       print(options, left, () => `this host has left ${left.cluster}`);
     });
 
@@ -178,7 +186,9 @@ export function musterCommand(): Command {
       .command("yield")
       .description("end a split: all hosts on this side give way to the other incarnation of the cluster"),
   ).action(async (options: Connection) => {
-    const yielded = await yieldCluster(await targetOf(options));
+    const target = await targetOf(options);
+    await reviewLosses(target, options, { method: "POST", path: "/muster/v1/cluster/yield" });
+    const yielded = await yieldCluster(target);
     print(options, yielded, () => yieldedTable(yielded));
   });
 
@@ -206,6 +216,11 @@ export function musterCommand(): Command {
   completionCommand(program);
   for (const [group, names] of Object.entries(LONG))
     for (const name of names) waiting(below(below(program, group), name));
+  for (const path of RISKY_COMMANDS)
+    path
+      .reduce(below, program)
+      .option("--dry-run", "show what would be lost, and change nothing")
+      .option("-y, --yes", "do not ask at a terminal");
   return program;
 }
 

@@ -1,3 +1,5 @@
+import { readFileSync, readlinkSync } from "node:fs";
+import { basename } from "node:path";
 import { createInterface } from "node:readline";
 import { Writable } from "node:stream";
 
@@ -28,6 +30,37 @@ function ask(question: string): Promise<string> {
     lines.once("close", () => {
       process.stderr.write("\n");
       reject(new NoAnswer("no password was typed"));
+    });
+  });
+}
+
+/**
+ * Whether a person has typed this command at a terminal. A script must not be stopped by a question, even when it runs at a terminal. An interactive
+ * shell makes each command the leader of a process group; in a script, the leader is the script's interpreter.
+ */
+export function isTypedByHand(): boolean {
+  if (![process.stdin, process.stdout, process.stderr].every(({ isTTY }) => isTTY)) return false;
+  try {
+    const stat = readFileSync("/proc/self/stat", "utf8");
+    const [, , group] = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
+    // muster's launcher, npm and sudo stay between the shell and this process.
+    return (
+      Number(group) === process.pid || ["node", "sudo"].includes(basename(readlinkSync(`/proc/${group}/exe`)))
+    );
+  } catch {
+    return false;
+  }
+}
+
+/** Any answer but yes is no, and so is the end of the input. */
+export function askYesNo(question: string): Promise<boolean> {
+  const lines = createInterface({ input: process.stdin, terminal: false });
+  process.stderr.write(`${question} [y/N] `);
+  return new Promise((resolve) => {
+    lines.once("close", () => resolve(false));
+    lines.once("line", (line) => {
+      resolve(/^y(?:es)?$/i.test(line.trim()));
+      lines.close();
     });
   });
 }

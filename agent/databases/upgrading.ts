@@ -44,7 +44,7 @@ export async function completeFor({
 
 /** Restarts a database with the program that is installed, unless it runs that already, and answers once it has all data of its set again. */
 async function upgradeCopy(
-  { replicaset, node, restart, to }: CopyUpgrade,
+  { replicaset, node, restart, to, warning }: CopyUpgrade,
   { signal, tell }: Pick<HostTask, "signal" | "tell">,
   parts: Parts,
 ): Promise<{ readonly restarted: boolean; readonly version: string | null }> {
@@ -57,6 +57,7 @@ async function upgradeCopy(
   const refused = (reason: string): AppError =>
     new AppError("change_refused", { what: `upgrade the copy on ${host}`, reason });
   if (!renewal.isManaged) throw refused("muster does not run it: restart it yourself");
+  if (warning !== undefined) tell(warning);
   if (before?.takesWrites === true && to.length > 0) {
     const next = await handOver({ replicaset, node, to: [...to] }, signal, parts);
     tell(`${next.host} takes the writes now.`);

@@ -121,8 +121,8 @@ export class Storage {
   async prune(): Promise<void> {
     await pruneRetired(this.local);
     // A share may hang, so the caller does not wait for it, and only one pass runs there.
-    if (this.#shared !== null)
-      this.#pruningShared ??= pruneRetired(this.#shared)
+    if (this.#shared !== null && this.#pruningShared === null)
+      this.#pruningShared = pruneRetired(this.#shared)
         .catch(() => undefined)
         .finally(() => (this.#pruningShared = null));
   }

@@ -145,6 +145,13 @@ export type VersionDiff = Static<typeof VersionDiff>;
 export const VersionNumber = Type.Object({ version: Type.Integer() });
 export type VersionNumber = Static<typeof VersionNumber>;
 
+/** POST clean/*. The managed databases that the call has left as they are; absent: none. */
+export const Spared = Type.Object({ unchanged_databases: Type.Optional(Type.Array(Type.String())) });
+export type Spared = Static<typeof Spared>;
+
+/** POST version/{n}/rollback. */
+export const RolledBack = Type.Object({ ...VersionNumber.properties, ...Spared.properties });
+
 /** GET version/{n}: a whole configuration, in the forms of the lists above. */
 export const FrozenVersion = Type.Object({
   version: Type.Integer(),

@@ -4,6 +4,7 @@ import { heardFrom, type Scene } from "#shared/instances/scene.ts";
 import type { StepWish } from "#shared/jobs/wish.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
+import { optionsThatVoidSafe } from "#shared/model/safe-options.ts";
 import { SET_NAME } from "#shared/registry/limits.ts";
 import type { CommandOf } from "#shared/registry/commands.ts";
 import { Uuid } from "#shared/registry/records/fields.ts";
@@ -19,7 +20,7 @@ import {
   type KnownSet,
   type Plan,
 } from "./founding.ts";
-import { keepsQuorum } from "./quorum.ts";
+import { keepsQuorum, majorityOf } from "./quorum.ts";
 
 // What is changed in the life of a database: of all its copies at once.
 
@@ -99,6 +100,8 @@ export function changeSteps(scene: Scene, { set, places }: KnownSet, asked: SetC
   const port = asked.port ?? (isAdopted ? portFor(scene, SET_PORTS) : null);
   if (asked.promise === "safe" && !keepsQuorum(engine, port === null ? set : { port }))
     return refused(what, `writes to ${engine} are safe only at the port of a database: give it one as well`);
+  const unsafe = whyUnsafe(set, asked, { engine, cfg: first.node.cfg });
+  if (unsafe !== null) return refused(what, unsafe);
   const reachable = copies.filter(({ place }) => heardFrom(scene, place.peer) !== null);
   const away = copies.filter((copy) => !reachable.includes(copy));
   const [at] = reachable;
@@ -133,6 +136,19 @@ export function changeSteps(scene: Scene, { set, places }: KnownSet, asked: SetC
     ],
     log: away.map(({ node }) => `${node.hostname} does not answer: its copy follows when it is back`),
   };
+}
+
+/** Why a change would give a `safe` database options that void the promise; null: it would not. Options that it had already do not count. */
+function whyUnsafe(
+  set: KnownSet["set"],
+  change: SetChange,
+  { engine, cfg }: { readonly engine: EngineKind; readonly cfg: Cfg },
+): string | null {
+  if ((change.promise ?? set.promise) !== "safe") return null;
+  const options = set.promise === "safe" ? (change.options ?? {}) : cfgAfter(cfg, change, engine);
+  const [option] = optionsThatVoidSafe(engine, options, majorityOf(set.nodes.length));
+  if (option === undefined) return null;
+  return `with this value of ${option}, a safe database could lose acknowledged writes; use --promise fast, or the default: --option ${option}=`;
 }
 
 function asking(work: string, tasks: { peer: MemberId; params: Record<string, unknown> }[]): StepWish {

@@ -212,7 +212,20 @@ export function dissolveSteps(scene: Scene, { set, places }: KnownSet): Plan {
   if (first === undefined) return refused(`delete the database ${name}`, "none of its hosts answers");
   const of = { replicaset: set.uuid, name, engine: first.engine, promise: "fast" } as const;
   const none = { ...of, memory: null, port: null, nodes: [] };
-  return { steps: [joining(none, first.peer), dropping(nodes)], log: [] };
+  const keeps = hasFinalBackupFailed(scene.registry, set);
+  return {
+    steps: [joining(none, first.peer), dropping(nodes, keeps ? { keeps } : {})],
+    log: keeps ? ["The final backup has failed, so the replicas' files are kept."] : [],
+  };
+}
+
+/** Redis Enterprise's API deletes a database also without its final backup. That step is lenient, and its result is `[null]` after a failure. */
+function hasFinalBackupFailed(registry: Readonly<RegistryState>, { uuid }: ReplicaSet): boolean {
+  return liveJobs(registry)
+    .flatMap(({ ops }) => ops)
+    .some(
+      ({ params, result }) => params["replicaset"] === uuid && Array.isArray(result) && result[0] === null,
+    );
 }
 
 function hosting(

@@ -6,6 +6,7 @@ import type { StepWish } from "#shared/jobs/wish.ts";
 import { REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
 import { Uuid } from "#shared/registry/records/fields.ts";
 import { refused, type KnownSet, type Plan } from "./founding.ts";
+import { majorityOf } from "./quorum.ts";
 import { copiesOf, mayLead } from "./switching.ts";
 
 // The copies of a database start anew with the program that is installed on their hosts: replicas first, and whoever takes the writes once another one does.
@@ -32,6 +33,8 @@ export const CopyUpgrade = Type.Object({
   restart: Type.Boolean(),
   /** Who may take the writes if this one does. */
   to: Nodes,
+  /** For the job's log, if the replica is restarted: why writes stop meanwhile. */
+  warning: Type.Optional(Type.String()),
 });
 export type CopyUpgrade = Readonly<Static<typeof CopyUpgrade>>;
 
@@ -50,9 +53,16 @@ export function upgradeSteps(scene: Scene, known: KnownSet, { restart, done = []
   const left = reachable.filter(({ uuid }) => !done.includes(uuid));
   const replicas = left.filter(({ uuid }) => uuid !== writer);
   const next = replicas.length > 0 ? replicas : left;
+  const warning = whyWritesStop(scene, known, reachable);
   const steps = next.map(({ uuid: node, peer }): StepWish => {
     const to = all.filter((copy) => copy.uuid !== node && mayLead(scene, copy)).map(({ uuid }) => uuid);
-    const params: CopyUpgrade = { replicaset, node, restart: restart === true, to };
+    const params: CopyUpgrade = {
+      replicaset,
+      node,
+      restart: restart === true,
+      to,
+      ...(warning !== null && { warning }),
+    };
     return { do: "hosts", work: UPGRADE, timeout_ms: LOAD_MS_MAX, tasks: [{ peer, params: { ...params } }] };
   });
   const away = done.length > 0 ? [] : all.filter((copy) => !reachable.some(({ uuid }) => uuid === copy.uuid));
@@ -76,4 +86,20 @@ export function upgradeSteps(scene: Scene, known: KnownSet, { restart, done = []
     ],
     log,
   };
+}
+
+/** Why the database takes no writes while one of the reachable replicas restarts; null: it takes them. */
+function whyWritesStop(
+  scene: Scene,
+  { set }: KnownSet,
+  reachable: ReturnType<typeof copiesOf>,
+): string | null {
+  const head = `Database ${set.name ?? set.uuid} takes no writes while`;
+  const primary = scene.registry.masters.get(set.uuid)?.node ?? set.master;
+  const available = reachable.filter(({ off }) => !off).length;
+  const quorum = majorityOf(set.nodes.filter(({ off }) => !off).length);
+  if (set.promise === "safe" && quorum > 1 && available <= quorum)
+    return `${head} a replica restarts and loads its data: safe needs ${quorum} replicas, and ${available} are available. Add a replica first to avoid this.`;
+  if (reachable.some((copy) => copy.uuid !== primary && mayLead(scene, copy))) return null;
+  return `${head} its primary restarts and loads its data: no replica can take over.`;
 }

@@ -8,7 +8,7 @@ import { isOlder } from "#shared/lib/compare-versions.ts";
 // clusters; jobs and filters; encrypted logins; a least length of passwords; names that differ in more than letter case; and that a write
 // is refused whose user has changed before it is committed. Level 3 has brought what databases promise, are called and restored from;
 // orders that the leader plans; virtual machines; the times of jobs; operators, login tokens, the audit, who let whom in; and the
-// authority.
+// authority. Level 4 has brought rollbacks that spare managed databases, and reinstalls that keep data disks.
 
 /** For each level but the first: the version of this product that came with it. Level 1 is all that 0.1.0 knows. */
 const CAME_WITH = ["0.2.0", "0.3.0", "0.4.0"] as const;

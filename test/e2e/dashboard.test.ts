@@ -241,6 +241,21 @@ test("a version is applied and rolled back, and what users have written stays te
   expect(await zones()).not.toContain(MARKUP);
 });
 
+test("a version that would remove a database says so, and is not applied by a click alone", async () => {
+  const before = (await agents[0].get("/api/v1/version")).json.data.version as number;
+  expect((await agents[0].post("/api/v1/clean/cfg?database=shop", undefined)).status).toBe(200);
+  await go("Configuration");
+  await press(page, "Apply");
+  const dialog = page.getByRole("dialog");
+  await see(dialog, "Database shop is removed without a backup");
+  await inspect(page, "loss");
+  await confirm("Apply");
+  await focused(dialog.getByLabel("I accept this loss")).waitFor();
+  await confirm("Cancel");
+  const { json } = await agents[0].post(`/api/v1/version/${before}/rollback`, undefined);
+  expect(json.data.version).toBe(before + 1);
+});
+
 test("an elastic cluster is resized, and an instance shows what it prints", async () => {
   await new MusterCommand(agents[0]).must(
     "elastic",
@@ -259,6 +274,8 @@ test("an elastic cluster is resized, and an instance shows what it prints", asyn
   await follow(/^web Active/);
   await page.getByRole("img", { name: /^Nodes over time: \d to 2/ }).waitFor();
   await press(page, "Resize");
+  await page.getByRole("dialog").getByLabel("Nodes").fill("1");
+  await see(page.getByRole("dialog"), /^Instance .* is deleted with its directory/);
   await page.getByRole("dialog").getByLabel("Nodes").fill("3");
   await confirm("Resize");
   await told("web is being resized");

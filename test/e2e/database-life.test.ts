@@ -14,7 +14,7 @@ import { formCluster, TestFleet, type AgentProcess } from "#test/support/agents.
 import { killWithGuard } from "#test/support/databases.ts";
 import { printed } from "#test/support/manual.ts";
 import { MusterCommand } from "#test/support/muster-command.ts";
-import { typedOn } from "#test/support/typed.ts";
+import { terminalOn, typedOn } from "#test/support/typed.ts";
 
 // What an operator does with a database, by its name and with the command line alone.
 
@@ -291,12 +291,32 @@ test("the manual's commands work as they stand there", async () => {
   expect(await visit()).toBe("1\n");
   await typed(printed("DATABASES", "muster databases switch"));
   await typed(printed("DATABASES", "muster databases backup"));
+  expect(await typed(printed("DATA-LOSS", "muster databases delete"))).toMatch(/^Database shop \(1 key, /);
+  expect(await typed("muster databases restore shop --force --dry-run")).toMatch(/is replaced by backup/);
   await typed(printed("DATABASES", "muster databases create shop2"));
   expect(await visit()).toBe("2\n");
   await typed(printed("OUTAGE", "muster databases backups"));
   expect(await visit()).toBe("2\n");
   await typed(printed("DATABASES", "muster databases delete"));
   await must("databases", "delete", "shop2", "--no-backup", "--force");
+});
+
+test("a command asks before it destroys data when it is typed at a terminal, but not in a script there", async () => {
+  const [agent] = agents as [AgentProcess];
+  await databases("create", "asked", "--copies", "2");
+  await using script = terminalOn(agent, "muster databases scale asked 1; echo done");
+  expect(await script.ended).toBe(0);
+  for (const [answer, code] of [
+    ["", 1],
+    ["y", 0],
+  ] as const) {
+    // With job control, as in an interactive shell.
+    await using terminal = terminalOn(agent, "set -m; muster databases delete asked --no-backup");
+    await terminal.shows(/Database asked .*is deleted .*\nContinue\? \[y\/N\] /);
+    terminal.type(`${answer}\n`);
+    expect(await terminal.ended).toBe(code);
+    expect((await muster("databases", "show", "asked")).code).toBe(1 - code);
+  }
 });
 
 test("where nobody takes the writes, an operator has a copy go on with what it has", async () => {

@@ -2,6 +2,7 @@ import { Ajv2020 } from "ajv/dist/2020.js";
 import type { FastifyInstance } from "fastify";
 
 import { serverOf } from "#agent/api/dialect-servers.ts";
+import { isDryRun } from "#agent/api/dry-run.ts";
 import { documentOf, templateOf, type Document } from "#agent/api/openapi/document.ts";
 import { DESCRIPTIONS } from "#agent/api/openapi/published.ts";
 import { isJson, type Json } from "#agent/api/openapi/schemas.ts";
@@ -89,6 +90,7 @@ export class Witness {
 
   watch(app: FastifyInstance): void {
     app.addHook("onSend", (request, { statusCode: status }, payload, done) => {
+      if (isDryRun(request)) return done();
       const { method, routeOptions, body } = request;
       const key = `${method} ${routeOptions.url} ${status}`;
       const route =

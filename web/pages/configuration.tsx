@@ -1,10 +1,9 @@
 import { useState } from "preact/hooks";
 
 import type { FrozenVersion, VersionDiff } from "#shared/contract/orchestrator.ts";
-import { call } from "#web/data/api.ts";
 import { useRead } from "#web/data/read.ts";
 import { capital, count, listOf } from "#web/data/words.ts";
-import { Action } from "#web/parts/action.tsx";
+import { Action, risky } from "#web/parts/action.tsx";
 import { Card, Facts, Item, Loaded, Page } from "#web/parts/frame.tsx";
 import { Badge, When } from "#web/parts/marks.tsx";
 
@@ -66,7 +65,7 @@ function Versions({ version, changes, warnings = [] }: VersionDiff) {
       kind="primary"
       needs="admin"
       ask={`Apply ${count(changes.length, "change")} as version ${version + 1}?`}
-      run={() => call("POST", `${API}/version`)}
+      {...risky(() => ({ method: "POST", path: `${API}/version` }))}
       done="The changes are applied"
     >
       <p>All databases follow the new version. You can roll it back.</p>
@@ -180,12 +179,13 @@ function Version({ version, isApplied }: { readonly version: number; readonly is
           label="Roll back"
           needs="admin"
           ask={`Roll back to version ${version}?`}
-          run={() => call("POST", `${API}/version/${version}/rollback`)}
+          {...risky(() => ({ method: "POST", path: `${API}/version/${version}/rollback` }))}
           done={`Version ${version} is back`}
         >
           <p>
             It is applied as a new version, and takes the place of what is staged. Writes go back to the
-            masters that it names.
+            masters that it names. Databases that were created on the Databases page, or with{" "}
+            <code>muster databases create</code>, stay as they are.
           </p>
           <Summary {...value} />
         </Action>

@@ -3,7 +3,7 @@ import { call, NATIVE, path } from "#web/data/api.ts";
 import { usePicture } from "#web/data/live.ts";
 import { useRead, useWatched } from "#web/data/read.ts";
 import { bytes, capital, count, UNKNOWN, type Tone } from "#web/data/words.ts";
-import { Action } from "#web/parts/action.tsx";
+import { Action, risky } from "#web/parts/action.tsx";
 import { Field } from "#web/parts/field.tsx";
 import { Card, Facts, Loaded, Page } from "#web/parts/frame.tsx";
 import { backUp, Issues } from "#web/parts/issues.tsx";
@@ -117,7 +117,7 @@ function Actions({ name, replicaset, nodes, copies }: DatabaseAccess) {
         label="Scale"
         needs="operator"
         ask={`Change the number of copies of ${name}`}
-        run={(filled) => call("POST", url, { copies: Number(filled("copies")) })}
+        {...risky((filled) => ({ method: "POST", path: url, body: { copies: Number(filled("copies")) } }))}
         done={`${name} is scaled`}
       >
         <Field

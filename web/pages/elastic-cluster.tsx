@@ -3,11 +3,10 @@ import { NATIVE, path } from "#web/data/api.ts";
 import { linkTo } from "#web/data/place.ts";
 import { useRead, useWatched } from "#web/data/read.ts";
 import { capital, count, type Tone } from "#web/data/words.ts";
-import { Action } from "#web/parts/action.tsx";
+import { Action, risky } from "#web/parts/action.tsx";
 import { Curve } from "#web/parts/curve.tsx";
 import { Field, type Filled } from "#web/parts/field.tsx";
 import { Card, Item, Loaded, Page } from "#web/parts/frame.tsx";
-import { actOnElastic } from "#web/parts/issues.tsx";
 import { Badge } from "#web/parts/marks.tsx";
 
 export const ELASTIC = ["elasticClusters", "elasticNodes", "policies"];
@@ -58,10 +57,11 @@ export function ElasticCluster({ id }: { readonly id: string }) {
   );
   const policies = useRead<{ cluster_policies: Binding[] }>(API + path`/clusters/${id}/policies`, ELASTIC);
   const one = read.value?.cluster;
-  const resize = (filled: Filled) =>
-    actOnElastic(id, {
-      resize: { adjustment_type: "EXACT_CAPACITY", number: Number(filled("size")), strict: true },
-    });
+  const resize = (filled: Filled) => ({
+    method: "POST",
+    path: API + path`/clusters/${id}/actions`,
+    body: { resize: { adjustment_type: "EXACT_CAPACITY", number: Number(filled("size")), strict: true } },
+  });
   return (
     <Page
       title={one?.name ?? "Elastic cluster"}
@@ -75,7 +75,7 @@ export function ElasticCluster({ id }: { readonly id: string }) {
             kind="primary"
             needs="operator"
             ask={`Resize ${one.name}`}
-            run={resize}
+            {...risky(resize)}
             done={`${one.name} is being resized`}
           >
             <Field

@@ -5,7 +5,7 @@ import { usePicture } from "#web/data/live.ts";
 import { linkTo } from "#web/data/place.ts";
 import { useWatched } from "#web/data/read.ts";
 import { bytes, capital, count, duration, percent, stateOf, UNKNOWN } from "#web/data/words.ts";
-import { Action } from "#web/parts/action.tsx";
+import { Action, risky } from "#web/parts/action.tsx";
 import { Curve } from "#web/parts/curve.tsx";
 import { Card, Facts, Item, Loaded, Page } from "#web/parts/frame.tsx";
 import { Icon } from "#web/parts/icon.tsx";
@@ -115,7 +115,7 @@ function Actions({ name, role, liveness, out_of_service }: LiveHost) {
         kind="danger"
         needs="admin"
         ask={`Remove ${name} for good?`}
-        run={() => call("DELETE", NATIVE + path`/members/${name}`)}
+        {...risky(() => ({ method: "DELETE", path: NATIVE + path`/members/${name}` }))}
         done={`${name} is removed`}
       >
         <p>Do this only if it will not come back. It cannot be undone.</p>

@@ -3,7 +3,7 @@ import { call, NATIVE, path } from "#web/data/api.ts";
 import { usePicture } from "#web/data/live.ts";
 import { useWatched } from "#web/data/read.ts";
 import { bytes, capital, count, UNKNOWN, type Tone } from "#web/data/words.ts";
-import { Action } from "#web/parts/action.tsx";
+import { Action, risky } from "#web/parts/action.tsx";
 import { Console } from "#web/parts/console.tsx";
 import { Card, Facts, Loaded, Page } from "#web/parts/frame.tsx";
 import { Issues } from "#web/parts/issues.tsx";
@@ -44,7 +44,7 @@ export function Instance({ called }: { readonly called: string }) {
           label="Restart"
           needs="operator"
           ask={`Restart ${name}?`}
-          run={() => call("POST", `${url}/reboot`)}
+          {...risky(() => ({ method: "POST", path: `${url}/reboot` }))}
           done={`${name} is restarted`}
         />
         <Action
@@ -52,7 +52,7 @@ export function Instance({ called }: { readonly called: string }) {
           kind="danger"
           needs="operator"
           ask={`Stop ${name}?`}
-          run={() => call("PUT", `${url}/shutdown`)}
+          {...risky(() => ({ method: "PUT", path: `${url}/shutdown` }))}
           done={`${name} is stopped`}
         />
       </>

@@ -1,12 +1,13 @@
 import type { ComponentChildren } from "preact";
 import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
 
-import { messageOf } from "#web/data/api.ts";
+import { call, messageOf } from "#web/data/api.ts";
 import { usePicture } from "#web/data/live.ts";
 import { capital } from "#web/data/words.ts";
 import { follow, notify } from "#web/data/work.ts";
 
 import { filledIn, type Filled } from "./field.tsx";
+import { LossList, useForecast, type ApiRequest } from "./losses.tsx";
 
 type Role = "admin" | "operator";
 
@@ -22,8 +23,21 @@ interface Props {
   readonly children?: ComponentChildren;
   /** Answers with what the API has answered. */
   readonly run: (filled: Filled) => Promise<unknown>;
+  /** The requests of `run` that can lose data. The dialog shows their dry run. */
+  readonly preview?: (filled: Filled) => readonly ApiRequest[];
   /** What is said when it has worked. */
   readonly done: string;
+}
+
+/** `run` and `preview` for an action that is one request, without a query. */
+export function risky(request: (filled: Filled) => ApiRequest): Required<Pick<Props, "run" | "preview">> {
+  return {
+    preview: (filled) => [request(filled)],
+    run: (filled) => {
+      const { method, path, body } = request(filled);
+      return call(method, filled("force") === "" ? path : `${path}?force=true`, body);
+    },
+  };
 }
 
 export function useMay(needs: Role): boolean {
@@ -68,6 +82,7 @@ function Question({
   ask,
   children,
   run,
+  preview,
   done,
   onClose,
 }: Props & { readonly onClose: () => void }) {
@@ -75,7 +90,12 @@ function Question({
   const id = useId();
   const [isBusy, setBusy] = useState(false);
   const [fault, setFault] = useState<string | null>(null);
+  const [input, setInput] = useState<{ readonly filled: Filled } | null>(null);
+  const forecast = useForecast(preview === undefined ? [] : input && preview(input.filled));
+  const isWaiting = isBusy || forecast === null;
   useLayoutEffect(() => {
+    const form = dialog.current?.querySelector("form");
+    if (form) setInput({ filled: filledIn(form) });
     // The focus goes past its text, which is read out only as the dialog's description.
     dialog.current?.querySelector("h2 + p")?.setAttribute("id", `${id}-text`);
     dialog.current?.showModal();
@@ -96,13 +116,19 @@ function Question({
     <dialog ref={dialog} aria-labelledby={id} aria-describedby={`${id}-text`} onClose={onClose}>
       <form
         class="stack"
+        onInput={({ currentTarget }) => preview && setInput({ filled: filledIn(currentTarget) })}
         onSubmit={(event) => {
           event.preventDefault();
-          if (!isBusy) void submit(event.currentTarget);
+          if (!isWaiting) void submit(event.currentTarget);
         }}
       >
         <h2 id={id}>{ask}</h2>
         {children}
+        {preview && (
+          <div class="stack" aria-live="polite">
+            <LossList forecast={forecast} />
+          </div>
+        )}
         {fault !== null && (
           <p class="note bad" role="alert">
             {fault}
@@ -112,7 +138,7 @@ function Question({
           <button type="button" onClick={() => dialog.current?.close()}>
             Cancel
           </button>
-          <button class={kind === "danger" ? "primary danger" : "primary"} aria-disabled={isBusy}>
+          <button class={kind === "danger" ? "primary danger" : "primary"} aria-disabled={isWaiting}>
             {label}
           </button>
         </div>

@@ -81,7 +81,11 @@ function One(issue: Issue) {
           about={id}
           run={() => carryOut(action)}
           done={action.done}
-          {...(action.warning !== null && { kind: "danger", ask: `${action.label}?` })}
+          {...(action.warning !== null && {
+            kind: "danger",
+            ask: `${action.label}?`,
+            preview: () => action.calls,
+          })}
         >
           <p>{action.warning}</p>
         </Action>
@@ -121,8 +125,4 @@ export function setRole(host: string, role: "regular" | "drained"): Promise<unkn
 
 export function backUp(database: string): Promise<unknown> {
   return call("POST", NATIVE + path`/databases/${database}/backup`);
-}
-
-export function actOnElastic(cluster: string, action: object): Promise<unknown> {
-  return call("POST", path`/clustering/v1/clusters/${cluster}/actions`, action);
 }

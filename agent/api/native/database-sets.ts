@@ -13,6 +13,7 @@ import {
   SwitchRequest,
   UpgradeRequest,
 } from "#shared/contract/databases.ts";
+import { Forcing } from "#shared/contract/losses.ts";
 import { createFromBackup } from "#shared/databases/create-from-backup.ts";
 import { databaseWish, planned } from "#shared/databases/founding-orders.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -98,7 +99,7 @@ export const databaseSetRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries:
   });
 
   const scale = {
-    schema: { params: Params, body: ScaleRequest, response: { 202: StartedJob } },
+    schema: { params: Params, querystring: Forcing, body: ScaleRequest, response: { 202: StartedJob } },
     config: WRITE,
   };
   app.post("/databases/sets/:set/scale", scale, async (request, reply) => {
@@ -130,7 +131,7 @@ export const databaseSetRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries:
   });
 
   const change = {
-    schema: { params: Params, body: DatabaseChange, response: { 202: StartedJob } },
+    schema: { params: Params, querystring: Forcing, body: DatabaseChange, response: { 202: StartedJob } },
     config: WRITE,
   };
   app.patch("/databases/sets/:set", change, async (request, reply) => {

@@ -29,6 +29,41 @@ export function appliedConfiguration({
   return configVersions.get(Math.max(...configVersions.keys())) ?? null;
 }
 
+/** What a cluster without a version has applied. */
+export const EMPTY_CONFIGURATION: Configuration = {
+  zones: [],
+  weights: {},
+  nodes: [],
+  replicaSets: [],
+  routers: [],
+  shardings: [],
+};
+
+/** The applied configuration with the primaries that failovers and switchovers have chosen since. They update only the staged one. */
+export function effectiveConfiguration(state: Readonly<RegistryState>): Configuration {
+  const applied = appliedConfiguration(state) ?? EMPTY_CONFIGURATION;
+  const replicaSets = applied.replicaSets.map((set) => {
+    const { node, former } = state.masters.get(set.uuid) ?? {};
+    const master = state.replicaSets.get(set.uuid)?.master ?? set.master;
+    const isElected =
+      master === (node ?? former) && set.nodes.some(({ uuid, off }) => uuid === master && !off);
+    return isElected && master !== set.master ? { ...set, master } : set;
+  });
+  return { ...applied, replicaSets };
+}
+
+/** Both lists in the order of their keys, as a configuration has them. For equal keys the record of `others` wins. */
+export function merged<T>(
+  known: readonly T[],
+  others: readonly T[],
+  keyOf: (record: T) => number | string,
+): T[] {
+  const all = new Map([...known, ...others].map((record) => [keyOf(record), record]));
+  return [...all]
+    .toSorted(([a], [b]) => (typeof a === "number" ? a - Number(b) : byText(a, String(b))))
+    .map(([, record]) => record);
+}
+
 /** The applied set in which a node replicates now. */
 export function appliedSetOf(state: Readonly<RegistryState>, node: string): ReplicaSet | undefined {
   const sets = appliedConfiguration(state)?.replicaSets ?? [];

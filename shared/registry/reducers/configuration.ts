@@ -1,21 +1,25 @@
 import { Type } from "typebox";
 
 import { byText, canonicalJson } from "#shared/lib/order.ts";
-import { BUCKETS_MAX, CONFIG_BYTES_MAX, CONFIG_VERSIONS_MAX } from "#shared/registry/limits.ts";
+import { BUCKETS_MAX, CONFIG_BYTES_MAX, CONFIG_VERSIONS_MAX, NODES_MAX } from "#shared/registry/limits.ts";
 import { configurationFault } from "#shared/registry/queries/configuration-fault.ts";
 import {
   appliedConfiguration,
   changesBetween,
+  effectiveConfiguration,
   LISTS,
+  merged,
   stagedConfiguration,
   type ListName,
 } from "#shared/registry/queries/configuration.ts";
+import { conflictIn, managedPart, sparingManaged } from "#shared/registry/queries/managed-sets.ts";
 import { enginesByUuid } from "#shared/registry/queries/nodes.ts";
 import { sealedExcess } from "#shared/registry/queries/logins.ts";
 import { Count, Uuid } from "#shared/registry/records/fields.ts";
 import type { ConfigVersion, Configuration } from "#shared/registry/records/config-version.ts";
+import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { done, refuse, type Refused, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { ruleSince } from "#shared/registry/reducers/rule.ts";
+import { newSince, ruleSince } from "#shared/registry/reducers/rule.ts";
 import { withUids } from "#shared/registry/reducers/set-uids.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { recordsOf, type AnyKey, type AnyRecord } from "#shared/registry/tables.ts";
@@ -96,43 +100,61 @@ const applySet = ruleSince(3, { uuid: Uuid }, (state, { uuid }, { at }) => {
     shardings: before.shardings,
   };
   const refused = whyNot(state, content);
-  return refused ?? addVersion(state, { createdAt: at, ...content });
+  const others = state.level < 4 ? [] : content.replicaSets.filter((one) => one.uuid !== uuid);
+  return refused ?? addVersion(state, { createdAt: at, ...content }, others);
 });
 
-/** In the order of their keys, in which each list of a configuration is. */
-function merged<T>(known: readonly T[], others: readonly T[], keyOf: (record: T) => number | string): T[] {
-  const all = new Map([...known, ...others].map((record) => [keyOf(record), record]));
-  return [...all]
-    .toSorted(([a], [b]) => (typeof a === "number" ? a - Number(b) : byText(a, String(b))))
-    .map(([, record]) => record);
-}
+/** The uuids of the managed sets that the command may change; it spares the others. Absent: it spares none. */
+const Included = newSince(4, Type.Optional(Type.Array(Uuid, { maxItems: NODES_MAX })));
 
 /** Brings an older version back, as a new one and as what is staged. The number of buckets stays that of the data. */
-const restoreConfig = ruleSince(2, { version: Count }, (state, { version }, { at }) => {
-  const known = state.configVersions.get(version);
-  if (known === undefined) return refuse("not_found", { what: `the configuration version ${version}` });
-  const settled = appliedConfiguration(state)?.buckets;
-  const { zones, weights, nodes, routers } = known;
-  const replicaSets = withUids(state, known.replicaSets);
-  const shardings = known.shardings.map(({ name, bucketCount }) => ({
-    name,
-    bucketCount: settled ?? bucketCount,
-  }));
-  const content = { zones, weights, nodes, replicaSets, routers, shardings };
-  const restored = stage(state, content);
-  const added = addVersion(state, { createdAt: at, restores: version, ...content });
-  return done([...restored, ...added.touched], added.value);
-});
+const restoreConfig = ruleSince(
+  2,
+  { version: Count, included: Included },
+  (state, { version, included }, { at }) => {
+    const known = state.configVersions.get(version);
+    if (known === undefined) return refuse("not_found", { what: `the configuration version ${version}` });
+    const settled = appliedConfiguration(state)?.buckets;
+    const target =
+      included === undefined ? known : sparingManaged(known, effectiveConfiguration(state), included);
+    const spared = included === undefined ? [] : managedPart(target, included).replicaSets;
+    const conflict = spared.length === 0 ? null : conflictIn(target);
+    if (conflict !== null) {
+      const reason = `that version uses ${conflict}, which a managed database has now`;
+      return refuse("change_refused", { what: `roll back to version ${version}`, reason });
+    }
+    const { zones, weights, nodes, routers } = target;
+    const replicaSets = withUids(state, target.replicaSets);
+    const shardings = known.shardings.map(({ name, bucketCount }) => ({
+      name,
+      bucketCount: settled ?? bucketCount,
+    }));
+    const content = { zones, weights, nodes, replicaSets, routers, shardings };
+    const restored = stage(state, content);
+    const added = addVersion(state, { createdAt: at, restores: version, ...content }, spared);
+    return done([...restored, ...added.touched], added.value);
+  },
+);
 
 /** Clears the staged configuration; `nodes`: what is known of the nodes, too. Zones and their weights stay. */
-const cleanConfig = ruleSince(2, { nodes: Type.Boolean() }, (state, { nodes }) => {
-  const staged = stagedConfiguration(state);
-  const empty = { ...staged, replicaSets: [], routers: [], shardings: [] };
-  return done(stage(state, nodes ? { ...empty, nodes: [] } : empty));
-});
+const cleanConfig = ruleSince(
+  2,
+  { nodes: Type.Boolean(), included: Included },
+  (state, { nodes, included }) => {
+    const staged = stagedConfiguration(state);
+    const empty = { ...staged, replicaSets: [], routers: [], shardings: [], ...(nodes && { nodes: [] }) };
+    return done(stage(state, included === undefined ? empty : sparingManaged(empty, staged, included)));
+  },
+);
 
-function addVersion(state: RegistryState, content: Omit<ConfigVersion, "version">) {
+/** @param bystanders the sets that the version only carries over */
+function addVersion(
+  state: RegistryState,
+  content: Omit<ConfigVersion, "version">,
+  bystanders: readonly ReplicaSet[] = [],
+) {
   const version = state.nextConfigVersion;
+  const carried = bystanders.flatMap(({ uuid }) => carryOver(state, uuid, version));
   const buckets = bucketsAfter(content) ?? appliedConfiguration(state)?.buckets;
   state.nextConfigVersion += 1;
   state.configVersions.set(version, {
@@ -140,7 +162,7 @@ function addVersion(state: RegistryState, content: Omit<ConfigVersion, "version"
     ...content,
     ...(buckets === undefined ? {} : { buckets }),
   });
-  const touched: Touched[] = [{ topic: "configVersions", op: "set", id: String(version) }];
+  const touched: Touched[] = [{ topic: "configVersions", op: "set", id: String(version) }, ...carried];
   const kept = [...state.configVersions.keys()].toSorted((a, b) => b - a);
   for (const old of kept.slice(CONFIG_VERSIONS_MAX)) {
     state.configVersions.delete(old);
@@ -153,6 +175,24 @@ function addVersion(state: RegistryState, content: Omit<ConfigVersion, "version"
     touched.push({ topic: "masters", op: "delete", id: replicaset });
   }
   return done(touched, { version });
+}
+
+/**
+ * A new version counts as the operator's request for the primary that it names: that would undo a failover, or promote a replica with old data.
+ * For a set that the version is not about, it is marked as followed already.
+ */
+function carryOver(state: RegistryState, replicaset: string, version: number): Touched[] {
+  const master = state.masters.get(replicaset);
+  const applied = appliedConfiguration(state);
+  if (master === undefined || applied === null) return [];
+  if (applied.replicaSets.some((set) => set.uuid === replicaset && set.master === master.node)) return [];
+  const followed = {
+    ...(master.version === applied.version && { version }),
+    ...(master.endedIn === applied.version && { endedIn: version }),
+  };
+  if (Object.keys(followed).length === 0) return [];
+  state.masters.set(replicaset, { ...master, ...followed });
+  return [{ topic: "masters", op: "set", id: replicaset }];
 }
 
 /** What storages are told, if there are any. */

@@ -1,34 +1,35 @@
 import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
+import { Type, type Static } from "typebox";
 
 import type { Commands, Queries, Target } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/wire.ts";
+import { Forcing } from "#shared/contract/losses.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import {
   appliedConfiguration,
   changesBetween,
+  effectiveConfiguration,
+  EMPTY_CONFIGURATION,
   stagedConfiguration,
   versionCalled,
   versionNumber,
 } from "#shared/registry/queries/configuration.ts";
+import { sparedSets } from "#shared/registry/queries/managed-sets.ts";
 import type { ConfigVersion, Configuration } from "#shared/registry/records/config-version.ts";
 
 import { comparable } from "./comparable.ts";
 import { demandOptions } from "./options.ts";
 import { READ_STAGED, READ_VERSIONS, WRITE } from "./gates.ts";
 import { VersionPath } from "./schemas.ts";
-import { DONE, ok, sightOf, toWireConfiguration, warningsOf } from "./translate.ts";
+import { ok, sightOf, toWireConfiguration, warningsOf } from "./translate.ts";
 
 const VERSIONS: Target = { topic: "configVersions", id: "" };
 
-/** What a cluster without a version has applied. */
-const NOTHING: Configuration = {
-  zones: [],
-  weights: {},
-  nodes: [],
-  replicaSets: [],
-  routers: [],
-  shardings: [],
-};
+/** `database`: a managed database that the call may change, by name or uuid; it can be repeated. */
+const Scope = Type.Object({
+  ...Forcing.properties,
+  database: Type.Optional(Type.Array(Type.String({ maxLength: 128 }))),
+});
 
 /** Orchestrator API reference, "Setting up configuration versions" and "Resetting cluster configuration". Looking into versions and going back is ours. */
 export const versionRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries: Queries }> = async (
@@ -39,7 +40,7 @@ export const versionRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; quer
     ok({ version: appliedConfiguration(queries.registry)?.version ?? 0 }),
   );
 
-  app.post("/api/v1/version", { config: WRITE }, async (request) => {
+  app.post("/api/v1/version", { config: WRITE, schema: { querystring: Forcing } }, async (request) => {
     const context = writeContext(request, VERSIONS);
     await demandOptions(queries);
     const { result } = await commands.submit({ type: "config.apply" }, context);
@@ -49,7 +50,7 @@ export const versionRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; quer
   app.get("/api/v1/version/diff", { config: READ_STAGED }, async () => {
     const { registry } = queries;
     const applied = appliedConfiguration(registry);
-    const [from, to] = comparable(applied ?? NOTHING, stagedConfiguration(registry), queries);
+    const [from, to] = comparable(effectiveConfiguration(registry), stagedConfiguration(registry), queries);
     const changes = changesBetween(from, to);
     return ok({ version: applied?.version ?? 0, changes, warnings: warningsOf(registry.weights) });
   });
@@ -65,24 +66,53 @@ export const versionRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; quer
     });
   });
 
-  app.post("/api/v1/version/:version/rollback", { config: WRITE, schema: one }, async (request) => {
+  const scoped = { ...one, querystring: Scope };
+  app.post("/api/v1/version/:version/rollback", { config: WRITE, schema: scoped }, async (request) => {
     const version = versionNumber(request.params.version);
     if (version === null) throw noVersion(request.params.version);
     const context = writeContext(request, VERSIONS);
-    const { result } = await commands.submit({ type: "config.restore", version }, context);
-    return ok({ version: result.value.version });
+    const current = effectiveConfiguration(queries.registry);
+    const target = queries.registry.configVersions.get(version) ?? current;
+    const { field, spared } = scopeOf(queries, request.query, { current, target });
+    const { result } = await commands.submit({ type: "config.restore", version, ...field }, context);
+    return ok({ version: result.value.version, ...spared });
   });
 
   for (const [path, nodes] of [
     ["/api/v1/clean/cfg", false],
     ["/api/v1/clean/all", true],
   ] as const) {
-    app.post(path, { config: WRITE }, async (request) => {
-      await commands.submit({ type: "config.clean", nodes }, writeContext(request));
-      return DONE;
-    });
+    app.post(
+      path,
+      { config: WRITE, schema: { querystring: Type.Omit(Scope, ["force"]) } },
+      async (request) => {
+        const current = stagedConfiguration(queries.registry);
+        const { field, spared } = scopeOf(queries, request.query, { current, target: EMPTY_CONFIGURATION });
+        await commands.submit({ type: "config.clean", nodes, ...field }, writeContext(request));
+        return ok(spared);
+      },
+    );
   }
 };
+
+/** The command's field that spares managed databases, and the response's field that names them. Throws not_found. */
+function scopeOf(
+  { registry }: Queries,
+  { database: names = [] }: Static<typeof Scope>,
+  { current, target }: Readonly<Record<"current" | "target", Configuration>>,
+) {
+  const included = names.map((text) => {
+    const set = current.replicaSets.find(({ uuid, name }) => uuid === text || name === text);
+    if (set === undefined) throw new AppError("not_found", { what: `the database ${text}` });
+    return set.uuid;
+  });
+  const spared = sparedSets(target, current, included)
+    .map(({ uuid, name = uuid }) => name)
+    .toSorted();
+  // Below level 4 nothing can be spared, and a command with the field is refused with upgrade_required.
+  const field = registry.level >= 4 || spared.length > 0 ? { included } : {};
+  return { field, spared: spared.length > 0 ? { unchanged_databases: spared } : {} };
+}
 
 /** Throws not_found. */
 export function demandVersion({ registry }: Queries, text: string): ConfigVersion {

@@ -11,6 +11,7 @@ import {
   planned,
   type DatabaseOrder,
 } from "#shared/databases/founding-orders.ts";
+import { memoryInUse } from "#shared/databases/losses.ts";
 import { placesOf } from "#shared/databases/seats.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
@@ -61,7 +62,8 @@ export const bdbChangeRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (
     demandIdle(bdb);
     const context = writeContext(request);
     const { key: _key, ...once } = context;
-    if (login !== null)
+    // A dry run ends at its first write, which has to be the job.
+    if (login !== null && context.review !== "dry_run")
       for (const { uuid } of set?.nodes ?? [])
         await commands.submit({ type: "node.update", uuid, user: login }, once);
     const job = await jobs.submit(
@@ -156,7 +158,7 @@ async function demandRoom(
   const peer = placesOf(registry).get(node)?.peer;
   if (typeof memory !== "number" || peer === undefined) return;
   const said = (await engines?.of([peer]))?.get(peer)?.find(({ uuid }) => uuid === node);
-  const used = said?.report?.counts?.memory ?? 0;
+  const used = said?.report ? memoryInUse(said.report) : 0;
   if (used <= memory) return;
   const isSpread = replication && !before.replication;
   const rule = `${memory_size} leaves ${memory} for each copy, and the data takes ${used}`;

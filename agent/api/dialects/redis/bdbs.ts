@@ -96,8 +96,7 @@ export const bdbRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, deps)
       locks: [lockOf(replicaset)],
     };
     const order = { what: "delete_database", replicaset } as const;
-    const wish =
-      set === null ? forgotten : databaseWish(order, name, { before: lastBackup(queries, set.master) });
+    const wish = set === null ? forgotten : databaseWish(order, name, { before: lastBackup(queries, set) });
     const ops = wish.ops.map((op) => ({ ...op, params: { ...op.params, database: facts } }));
     await jobs.submit({ ...wish, ops }, writeContext(request));
     return {};
@@ -193,9 +192,11 @@ export function demandIdle({ action, facts }: Bdb): void {
   });
 }
 
-/** The database goes whatever comes of it: whoever asks this API does not wait for a backup. */
-function lastBackup({ registry }: Queries, node: string): readonly StepWish[] {
-  const peer = placesOf(registry).get(node)?.peer;
+/** Callers of this API expect the deletion to succeed. If the backup fails, the planner keeps the files instead. */
+function lastBackup({ registry }: Queries, { master, nodes }: NonNullable<Bdb["set"]>): readonly StepWish[] {
+  const places = placesOf(registry);
+  const node = [master, ...nodes.map(({ uuid }) => uuid)].find((uuid) => places.has(uuid)) ?? master;
+  const peer = places.get(node)?.peer;
   if (peer === undefined) return [];
   const steps = backUpWish(peer, node).ops.flatMap((op) => op.steps);
   return steps.map((step) => (step.do === "hosts" ? { ...step, lenient: true } : step));

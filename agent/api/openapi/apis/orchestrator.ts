@@ -20,6 +20,8 @@ import {
   NewZone,
   SetBackup,
   SetPromise,
+  RolledBack,
+  Spared,
   VersionDiff,
   VersionNumber,
   Warned,
@@ -84,6 +86,10 @@ const Sharding = object(
   {},
   { bucket_count: Whole, weights: ZoneWeights, zone: Text, sharding: byUuid(Shard) },
 );
+
+const SPARING = {
+  about: "Databases that `muster databases create` has made stay as they are, unless `database` names them.",
+};
 
 /** In the envelope of a success. */
 const data = (schema: TSchema, more: Details = {}): Details =>
@@ -211,7 +217,7 @@ Changes are staged: databases follow them once \`POST /api/v1/version\` has appl
         "POST /version/:version/rollback": [
           "rollBack",
           "Apply an earlier version as a new one",
-          data(VersionNumber),
+          data(RolledBack, SPARING),
         ],
         "GET /sharding/cfg": [
           "getSharding",
@@ -229,8 +235,12 @@ Changes are staged: databases follow them once \`POST /api/v1/version\` has appl
             about: "`force` allows another `bucket_count`, and deletes the data that was spread before.",
           },
         ],
-        "POST /clean/cfg": ["cleanConfiguration", "Forget replica sets, routers and sharding", DONE],
-        "POST /clean/all": ["cleanAll", "Forget the registered nodes, too", DONE],
+        "POST /clean/cfg": [
+          "cleanConfiguration",
+          "Forget replica sets, routers and sharding",
+          data(Spared, SPARING),
+        ],
+        "POST /clean/all": ["cleanAll", "Forget the registered nodes, too", data(Spared, SPARING)],
       },
     },
   },

@@ -102,3 +102,15 @@ test("a new password is that of the login that there is, also where the copies u
   });
   expect(loginCommands({ uuid: "a" }, wish)).toMatchObject({ user: "shop:p:w" });
 });
+
+test("a safe database refuses options that void its promise, in either order", () => {
+  const log = served();
+  const safe = { promise: "safe", port: 10_000 } as const;
+  log.must({ type: "node.update", uuid: "a", cfg: { appendonly: "no" } });
+  expect(planned(log, safe)).toMatch(/value of appendonly/);
+  expect(planned(log, { ...safe, options: { appendonly: null } })).toHaveProperty("asked");
+  expect(planned(log, { options: { appendfsync: "everysec" } })).toHaveProperty("asked");
+  log.must({ type: "replicaset.update", uuid: SET, nodes: [{ uuid: "a", master: true }], ...safe });
+  expect(planned(log, { options: { appendfsync: "everysec" } })).toMatch(/value of appendfsync/);
+  expect(planned(log, { options: { appendfsync: "always" } })).toHaveProperty("asked");
+});

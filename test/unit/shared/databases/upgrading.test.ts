@@ -38,3 +38,29 @@ test("a host that does not answer is left out", () => {
   expect(planned({}, [offers(), away, offers()])).toEqual([`${UPGRADE} peer-3`, ["c"]]);
   expect(planned({}, [away, away, away])).toEqual([]);
 });
+
+test.each([
+  ["safe", 2, 2, true],
+  ["safe", 3, 2, true],
+  ["safe", 3, 3, false],
+  ["fast", 2, 2, false],
+  ["fast", 1, 1, true],
+] as const)(
+  "a %s database of %d replicas, %d reachable, is warned that writes stop: %s",
+  (promise, size, up, warns) => {
+    const uuids = ["a", "b", "c"].slice(0, size);
+    const log = withReplicaSet(uuids, { level: 3, engine: "redis" });
+    const set = {
+      uuid: SET,
+      master: "a",
+      nodes: uuids.map((uuid) => ({ uuid, off: false })),
+      ...(promise === "safe" && { promise }),
+    };
+    const scene = sceneOf(
+      log,
+      Array.from({ length: up }, () => offers()),
+    );
+    const { steps } = upgradeSteps(scene, { set, places: placesOf(log.state) }, { replicaset: SET });
+    expect(JSON.stringify(steps).includes("takes no writes")).toBe(warns);
+  },
+);

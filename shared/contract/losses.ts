@@ -1,0 +1,17 @@
+import { Type, type Static } from "typebox";
+
+import { Loss } from "#shared/model/losses.ts";
+
+/** Before the path of any write, in any dialect, this makes it a dry run. A path is safer than a header, which older agents would ignore. */
+export const DRY_RUN_PATH = "/muster/v1/dry-run";
+
+/** The response to a dry run. */
+export const Losses = Type.Object({ losses: Type.Array(Loss) });
+export type Losses = Static<typeof Losses>;
+
+/** The query of calls that can lose data as a side effect. */
+export const Forcing = Type.Object({
+  force: Type.Optional(
+    Type.Boolean({ description: "Accept a loss of data that is a side effect of this call." }),
+  ),
+});

@@ -1,0 +1,127 @@
+import type { StepWish } from "#shared/jobs/wish.ts";
+import { inBytes } from "#shared/lib/wording.ts";
+import { DISK_TEMPLATES } from "#shared/model/instances.ts";
+import { requested, sideEffect, type Loss } from "#shared/model/losses.ts";
+import { levelOfVersion } from "#shared/registry/level.ts";
+import { isReplaced } from "#shared/registry/queries/elastic.ts";
+import { isIrreplaceable, placeOf } from "#shared/registry/queries/instances.ts";
+import { nameOf } from "#shared/registry/queries/members.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { findExport } from "./exports.ts";
+import type { Scene } from "./scene.ts";
+import { EXPORT, REMAKE } from "./work.ts";
+
+const MIB = 2 ** 20;
+
+type State = Readonly<RegistryState>;
+
+/** What an instance loses between its record `before` and the state in which a plan's commands are applied. */
+export function instanceLosses(before: Instance, state: State): Loss[] {
+  const { uuid, name, disks } = before;
+  const after = state.instances.get(uuid);
+  if (after === before || before.deleting) return [];
+  if (after === undefined || after.deleting) {
+    const text = isReplaced(state, before)
+      ? `Instance ${name} is replaced by a new one, without ${contentOf(disks)}. ${retention(state, before)}`
+      : `Instance ${name} is deleted with ${contentOf(disks)}.`;
+    return [requested("data", text)];
+  }
+  if (after.installed > before.installed) return [reinstallLoss(state, before, after)];
+  const removed = disks.flatMap((disk, i) =>
+    after.disks.some((one) => one.uuid === disk.uuid)
+      ? []
+      : requested("data", `Disk ${i} of instance ${name} (${inBytes(disk.size * MIB)}) is deleted.`),
+  );
+  return [...removed, ...replicaLosses(state, before, after), ...downtime(before, after)];
+}
+
+/** What the tasks of a planned job would lose. */
+export function instanceTaskLosses(
+  scene: Scene,
+  { work, tasks }: Extract<StepWish, { do: "hosts" }>,
+): Loss[] {
+  return tasks.flatMap(({ peer, params }) => {
+    const instance = scene.registry.instances.get(String(params["uuid"]));
+    const host = scene.registry.members.get(peer);
+    if (instance === undefined || host === undefined) return [];
+    const { name, wanted } = instance;
+    if (work === REMAKE)
+      return requested("data", `Missing disks of instance ${name} are replaced by empty ones.`);
+    if (work !== EXPORT) return [];
+    const overwrites = findExport(scene, name, [host]) !== null;
+    return [
+      ...(overwrites ? [requested("data", `The former export of ${name} on ${host.name} is replaced.`)] : []),
+      ...(wanted === "up" ? [requested("uptime", `Instance ${name} is stopped during the export.`)] : []),
+    ];
+  });
+}
+
+/** What the instances on a host lose when the host leaves the cluster. */
+export function instanceDepartureLosses(state: State, peer: string): Loss[] {
+  const host = nameOf(state, peer);
+  return [...state.instances.values()].flatMap((instance) => {
+    const { name, replica } = instance;
+    if (replica?.host === peer) return requested("data", `Instance ${name} loses its replica on ${host}.`);
+    if (placeOf(instance) !== peer) return [];
+    return isIrreplaceable(instance)
+      ? requested("data", `Instance ${name} loses its disks, which only ${host} has. The files stay there.`)
+      : requested("uptime", `Instance ${name} stops on ${host}.`);
+  });
+}
+
+function reinstallLoss(state: State, before: Instance, after: Instance): Loss {
+  const { name, disks } = before;
+  const host = nameOf(state, placeOf(before) ?? "");
+  if (placeOf(after) !== placeOf(before))
+    return requested(
+      "data",
+      `Instance ${name} gets empty disks, and gives up ${contentOf(disks)} on ${host}.`,
+    );
+  if (disks.length > 1 && !keepsFiles(state, before))
+    return sideEffect(
+      `All disks of instance ${name} are erased, because ${host} runs a muster older than 0.4.0.`,
+    );
+  const erased = disks.length === 0 ? "directory" : "first disk and the directory";
+  const others = disks.length > 1 ? " Its other disks are kept." : "";
+  return requested(
+    "data",
+    `The reinstall erases the ${erased} of instance ${name}.${others} ${retention(state, before)}`,
+  );
+}
+
+function replicaLosses(state: State, { name, replica }: Instance, { replica: next }: Instance): Loss[] {
+  if (replica === undefined || next === undefined) return [];
+  const host = nameOf(state, replica.host);
+  if (next.madeAt !== replica.madeAt)
+    return [
+      requested("data", `The replica of instance ${name} on ${host} is discarded before a new one is built.`),
+    ];
+  const isTrusted = replica.state === "behind" && next.state !== "behind";
+  return isTrusted
+    ? [requested("data", `Instance ${name} loses the writes that its replica on ${host} lacks.`)]
+    : [];
+}
+
+function downtime(before: Instance, after: Instance): Loss[] {
+  if (before.wanted !== "up") return [];
+  if (after.wanted !== "up") return [requested("uptime", `Instance ${before.name} stops.`)];
+  const restarts = after.restarted > before.restarted || after.host !== before.host;
+  return restarts ? [requested("uptime", `Instance ${before.name} restarts.`)] : [];
+}
+
+function contentOf(disks: Instance["disks"]): string {
+  if (disks.length === 0) return "its directory";
+  const size = inBytes(disks.reduce((sum, disk) => sum + disk.size, 0) * MIB);
+  return disks.length === 1 ? `its disk (${size})` : `its ${disks.length} disks (${size})`;
+}
+
+function retention(state: State, instance: Instance): string {
+  return keepsFiles(state, instance) && !DISK_TEMPLATES[instance.diskTemplate].inVolumes
+    ? "The former files stay on the host for a day, if there is free space."
+    : "The former content is not kept.";
+}
+
+function keepsFiles({ members }: State, instance: Instance): boolean {
+  return levelOfVersion(members.get(placeOf(instance) ?? "")?.software_version ?? "") >= 4;
+}

@@ -1,0 +1,20 @@
+import { Type, type Static } from "typebox";
+
+/** One thing that a request would destroy or interrupt. */
+export const Loss = Type.Object({
+  /** `data` is deleted, overwritten or evicted; `writes` to a database fail; `uptime`: an instance stops or restarts. */
+  of: Type.Enum(["data", "writes", "uptime"]),
+  /** Sentences for people, which name the subject and what is kept. */
+  text: Type.String(),
+  /** The loss is a side effect that the caller has not named, so the request is refused without `force`. */
+  needs_force: Type.Boolean(),
+});
+export type Loss = Readonly<Static<typeof Loss>>;
+
+export function requested(of: Loss["of"], text: string): Loss {
+  return { of, text, needs_force: false };
+}
+
+export function sideEffect(text: string): Loss {
+  return { of: "data", text, needs_force: true };
+}

@@ -1,0 +1,130 @@
+import {
+  departureLosses,
+  promotionLosses,
+  taskLosses,
+  versionLosses,
+  type DatabaseFacts,
+} from "#shared/databases/losses.ts";
+import { placesOf } from "#shared/databases/seats.ts";
+import type { Refusal } from "#shared/errors/kinds.ts";
+import { instanceDepartureLosses, instanceLosses, instanceTaskLosses } from "#shared/instances/losses.ts";
+import { commands } from "#shared/instances/steps.ts";
+import type { JobWish, StepWish } from "#shared/jobs/wish.ts";
+import { requested, type Loss } from "#shared/model/losses.ts";
+import { ruleOf, type Command } from "#shared/registry/commands.ts";
+import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
+import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
+import { notYet } from "#shared/registry/requirements.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { trialOf } from "#shared/registry/trial.ts";
+import { foreseen, type Planning } from "./planner.ts";
+
+// Losses are derived from the real plan and the real reducers, on a trial state. So every dialect that orders the same change gets the same answer.
+
+/** What a request is about to do: submit a job, commit a command, or take a host out of the cluster. */
+export type Intent =
+  | { readonly job: JobWish }
+  | { readonly command: Command }
+  | { readonly departure: string };
+
+export interface Forecast {
+  readonly losses: readonly Loss[];
+  /** Why the request would fail before it loses anything; null: nothing is known against it. */
+  readonly refusal: Refusal | null;
+}
+
+/** What a request would lose if it were carried out now. */
+export function forecast(planning: Planning, intent: Intent, statusOf: DatabaseFacts["statusOf"]): Forecast {
+  const { scene } = planning;
+  const { registry } = scene;
+  const facts = { registry, places: placesOf(registry), statusOf };
+  if ("command" in intent) return tryCommands(planning, facts, [intent.command]);
+  if ("departure" in intent) {
+    const { departure: peer } = intent;
+    return {
+      losses: [...departureLosses(facts, peer), ...instanceDepartureLosses(registry, peer)],
+      refusal: null,
+    };
+  }
+  const ops = intent.job.ops.map((op) => ({ ...op, steps: op.steps.flatMap(withPrecondition) }));
+  const planned = foreseen(planning, { ops }, (_state, job) =>
+    job.ops.flatMap((op) => op.steps).filter((step) => !("only" in step)),
+  );
+  const failure = planned.find((step) => step.do === "fail");
+  // A job is not a transaction: the steps before a failure take effect.
+  const steps = failure === undefined ? planned : planned.slice(0, planned.indexOf(failure));
+  const onHosts = steps.filter((step) => step.do === "hosts");
+  const tried = tryCommands(
+    planning,
+    facts,
+    steps.flatMap((step) => (step.do === "commands" ? step.commands : [])),
+  );
+  const all = [
+    ...tried.losses,
+    ...taskLosses(facts, onHosts),
+    ...onHosts.flatMap((step) => instanceTaskLosses(scene, step)),
+  ];
+  if (all.length === 0) return { losses: [], refusal: failure?.error ?? tried.refusal };
+  if (ops.some((op) => op.steps.some(choosesVictims))) all.push(OTHER_VICTIMS);
+  return { losses: [...new Map(all.map((loss) => [loss.text, loss])).values()], refusal: null };
+}
+
+const OTHER_VICTIMS = requested(
+  "data",
+  "Nodes are chosen when the action runs. Without a deletion policy that orders them, others may go instead.",
+);
+
+function choosesVictims(step: StepWish): boolean {
+  return ["resize", "scale"].includes(orderOf(step).what ?? "");
+}
+
+/** The command line and the dashboard stop an instance before they recreate its disks, but ask before that. */
+function withPrecondition(step: StepWish): StepWish[] {
+  const { what, instance: uuid = "" } = orderOf(step);
+  return what === "remake_disks" ? [commands({ type: "instance.stop", uuid }), step] : [step];
+}
+
+function orderOf(step: StepWish): { readonly what?: string; readonly instance?: string } {
+  return step.do === "plan" ? (step.order as object) : {};
+}
+
+function tryCommands(
+  { scene: { registry }, at }: Planning,
+  facts: DatabaseFacts,
+  all: readonly Command[],
+): Forecast {
+  const instances = [...registry.instances.values()];
+  const moment = { index: registry.index + 1, at, by: "agent" };
+  const trial = trialOf(registry);
+  let refusal: Refusal | null = null;
+  let after;
+  try {
+    for (const command of all) {
+      const outcome = ruleOf(command.type)?.reduce(trial.state, command, moment);
+      refusal ??=
+        notYet(registry, command, undefined, at) ?? (outcome?.ok === false ? outcome.refusal : null);
+    }
+    after = {
+      losses: instances.flatMap((instance) => instanceLosses(instance, trial.state)),
+      version: appliedConfiguration(trial.state),
+      promoted: namedPrimaries(trial.state),
+    };
+  } finally {
+    trial.undo();
+  }
+  const { losses, version, promoted } = after;
+  if (version !== null && version !== appliedConfiguration(registry))
+    losses.push(...versionLosses(facts, version), ...promoted.flatMap((set) => promotionLosses(facts, set)));
+  return { losses, refusal };
+}
+
+/** The sets without a primary for which the applied version names another replica than the last primary. */
+function namedPrimaries(state: Readonly<RegistryState>): readonly ReplicaSet[] {
+  const { replicaSets = [], version = 0 } = appliedConfiguration(state) ?? {};
+  return replicaSets.filter((set) => {
+    const master = state.masters.get(set.uuid);
+    return (
+      master?.node === null && master.former !== set.master && version > (master.endedIn ?? master.version)
+    );
+  });
+}

@@ -1,0 +1,76 @@
+import { canonicalJson } from "#shared/lib/order.ts";
+import { merged } from "#shared/registry/queries/configuration.ts";
+import type { Configuration } from "#shared/registry/records/config-version.ts";
+import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
+
+// `muster databases` keeps its replica sets in the same configuration as the orchestrator API. A rollback or a clean replaces that whole
+// configuration, so these functions exempt the managed sets. Reducers use them: they are rules of level 4.
+
+/** Whether the cluster placed the set's replicas, and removes them from their hosts when the set ends. */
+export function isManaged({ copies }: ReplicaSet): boolean {
+  return copies !== undefined;
+}
+
+/** The managed sets of a configuration with their nodes and zones, except the sets whose uuids are in `included`. */
+export function managedPart(config: Configuration, included: readonly string[]) {
+  const replicaSets = config.replicaSets.filter((set) => isManaged(set) && !included.includes(set.uuid));
+  const members = new Set(replicaSets.flatMap((set) => set.nodes.map(({ uuid }) => uuid)));
+  const nodes = config.nodes.filter(({ uuid }) => members.has(uuid));
+  const zones = config.zones.filter(({ id }) => nodes.some(({ zoneId }) => zoneId === id));
+  return { replicaSets, nodes, zones };
+}
+
+/** The target configuration, but with the managed sets as `current` has them. A managed set that was deleted since does not come back. */
+export function sparingManaged(
+  target: Configuration,
+  current: Configuration,
+  included: readonly string[],
+): Configuration {
+  const [former, kept] = [managedPart(target, included), managedPart(current, included)];
+  const uuidOf = ({ uuid }: { readonly uuid: string }): string => uuid;
+  const nodes = merged(
+    target.nodes.filter((node) => !former.nodes.includes(node)),
+    kept.nodes,
+    uuidOf,
+  );
+  return {
+    ...target,
+    zones: merged(kept.zones, target.zones, ({ id }) => id),
+    nodes,
+    replicaSets: merged(
+      target.replicaSets.filter((set) => !former.replicaSets.includes(set)),
+      kept.replicaSets,
+      uuidOf,
+    ),
+    routers: target.routers.filter((router) => nodes.some(({ uuid }) => uuid === router.uuid)),
+  };
+}
+
+/** The managed sets that `target` would change or remove if they were not spared. */
+export function sparedSets(
+  target: Configuration,
+  current: Configuration,
+  included: readonly string[],
+): readonly ReplicaSet[] {
+  const formIn = ({ replicaSets, nodes }: Configuration, set: ReplicaSet): string =>
+    canonicalJson([
+      replicaSets.filter(({ uuid }) => uuid === set.uuid),
+      nodes.filter((node) => set.nodes.some(({ uuid }) => uuid === node.uuid)),
+    ]);
+  return managedPart(current, included).replicaSets.filter(
+    (set) => formIn(target, set) !== formIn(current, set),
+  );
+}
+
+/** A name, port or node that a merged configuration uses twice; null: none. */
+export function conflictIn({ zones, replicaSets }: Configuration): string | null {
+  const claims = [
+    ...zones.map(({ name }) => `the zone name ${name}`),
+    ...replicaSets.flatMap(({ name, port, readPort, nodes }) => [
+      ...(name === undefined ? [] : [`the name ${name}`]),
+      ...[port, readPort].flatMap((one) => (one === undefined ? [] : `the port ${one}`)),
+      ...nodes.map(({ uuid }) => `the node ${uuid}`),
+    ]),
+  ];
+  return claims.toSorted().find((claim, i, sorted) => claim === sorted[i + 1]) ?? null;
+}
