@@ -131,6 +131,8 @@ export class Exports {
     using _held = await hold(uuid, signal);
     const folder = folderOf(uuid);
     const unfinished = `${folder}${ARRIVING}`;
+    await using cleanup = new AsyncDisposableStack();
+    cleanup.defer(() => rm(unfinished, { recursive: true, force: true }));
     const { disks, system } = this.#demand(uuid);
     const arrival = { into: unfinished, disks, owner: await ownerOf(system), signal };
     await transfers.bring({ kind: "export", of: name }, from, arrival);

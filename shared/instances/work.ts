@@ -4,6 +4,7 @@ import type { Command, CommandOf } from "#shared/registry/commands.ts";
 import { inVolumesOf } from "#shared/registry/queries/disks.ts";
 import { hasOwnDisks, hostLoads, isIrreplaceable } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
+import { ROLLBACK_SINCE } from "#shared/registry/records/job.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { allocate, type Allocation, type Guest, type NoRoom, type Wishes } from "./allocation.ts";
 import { withAddresses, withMacs, type WantedNic } from "./cards.ts";
@@ -217,7 +218,21 @@ export function importInstance(
   const { uuid } = wish;
   const fetch = onHost(IMPORT, host, { uuid, export: from.name, from: from.peer }, MAKE_MS_MAX);
   const start = [commands({ type: "instance.start", uuid }), settle(uuid, host, START_MS_MAX)];
-  return { ...work, steps: [...steps, fetch, ...(isUp ? start : [])] };
+  // The instance has not run before its disks arrive, so deleting it loses nothing.
+  const rollback: StepWish[] =
+    scene.registry.level < ROLLBACK_SINCE
+      ? []
+      : [
+          { do: "commands", commands: [{ type: "instance.delete", uuid }], only: "rollback" },
+          {
+            do: "until",
+            conditions: [{ topic: "instances", id: uuid, is: { gone: true } }],
+            timeout_ms: START_MS_MAX,
+            lenient: true,
+            only: "rollback",
+          },
+        ];
+  return { ...work, steps: [...steps, fetch, ...rollback, ...(isUp ? start : [])] };
 }
 
 /**

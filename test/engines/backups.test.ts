@@ -1,4 +1,3 @@
-import { execFileSync } from "node:child_process";
 import { mkdtemp, readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -9,6 +8,7 @@ import { SystemClock } from "#agent/clock/system-clock.ts";
 import { fetchBackup } from "#agent/databases/backups/fetching.ts";
 import { FolderStore } from "#agent/databases/backups/folder-store.ts";
 import { openDump } from "#agent/databases/backups/opening.ts";
+import { runAside } from "#agent/databases/engines/aside.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import { BACK_UP } from "#shared/databases/orders.ts";
 import { APPLICATION } from "#test/support/application.ts";
@@ -126,7 +126,7 @@ test("damage to Tarantool's files is found without loading them", async () => {
     box.snapshot()
     io.write(table.concat(box.backup.start(), ' '))
     os.exit()`;
-  const files = execFileSync("tarantool", ["-e", program], { cwd: folder, encoding: "utf8" }).split(" ");
+  const files = (await runAside(["tarantool", "-e", program], { cwd: folder, signal })).split(" ");
   const dump = { engine: "tarantool", folder, files, memoryBytes: 2 ** 50 } as const;
   const check = () =>
     openDump({ clock: new SystemClock() }, dump, { scratch: join(folder, "scratch"), signal });

@@ -214,6 +214,15 @@ test("a copy is made while it stands still, and another instance of that", async
     params: { HOST: "b" },
   });
   const from = { peer: SELF, name: "web1.example.com" };
+  await host.registry.submit(
+    { type: "member.update", peer: SELF, software_version: "0.4.0" },
+    { by: "test" },
+  );
+  for (const to of [3, 4]) await host.registry.submit({ type: "level.raise", to }, { by: "test" });
+  // A failed import leaves the name free.
+  const failing = importInstance(scene(), { ...wish, uuid: "i-3" }, { ...from, name: "missing" });
+  expect(await order(failing)).toMatchObject({ status: "error" });
+  expect(await readdir(join(host.root, "disks"))).toEqual(["i-1"]);
   expect(await order(importInstance(scene(), wish, from))).toMatchObject({
     status: "success",
     log: expect.arrayContaining([expect.objectContaining({ text: "tags: shop in the export, not set now" })]),

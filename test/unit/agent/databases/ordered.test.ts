@@ -1,4 +1,4 @@
-import { mkdtemp, rm } from "node:fs/promises";
+import { mkdtemp, readdir, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
@@ -29,4 +29,21 @@ test("databases that are ordered at the same moment are all known after a restar
   await ordered.remove(wanted[0]?.uuid ?? "", { keeps: false });
   expect((await next).name).toBe("e");
   expect(await known()).toEqual(["e"]);
+});
+
+test("data that is kept does not replace data that was kept earlier", async () => {
+  const dataDir = await mkdtemp(join(tmpdir(), "muster-ordered-"));
+  await using _ = { [Symbol.asyncDispose]: () => rm(dataDir, { recursive: true }) };
+  const ordered = new OrderedDatabases(dataDir);
+  const port = await freePorts("127.0.0.1", 1);
+  for (const uuid of ["a", "b", "c"]) {
+    await ordered.add({ uuid, name: "shop", engine: "redis", port }, "127.0.0.1");
+    await ordered.remove(uuid, { keeps: true });
+  }
+  expect(await readdir(join(dataDir, "databases"))).toEqual([
+    "ordered.json",
+    "shop.former",
+    "shop.former~1",
+    "shop.former~2",
+  ]);
 });
