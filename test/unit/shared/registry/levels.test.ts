@@ -60,16 +60,20 @@ describe("what 0.1.0 made of the same log", () => {
   });
 });
 
-test("what 0.2.0 made of a log of jobs is the same here after every entry", () => {
-  // Written by its own code: jobs that wait for locks, for each other, for hosts and for conditions.
-  const lines = fixture("released-0.2.0-jobs.jsonl").trimEnd().split("\n");
+// Each was written by that release's own code. 0.2.0: jobs that wait for locks, for each other, for hosts and for conditions. 0.3.0: versions
+// after a failover, rollbacks over a managed database, and a reinstall.
+test.each([
+  ["released-0.2.0-jobs.jsonl", [2, 29]],
+  ["released-0.3.0.jsonl", [3, 0]],
+])("the log %s gives the same state here after every entry", (name, levelAndJobs) => {
+  const lines = fixture(name).trimEnd().split("\n");
   const state = emptyState();
   for (const [i, line] of lines.entries()) {
     const { data, hash } = JSON.parse(line) as { readonly data: string; readonly hash: string };
     applyEntry(state, { index: i + 1, term: 1, kind: "command", data });
     expect(stateHash(state), data).toBe(hash);
   }
-  expect([state.level, state.jobs.size]).toEqual([2, 29]);
+  expect([state.level, state.jobs.size]).toEqual(levelAndJobs);
 });
 
 describe("the level", () => {
