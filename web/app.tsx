@@ -160,7 +160,7 @@ function Inside() {
 
 /** A defect in one page leaves the others within reach. */
 function Guarded({ children }: { readonly children: ComponentChildren }) {
-  const [error] = useErrorBoundary(reportError) as [unknown, unknown];
+  const [error] = useErrorBoundary((caught) => reportError(caught)) as [unknown, unknown];
   return error === undefined ? (
     children
   ) : (
