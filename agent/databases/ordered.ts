@@ -1,3 +1,4 @@
+import { existsSync } from "node:fs";
 import { mkdir, readdir, rename, rm } from "node:fs/promises";
 import { basename, join } from "node:path";
 import { setTimeout } from "node:timers/promises";
@@ -14,6 +15,8 @@ import { ENGINES_PER_HOST_MAX } from "#shared/registry/limits.ts";
 /** How often it is looked whether a former database has ended, and how many times. Milliseconds. */
 const LOOK_EVERY_MS = 100;
 const LOOKS_MAX = 150;
+
+const FORMER = ".former";
 
 const Ordered = Type.Object({ ...HostedDatabase.properties, address: Type.String() });
 type Ordered = Readonly<Static<typeof Ordered>>;
@@ -47,6 +50,9 @@ export class OrderedDatabases {
     }
     const ordered: Ordered = { uuid, name, engine, port, address };
     const setting = this.#settingOf(ordered);
+    const isNew = (await this.settings()).every((one) => one.name !== name);
+    // Such a directory holds the kept files of another database.
+    if (isNew && name.endsWith(FORMER)) await this.#moveAside(setting.workDir);
     await mkdir(setting.workDir, { recursive: true, mode: 0o700 }).catch((error: unknown) => {
       throw new AppError("path_error", { path: setting.workDir, cause: (error as Error).message });
     });
@@ -63,20 +69,28 @@ export class OrderedDatabases {
     if (known === undefined) return null;
     await this.#file.change((now) => ({ databases: now.databases.filter((one) => one.uuid !== uuid) }));
     const { workDir } = this.#settingOf(known);
-    const former = `${workDir}.former`;
-    if (keeps) await this.#moveAside(former);
-    if (keeps) await rename(workDir, former);
-    else await rm(workDir, { recursive: true, force: true });
-    return keeps ? former : null;
+    if (!keeps) {
+      await rm(workDir, { recursive: true, force: true });
+      return null;
+    }
+    // NAME.former is also a valid name for a database, whose directory must stay.
+    const isTaken = databases.some(({ name }) => name === `${known.name}${FORMER}`);
+    const former = isTaken ? await this.#numbered(workDir + FORMER) : workDir + FORMER;
+    await this.#moveAside(former);
+    await rename(workDir, former);
+    return former;
   }
 
-  /** No database's name contains a tilde. */
   async #moveAside(path: string): Promise<void> {
+    if (existsSync(path)) await rename(path, await this.#numbered(path));
+  }
+
+  /** The first free PATH~N. No database's name contains a tilde. */
+  async #numbered(path: string): Promise<string> {
     const names = new Set(await readdir(this.#folder));
-    if (!names.has(basename(path))) return;
     let number = 1;
     while (names.has(`${basename(path)}~${number}`)) number += 1;
-    await rename(path, `${path}~${number}`);
+    return `${path}~${number}`;
   }
 
   async has(uuid: string): Promise<boolean> {

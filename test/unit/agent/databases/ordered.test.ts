@@ -47,3 +47,17 @@ test("data that is kept does not replace data that was kept earlier", async () =
     "shop.former~2",
   ]);
 });
+
+test("a database named NAME.former and the kept files of NAME never share a directory", async () => {
+  const dataDir = await mkdtemp(join(tmpdir(), "muster-ordered-"));
+  await using _ = { [Symbol.asyncDispose]: () => rm(dataDir, { recursive: true }) };
+  const ordered = new OrderedDatabases(dataDir);
+  const port = await freePorts("127.0.0.1", 2);
+  const keepShop = async () => {
+    await ordered.add({ uuid: "a", name: "shop", engine: "redis", port }, "127.0.0.1");
+    return ordered.remove("a", { keeps: true });
+  };
+  await keepShop();
+  await ordered.add({ uuid: "b", name: "shop.former", engine: "redis", port: port + 1 }, "127.0.0.1");
+  expect(await keepShop()).toBe(join(dataDir, "databases", "shop.former~2"));
+});
