@@ -53,7 +53,7 @@ interface Deps {
   readonly self: MemberId;
   readonly drivers: Drivers;
   readonly leases: Pick<InstanceLeases, "take" | "drop" | "has">;
-  readonly storage: Pick<Storage, "make" | "change" | "retire" | "remove" | "folderOf">;
+  readonly storage: Pick<Storage, "make" | "change" | "retire" | "removeRetired" | "remove" | "folderOf">;
   /** Sees to its replica, if it has one. */
   readonly primary: Pick<Primary, keyof Primary>;
   readonly transfers: Pick<Transfers, "fetch">;
@@ -484,6 +484,7 @@ export class InstanceKeeper implements AsyncDisposable {
     await driver.remove(this.#uuid);
     this.#deps.leases.drop(this.#uuid);
     if (isReplaced(this.#deps.registry.state, instance)) await this.#deps.storage.retire(instance);
+    else await this.#deps.storage.removeRetired(instance);
     await this.#deps.storage.remove(this.#uuid, instance.diskTemplate);
     await this.#say({ type: "instance.deleted", uuid: this.#uuid, term: instance.term });
     return { state: "stopping", settled: false, waitMs: 0 };

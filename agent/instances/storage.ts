@@ -11,7 +11,7 @@ import {
   rename,
   rm,
 } from "node:fs/promises";
-import { dirname, join } from "node:path";
+import { basename, dirname, join } from "node:path";
 
 import { makeFolder } from "#agent/files/make-folder.ts";
 import { spaceUnder } from "#agent/files/space.ts";
@@ -115,6 +115,12 @@ export class Storage {
     if ((await readMark(folder)) === null) return;
     const paths = (await readdir(folder)).map((name) => join(folder, name));
     await retire(dirname(folder), instance, paths);
+  }
+
+  /** Deletes what earlier reinstalls have kept of an instance. */
+  async removeRetired(instance: Kept): Promise<void> {
+    for (const entry of await retiredEntries(dirname(this.folderOf(instance))))
+      if (basename(entry).startsWith(`${instance.uuid}.`)) await rm(entry, { recursive: true, force: true });
   }
 
   /** Deletes retired files that have expired, or whose space is needed. */

@@ -1,4 +1,4 @@
-import { mkdtemp, rm, writeFile } from "node:fs/promises";
+import { mkdtemp, readdir, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
@@ -160,6 +160,14 @@ test("a cluster of processes is made, restarted, scaled, healed and deleted", as
     lead();
     expect([farm().status, (await pids()).every(runs)]).toEqual(["active", true]);
   }, LONG);
+  // The files of the replaced instance are kept.
+  await vi.waitFor(
+    async () =>
+      expect(await readdir(join(root, "disks", "muster-retired"))).toEqual([
+        expect.stringContaining(victim?.instance ?? "-"),
+      ]),
+    LONG,
+  );
 
   const last = await pids();
   await act({ what: "delete", isForced: false });

@@ -114,7 +114,11 @@ test("an instance goes through its whole life", async () => {
   const last = await pid();
   expect(await order(deleteInstance(scene(), web()))).toMatchObject({ status: "success" });
   expect(identify(last)).toBeNull();
-  await vi.waitFor(async () => expect(await readdir(join(host.root, "disks"))).toEqual([]), LONG);
+  await vi.waitFor(
+    async () =>
+      expect(await readdir(join(host.root, "disks"), { recursive: true })).toEqual(["muster-retired"]),
+    LONG,
+  );
   expect(await readdir(join(host.root, "instances"))).not.toContain("i-1");
 });
 

@@ -6,6 +6,7 @@ export const WITHOUT_DISKS = {
     make: async () => ({ home: "/", disks: [] }),
     change: async () => ({ home: "/", disks: [] }),
     retire: nothing,
+    removeRetired: nothing,
     remove: nothing,
     folderOf: () => "/",
   },
