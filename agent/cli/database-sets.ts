@@ -76,7 +76,7 @@ export function databaseSetCommands(databases: Command): void {
       const { log } = await orderedJob(target, "POST", PATH, body);
       const notes = from === undefined ? [] : [...log.map(({ text }) => text), "The password is new."];
       const access = await settled(target, name);
-      print(options, access, () => withNotes(notes, access));
+      print(options, { ...access, ...(notes.length > 0 && { notes }) }, () => withNotes(notes, access));
     });
 
   connecting(
