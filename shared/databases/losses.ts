@@ -113,7 +113,7 @@ function memoryLosses(facts: DatabaseFacts, set: ReplicaSet, nodes: readonly Reg
   });
   if (lowered.length === 0) return [];
   const limit = Math.min(...lowered);
-  const reports = set.nodes.flatMap(({ uuid }) => facts.statusOf(uuid)?.report ?? []);
+  const reports = set.nodes.flatMap(({ uuid }) => facts.statusOf(uuid)?.report ?? []).filter(isLoaded);
   if (reports.length === 0 && isManaged(set))
     return [
       sideEffect(`Database ${nameOf(set)} does not answer, so its data may not fit in ${inBytes(limit)}.`),
@@ -121,6 +121,10 @@ function memoryLosses(facts: DatabaseFacts, set: ReplicaSet, nodes: readonly Reg
   const used = Math.max(0, ...reports.filter(({ counts }) => counts?.keys !== 0).map(memoryInUse));
   const text = `Database ${nameOf(set)} uses ${inBytes(used)} of memory. With a limit of ${inBytes(limit)} it evicts data or refuses writes.`;
   return used > limit ? [sideEffect(text)] : [];
+}
+
+function isLoaded({ history }: EngineReport): boolean {
+  return history?.length !== 0;
 }
 
 function limitOf(nodes: readonly RegisteredNode[], node: string, engine: EngineKind): number {

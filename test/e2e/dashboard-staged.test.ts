@@ -151,7 +151,7 @@ describe("a remedy", () => {
     loseDisks();
     const before = jobs();
     // An instance that is not stopped gets no new disks.
-    await page.route("**/shutdown", (route) => route.fulfill({ json: 1 }), { times: 1 });
+    await page.route(`${url}/2/**/shutdown`, (route) => route.fulfill({ json: 1 }), { times: 1 });
     await press(page, "Give it empty disks");
     await press(page.getByRole("dialog"), "Give it empty disks");
     await see(page.getByRole("dialog").getByRole("alert"), /recreate disks/);
@@ -160,7 +160,7 @@ describe("a remedy", () => {
   });
 
   test("says that it has failed after its issue has left the list", async () => {
-    await page.route("**/recreate-disks", async (route) => {
+    await page.route(`${url}/2/**/recreate-disks`, async (route) => {
       await wrong().waitFor({ state: "detached" });
       await route.fulfill({ status: 502, json: { message: "no room" } });
     });

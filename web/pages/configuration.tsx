@@ -68,7 +68,7 @@ function Versions({ version, changes, warnings = [] }: VersionDiff) {
       {...risky(() => ({ method: "POST", path: `${API}/version` }))}
       done="The changes are applied"
     >
-      <p>All databases follow the new version. You can roll it back.</p>
+      <p>All databases follow the new version.</p>
     </Action>
   );
   return (

@@ -20,14 +20,20 @@ export function managedPart(config: Configuration, included: readonly string[]) 
   return { replicaSets, nodes, zones };
 }
 
-/** The target configuration, but with the managed sets as `current` has them. A managed set that was deleted since does not come back. */
+/**
+ * The target configuration, but with the managed sets as `current` has them. A set that `current` lacks comes back only while all its nodes are
+ * registered: otherwise the hosts have removed its replicas.
+ */
 export function sparingManaged(
   target: Configuration,
   current: Configuration,
   included: readonly string[],
 ): Configuration {
-  const [former, kept] = [managedPart(target, included), managedPart(current, included)];
   const uuidOf = ({ uuid }: { readonly uuid: string }): string => uuid;
+  const registered = new Set(current.nodes.map(uuidOf));
+  const intact = target.replicaSets.filter((set) => set.nodes.every(({ uuid }) => registered.has(uuid)));
+  const former = managedPart(target, [...included, ...intact.map(uuidOf)]);
+  const kept = managedPart(current, included);
   const nodes = merged(
     target.nodes.filter((node) => !former.nodes.includes(node)),
     kept.nodes,

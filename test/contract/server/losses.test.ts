@@ -280,6 +280,9 @@ describe("managed databases", () => {
       expect((await call("POST /api/v1/version")).statusCode).toBe(409);
       await call("POST /api/v1/version?force=true");
       expect(applied()).toEqual(["shop"]);
+      // While its nodes are registered its replicas still run, so a rollback undoes the removal.
+      await call("POST /api/v1/version/2/rollback");
+      expect(applied()).toEqual(what === "cfg" ? ["shop", "cache"] : ["shop"]);
     },
   );
 
