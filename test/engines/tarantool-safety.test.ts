@@ -407,6 +407,22 @@ describe("the promise that a write is answered once others have it", () => {
     await a.write("after", "yes");
   });
 
+  // In 2.6.0 a second CONFIRM record can make the primary roll back writes that its replicas commit.
+  test("confirms each write once when a replica has just reconnected", async () => {
+    for (const each of [a, b, c]) await safe(each, [a, b, c]);
+    await a.write("first", "yes");
+    for (const round of ["1", "2", "3", "4", "5"]) {
+      await c.process.look("sources = box.cfg.replication box.cfg{replication = {}}");
+      await a.write("round", round);
+      const from = await a.process.look("return box.info.lsn");
+      await c.process.look("box.cfg{replication = sources}");
+      await arrives(c, "round", round);
+      await a.process.look("for n = 1, 50 do box.space.kept:replace({'n', n}) end");
+      // One record for each write, and one for its confirmation.
+      expect(await a.process.look("return box.info.lsn - ...", from)).toBe(100);
+    }
+  });
+
   test("holds for spaces and indexes themselves", async () => {
     for (const each of [a, b, c]) await safe(each, [a, b, c]);
     await a.process.look("box.schema.space.create('new'):create_index('pk')");

@@ -141,19 +141,40 @@ local function keep_queue_moving()
     local asked = 0
     -- How far its own writes went at the last few looks.
     local went = {0}
+    -- When each replica subscribed. A new one counts before it reports a position: its first acknowledgement may cover waiting writes.
+    local subscribed = {}
+    local is_anyone_missing, is_polling = false, false
     local function count_followers()
-        local followers, own = 0, box.info.id
+        local followers, own, now = 0, box.info.id, fiber.clock()
+        is_anyone_missing = false
         for id, member in pairs(box.info.replication) do
             local down = member.downstream
-            if id ~= own and down ~= nil and down.status == 'follow' and (down.vclock[own] or 0) >= went[1] then
+            local follows = id ~= own and down ~= nil and down.status == 'follow'
+            subscribed[id] = follows and (subscribed[id] or now) or nil
+            if follows and (now - subscribed[id] < QUEUE_COUNT_S or (down.vclock[own] or 0) >= went[1]) then
                 followers = followers + 1
+            elseif id ~= own then
+                is_anyone_missing = true
             end
         end
         return followers
     end
+    -- No trigger reports that a replica is back, and until it is counted, writes are confirmed twice.
+    local function needs_polling()
+        return is_anyone_missing and not box.info.ro and box.cfg.replication_synchro_quorum > 1
+    end
+    local function poll()
+        is_polling = true
+        while needs_polling() do
+            fiber.sleep(QUEUE_CHECK_S)
+            settle_quorum()
+        end
+        is_polling = false
+    end
     kept.settle_quorum = function()
         if box.info.ro or kept.quorum ~= nil then return end
         local wanted = math.max(box.cfg.replication_synchro_quorum, 1 + count_followers())
+        if not is_polling and needs_polling() then fiber.create(poll) end
         if ffi.C.replication_synchro_quorum == wanted then return end
         -- What waits for one that is gone has enough by now.
         if wanted < asked then fiber.create(box.internal.cfg_set_replication_synchro_quorum) end
