@@ -1,0 +1,61 @@
+import { expect, test, vi } from "vitest";
+
+import type { DatabaseAccess } from "#shared/contract/databases.ts";
+import { LEVEL_KNOWN } from "#shared/registry/level.ts";
+import { RedisClient } from "#test/engines/clients.ts";
+import { formCluster, MAIN, TestFleet, untilDone, type AgentProcess } from "#test/support/agents.ts";
+import { Ledger } from "#test/support/ledger.ts";
+import { Released } from "#test/support/released.ts";
+
+import { untilWhole } from "./cluster-view.ts";
+
+const LONG = { timeout: 60_000, interval: 200 };
+
+test("a safe Redis of 0.3.0 loses nothing in a rolling upgrade, and then takes writes only at its port", async () => {
+  await using released = await Released.unpack("0.3.0");
+  await using fleet = await TestFleet.create({ main: released.main });
+  for (let n = 0; n < 3; n += 1) await fleet.add();
+  const { agents } = fleet;
+  const [asked] = agents as [AgentProcess];
+  const untilLevel = (level: number) =>
+    asked.until(`is at level ${level}`, async () => {
+      return (await asked.get("/muster/v1/status")).json.cluster.level === level;
+    });
+  await Promise.all(agents.map((agent) => agent.start()));
+  await formCluster(agents);
+  await untilLevel(3);
+  const wish = { name: "ledger", engine: "redis", copies: 3, promise: "safe" };
+  await untilDone(asked, await asked.post("/muster/v1/databases", wish));
+
+  const access = async () => (await asked.get("/muster/v1/databases/sets/ledger")).json as DatabaseAccess;
+  const { user, password, port, nodes } = await access();
+  await using client = new RedisClient({ name: user ?? "", password: password ?? "" });
+  const writeDirectly = async (): Promise<void> => {
+    const primary = (await access()).nodes.find(({ takes_writes }) => takes_writes);
+    if (primary === undefined) throw new Error("there is no primary");
+    await client.write(primary.address, "direct", "x");
+  };
+  // One writer for each host, so that old and new proxies meet old and new primaries.
+  await using writers = new AsyncDisposableStack();
+  const ledgers = agents.map(({ name, address }) =>
+    writers.use(new Ledger(name, [{ name, write: (key) => client.write(`${address}:${port}`, key, "x") }])),
+  );
+  const untilAllWrite = () => Promise.all(ledgers.map((ledger) => ledger.untilMore(10)));
+
+  for (const agent of agents) {
+    await untilAllWrite();
+    await vi.waitFor(writeDirectly, LONG);
+    await agent.stop();
+    agent.main = MAIN;
+    await agent.start();
+    await untilWhole(agent, agents.length);
+  }
+  await untilLevel(LEVEL_KNOWN);
+  await vi.waitFor(() => expect(writeDirectly()).rejects.toThrow("NOPERM"), LONG);
+  await untilAllWrite();
+
+  await writers.disposeAsync();
+  const keys = ledgers.flatMap((ledger) => ledger.keys);
+  for (const { address } of nodes)
+    await vi.waitFor(async () => expect(await client.missing(address, keys)).toEqual([]), LONG);
+});
