@@ -129,6 +129,18 @@ describe("POST /v1/bdbs", () => {
     expect((await post({ ...SMALLEST, name: "another" })).json.uid).toBe(2);
   });
 
+  test("a database that is made safe reports the persistence in effect", async () => {
+    await post({ ...SMALLEST, data_persistence: "disabled" });
+    await carryOut(1, ["a", "b"]);
+    const [uuid = ""] = api.registry.state.replicaSets.keys();
+    const nodes = [{ uuid: "a", master: true }, { uuid: "b" }];
+    await must({ type: "replicaset.update", uuid, nodes, promise: "safe" });
+    await must({ type: "config.apply_set", uuid });
+    const durable = { data_persistence: "aof", aof_policy: "appendfsync-always" };
+    expect((await call("GET", "/v1/bdbs/1")).json).toMatchObject(durable);
+    expect((await call("PUT", "/v1/bdbs/1", { name: "renamed" })).json).toMatchObject(durable);
+  });
+
   test("a password is in no record but encrypted, and in no answer", async () => {
     const made = await post({ ...SMALLEST, authentication_redis_pass: "of-the-script" });
     expect(made.status).toBe(200);

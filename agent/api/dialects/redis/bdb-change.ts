@@ -142,7 +142,7 @@ function changeOf(queries: Queries, bdb: Bdb, body: BdbBody): Change {
       memory_size,
       replication: copies > 1,
       rack_aware: isApart || (facts.rack_aware && copies > 1),
-      ...keepingOf({ ...cfg, ...options }),
+      ...keepingOf({ ...cfg, ...options }, set.promise),
     },
   };
 }

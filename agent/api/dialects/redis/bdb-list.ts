@@ -100,7 +100,7 @@ function factsOf(
     port: set.port ?? 0,
     replication: copies > 1,
     rack_aware: isApart && copies > 1,
-    ...keepingOf(cfg),
+    ...keepingOf(cfg, set.promise),
   };
 }
 

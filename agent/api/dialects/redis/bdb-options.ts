@@ -1,5 +1,7 @@
 import { Type, type Static } from "typebox";
 
+import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
+
 import { NotAcceptable } from "./errors.ts";
 
 // How a database keeps its data and what it does when its memory is full: in the words of the vendor, and as options of Redis.
@@ -61,9 +63,10 @@ export function cfgOf(asked: Asked, before: Cfg = {}): Record<string, unknown> {
   };
 }
 
-/** What options say. Without any, Redis appends each change to a file, as the agent has it do. */
+/** What options say, unless `safe` overrides them. Without any, Redis appends each change to a file, as the agent has it do. */
 export function keepingOf(
   cfg: Cfg,
+  promise?: ReplicaSet["promise"],
 ): Keeping & Required<Pick<Keeping, "data_persistence" | "eviction_policy">> {
   const said = (name: string): string | undefined => {
     const [, value] = Object.entries(cfg).find(([one]) => one.toLowerCase() === name) ?? [];
@@ -71,8 +74,8 @@ export function keepingOf(
     return typeof value === "string" || typeof value === "number" ? String(value) : undefined;
   };
   const eviction_policy = EVICTION.find((one) => one === said("maxmemory-policy")) ?? "noeviction";
-  if (said("appendonly") !== "no") {
-    const always = said("appendfsync") === "always";
+  if (promise === "safe" || said("appendonly") !== "no") {
+    const always = promise === "safe" || said("appendfsync") === "always";
     return {
       data_persistence: "aof",
       aof_policy: always ? "appendfsync-always" : "appendfsync-every-sec",
