@@ -83,6 +83,18 @@ describe("a Redis that others have set up is adopted", () => {
     );
   });
 
+  test("and made safe: the warning names a shared password, and users of one data type", async () => {
+    const lines = ["requirepass Old-pass-1", "user queue on >q ~* +@list", "user viewer on >v ~* +@read"];
+    const old = stack.use(await OthersRedis.start(lines, { files: { login: "default:Old-pass-1" } }));
+    const engine = await adopt(old, { login_file: join(old.folder, "login") });
+    const master = { uuid: "old", address: `127.0.0.1:${old.port}` };
+    await engine.configure({
+      ...WANTED,
+      replicaSet: { uuid: "set", master, peers: [], promise: "safe", writesViaPort: true },
+    });
+    expect((await engine.report()).warning).toContain("writes as default, queue at its own address");
+  });
+
   test("and told where files that its configuration includes would undo what muster tells it", async () => {
     const include = ["include FOLDER/more.conf"];
     const users = { "more.conf": "user other on nopass ~* +@all\n" };

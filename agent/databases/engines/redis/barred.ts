@@ -34,6 +34,24 @@ export const WRITING: Right = {
   whole: ["@write"],
 };
 
+/** A typical write of each data type, with the categories that it has beside `@all` and `@write`. */
+const TYPICAL_WRITES = [
+  ["set", "@string", "@slow"],
+  ["incr", "@string", "@fast"],
+  ["del", "@keyspace", "@slow"],
+  ["hset", "@hash", "@fast"],
+  ["lpush", "@list", "@fast"],
+  ["rpush", "@list", "@fast"],
+  ["sadd", "@set", "@fast"],
+  ["zadd", "@sortedset", "@fast"],
+  ["xadd", "@stream", "@fast"],
+];
+
+/** Unlike WRITING, this also finds an operator's user that is limited to one data type. */
+export function mayWrite({ rules }: AclUser): boolean {
+  return TYPICAL_WRITES.some((subjects) => isAllowed(rules, [...subjects, "@all", "@write"]));
+}
+
 /** What a user's rules say of it by name. */
 export function rulesAbout(right: Right, { rules }: AclUser): string[] {
   return rules.filter((rule) => names(right, rule));

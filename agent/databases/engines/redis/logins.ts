@@ -4,7 +4,7 @@ import { isDeepStrictEqual } from "node:util";
 import { CfgRefused, type Login, type WantedEngine } from "#agent/databases/engines/engine.ts";
 import { DEFAULT_USER, isOpen } from "#shared/databases/port-users.ts";
 import { isLoopback, splitAddress } from "./address.ts";
-import { barred, COPYING, has, SCRIPTS, WRITING } from "./barred.ts";
+import { barred, COPYING, has, mayWrite, SCRIPTS, WRITING } from "./barred.ts";
 import type { Options } from "./options.ts";
 import type { RedisMemory } from "./memory.ts";
 import type { Database } from "./database.ts";
@@ -124,12 +124,14 @@ export async function redirectOtherWriters(
     await memory.change({ sentToPort: false });
     return null;
   }
+  // With the operator's `requirepass`, applications share the default user with the agent.
   const isAgents = ({ name, rules }: AclUser): boolean =>
-    name === agent?.name || (password !== null && rules.includes(passwordRule(password)));
+    (name === agent?.name && name !== DEFAULT_USER) ||
+    (password !== null && rules.includes(passwordRule(password)));
   const others = (await redis.users()).filter(
-    (user) => user.on && has(WRITING, user) && !users.includes(user.name) && !isAgents(user),
+    (user) => user.on && mayWrite(user) && !users.includes(user.name) && !isAgents(user),
   );
-  if (!sentToPort) for (const { name } of others) await redis.disconnect(name);
+  if (!sentToPort) for (const { name } of others) if (name !== agent?.name) await redis.disconnect(name);
   await memory.change({ sentToPort: true });
   if (others.length === 0) return null;
   return `writes as ${others.map(({ name }) => name).join(", ")} at its own address are not safe: let applications use the database's login`;
