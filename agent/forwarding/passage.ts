@@ -1,8 +1,9 @@
 import { connect, type Socket } from "node:net";
 
 import { HeldAnswers } from "#shared/forwarding/held-answers.ts";
-import { implicitLogin, LoginRewriter, type PortLogin } from "#shared/forwarding/login-rewriter.ts";
 import type { Route } from "#shared/forwarding/messages.ts";
+import type { RequestFilter } from "#shared/forwarding/request-filter.ts";
+import { isTls } from "#shared/forwarding/resp-filter.ts";
 
 import type { Confirmer } from "./confirmer.ts";
 
@@ -23,8 +24,10 @@ export interface Lead {
   readonly target: NonNullable<Route["target"]>;
   /** Says when others have what the client has written. Null: nobody waits for that. */
   readonly confirmer: Pick<Confirmer, "mayWrite" | "confirm"> | null;
-  /** Null: logins pass unchanged. */
-  readonly user: PortLogin | null;
+  /** The command with which the proxy logs in to Redis for the client; null: none. */
+  readonly login: Uint8Array | null;
+  /** Makes the filter of one connection. Null: requests pass unchanged. */
+  readonly filter: (() => RequestFilter) | null;
 }
 
 /** A client's connection, and the one to the database that it leads to. */
@@ -110,21 +113,23 @@ export class Passage {
     });
   }
 
-  /** A refused login is retried like a refused connection. */
+  /** A refused login is retried like a refused connection. A TLS server refuses it until the client's handshake has arrived here. */
   #logIn(server: Socket, lead: Lead): void {
-    const command = lead.user && implicitLogin(lead.user);
+    const command = isTls(this.#early[0]) ? null : lead.login;
     if (command === null) {
       this.#join(server, lead);
       return;
     }
     server.write(command);
-    server.once("data", (reply: Buffer) => {
+    const drop = (): void => void server.destroy();
+    server.once("end", drop).once("data", (reply: Buffer) => {
+      server.off("end", drop);
       if (String(reply) === "+OK\r\n") this.#join(server, lead);
       else server.destroy();
     });
   }
 
-  #join(server: Socket, { confirmer, user }: Lead): void {
+  #join(server: Socket, { confirmer, filter }: Lead): void {
     const client = this.#client;
     this.#isJoined = true;
     clearTimeout(this.#deadline);
@@ -141,7 +146,7 @@ export class Passage {
       this.#isHeld = () => held.bytes > 0;
       passHeld(server, client, held, confirmer);
     }
-    const send = user === null ? (bytes: Buffer) => server.write(bytes) : rewriting(server, user);
+    const send = filter === null ? (bytes: Buffer) => server.write(bytes) : rewriting(server, filter());
     pass(client, server, send);
     for (const bytes of early) send(bytes);
     if (client.readableEnded) server.end();
@@ -196,12 +201,11 @@ function passHeld(
   server.once("end", flush);
 }
 
-/** Like `server.write`, with the client's logins rewritten. */
-function rewriting(server: Socket, user: PortLogin): (bytes: Buffer) => boolean {
-  const rewriter = new LoginRewriter(user);
+/** Like `server.write`, with the client's requests filtered. */
+function rewriting(server: Socket, filter: RequestFilter): (bytes: Buffer) => boolean {
   return (bytes) => {
     if (server.writableEnded) return true;
-    const { pieces, ends } = rewriter.push(bytes);
+    const { pieces, ends } = filter.push(bytes);
     server.cork();
     for (const piece of pieces) server.write(piece);
     server.uncork();

@@ -1,7 +1,10 @@
 import { isDeepStrictEqual } from "node:util";
 import { createServer, isIPv6, type Server, type Socket } from "node:net";
 
+import { IprotoFilter } from "#shared/forwarding/iproto-filter.ts";
+import { implicitLogin, LoginRewriter } from "#shared/forwarding/login-rewriter.ts";
 import type { PortReport, Route } from "#shared/forwarding/messages.ts";
+import { RespFilter } from "#shared/forwarding/resp-filter.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
 
@@ -97,8 +100,7 @@ export class SetPort {
     this.#confirmer = null;
     const { target, safe, peers, readOnly } = this.#route;
     if (target === null || safe === null) {
-      const user = readOnly === undefined ? null : ({ login: readOnly, role: "read" } as const);
-      this.#leadAll(target === null ? null : { target, confirmer: null, user });
+      this.#leadAll(target === null ? null : { target, confirmer: null, ...filtering(readOnly) });
       return;
     }
     this.#leadAll(null);
@@ -112,7 +114,8 @@ export class SetPort {
       onReady: (user) => {
         this.#unheardMs = null;
         this.#tell(MASTER, null);
-        this.#leadAll({ target, confirmer, user });
+        const filter = user && (() => new LoginRewriter(user));
+        this.#leadAll({ target, confirmer, login: user && implicitLogin(user), filter });
       },
       onLost: (reason) => {
         this.#leadAll(null);
@@ -173,4 +176,11 @@ export class SetPort {
     this.#passages.add(passage);
     if (this.#confirmer === null && this.#route.safe !== null && this.#now === null) this.#turn();
   }
+}
+
+function filtering(readOnly: Route["readOnly"]): Pick<Lead, "login" | "filter"> {
+  if (readOnly === undefined) return { login: null, filter: null };
+  const { protocol, login } = readOnly;
+  if (protocol === "iproto") return { login: null, filter: () => new IprotoFilter(login?.name ?? null) };
+  return { login: login && implicitLogin({ login, role: "read" }), filter: () => new RespFilter(login) };
 }

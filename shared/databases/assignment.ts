@@ -60,7 +60,7 @@ export function assignmentOf(state: State, uuid: string, open: OpenLogins = inCl
           ...(known?.node === uuidOfMaster && known.position !== null ? { from: known.position } : {}),
           ...(set.promise === undefined ? {} : { promise: set.promise }),
           ...(state.level >= PORT_USERS_LEVEL && confirmsAtPort(applied, set) && { writesViaPort: true }),
-          ...(set.readPort !== undefined && { hasReadPort: true }),
+          ...(state.level >= PORT_USERS_LEVEL && set.readPort !== undefined && { hasReadPort: true }),
           ...(isOff ? { isOff } : {}),
         },
       };

@@ -3,7 +3,7 @@ import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { portOf } from "./founding.ts";
 import type { Login } from "./wanted-engine.ts";
 
-// Redis cannot see which port a client came through, but it can see the client's user. So the proxy logs the application in as a variant of its
+// A server cannot see which port a client came through, but it can see the client's user. So the proxy logs the application in as a variant of its
 // user, with the same password and other permissions. This prevents mistakes; it does not restrain a client that names a variant on purpose.
 
 /** The level from which all agents know these users, and every member of a `safe` Redis keeps an append-only file. */

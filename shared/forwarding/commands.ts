@@ -31,6 +31,11 @@ export class CommandReader {
   #word = "";
   #line = "";
 
+  /** The name of the command that has begun and not ended; null: none has, or its name is incomplete. */
+  get incompleteName(): string | null {
+    return this.#part === "begin" ? null : (this.#read[0]?.toLowerCase() ?? null);
+  }
+
   /** The commands that end in these bytes; null: they are none that Redis would understand. Nothing can be said of what follows then. */
   push(bytes: Uint8Array): readonly SentCommand[] | null {
     const found: SentCommand[] = [];

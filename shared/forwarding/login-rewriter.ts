@@ -3,6 +3,7 @@ import type { Login } from "#shared/databases/wanted-engine.ts";
 import { CommandReader as ArgumentReader, Unreadable } from "#shared/sentinel/command-reader.ts";
 
 import { CommandReader } from "./commands.ts";
+import type { Filtered, RequestFilter } from "./request-filter.ts";
 
 /** An incomplete command is buffered up to this size. A longer one is no login, and is streamed. Bytes. */
 const LOGIN_BYTES_MAX = 16 * 1024;
@@ -16,20 +17,26 @@ export interface PortLogin {
 }
 
 /** Replaces the user name in a client's `AUTH` and `HELLO` commands: see port-users.ts. Redis still checks the password. */
-export class LoginRewriter {
+export class LoginRewriter implements RequestFilter {
   readonly #user: PortLogin;
   readonly #commands = new CommandReader();
   /** The part of an incomplete command that has not been passed on. */
   #pending: Uint8Array[] = [];
   /** The size of that command so far. */
   #size = 0;
+  #hasOtherUser = false;
 
   constructor(user: PortLogin) {
     this.#user = user;
   }
 
+  /** Whether the client has ever tried to log in as somebody other than the application. */
+  get hasOtherUser(): boolean {
+    return this.#hasOtherUser;
+  }
+
   /** Returns what to send to Redis. With `ends`, the connection's user would be unknown afterwards, so nothing more may be sent. */
-  push(bytes: Uint8Array): { readonly pieces: readonly Uint8Array[]; readonly ends: boolean } {
+  push(bytes: Uint8Array): Filtered {
     const commands = this.#commands.push(bytes);
     if (commands === null) return { pieces: [], ends: true };
     const pieces: Uint8Array[] = [];
@@ -72,9 +79,10 @@ export class LoginRewriter {
     let at = command === "auth" ? 0 : 2;
     while (words[at]?.toLowerCase() === "setname") at += 2;
     const name = words[at]?.toLowerCase() === "auth" ? words[at + 1] : undefined;
-    // The operator's own users have no variants. They may write at the safe port, and cannot log in to a primary at the read port.
-    if (name === undefined || (role === "safe" && name !== login.name)) return null;
-    return words.with(at + 1, portUser(name, role));
+    if (name === login.name) return words.with(at + 1, portUser(name, role));
+    // The operator's own users have no variants.
+    this.#hasOtherUser ||= name !== undefined;
+    return null;
   }
 }
 

@@ -29,8 +29,8 @@ const Route = Type.Object({
   safe: Nullable(Safe),
   /** With `safe`: all replicas. Absent while older agents may run one without an append-only file: then WAIT alone decides. */
   peers: Type.Optional(Type.Array(Server)),
-  /** The target of a read port is the primary: clients get the read-only variant of this login. */
-  readOnly: Type.Optional(Login),
+  /** The target of a read port is the primary: the proxy keeps writes from it. `login` is the registered one. */
+  readOnly: Type.Optional(Type.Object({ protocol: Type.Enum(["resp", "iproto"]), login: Nullable(Login) })),
 });
 export type Route = Readonly<Static<typeof Route>>;
 

@@ -58,9 +58,7 @@ export function routesOf(state: Readonly<RegistryState>, scene: Scene): readonly
       });
       if (reader !== undefined) return { target: targetOf(reader) };
       if (!hasPortUsers) return { target: primary };
-      // The primary stands in only where it can refuse these clients' writes.
-      const readOnly = isRedis ? loginAt(master) : null;
-      return readOnly === null ? { target: null } : { target: primary, readOnly };
+      return { target: primary, readOnly: { protocol: isRedis ? "resp" : "iproto", login: loginAt(master) } };
     };
     return [
       ...(port === undefined ? [] : [{ replicaset, port, term, target: primary, ...writes() }]),

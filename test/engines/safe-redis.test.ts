@@ -97,7 +97,7 @@ test.each([
   // The proxy also serves a primary that has no user for the port, as under an older agent.
   const earlier = [await connect(own, login), await connect(port, login)];
   for (const client of earlier) await client.set("a", "1");
-  await expectReadOnly(await proxy(own, { safe: null, readOnly: login }));
+  await expectReadOnly(await proxy(own, { safe: null, readOnly: { protocol: "resp", login } }));
 
   await engine.configure(safe);
   expect(await engine.configure(safe)).toEqual([]);

@@ -24,10 +24,10 @@ const Member = Type.Object({
   downstream: Type.Optional(Type.Object(Half)),
 });
 
-/** A login that muster has made, for one of its two purposes. */
+/** A login that muster has made, and its purpose. `read_user` is the variant of `user` for the read port. */
 const KnownLogin = Type.Object({
   name: Type.String(),
-  purpose: Type.Union([Type.Literal("user"), Type.Literal("repl_user")]),
+  purpose: Type.Enum(["user", "repl_user", "read_user"]),
   /** Of the password, as the engine keeps it. */
   hash: Type.String(),
 });

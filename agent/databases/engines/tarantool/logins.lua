@@ -10,6 +10,7 @@ local GRANTS = {
         {'create,alter,drop', 'sequence'},
         {'create,drop', 'function'},
     },
+    read_user = {{'read,execute', 'universe'}},
     repl_user = {{'replication'}},
 }
 

@@ -2,6 +2,7 @@ import { createHash } from "node:crypto";
 
 import type { KnownLogin } from "./answers.ts";
 import { CfgRefused, type Login, type WantedEngine } from "#agent/databases/engines/engine.ts";
+import { portUser } from "#shared/databases/port-users.ts";
 
 /** The engine's own users and roles. */
 const RESERVED: ReadonlySet<string> = new Set(["admin", "guest", "public", "replication", "super"]);
@@ -20,7 +21,8 @@ export function hashPassword(password: string): string {
 export function wantedLogins({
   user,
   replUser,
-}: Pick<WantedEngine, "user" | "replUser">): readonly KnownLogin[] {
+  replicaSet,
+}: Pick<WantedEngine, "user" | "replUser"> & Partial<WantedEngine>): readonly KnownLogin[] {
   const logins: KnownLogin[] = [];
   for (const [purpose, login] of [
     ["user", user],
@@ -36,6 +38,12 @@ export function wantedLogins({
     throw new CfgRefused("repl_user", "may consist of letters, digits and !$&'()*+,-.;=_~ only");
   if (user !== null && user.name === replUser?.name && user.password !== replUser.password)
     throw new CfgRefused("repl_user", "is the same user with another password");
+  if (user !== null && replicaSet?.hasReadPort === true)
+    logins.push({
+      name: portUser(user.name, "read"),
+      purpose: "read_user",
+      hash: hashPassword(user.password),
+    });
   return logins;
 }
 
@@ -44,7 +52,7 @@ export function changedLogins(
   known: readonly KnownLogin[],
   wanted: readonly KnownLogin[],
 ): readonly string[] {
-  return (["user", "repl_user"] as const).filter((purpose) => {
+  return (["user", "repl_user", "read_user"] as const).filter((purpose) => {
     const [before, after] = [known, wanted].map((logins) =>
       logins.find((login) => login.purpose === purpose),
     );

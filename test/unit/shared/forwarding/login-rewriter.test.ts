@@ -47,10 +47,6 @@ test("only the application's logins change, wherever the stream is cut", () => {
   );
 });
 
-test("at the read port no user keeps its own permissions", () => {
-  expect(rewrite({ ...SAFE, role: "read" }, resp("AUTH pä"))).toBe(resp("AUTH default:read pä"));
-});
-
 test("a connection ends when its user would be unknown", () => {
   const open: PortLogin = { login: { name: "default", password: "" }, role: "read" };
   expect(rewrite(open, "RESET\r\nSET a 1\r\n")).toBe("RESET\r\nEND");

@@ -83,9 +83,9 @@ test("the port for reading leads to a replica that follows, on its own host to t
 });
 
 test.each([
-  ["redis", { target: { host: "a" }, readOnly: { name: "app" } }],
-  ["tarantool", { target: null }],
-] as const)("the read port leads to a primary only where writes can be refused: %s", (engine, route) => {
+  ["redis", { target: { host: "a" }, readOnly: { protocol: "resp", login: { name: "app" } } }],
+  ["tarantool", { target: { host: "a" }, readOnly: { protocol: "iproto" } }],
+] as const)("the read port keeps writes from a primary: %s", (engine, route) => {
   const { log, dead, grant, routes } = served({ engine });
   const nodes = NODES.map((uuid, i) => ({ uuid, master: i === 0 }));
   log.must({ type: "replicaset.update", uuid: SET, nodes, read_port: 10_001 });
@@ -104,4 +104,12 @@ test.each([
   const { log, routes } = served(set);
   expect(assignmentOf(log.state, "b")?.following("a")?.replicaSet?.writesViaPort ?? false).toBe(is);
   expect(routes()[0]?.peers?.map(({ host }) => host)).toEqual(is ? ["b", "c"] : undefined);
+});
+
+test.each([3, 4])("the read-only user is made once all agents know it: level %i", (level) => {
+  const { log } = served({ engine: "tarantool", level });
+  const nodes = NODES.map((uuid, i) => ({ uuid, master: i === 0 }));
+  log.must({ type: "replicaset.update", uuid: SET, nodes, read_port: 10_001 });
+  log.must({ type: "config.apply" });
+  expect(assignmentOf(log.state, "a")?.following("a")?.replicaSet?.hasReadPort ?? false).toBe(level === 4);
 });

@@ -1,0 +1,135 @@
+// https://www.tarantool.io/en/doc/latest/reference/internals/box_protocol/
+
+import { portUser } from "#shared/databases/port-users.ts";
+
+import { concat, REFUSED, type Filtered, type RequestFilter } from "./request-filter.ts";
+
+const KEY = { type: 0x00, sync: 0x01, tuple: 0x21, function: 0x22, user: 0x23 };
+const [AUTH, CALL] = [7, 10];
+/** SELECT, BEGIN, COMMIT, ROLLBACK, PING, ID, WATCH, UNWATCH, WATCH_ONCE. */
+const READS: ReadonlySet<number> = new Set([1, 14, 15, 16, 64, 73, 74, 75, 77]);
+/** So much of a request is buffered; the rest is streamed. Bytes. */
+const HEAD_BYTES_MAX = 4096;
+/** The longest MessagePack integer. Bytes. */
+const UINT_BYTES_MAX = 9;
+
+const UTF8 = new TextEncoder();
+
+/**
+ * Keeps writes from a Tarantool primary. The application logs in as the read-only variant of its user (the scramble does not depend on the name), and
+ * may then send anything. Other users get only the request types that cannot write.
+ */
+export class IprotoFilter implements RequestFilter {
+  readonly #application: string | null;
+  #isReadOnlyUser = false;
+  /** Never reset: a later login may fail, and leave that user in place. */
+  #hasOtherUser = false;
+  #pending: Uint8Array = new Uint8Array();
+  /** The bytes of the current request that follow its head. */
+  #rest = { bytes: 0, passes: true };
+
+  /** @param application the name of the registered login */
+  constructor(application: string | null) {
+    this.#application = application;
+  }
+
+  push(chunk: Uint8Array): Filtered {
+    const pieces: Uint8Array[] = [];
+    let bytes = this.#pending.length === 0 ? chunk : concat(this.#pending, chunk);
+    for (;;) {
+      const rest = bytes.subarray(0, this.#rest.bytes);
+      if (this.#rest.passes && rest.length > 0) pieces.push(rest);
+      this.#rest.bytes -= rest.length;
+      this.#pending = bytes = bytes.subarray(rest.length);
+      const size = uintAt(bytes, 0);
+      if (size === null) return { pieces, ends: bytes.length >= UINT_BYTES_MAX };
+      const end = size.end + Math.min(size.value, HEAD_BYTES_MAX);
+      if (bytes.length < end) return { pieces, ends: false };
+      const verdict = this.#decide(bytes.subarray(size.end, end));
+      if (verdict === "malformed") return { pieces, ends: true };
+      const passes = verdict === "pass";
+      pieces.push(passes ? bytes.subarray(0, end) : concat(uint32(0xce, verdict.length), verdict));
+      this.#rest = { bytes: size.end + size.value - end, passes };
+      bytes = bytes.subarray(end);
+    }
+  }
+
+  /** Bytes are the request to send instead. */
+  #decide(head: Uint8Array): "pass" | "malformed" | Uint8Array {
+    const header = headerOf(head);
+    if (header === null) return "malformed";
+    if (header.type === AUTH) {
+      const renamed = this.#application === null ? null : rename(head, header.end, this.#application);
+      this.#hasOtherUser ||= renamed === null;
+      this.#isReadOnlyUser = !this.#hasOtherUser;
+      return renamed ?? "pass";
+    }
+    if (this.#isReadOnlyUser || READS.has(header.type)) return "pass";
+    const body = concat([0x82, KEY.tuple, 0x90, KEY.function], text(REFUSED));
+    return concat([0x82, KEY.type, CALL, KEY.sync], header.sync, body);
+  }
+}
+
+/** A MessagePack integer or length, and the index after it. */
+interface Decoded {
+  readonly value: number;
+  readonly end: number;
+}
+
+/** A MessagePack type: the markers that hold a small number themselves, and the markers that so many bytes follow. */
+const decoder =
+  (first: number, last: number, widths: Readonly<Record<number, number>>) =>
+  (bytes: Uint8Array, at: number): Decoded | null => {
+    const marker = bytes[at] ?? -1;
+    if (marker >= first && marker <= last) return { value: marker - first, end: at + 1 };
+    const end = at + 1 + (widths[marker] ?? Infinity);
+    if (end > bytes.length) return null;
+    return { value: bytes.subarray(at + 1, end).reduce((sum, byte) => sum * 256 + byte, 0), end };
+  };
+const uintAt = decoder(0x00, 0x7f, { 0xcc: 1, 0xcd: 2, 0xce: 4, 0xcf: 8 });
+const mapAt = decoder(0x80, 0x8f, { 0xde: 2, 0xdf: 4 });
+const arrayAt = decoder(0x90, 0x9f, { 0xdc: 2, 0xdd: 4 });
+/** Also binary data. */
+const textAt = decoder(0xa0, 0xbf, { 0xd9: 1, 0xda: 2, 0xdb: 4, 0xc4: 1, 0xc5: 2, 0xc6: 4 });
+
+/** `sync` stays encoded, as it may have 64 bits. */
+function headerOf(head: Uint8Array): { type: number; sync: ArrayLike<number>; end: number } | null {
+  const map = mapAt(head, 0);
+  if (map === null) return null;
+  let [type, end] = [0, map.end];
+  let sync: ArrayLike<number> = [0];
+  for (let n = 0; n < map.value; n += 1) {
+    const key = uintAt(head, end);
+    const field = key && uintAt(head, key.end);
+    if (key === null || field === null) return null;
+    if (key.value === KEY.type) type = field.value;
+    if (key.value === KEY.sync) sync = head.subarray(key.end, field.end);
+    end = field.end;
+  }
+  return { type, sync, end };
+}
+
+/** The same AUTH request for the read-only variant of `user`; null: it names somebody else. */
+function rename(request: Uint8Array, body: number, user: string): Uint8Array | null {
+  let key = uintAt(request, mapAt(request, body)?.end ?? Infinity);
+  if (key?.value === KEY.tuple) {
+    // The method and the scramble may come first.
+    const method = textAt(request, arrayAt(request, key.end)?.end ?? Infinity);
+    const scramble = method && textAt(request, method.end + method.value);
+    key = scramble && uintAt(request, scramble.end + scramble.value);
+  }
+  const name = key && textAt(request, key.end);
+  if (key?.value !== KEY.user || name === null) return null;
+  const end = name.end + name.value;
+  if (new TextDecoder().decode(request.subarray(name.end, end)) !== user) return null;
+  return concat(request.subarray(0, key.end), text(portUser(user, "read")), request.subarray(end));
+}
+
+function text(value: string): Uint8Array {
+  const bytes = UTF8.encode(value);
+  return concat(uint32(0xdb, bytes.length), bytes);
+}
+
+function uint32(marker: number, value: number): Uint8Array {
+  return Uint8Array.of(marker, value >>> 24, value >>> 16, value >>> 8, value);
+}
