@@ -338,7 +338,7 @@ test("a terminal asks for the password and does not show it; --ca trusts a certi
   expect([(await closed)[0], shown]).toEqual([0, expect.stringContaining("host-3")]);
   expect(shown).not.toContain(ADMIN.password);
   const other = await typed(`muster bootstrap --url ${one.url} --ca ${two.dir}/api-certificate.pem`);
-  expect(other).toMatchObject({ code: 1, err: expect.stringContaining("self-signed") as unknown });
+  expect(other).toMatchObject({ code: 1, err: expect.stringContaining("not trusted here") as unknown });
 });
 
 test("everyday work needs no other client", async () => {

@@ -47,7 +47,8 @@ async function filesOn({ dir }: AgentProcess): Promise<string[]> {
   return (await vi.waitFor(() => readdir(dir, { recursive: true }))).map((name) => join(dir, name));
 }
 
-const isDisk = (path: string) => basename(path).startsWith("disk-") && !path.includes("/exports/");
+const isDisk = (path: string) =>
+  basename(path).startsWith("disk-") && !/\/(?:exports|muster-retired)\//.test(path);
 
 /** The sum of each disk that a host has. */
 async function disksOn(host: AgentProcess): Promise<string[]> {

@@ -6,7 +6,14 @@ import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { LEVEL_KNOWN } from "#shared/registry/level.ts";
 import { RedisClient, TarantoolClient, type TestClient } from "#test/engines/clients.ts";
-import { AUTH, formCluster, TestFleet, untilDone, type AgentProcess } from "#test/support/agents.ts";
+import {
+  AUTH,
+  formCluster,
+  leaderOf,
+  TestFleet,
+  untilDone,
+  type AgentProcess,
+} from "#test/support/agents.ts";
 import type { Answer } from "#test/support/http.ts";
 
 // One address that stays: every host has the port of a replica set, and leads there to whoever takes the writes.
@@ -76,7 +83,11 @@ test.each(["redis", "tarantool"])(
       }, LONG);
 
     // Connections outlast the agent through which they were made.
-    const beside = agents.find((agent) => agent.name !== access.nodes[0]?.host) as AgentProcess;
+    // Not the leader's: on a busy machine the election can outlast the primary's lease, and a failover closes connections.
+    const leader = await leaderOf(agents);
+    const beside = agents.find(
+      (agent) => agent !== leader && agent.name !== access.nodes[0]?.host,
+    ) as AgentProcess;
     const through = await connectTo(beside.address, access.port ?? 0);
     await beside.stop("SIGKILL");
     await beside.start();
