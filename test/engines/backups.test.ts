@@ -1,3 +1,6 @@
+import type { ChildProcess } from "node:child_process";
+import { subscribe, unsubscribe } from "node:diagnostics_channel";
+import { renameSync } from "node:fs";
 import { mkdtemp, readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -54,6 +57,28 @@ describe.each([
     expect(await openDump(all, dump, { scratch: join(b.backups, "scratch"), signal })).toBe("opened");
     expect(await readdir(b.setting.workDir)).not.toContain("muster-backup");
   }, 60_000);
+
+  if (engine === "redis")
+    test("a verification fails, and does not block later backups, when its database is deleted meanwhile", async () => {
+      const scratch = join(b.backups, "vanishing");
+      // The directory goes as soon as the verifying Redis has been started.
+      const onProcess = (message: unknown): void => {
+        const { process: child } = message as { readonly process: ChildProcess };
+        if (former?.spawnargs.includes("--unixsocket") === true) renameSync(scratch, `${scratch}.gone`);
+        former = child;
+      };
+      let former: ChildProcess | undefined;
+      subscribe("child_process", onProcess);
+      onTestFinished(() => void unsubscribe("child_process", onProcess));
+      const dump = {
+        ...first,
+        folder: join(b.backups, first.id),
+        files: first.files.map(({ name }) => name),
+      };
+      await expect(openDump(all, dump, { scratch, signal: AbortSignal.timeout(30_000) })).rejects.toThrow(
+        "was removed",
+      );
+    }, 60_000);
 
   test("two that are ordered within a second are both kept", async () => {
     vi.spyOn(all.clock, "now").mockReturnValue(all.clock.now());

@@ -1,4 +1,5 @@
-import { spawn } from "node:child_process";
+import { spawn, type ChildProcess } from "node:child_process";
+import { existsSync } from "node:fs";
 import { join } from "node:path";
 
 import type { Clock } from "#agent/ports/clock.ts";
@@ -132,7 +133,7 @@ async function loadInRedis(clock: Clock, file: string, place: Place): Promise<vo
   const words = Object.entries(options).flatMap(([name, value]) => [`--${name}`, String(value)]);
   const programs = await redisPrograms();
   const server = spawn("timeout", [String(ASIDE_S_MAX), programs.server, ...words], {
-    ...place,
+    cwd: place.cwd,
     stdio: "ignore",
     env: variablesFor("tool"),
   });
@@ -148,11 +149,22 @@ async function loadInRedis(clock: Clock, file: string, place: Place): Promise<vo
       const asked = await runTool([programs.client, "-s", "open.sock", "DBSIZE"], place).catch(() => null);
       place.signal.throwIfAborted();
       if (/^\d+$/.test(asked?.stdout.trim() ?? "")) return;
+      // Deleting the database removes the socket, and the host's other backups wait for this one.
+      if (!existsSync(join(place.cwd, file))) throw new Error("it cannot be opened: its file was removed");
       if (end !== null) throw new Error(`it cannot be opened: Redis ends with ${String(end)}`);
       await clock.sleep(ASK_EVERY_MS, place.signal);
     }
   } finally {
-    server.kill();
+    killWithChild(server);
     await ended;
+  }
+}
+
+/** `timeout` does not forward a signal that arrives right after its fork, so its process group is killed too. */
+function killWithChild(timeout: ChildProcess): void {
+  try {
+    if (timeout.pid !== undefined && timeout.kill("SIGKILL")) process.kill(-timeout.pid, "SIGKILL");
+  } catch {
+    // Without a process group, `timeout` had not started its child yet.
   }
 }
