@@ -83,6 +83,9 @@ export async function restoreFor(task: HostTask, parts: Parts): Promise<object> 
     if (now?.job !== job)
       throw new AppError("change_refused", { what, reason: "another backup is restored to the set since" });
     if (now.awaited !== true && (await report())?.takesWrites === true) break;
+    // After an early failover, another replica serves the restored data.
+    const { writer } = registry.state.masters.get(replicaset) ?? {};
+    if (writer !== undefined && writer.node !== uuid && writer.term > now.index) break;
     await clock.sleep(LOOK_EVERY_MS, signal);
   }
   const copy = renewal.copies.findLast(({ reason }) => reason === RESTORED) ?? null;
