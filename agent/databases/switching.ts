@@ -54,6 +54,10 @@ export async function handOver(
       signal.throwIfAborted();
       throw refused(error instanceof Error ? error.message : String(error));
     });
+  }
+  // On a drained host, the leader may have released the primary meanwhile.
+  if (next === null || master()?.node !== node) next = null;
+  else {
     const { term = 0, version = 0 } = master() ?? {};
     const applied = appliedConfiguration(registry.state);
     const wish = applied?.replicaSets.find(({ uuid }) => uuid === replicaset)?.master;
@@ -63,7 +67,8 @@ export async function handOver(
       { type: "master.release", replicaset, term, next, version: followed },
       { by: "agent", timeoutMs: SUBMIT_MS, signal },
     );
-    if (!result.ok) throw AppError.of(result.refusal);
+    if (!result.ok && master()?.node === node) throw AppError.of(result.refusal);
+    if (!result.ok) next = null;
   }
   await untilSo(registry, { topics: ["masters"], signal }, () => {
     const now = master();

@@ -76,3 +76,16 @@ test("where the copy fails as it takes over, it is told who takes them instead",
   await must({ type: "master.writes", replicaset: SET, term: term() });
   await answer;
 });
+
+test("a handover that the leader has made meanwhile counts, and its new primary stays", async () => {
+  has = { a: 5, b: 4 };
+  const answer = asked(["b", "c"]);
+  await clock.advance(0);
+  const term = registry.state.masters.get(SET)?.term ?? 0;
+  await must({ type: "master.release", replicaset: SET, term, next: "c", version: 1 });
+  await follows("c");
+  has = { a: 5, b: 5 };
+  await clock.advance(100);
+  expect(registry.state.masters.get(SET)?.node).toBe("c");
+  expect(await answer).toEqual({ host: "tnt3.public.i" });
+});
