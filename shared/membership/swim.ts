@@ -245,7 +245,6 @@ export class Swim {
     if (sender === undefined) return; // A stranger, or itself.
     this.#members.setLost(from, false);
     this.#members.heard(from, this.#nowMs);
-    if (message.type === "ack" || message.type === "ping") this.#members.probed(from, this.#nowMs);
     if (message.type === "ack") this.#acked(from, message.seq);
     // What a member says of itself needs no rumour; a goodbye comes as one.
     if (message.incarnation > sender.incarnation) {
@@ -278,6 +277,7 @@ export class Swim {
   }
 
   #acked(from: MemberId, seq: number): void {
+    this.#members.probed(from, this.#nowMs);
     const proven = this.#prober.acked(from, seq);
     if (proven !== null) this.#members.heard(proven, this.#nowMs);
   }

@@ -15,7 +15,7 @@ export interface Held {
   readonly incarnation: number;
   /** When there was last proof of life, direct or by rumour; null if never. */
   readonly heardMs: number | null;
-  /** When it last sent or answered a probe here; null if never. */
+  /** When the member last answered a probe; null if never. Its own probes do not count: only a round trip measures its clock. */
   readonly probedMs: number | null;
   /** Of a suspect only. */
   readonly suspicion: Suspicion | null;

@@ -309,11 +309,6 @@ describe("many things at once", () => {
   });
 
   test("8: a clock is off", async () => {
-    // The alarm needs three probes, and a host that keeps talking to this one, as a primary does to the leader, is seldom probed.
-    await vi.waitFor(async () => expect((await one.get("/muster/v1/issues")).text).toContain("clock_off"), {
-      ...LONG,
-      timeout: 220_000,
-    });
     await obey("clock_off", /the clock of host-4 is \d\.\d s ahead/);
   });
 

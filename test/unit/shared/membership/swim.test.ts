@@ -119,6 +119,15 @@ describe("probes (SWIM, sections 4.1 and 4.3)", () => {
     return asked;
   }
 
+  test("a member that sends probes itself is still probed", () => {
+    const chatty = new Bench(["a", "b"]);
+    const probes = Array.from({ length: 12 }, (_, seq) => {
+      chatty.hear("a", { type: "ping", seq, table: 0 });
+      return passHearing(chatty, 5000);
+    });
+    expect(probes.flat().length).toBeGreaterThanOrEqual(5);
+  });
+
   test("whom other protocols have just brought to hearing is asked every ten seconds only, and counts as heard", () => {
     const chatty = new Bench(["a", "b"]);
     const asked = passHearing(chatty, 60_000);
