@@ -6,8 +6,8 @@ import { concat, REFUSED, type Filtered, type RequestFilter } from "./request-fi
 
 const KEY = { type: 0x00, sync: 0x01, tuple: 0x21, function: 0x22, user: 0x23 };
 const [AUTH, CALL] = [7, 10];
-/** SELECT, BEGIN, COMMIT, ROLLBACK, PING, ID, WATCH, UNWATCH, WATCH_ONCE. */
-const READS: ReadonlySet<number> = new Set([1, 14, 15, 16, 64, 73, 74, 75, 77]);
+/** INSERT, REPLACE, UPDATE, DELETE, UPSERT, INSERT_ARROW. */
+const WRITES: ReadonlySet<number> = new Set([2, 3, 4, 5, 9, 17]);
 /** So much of a request is buffered; the rest is streamed. Bytes. */
 const HEAD_BYTES_MAX = 4096;
 /** The longest MessagePack integer. Bytes. */
@@ -16,14 +16,11 @@ const UINT_BYTES_MAX = 9;
 const UTF8 = new TextEncoder();
 
 /**
- * Keeps writes from a Tarantool primary. The application logs in as the read-only variant of its user (the scramble does not depend on the name), and
- * may then send anything. Other users get only the request types that cannot write.
+ * Keeps writes from a Tarantool primary. The application logs in as the read-only variant of its user (the scramble does not depend on the name).
+ * Calls, `eval` and SQL of other users pass, as they may be reads. If they write, `safe` still holds: Tarantool itself waits for the quorum.
  */
 export class IprotoFilter implements RequestFilter {
   readonly #application: string | null;
-  #isReadOnlyUser = false;
-  /** Never reset: a later login may fail, and leave that user in place. */
-  #hasOtherUser = false;
   #pending: Uint8Array = new Uint8Array();
   /** The bytes of the current request that follow its head. */
   #rest = { bytes: 0, passes: true };
@@ -58,13 +55,9 @@ export class IprotoFilter implements RequestFilter {
   #decide(head: Uint8Array): "pass" | "malformed" | Uint8Array {
     const header = headerOf(head);
     if (header === null) return "malformed";
-    if (header.type === AUTH) {
-      const renamed = this.#application === null ? null : rename(head, header.end, this.#application);
-      this.#hasOtherUser ||= renamed === null;
-      this.#isReadOnlyUser = !this.#hasOtherUser;
-      return renamed ?? "pass";
-    }
-    if (this.#isReadOnlyUser || READS.has(header.type)) return "pass";
+    if (header.type === AUTH && this.#application !== null)
+      return rename(head, header.end, this.#application) ?? "pass";
+    if (!WRITES.has(header.type)) return "pass";
     const body = concat([0x82, KEY.tuple, 0x90, KEY.function], text(REFUSED));
     return concat([0x82, KEY.type, CALL, KEY.sync], header.sync, body);
   }

@@ -14,7 +14,11 @@ const READS: ReadonlySet<string> = new Set(
   hexists hexpiretime hget hgetall hkeys hlen hmget hpexpiretime hpttl hrandfield hscan hstrlen httl hvals
   scard sdiff sinter sintercard sismember smembers smismember srandmember sscan sunion
   zcard zcount zdiff zinter zintercard zlexcount zmscore zrandmember zrange zrangebylex zrangebyscore zrank
-  zrevrange zrevrangebylex zrevrangebyscore zrevrank zscan zscore zunion`.split(/\s+/),
+  zrevrange zrevrangebylex zrevrangebyscore zrevrank zscan zscore zunion
+  json.arrindex json.arrlen json.get json.mget json.objkeys json.objlen json.strlen json.type ft.aggregate ft.info ft.search
+  ts.get ts.info ts.mget ts.mrange ts.mrevrange ts.queryindex ts.range ts.revrange bf.exists bf.mexists cf.count cf.exists cf.mexists`.split(
+    /\s+/,
+  ),
 );
 /** The start of a command that has a read-only form since Redis 7.0. */
 const SCRIPT = /^(\*\d+\r\n)\$\d+\r\n(eval|evalsha|fcall)\r\n/i;

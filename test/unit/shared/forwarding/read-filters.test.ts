@@ -50,16 +50,17 @@ const iproto = (type: string, body: string): string =>
   sized(0xce, hex(`8200${type}01cffedcba9876543211`) + body);
 const auth = (user: string): string => iproto("07", hex("822192a161c4016223") + sized(0xdb, user));
 
-test("Tarantool gets requests that may write only from the read-only user, wherever the stream is cut", () => {
+test("Tarantool gets no write requests, and the read-only user, wherever the stream is cut", () => {
   const refused = iproto("0a", hex("82219022") + sized(0xdb, REFUSED));
   expectFiltered(
     () => new IprotoFilter("shop"),
     [
-      [iproto("08", LARGE), refused],
+      [iproto("03", LARGE), refused],
       [iproto("01", LARGE)],
       [auth("shop"), auth("shop:read")],
       [iproto("08", "")],
       [auth("other")],
+      [iproto("0a", "")],
       [iproto("02", ""), refused],
       [auth("shop"), auth("shop:read")],
       [iproto("02", ""), refused],
