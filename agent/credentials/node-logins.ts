@@ -48,6 +48,8 @@ export function resealed(node: RegisteredNode, keys: Keys, id: string): SealedLo
 
 /** The command with its logins sealed; itself when it has none. */
 export function sealedCommand<C extends Command>(command: C, key: LoginKey): C {
+  if (command.type === "replicaset.transact")
+    return { ...command, commands: command.commands.map((inner) => sealedCommand(inner, key)) };
   if (command.type !== "node.register" && command.type !== "node.update") return command;
   const { user, repl_user, ...rest } = command;
   if (user === undefined && repl_user === undefined) return command;
@@ -60,6 +62,7 @@ export function sealedCommand<C extends Command>(command: C, key: LoginKey): C {
 }
 
 export function hasLogins(command: Command): boolean {
+  if (command.type === "replicaset.transact") return command.commands.some(hasLogins);
   if (command.type !== "node.register" && command.type !== "node.update") return false;
   return command.user !== undefined || command.repl_user !== undefined;
 }

@@ -4,22 +4,26 @@ import { Type } from "typebox";
 import { Value } from "typebox/value";
 
 import type { HostTask, HostWork } from "#agent/ports/jobs.ts";
-import type { Logins } from "#agent/ports/logins.ts";
-import type { Registry } from "#agent/ports/registry.ts";
 import { CHANGE, cfgAfter, loginCommands, SetChange } from "#shared/databases/changing.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { canonicalJson } from "#shared/lib/order.ts";
 import { EngineKind } from "#shared/model/engine-kinds.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { SealedLogin } from "#shared/registry/records/node.ts";
+import type { SetCommand } from "#shared/registry/reducers/replica-set-transaction.ts";
+import { commitSet, type TransactionDeps } from "./set-transaction.ts";
 
 /** Of a password: 192 random bits. */
 const PASSWORD_BYTES = 24;
 
 const Ordered = Type.Object({ ...SetChange.properties, engine: EngineKind });
 
-interface Deps {
-  readonly registry: Registry;
-  readonly logins: Pick<Logins, "open" | "submit">;
+/** Decrypts a login that a job carries. `uuid` is what the login was sealed for. */
+export function openedLogin(
+  logins: TransactionDeps["logins"],
+  uuid: string,
+  user: SealedLogin,
+): string | undefined {
+  return logins.open({ uuid, user, zoneId: 0, uri: "", cfg: {}, hostname: "", name: "" }).user;
 }
 
 export function drawnPassword(): string {
@@ -27,33 +31,33 @@ export function drawnPassword(): string {
 }
 
 /** Changes what the registry has of a replica set, and applies that. All of its databases follow. */
-export function changing({ registry, logins }: Deps): HostWork {
-  const carryOut = async ({ params, signal }: HostTask): Promise<null> => {
-    const { engine, ...change } = Value.Parse(Ordered, params);
+export function changing(deps: TransactionDeps): HostWork {
+  const { registry, logins } = deps;
+  const carryOut = async (task: HostTask): Promise<null> => {
+    const { engine, ...change } = Value.Parse(Ordered, task.params);
     const { replicaset: uuid, name, promise, port } = change;
     const { state } = registry;
     const set = state.replicaSets.get(uuid);
     if (set === undefined) throw new AppError("replicaset_not_found", { replicaset: uuid });
-    const submit = async (command: Command): Promise<void> => {
-      const { result } = await logins.submit(command, { by: "agent", signal });
-      if (!result.ok) throw AppError.of(result.refusal);
-    };
+    const commands: SetCommand[] = [];
+    const user = change.user && openedLogin(logins, uuid, change.user);
     const password = change.new_password === true ? drawnPassword() : null;
     for (const { uuid: node } of set.nodes) {
       const known = state.nodes.get(node);
       if (known === undefined) continue;
       const cfg = cfgAfter(known.cfg, change, engine);
       if (canonicalJson(cfg) !== canonicalJson(known.cfg))
-        await submit({ type: "node.update", uuid: node, cfg });
+        commands.push({ type: "node.update", uuid: node, cfg });
+      if (user !== undefined) commands.push({ type: "node.update", uuid: node, user });
       if (password !== null)
-        await submit(loginCommands(logins.open(known), { name: name ?? set.name ?? uuid, password }));
+        commands.push(loginCommands(logins.open(known), { name: name ?? set.name ?? uuid, password }));
     }
     // Whoever takes writes now goes on with that.
     const writer = state.masters.get(uuid)?.node;
     const stays = set.nodes.some((node) => node.uuid === writer && !node.off);
     const master = stays ? writer : set.master;
     const nodes = set.nodes.map((node) => ({ ...node, master: node.uuid === master }));
-    await submit({
+    commands.push({
       type: "replicaset.update",
       uuid,
       nodes,
@@ -62,7 +66,7 @@ export function changing({ registry, logins }: Deps): HostWork {
       ...(port === undefined ? {} : { port }),
       ...(change.read_port === undefined ? {} : { read_port: change.read_port }),
     });
-    await submit({ type: "config.apply_set", uuid });
+    await commitSet(deps, task, [...commands, { type: "config.apply_set", uuid }]);
     return null;
   };
   return { name: CHANGE, carryOut };

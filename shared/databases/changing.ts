@@ -8,7 +8,7 @@ import { optionsThatVoidSafe } from "#shared/model/safe-options.ts";
 import { SET_NAME } from "#shared/registry/limits.ts";
 import type { CommandOf } from "#shared/registry/commands.ts";
 import { Uuid } from "#shared/registry/records/fields.ts";
-import type { OpenNode, RegisteredNode } from "#shared/registry/records/node.ts";
+import { SealedLogin, type OpenNode, type RegisteredNode } from "#shared/registry/records/node.ts";
 import {
   MEMORY_FACTOR,
   memoryOf,
@@ -43,8 +43,10 @@ export const SetChange = Type.Object({
   /** Of the data of each copy. Bytes; null: what the engine takes. */
   memory: Type.Optional(Type.Union([Type.Integer({ minimum: 1 }), Type.Null()])),
   options: Type.Optional(Options),
-  /** Whoever carries it out draws one: no job ever holds it. To set a known one, submit `loginCommands` before. */
+  /** Whoever carries it out draws one: no job ever holds it. */
   new_password: Type.Optional(Type.Literal(true)),
+  /** A login that the caller chose, sealed for the replica set. Agents before level 4 ignore it. */
+  user: Type.Optional(SealedLogin),
 });
 export type SetChange = Readonly<Static<typeof SetChange>>;
 

@@ -50,7 +50,9 @@ export function databaseWish(
   const replicaset = order.what === "create_database" ? order.set.replicaset : order.replicaset;
   const steps = [...before, planned(order), ...after];
   const params =
-    order.what === "change_database" ? { ...order, what: undefined, name } : { name, replicaset };
+    order.what === "change_database"
+      ? { ...order, what: undefined, user: undefined, name }
+      : { name, replicaset };
   return {
     ops: [{ name: order.what.toUpperCase(), params, steps }],
     locks: [lockOf(replicaset), lockOf(name.toLowerCase())],

@@ -1,9 +1,10 @@
 import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/configuration.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
-import type { HostsStep, TaskOutcome } from "#shared/registry/records/job.ts";
+import { ROLLBACK_SINCE, type HostsStep, type TaskOutcome } from "#shared/registry/records/job.ts";
 import type { Master } from "#shared/registry/records/master.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { CHANGE, FOLLOW, JUDGE } from "./changing.ts";
+import { versionOf } from "#shared/registry/versions.ts";
+import { CHANGE, FOLLOW, JUDGE, type SetChange } from "./changing.ts";
 import { HOST, JOIN, type WholeSet } from "./founding.ts";
 import { RESTORE } from "./orders.ts";
 import { SWITCH } from "./switching.ts";
@@ -44,7 +45,9 @@ export function overdueOutcome(
         : null;
     }
     case CHANGE:
-      return unconfirmed("part of the change may be stored: repeat the command");
+      if (state.level < ROLLBACK_SINCE)
+        return unconfirmed("part of the change may be stored: repeat the command");
+      return isCommitted(state, job, params as SetChange) ? { ok: true, result: null } : null;
     case FOLLOW:
       return unconfirmed("the change is stored, and that replica applies it when it can");
     case SWITCH:
@@ -70,6 +73,15 @@ export function isJoined(state: State, set: Pick<WholeSet, "replicaset" | "nodes
     hasMembers(state, set) &&
     (set.nodes.length === 0 || state.masters.get(set.replicaset)?.writer !== undefined)
   );
+}
+
+/** CHANGE writes the set and a configuration version in one log entry. The job's lock keeps other jobs from doing that since the step began. */
+function isCommitted(state: State, job: number, { replicaset }: SetChange): boolean {
+  const index = versionOf(state, "replicaSets", replicaset);
+  const isApplied = state.configVersions
+    .keys()
+    .some((key) => versionOf(state, "configVersions", String(key)) === index);
+  return isApplied && index > versionOf(state, "jobs", String(job));
 }
 
 function hasMembers(state: State, { replicaset, nodes }: Pick<WholeSet, "replicaset" | "nodes">): boolean {

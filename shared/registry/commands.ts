@@ -23,7 +23,7 @@ import { nodeRules } from "#shared/registry/reducers/node.ts";
 import { profileRules } from "#shared/registry/reducers/profile.ts";
 import { receiverRules } from "#shared/registry/reducers/receiver.ts";
 import { replicaSetRules } from "#shared/registry/reducers/replica-set.ts";
-import { replicaSetAbandonRules } from "#shared/registry/reducers/replica-set-abandon.ts";
+import { replicaSetTransactionRules } from "#shared/registry/reducers/replica-set-transaction.ts";
 import { revocationRules } from "#shared/registry/reducers/revocation.ts";
 import { routerRules } from "#shared/registry/reducers/router.ts";
 import type { Rule } from "#shared/registry/reducers/rule.ts";
@@ -47,7 +47,7 @@ export const RULES = {
   ...tagRules,
   ...memberRoleRules,
   ...replicaSetRules,
-  ...replicaSetAbandonRules,
+  ...replicaSetTransactionRules,
   ...routerRules,
   ...configurationRules,
   ...masterRules,

@@ -86,12 +86,14 @@ function validatorOf(type: string, { body }: Pick<Rule, "body">): Checker {
   return made;
 }
 
-/** What is wrong with one of the commands in a job. None of a later level is ever proposed (see requirements.ts). */
-function badInner(job: Command, level: number): BadField | null {
-  for (const [i, command] of commandsIn(job).entries()) {
-    const root = `command ${i} of the job`;
+/** What is wrong with one of the commands in a job or a transaction. None of a later level is ever proposed (see requirements.ts). */
+function badInner(outer: Command, level: number): BadField | null {
+  // A transaction's schema limits the types of its commands.
+  const isJob = outer.type !== "replicaset.transact";
+  for (const [i, command] of commandsIn(outer).entries()) {
+    const root = `command ${i} of the ${isJob ? "job" : "transaction"}`;
     const rule = ruleOf(command.type);
-    if (rule === undefined || rule.since > level || !mayBeInJob(command.type))
+    if (rule === undefined || rule.since > level || (isJob && !mayBeInJob(command.type)))
       return { field: root, rule: "must be one that jobs may have" };
     const validator = validatorOf(command.type, rule);
     if (!validator.Check(command)) return firstError(validator, command, root);

@@ -1,7 +1,8 @@
 import type { Command, CommandOf } from "#shared/registry/commands.ts";
 
-/** The commands that a job is to run, in order; none for every other command. */
+/** The commands that a job or a transaction runs, in order; none for every other command. */
 export function commandsIn(command: Command): readonly Command[] {
+  if (command.type === "replicaset.transact") return command.commands;
   return stepsIn(command).flatMap((step) =>
     step.do === "commands" ? (step.commands as readonly Command[]) : NONE,
   );
@@ -20,7 +21,7 @@ const NONE: readonly Command[] = [];
  * levels rise, and masters and the hosts of instances change, by rules of their own.
  */
 const APART =
-  /^(?:authority|job|level|user|token|node|login_key|login_token|logins|master)\.|^(?:cluster\.create|member\.add|replicaset\.reserve_uid|instance\.(?:place|released|arrived|deleted|migrated|stays|behind|caught_up))$/;
+  /^(?:authority|job|level|user|token|node|login_key|login_token|logins|master)\.|^(?:cluster\.create|member\.add|replicaset\.(?:reserve_uid|transact)|instance\.(?:place|released|arrived|deleted|migrated|stays|behind|caught_up))$/;
 
 export function mayBeInJob(type: string): boolean {
   return !APART.test(type);

@@ -965,6 +965,8 @@ export class RegistryOracle {
       case "job.move":
       case "config.apply_set":
         throw new Error("it is judged in configuration.test.ts");
+      case "replicaset.transact":
+        throw new Error("it is checked in set-transaction.test.ts");
       case "replicaset.abandon":
         throw new Error("it is checked in create-rollback.test.ts");
       case "job.plan":

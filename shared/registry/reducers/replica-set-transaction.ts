@@ -1,4 +1,4 @@
-import { Type } from "typebox";
+import { Type, type Static } from "typebox";
 
 import { REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
@@ -6,10 +6,44 @@ import { Uuid } from "#shared/registry/records/fields.ts";
 import { ROLLBACK_SINCE } from "#shared/registry/records/job.ts";
 import { configurationRules } from "#shared/registry/reducers/configuration.ts";
 import { nodeRules } from "#shared/registry/reducers/node.ts";
-import { done, refuse, type Outcome } from "#shared/registry/reducers/outcome.ts";
+import {
+  done,
+  refuse,
+  type NoAnswer,
+  type Outcome,
+  type Touched,
+} from "#shared/registry/reducers/outcome.ts";
 import { replicaSetRules } from "#shared/registry/reducers/replica-set.ts";
-import { ruleSince } from "#shared/registry/reducers/rule.ts";
+import { ruleSince, type Moment, type Rule } from "#shared/registry/reducers/rule.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
 import { trialOf } from "#shared/registry/trial.ts";
+
+const RULES = { ...nodeRules, ...replicaSetRules, ...configurationRules };
+const TYPES = [
+  "node.register",
+  "node.update",
+  "node.unregister",
+  "replicaset.create",
+  "replicaset.update",
+  "replicaset.delete",
+  "config.apply_set",
+] as const;
+type TypeName = (typeof TYPES)[number];
+
+/** A command that may be part of a transaction. */
+export type SetCommand = {
+  [T in TypeName]: { readonly type: T } & Static<(typeof RULES)[T]["body"]>;
+}[TypeName];
+
+/** The decoder checks the rest of each command, as it does for the commands of a job. */
+const Commands = Type.Array(Type.Unsafe<SetCommand>(Type.Object({ type: Type.Enum(TYPES) })), {
+  maxItems: 4 * REPLICA_SET_NODES_MAX,
+});
+
+/** Changes a replica set and its nodes atomically, so that a host that dies midway leaves nothing staged. */
+const transact = ruleSince(ROLLBACK_SINCE, { commands: Commands }, (state, { commands }, moment) =>
+  atomically(state, commands, moment),
+);
 
 /**
  * Removes whatever a failed job has registered of a new replica set. Refused once a primary may have acknowledged a write. A set that is created
@@ -22,20 +56,33 @@ const abandon = ruleSince(
     const { begun, restore } = state.masters.get(uuid) ?? {};
     if ((from_backup ? restore : begun) !== undefined)
       return refuse("change_refused", { what: `abandon ${uuid}`, reason: "it may have acknowledged writes" });
-    const trial = trialOf(state);
-    const outcomes: Outcome[] = [];
-    if (state.replicaSets.has(uuid))
-      outcomes.push(replicaSetRules["replicaset.delete"].reduce(trial.state, { uuid }, moment));
+    const commands: SetCommand[] = [];
+    if (state.replicaSets.has(uuid)) commands.push({ type: "replicaset.delete", uuid });
     if (appliedConfiguration(state)?.replicaSets.some((set) => set.uuid === uuid) === true)
-      outcomes.push(configurationRules["config.apply_set"].reduce(trial.state, { uuid }, moment));
+      commands.push({ type: "config.apply_set", uuid });
     for (const node of nodes)
-      if (state.nodes.has(node))
-        outcomes.push(nodeRules["node.unregister"].reduce(trial.state, { uuid: node }, moment));
-    const refused = outcomes.find((outcome) => !outcome.ok);
-    if (refused === undefined) trial.keep();
-    else trial.undo();
-    return refused ?? done(outcomes.flatMap((outcome) => (outcome.ok ? outcome.touched : [])));
+      if (state.nodes.has(node)) commands.push({ type: "node.unregister", uuid: node });
+    return atomically(state, commands, moment);
   },
 );
 
-export const replicaSetAbandonRules = { "replicaset.abandon": abandon };
+function atomically(
+  state: RegistryState,
+  commands: readonly SetCommand[],
+  moment: Moment,
+): Outcome<NoAnswer> {
+  const trial = trialOf(state);
+  const touched: Touched[] = [];
+  for (const command of commands) {
+    const outcome = (RULES[command.type] as unknown as Rule).reduce(trial.state, command, moment);
+    if (!outcome.ok) {
+      trial.undo();
+      return outcome;
+    }
+    touched.push(...outcome.touched);
+  }
+  trial.keep();
+  return done(touched);
+}
+
+export const replicaSetTransactionRules = { "replicaset.transact": transact, "replicaset.abandon": abandon };

@@ -15,6 +15,7 @@ import { memoryInUse } from "#shared/databases/losses.ts";
 import { placesOf } from "#shared/databases/seats.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
+import { ROLLBACK_SINCE } from "#shared/registry/records/job.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 
 import { bdbOf, toBdb, type Bdb } from "./bdb-list.ts";
@@ -62,12 +63,15 @@ export const bdbChangeRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (
     demandIdle(bdb);
     const context = writeContext(request);
     const { key: _key, ...once } = context;
-    // A dry run ends at its first write, which has to be the job.
-    if (login !== null && context.review !== "dry_run")
+    const isAtomic = queries.registry.level >= ROLLBACK_SINCE;
+    const sealed = login !== null &&
+      isAtomic && { user: await queries.logins.seal(login, replicaset, context.signal) };
+    // Older agents apply only a staged login. A dry run ends at its first write, which has to be the job.
+    if (login !== null && !isAtomic && context.review !== "dry_run")
       for (const { uuid } of set?.nodes ?? [])
         await commands.submit({ type: "node.update", uuid, user: login }, once);
     const job = await jobs.submit(
-      databaseWish(order, bdb.facts.name, { after: after.map(planned) }),
+      databaseWish({ ...order, ...sealed }, bdb.facts.name, { after: after.map(planned) }),
       context,
     );
     const status = "active-change-pending" as const;

@@ -67,6 +67,13 @@ describe("a command with logins", () => {
     expect(logins.status()).toEqual({ encrypted: true, reason: null, unreadable: [] });
   });
 
+  test("is encrypted inside a transaction", async () => {
+    registry.state.level = 4;
+    await use();
+    await logins.submit({ type: "replicaset.transact", commands: [REGISTER] }, BY);
+    expect(JSON.stringify(node())).not.toContain("secret");
+  });
+
   test("waits for the key of a cluster that is just getting one", async () => {
     const submitted = logins.submit(REGISTER, BY);
     await raise();
