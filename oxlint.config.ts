@@ -17,6 +17,7 @@ const TRANSLATOR = [
   "#agent/api/ports.ts",
   "#agent/api/wire.ts",
   "#agent/api/gate.ts",
+  "#agent/api/dry-run.ts",
   ...TYPEBOX,
   "fastify",
   "@fastify/type-provider-typebox",

@@ -6,7 +6,7 @@ import { DRY_RUN_PATH } from "#shared/contract/losses.ts";
 import type { Loss } from "#shared/model/losses.ts";
 
 // A dry run is routed like the request that it stands for, and passes the same gate. Only the handlers of risky routes run, and
-// loss-review.ts ends them at their first write.
+// loss-review.ts ends them at their first write. A recovery and a yield write no command, so their handlers end themselves.
 
 /** Slashes may be doubled, as everywhere in a path. */
 const PREFIX = new RegExp(`^${DRY_RUN_PATH.replaceAll("/", "/+")}(?=/)`);
@@ -32,17 +32,15 @@ export function isDryRun({ originalUrl }: FastifyRequest): boolean {
 
 export function reviewOf(request: FastifyRequest): WriteContext["review"] {
   if (isDryRun(request)) return "dry_run";
-  if (riskOf(request)?.class !== "guarded") return undefined;
+  if (riskOf(request) !== "guarded") return undefined;
   const { force } = request.query as { readonly force?: unknown };
   return force === true || force === "true" || force === "1" ? undefined : "guard";
 }
 
 export function registerDryRuns(app: FastifyInstance): void {
   app.addHook("preHandler", (request, reply, done) => {
-    if (!isDryRun(request) || request.is404) return done();
-    const risk = riskOf(request);
-    if (risk !== undefined && risk.summary === undefined) return done();
-    void sendLosses(reply, risk?.summary === undefined ? [] : [risk.summary]);
+    if (!isDryRun(request) || request.is404 || riskOf(request) !== undefined) return done();
+    void sendLosses(reply, []);
   });
 }
 

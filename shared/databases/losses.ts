@@ -52,6 +52,7 @@ export function versionLosses(facts: DatabaseFacts, next: ConfigVersion): Loss[]
   return [
     ...replicaSets.flatMap((set) => removalLosses(facts, set, next)),
     ...next.replicaSets.flatMap((set) => memoryLosses(facts, set, next.nodes)),
+    ...next.replicaSets.flatMap((set) => bypassLosses(facts, set, set.promise)),
     ...(buckets === next.buckets ? [] : [requested("data", resharding)]),
   ];
 }
@@ -123,6 +124,21 @@ function memoryLosses(facts: DatabaseFacts, set: ReplicaSet, nodes: readonly Reg
   return used > limit ? [sideEffect(text)] : [];
 }
 
+/** A running database that becomes `safe` would still acknowledge unconfirmed writes of users that muster does not manage. */
+function bypassLosses(
+  { registry, statusOf }: DatabaseFacts,
+  set: ReplicaSet,
+  promise: SetChange["promise"],
+): Loss[] {
+  const before = appliedConfiguration(registry)?.replicaSets.find(({ uuid }) => uuid === set.uuid);
+  if (promise !== "safe" || before === undefined || before.promise === "safe") return [];
+  // A Redis with TLS does not become safe at all.
+  const reports = set.nodes.flatMap(({ uuid }) => statusOf(uuid)?.report ?? []).filter(({ tls }) => !tls);
+  const users = new Set(reports.flatMap(({ otherWriters = [] }) => otherWriters));
+  const text = `Writes as ${someOf([...users])} can bypass the port of database ${nameOf(set)}, and a failover can lose them. Let applications use the database's login, and make other users read-only.`;
+  return users.size > 0 ? [sideEffect(text)] : [];
+}
+
 function isLoaded({ history }: EngineReport): boolean {
   return history?.length !== 0;
 }
@@ -149,10 +165,14 @@ function changeLosses(facts: DatabaseFacts, change: SetChange): Loss[] {
     ...(["name", "port"] as const).filter(
       (key) => set[key] !== undefined && (change[key] ?? set[key]) !== set[key],
     ),
-    ...(change.new_password ? ["password"] : []),
+    ...((change.new_password ?? change.user) ? ["password"] : []),
   ];
   const text = `Applications that use the former ${outdated.join(" or ")} of database ${nameOf(set)} can no longer connect.`;
-  return [...memoryLosses(facts, set, nodes), ...(outdated.length > 0 ? [requested("writes", text)] : [])];
+  return [
+    ...memoryLosses(facts, set, nodes),
+    ...bypassLosses(facts, set, change.promise ?? set.promise),
+    ...(outdated.length > 0 ? [requested("writes", text)] : []),
+  ];
 }
 
 function membershipLosses(facts: DatabaseFacts, { replicaset, nodes }: WholeSet, hasBackup: boolean): Loss[] {

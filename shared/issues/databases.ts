@@ -1,5 +1,5 @@
 import { bytesIn } from "#shared/databases/backups.ts";
-import { majorityOf } from "#shared/databases/quorum.ts";
+import { keepsQuorum, majorityOf } from "#shared/databases/quorum.ts";
 import { placesOf } from "#shared/databases/seats.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { shellWord, someOf, typedName } from "#shared/lib/wording.ts";
@@ -63,6 +63,7 @@ export function databaseIssues(known: Known): Found[] {
         ...noWriter,
         ...copyIssues(whole, noWriter.length === 0),
         ...ignoredOptions(whole),
+        ...unconfirmed(whole),
         ...notBackedUp(whole),
       ];
     }),
@@ -181,6 +182,23 @@ function copyIssues({ set, name, typed, copies }: Whole, hasWriter: boolean): Fo
       ];
     }),
   );
+}
+
+/** A Redis that is to be `safe`, but has no port that could confirm its writes. */
+function unconfirmed({ set, name, typed, copies }: Whole): Found[] {
+  if (set.promise !== "safe" || copies.length < 2 || keepsQuorum(copies[0]?.engine, set)) return [];
+  return [
+    {
+      kind: "database_faulty",
+      subject: name,
+      hosts: copies.map(({ host }) => host),
+      since: null,
+      summary: `${name} is not safe, because it has no port`,
+      meaning: "Redis acknowledges a write before it replicates it, so a failover can lose the write.",
+      remedy: "Give the database a port, and point its applications there:",
+      command: `muster databases change ${typed} --port PORT`,
+    },
+  ];
 }
 
 /** Stored options that the drivers override, because the database is `safe`. */

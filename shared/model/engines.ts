@@ -66,6 +66,8 @@ const EngineReport = Type.Object({
   warning: Type.Optional(Text),
   /** It speaks TLS where it is reached. */
   tls: Type.Optional(Type.Literal(true)),
+  /** Redis users that may write although muster does not manage them. Absent: none. */
+  otherWriters: Type.Optional(Type.Array(Type.String())),
   /** It answers a write only once enough replicas have it. */
   promise: Type.Optional(Type.Literal("safe")),
   /** Its host has agreed that the master of its set goes on for now, without a majority. */

@@ -180,6 +180,8 @@ test("a safe database overrides options that void it, and disconnects and names 
     "always",
     "no",
   ]);
-  expect((await one.engine.report()).warning).toContain("writes as tester at its own address are not safe");
+  const { warning, otherWriters } = await one.engine.report();
+  expect(otherWriters).toEqual(["tester"]);
+  expect(warning).toContain("writes as tester at its own address are not safe");
   await untilInfo(one, "aof_rewrite_in_progress:0");
 });

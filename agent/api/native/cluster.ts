@@ -1,7 +1,9 @@
 import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 
+import { DryRunEnded, isDryRun } from "#agent/api/dry-run.ts";
 import type { Commands, Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/wire.ts";
+import { yieldLosses } from "#shared/bootstrap/yield-losses.ts";
 import { Cluster, ClusterPatch, YieldedCluster } from "#shared/contract/native.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { COPY_AFTER_MS_DEFAULT } from "#shared/registry/records/cluster.ts";
@@ -28,7 +30,8 @@ export const clusterRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; quer
   });
 
   const giveWay = { schema: { response: { 200: YieldedCluster } }, config: WITHOUT_MAJORITY };
-  app.post("/cluster/yield", giveWay, async () => {
+  app.post("/cluster/yield", giveWay, async (request) => {
+    if (isDryRun(request)) throw new DryRunEnded(yieldLosses(queries.registry, queries.split()));
     const cluster = queries.registry.cluster?.name ?? "";
     const { to, hosts, notReached } = await commands.giveWay();
     const views = hosts.map(({ host, backup, onlyHere }) => ({ host, backup, only_here: onlyHere }));

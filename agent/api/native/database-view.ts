@@ -100,7 +100,7 @@ export async function databaseView(
     nodes,
     unit: engine === null ? null : ENGINES[engine].unit,
     at_risk:
-      promise === "safe" && engine !== null && keepsQuorum(engine, set)
+      promise === "safe" && engine !== null && keepsQuorum(engine, set) && !isSecure
         ? 0
         : lags.length === 0
           ? null

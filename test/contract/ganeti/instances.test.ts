@@ -1,5 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
+import { ADMIN } from "#test/support/fake-api.ts";
 import { GanetiCluster, type Recording, type Said } from "./recorded.ts";
 
 // Instances where they go beyond the recordings: docs/api/ganeti.md.
@@ -72,6 +73,26 @@ test("several at once are spread, and those that fit nowhere are named", async (
   expect(new Set(all.map(({ pnode }) => pnode)).size).toBe(3);
   expect(all.every(({ status }) => status === "running")).toBe(true);
 });
+
+test.each(["evacuate", "migrate"])(
+  "the dry run of %s names every instance that would restart",
+  async (action) => {
+    for (const name of ["web", "mail"]) await job(await create({ name, pnode: "node3" }));
+    const { app, registry } = cluster.api;
+    const { index } = registry.state;
+    const url = `/muster/v1/dry-run/2/nodes/node3/${action}`;
+    const { body } = await app.inject({
+      method: "POST",
+      url,
+      headers: ADMIN,
+      payload: action === "evacuate" ? { mode: "all" } : {},
+    });
+    expect([body, registry.state.index]).toEqual([
+      expect.stringMatching(/(?=.*mail restarts).*web restarts/),
+      index,
+    ]);
+  },
+);
 
 test("a node is emptied, and one whose host is dead is told of", async () => {
   await job(await create({ pnode: "node3" }));

@@ -3,6 +3,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { DryRun, RISKY_COMMANDS } from "#agent/cli/losses.ts";
 import { musterCommand } from "#agent/cli/program.ts";
+import type { RecoveryPlan } from "#shared/bootstrap/recovery.ts";
 import type { Losses } from "#shared/contract/losses.ts";
 import type { EngineReport } from "#shared/model/engines.ts";
 import type { Command } from "#shared/registry/commands.ts";
@@ -10,7 +11,7 @@ import { breaches } from "#shared/registry/invariants.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import { Clustering, PROFILE } from "#test/contract/senlin/clustering.ts";
 import { CommandLine } from "#test/support/command-line.ts";
-import { ADMIN, SELF_PEER } from "#test/support/fake-api.ts";
+import { ADMIN, FakeApi, SELF_PEER } from "#test/support/fake-api.ts";
 import { wantInstance } from "#test/support/instances.ts";
 
 const MIB = 2 ** 20;
@@ -31,8 +32,12 @@ function call(request: string, payload?: object) {
   return api.app.inject({ method, url, headers: { ...ADMIN, ...version }, ...(payload && { payload }) });
 }
 
-function report(counts: { readonly keys: number; readonly memory: number }): void {
+function report(
+  counts: { readonly keys: number; readonly memory: number },
+  more: Partial<EngineReport> = {},
+): void {
   const all = {
+    ...more,
     counts,
     version: "7.0.15",
     position: "",
@@ -110,6 +115,7 @@ describe("a dry run", () => {
   test("of any dialect names the loss, and changes nothing", async () => {
     const [shop, farm] = ["/muster/v1/databases/sets/shop", "/clustering/v1/clusters/farm"];
     const node = `/clustering/v1/nodes/${[...api.registry.state.elasticNodes.keys()][0]}`;
+    api.split = { incarnation: 2, peer: "other", partedAt: 1 };
     const cases: readonly (readonly [request: string, loss: RegExp, body?: object])[] = [
       [`DELETE ${shop}`, /^Database shop \(6000 keys, 60.0 MiB\) is deleted .* A final backup is kept\.$/],
       [`DELETE ${shop}?backup=false`, /No final backup is taken/],
@@ -124,7 +130,7 @@ describe("a dry run", () => {
       ["POST /muster/v1/databases/shop-b/renew", /former files are deleted/, { keep_copy: false }],
       ["POST /muster/v1/leave", /cache loses its only replica.*web loses its disks/],
       ["DELETE /2/nodes/host-1.example?force=1", /cache loses its only replica/],
-      ["POST /muster/v1/cluster/yield", /leave the cluster/],
+      ["POST /muster/v1/cluster/yield", /backup: host-1.example\..* elasticClusters\/farm/],
       ["DELETE /v1/bdbs/1", /^Database shop .* is deleted/],
       ["PUT /v1/bdbs/1", /replica of database shop/, { replication: false, memory_size: 256 * MIB }],
       ["POST /api/v1/version/1/rollback", /^$/],
@@ -149,6 +155,37 @@ describe("a dry run", () => {
       expect.soft(texts?.join(" ") ?? answer.body, request).toMatch(loss);
     }
     expect([api.registry.state, api.removals, api.leaves]).toEqual([before, [], []]);
+  });
+
+  test("of a webhook names the instance that would go", async () => {
+    await api.must("POST", "/v1/receivers", {
+      receiver: { name: "shrink", type: "webhook", cluster_id: "farm", action: "CLUSTER_SCALE_IN" },
+    });
+    const { index, receivers } = api.registry.state;
+    const answer = await call(
+      `POST /muster/v1/dry-run/v1/webhooks/${[...receivers.values()][0]?.id}/trigger?V=2`,
+    );
+    expect([answer.body, api.registry.state.index]).toEqual([
+      expect.stringMatching(/Instance .* is deleted/),
+      index,
+    ]);
+  });
+
+  test("of a recovery reports its plan's losses, and starts nothing", async () => {
+    await using idle = new FakeApi();
+    idle.bootstrap.validation = {
+      ok: true,
+      recovery: { losses: ["host-2 may be ahead"] } as unknown as RecoveryPlan,
+    };
+    const answer = await idle.app.inject({
+      method: "POST",
+      url: "/muster/v1/dry-run/v1/bootstrap/recover_cluster",
+      payload: { cluster: { nodes: ["127.0.0.2"] }, credentials: { username: "admin", password: "secret" } },
+    });
+    expect([answer.json(), idle.bootstrap.started]).toMatchObject([
+      { losses: [{ text: "host-2 may be ahead" }] },
+      [],
+    ]);
   });
 
   test("is honored by every command that offers it", async () => {
@@ -212,6 +249,40 @@ describe("a memory limit below the data", () => {
     report({ keys: 0, memory: 2 * MIB });
     expect((await change({ memory_mb: 1 })).statusCode).toBe(202);
   });
+});
+
+test("a change to safe needs force while an unmanaged user may write, whatever applies it", async () => {
+  report({ keys: 1, memory: MIB }, { otherWriters: ["legacy"] });
+  const change = (path: string) => call(`PATCH ${path}/muster/v1/databases/sets/shop`, { promise: "safe" });
+  expect((await change("")).body).toMatch(/Writes as legacy can bypass .* --force/);
+  await submit({
+    type: "replicaset.update",
+    uuid: SHOP,
+    nodes: [{ uuid: "shop-a", master: true }, { uuid: "shop-b" }],
+    promise: "safe",
+  });
+  expect((await call("POST /api/v1/version")).statusCode).toBe(409);
+  expect((await call("POST /api/v1/version?force=true")).statusCode).toBe(200);
+  expect((await change("/muster/v1/dry-run")).json()).toEqual({ losses: [] });
+});
+
+test("status names a safe Redis that has no port", async () => {
+  const nodes = [{ uuid: "shop-a", master: true }, { uuid: "shop-b" }];
+  await submit(
+    { type: "replicaset.delete", uuid: SHOP },
+    { type: "replicaset.create", uuid: SHOP, name: "shop", nodes, promise: "safe" },
+    { type: "config.apply" },
+  );
+  expect((await call("GET /muster/v1/issues")).body).toContain("shop is not safe, because it has no port");
+});
+
+test("a password change in Redis's API that fails leaves nothing staged", async () => {
+  await raise();
+  await submit({ type: "node.update", uuid: "cache-a", user: "default:old" }, { type: "config.apply" });
+  expect((await call("PUT /v1/bdbs/2", { authentication_redis_pass: "new" })).statusCode).toBe(200);
+  await api.settle();
+  const { jobs, nodes } = api.registry.state;
+  expect([jobs.get(1)?.status, nodes.get("cache-a")?.user]).toEqual(["error", "default:old"]);
 });
 
 test("a rollback or a clean that cannot spare a managed database yet is refused", async () => {

@@ -1,5 +1,6 @@
 import type { FastifyPluginAsync, FastifyRequest } from "fastify";
 
+import { isDryRun } from "#agent/api/dry-run.ts";
 import type { Jobs, Queries } from "#agent/api/ports.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { canMigrate, evacuateHost } from "#shared/instances/moves.ts";
@@ -15,15 +16,12 @@ import type { OpcodeName } from "./opcodes.ts";
 import { parametersOf, type Parameters } from "./parameters.ts";
 import { wrongState } from "./sentences.ts";
 import { serve } from "./serve.ts";
-import { submit } from "./submit.ts";
+import { submit, type Work } from "./submit.ts";
 
 interface Deps {
   readonly queries: Queries;
   readonly jobs: Jobs;
 }
-
-/** Whether a job was submitted, and which. */
-type Submitted = readonly [true, number];
 
 /** Moves all instances of a node to others. Each gets a job of its own; the first one tells which. */
 export const nodeMoveRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs }) => {
@@ -83,13 +81,12 @@ export const nodeMoveRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
         log: stuck.map(({ instance, work }) => ` - WARNING: ${instance.name}: ${whyNot(work)}`),
       });
     }
-    const submitted: Submitted[] = [];
+    const works: Work[] = [];
     const log: string[] = [];
     for (const { instance, work } of moves) {
-      if (work.host === null && stuck.length > 0) continue;
+      if (work.host === null && (stuck.length > 0 || isDryRun(request))) continue;
       const target = work.host === null ? {} : { target_node: work.host.name };
       if (work.host !== null) log.push(` - INFO: ${instance.name} to ${work.host.name}`);
-      if (flagIn(request, "dry-run")) continue;
       const own = { instance_name: instance.name, ...target };
       const { uuid } = instance;
       const likely = work.host === null ? {} : { likely: work.host.peer };
@@ -100,38 +97,45 @@ export const nodeMoveRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
         where: { ...where, ...likely },
         ...migration,
       });
-      const order = {
+      works.push({
         name: migration ? "OP_INSTANCE_MIGRATE" : opcode,
         params: own,
         ...move,
         result: null,
         part: uuid,
-      };
-      submitted.push([true, await submit(jobs, request, order)]);
+      });
     }
     if (name === "OP_NODE_EVACUATE" && params["mode"] !== "primary-only") {
       const leaving = moves.flatMap(({ instance, work }) => (work.host === null ? [] : instance.uuid));
-      submitted.push(...(await moveReplicas(request, node.peer, { where, leaving })));
+      works.push(...replicaMoves(node.peer, { where, leaving }));
     }
+    // Muster's dry run ends at the first job, so that job has to hold all moves.
+    if (isDryRun(request)) return submit(jobs, request, { name, params }, ...works);
+    const submitted: (readonly [isSubmitted: true, job: number])[] = [];
+    for (const work of flagIn(request, "dry-run") ? [] : works)
+      submitted.push([true, await submit(jobs, request, work)]);
     return submit(jobs, request, { name, params, result: { jobs: submitted }, log });
   }
 
   /** Those that a node has, and those that the instances which are leaving it will leave behind. */
-  async function moveReplicas(
-    request: FastifyRequest,
+  function replicaMoves(
     peer: string,
     { where, leaving }: { readonly where: Where; readonly leaving: readonly string[] },
-  ): Promise<Submitted[]> {
-    const submitted: Submitted[] = [];
+  ): Work[] {
+    const works: Work[] = [];
     for (const { uuid, name, replica } of instancesByName(queries.registry)) {
       if (replica === undefined || (replica.host !== peer && !leaving.includes(uuid))) continue;
-      if (flagIn(request, "dry-run")) continue;
       const work = ordered({ what: "replace_disks", instance: uuid, where, mode: "new_secondary" });
       const params = { instance_name: name, mode: "replace_new_secondary" };
-      const order = { params, ...work, result: null, part: `replica ${uuid}` };
-      submitted.push([true, await submit(jobs, request, { name: "OP_INSTANCE_REPLACE_DISKS", ...order })]);
+      works.push({
+        name: "OP_INSTANCE_REPLACE_DISKS",
+        params,
+        ...work,
+        result: null,
+        part: `replica ${uuid}`,
+      });
     }
-    return submitted;
+    return works;
   }
 };
 

@@ -1,8 +1,11 @@
 import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
+import { DryRunEnded, isDryRun } from "#agent/api/dry-run.ts";
+import { hangUpSignal } from "#agent/api/hang-up.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { BOOTSTRAP_ACTIONS, isMember, type BootstrapState } from "#shared/bootstrap/machine.ts";
+import { requested } from "#shared/model/losses.ts";
 
 import type { RedisDeps } from "./deps.ts";
 import { LOOK, START } from "./gates.ts";
@@ -56,8 +59,18 @@ export const bootstrapRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (
 
     for (const action of BOOTSTRAP_ACTIONS) {
       const config = { dialect: "redis", gate: START } as const;
-      app.post(`${path}/${action}`, { schema: { body: BootstrapBody }, config }, async ({ body }, reply) => {
-        await commands.startBootstrap(action, toBootstrapRequest(action, body));
+      app.post(`${path}/${action}`, { schema: { body: BootstrapBody }, config }, async (request, reply) => {
+        const wanted = toBootstrapRequest(action, request.body);
+        if (isDryRun(request)) {
+          const found = await commands.validateBootstrap(action, wanted, hangUpSignal(request));
+          if (!found.ok)
+            throw new AppError("change_refused", {
+              what: "recover the cluster",
+              reason: found.failure.details.message,
+            });
+          throw new DryRunEnded((found.recovery?.losses ?? []).map((text) => requested("data", text)));
+        }
+        await commands.startBootstrap(action, wanted);
         // Without a body: a script takes anything it can read here, even {}, for an error.
         return reply.code(200).send();
       });

@@ -34,6 +34,7 @@ import {
   setDefaultUser,
   setReplicationLogin,
   setUsers,
+  otherWriters,
   redirectOtherWriters,
 } from "./logins.ts";
 import type { RedisMemory } from "./memory.ts";
@@ -111,6 +112,7 @@ export class RedisEngine implements Engine {
   readonly #noted: NotedPosition;
   #peers: readonly Peer[] = [];
   /** See lacksLogin and judgeIncluded. */
+  #otherWriters: string[] = [];
   #advice: readonly (string | null)[] = [];
   readonly #keepsFile: boolean;
   readonly #files: FilesState = { behind: true };
@@ -151,7 +153,11 @@ export class RedisEngine implements Engine {
         const warnings = [this.#appendOnlyFile.problem, ...this.#advice].filter((text) => text !== null);
         const warning = warnings.length === 0 ? null : warnings.join("; ");
         const known = { uuid: this.#uuid, configured, sealed, refuses, warning, start, peers: this.#peers };
-        return { ...reportOf(info, known), ...(this.#connection.isSecure ? { tls: true } : {}) };
+        return {
+          ...reportOf(info, known),
+          ...(this.#connection.isSecure ? { tls: true } : {}),
+          ...(this.#otherWriters.length > 0 && { otherWriters: this.#otherWriters }),
+        };
       },
       Math.min(this.#callMs, ENGINE_ANSWER_MS_MAX),
     );
@@ -184,8 +190,10 @@ export class RedisEngine implements Engine {
       );
       await database.memory.change({ set: replicaSet?.uuid ?? null });
       const { login } = await this.#connection.access();
+      this.#otherWriters = await otherWriters(database, login);
+      const others = { names: this.#otherWriters, agent: login };
       const bypass =
-        wanted === desired ? await redirectOtherWriters(database, wanted, login) : NOT_SAFE_OVER_TLS;
+        wanted === desired ? await redirectOtherWriters(database, wanted, others) : NOT_SAFE_OVER_TLS;
       this.#advice = [await lacksLogin(database, wanted, options), bypass, included];
       this.#peers = replicaSet === null ? [] : [replicaSet.master, ...replicaSet.peers];
       await this.#save(database);

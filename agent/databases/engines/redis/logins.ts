@@ -110,31 +110,30 @@ export async function lacksLogin(
     : null;
 }
 
-/**
- * Users that muster does not manage keep their permissions, and so can bypass the port of a `safe` database. Their clients are disconnected once,
- * so that Sentinel directs them to the port. Returns a warning about these users; null: there are none.
- */
-export async function redirectOtherWriters(
-  { redis, memory }: Database,
-  { replicaSet }: WantedEngine,
-  agent: Login | null,
-): Promise<string | null> {
-  const { users, password, sentToPort } = await memory.read();
-  if (replicaSet?.writesViaPort !== true) {
-    await memory.change({ sentToPort: false });
-    return null;
-  }
+/** The users that may write although muster does not manage them. They keep their permissions, and so can bypass the port of a `safe` database. */
+export async function otherWriters({ redis, memory }: Database, agent: Login | null): Promise<string[]> {
+  const { users, password } = await memory.read();
   // With the operator's `requirepass`, applications share the default user with the agent.
   const isAgents = ({ name, rules }: AclUser): boolean =>
     (name === agent?.name && name !== DEFAULT_USER) ||
     (password !== null && rules.includes(passwordRule(password)));
-  const others = (await redis.users()).filter(
-    (user) => user.on && mayWrite(user) && !users.includes(user.name) && !isAgents(user),
-  );
-  if (!sentToPort) for (const { name } of others) if (name !== agent?.name) await redis.disconnect(name);
-  await memory.change({ sentToPort: true });
-  if (others.length === 0) return null;
-  return `writes as ${others.map(({ name }) => name).join(", ")} at its own address are not safe: let applications use the database's login`;
+  return (await redis.users())
+    .filter((user) => user.on && mayWrite(user) && !users.includes(user.name) && !isAgents(user))
+    .map(({ name }) => name);
+}
+
+/** Disconnects the other writers once when a database becomes `safe`, so that Sentinel directs them to the port. Returns a warning about them. */
+export async function redirectOtherWriters(
+  { redis, memory }: Database,
+  { replicaSet }: WantedEngine,
+  { names, agent }: { readonly names: readonly string[]; readonly agent: Login | null },
+): Promise<string | null> {
+  const isSafe = replicaSet?.writesViaPort === true;
+  if (isSafe && !(await memory.read()).sentToPort)
+    for (const name of names) if (name !== agent?.name) await redis.disconnect(name);
+  await memory.change({ sentToPort: isSafe });
+  if (!isSafe || names.length === 0) return null;
+  return `writes as ${names.join(", ")} at its own address are not safe: let applications use the database's login`;
 }
 
 /**

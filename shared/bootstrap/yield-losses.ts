@@ -1,0 +1,21 @@
+import { someOf } from "#shared/lib/wording.ts";
+import { requested, type Loss } from "#shared/model/losses.ts";
+import { changesSince } from "#shared/registry/queries/changes.ts";
+import { membersByUid } from "#shared/registry/queries/members.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import type { Split } from "./split.ts";
+
+/** What this side of a split loses by yielding. Without a split, a yield is refused and loses nothing. */
+export function yieldLosses(state: Readonly<RegistryState>, split: Split | null): Loss[] {
+  if (split === null) return [];
+  const hosts = membersByUid(state).filter(({ peer, failedAt }) => peer !== split.peer && failedAt === null);
+  const leaving = `These hosts leave the cluster, each with a backup: ${someOf(hosts.map(({ name }) => name))}.`;
+  return [requested("uptime", leaving), requested("data", lostChanges(state, split))];
+}
+
+function lostChanges(state: Readonly<RegistryState>, { partedAt }: Split): string {
+  if (partedAt === null) return "Registry changes since the split are lost. When the split began is unknown.";
+  const { entries, records, more } = changesSince(state, partedAt);
+  const changed = [...records, ...(more > 0 ? [`${more} more`] : [])].join(", ");
+  return `Log entries since the split are lost: ${entries}. They changed ${changed || "no existing record"}.`;
+}
