@@ -14,7 +14,7 @@ Maintainer: ${MAINTAINER}
 Installed-Size: ${kib}
 Depends: libc6 (>= 2.28), libgcc-s1, libstdc++6 (>= 8), systemd
 Recommends: bash-completion
-Suggests: qemu-system-x86, qemu-utils, lvm2, iproute2, runc | crun, catatonit, fakeroot, e2fsprogs
+Suggests: age, qemu-system-x86, qemu-utils, lvm2, iproute2, runc | crun, catatonit, fakeroot, e2fsprogs
 Section: admin
 Priority: optional
 Description: one cluster of Linux hosts, with nothing but a package

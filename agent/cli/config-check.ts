@@ -11,7 +11,7 @@ import { REDIS_FILES } from "#shared/lib/redis-files.ts";
 
 import { backupPathFaults } from "./backup-path.ts";
 import { NoAnswer } from "./client.ts";
-import { brokenBucketKey, brokenEngineFiles, type EngineFiles } from "./engine-files.ts";
+import { brokenBucketKey, brokenEncryption, brokenEngineFiles, type EngineFiles } from "./engine-files.ts";
 import { lackedByGuests, lackedByVolumes, type SystemFiles } from "./guest-needs.ts";
 import { say } from "./terminal.ts";
 import { foldersElsewhere, missingLines, type UnitRights, type UnitWishes } from "./unit-needs.ts";
@@ -56,7 +56,11 @@ interface Settings {
   readonly volume_group?: string;
   readonly balancer_listen?: string;
   readonly ganeti?: { readonly users?: string };
-  readonly database?: { readonly backup_path?: string; readonly backup_s3_key_file?: string };
+  readonly database?: {
+    readonly backup_path?: string;
+    readonly backup_s3_key_file?: string;
+    readonly backup_encryption_key_file?: string;
+  };
 }
 
 /** `muster config check`: whether the agent would take its settings, and whether its service allows what they need. */
@@ -90,6 +94,7 @@ export async function checkSettings(file: string | undefined) {
   const advice = [
     ...(await brokenEngineFiles(settings.engines ?? [], CREDENTIALS)),
     ...(await brokenBucketKey(keyFile, CREDENTIALS)),
+    ...(await brokenEncryption(settings.database?.backup_encryption_key_file, CREDENTIALS)),
     ...(backups === undefined || keyFile !== undefined
       ? []
       : await backupPathFaults(backups, String(settings["data_dir"]))),
@@ -173,6 +178,7 @@ function wishesOf(settings: Settings): UnitWishes {
   const files = [
     settings.ganeti?.users,
     settings.database?.backup_s3_key_file,
+    settings.database?.backup_encryption_key_file,
     ...engines.flatMap((engine) => REDIS_FILES.map((key) => engine[key])),
     ...API_FILES.map((name) => linkIn(String(settings["data_dir"]), name)),
   ];

@@ -1,6 +1,8 @@
 import { readFile } from "node:fs/promises";
 import { dirname } from "node:path";
 
+import { hasProgram } from "#agent/programs/find.ts";
+import { backupKeysIn } from "#shared/lib/backup-keys.ts";
 import { bucketKeyIn } from "#shared/lib/bucket-key.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import { contentOf, REDIS_FILES, type RedisFile } from "#shared/lib/redis-files.ts";
@@ -37,6 +39,18 @@ export async function brokenBucketKey(
 ): Promise<readonly string[]> {
   if (path === undefined || dirname(path) === credentials) return [];
   return (await brokenFile(path, bucketKeyIn)).map((text) => `database.backup_s3_key_file: ${text}`);
+}
+
+/** What keeps backups from being encrypted. */
+export async function brokenEncryption(
+  path: string | undefined,
+  credentials: string,
+): Promise<readonly string[]> {
+  if (path === undefined) return [];
+  return [
+    ...(dirname(path) === credentials ? [] : await brokenFile(path, backupKeysIn)),
+    ...((await hasProgram("age")) ? [] : ["needs the program age: apt install age"]),
+  ].map((text) => `database.backup_encryption_key_file: ${text}`);
 }
 
 async function brokenFile(path: string, read: (bytes: Uint8Array) => unknown): Promise<readonly string[]> {

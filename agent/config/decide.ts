@@ -206,6 +206,9 @@ export function decide(raw: RawSettings, hostname: string): Decision {
           join(path("persistent_path", join(dataDir, "persist")), "databases"),
         ),
         ...(bucket === null ? {} : { bucket }),
+        ...(values["database.backup_encryption_key_file"] !== undefined && {
+          encryptionKeyFile: path("database.backup_encryption_key_file", ""),
+        }),
         intervalMs: whole("database.backup_interval_h") * 3_600_000,
         keepMs: whole("database.backup_keep_days") * 86_400_000,
       },

@@ -114,6 +114,10 @@ const TABLE = {
     ["path", "host"],
     "path",
   ),
+  "database.backup_encryption_key_file": path(
+    "file from age-keygen; its last key encrypts these backups",
+    "none",
+  ),
   "database.backup_interval_h": integer(
     "hours between two backups of each replica set's data; 0: none but those that are asked for",
     0,

@@ -101,6 +101,10 @@ export class BackupOffice implements Disposable {
     }
   }
 
+  get encryptionKeyFile(): string | undefined {
+    return this.#setting?.encryptionKeyFile;
+  }
+
   /** The backups that a host can reach. Throws not_found. */
   sourceAt(peer: MemberId): BackupSource {
     const { backups } = this.#deps;

@@ -284,10 +284,10 @@ export class Database implements AsyncDisposable {
    *
    * @param source where its backup is
    */
-  restore(task: HostTask, source: BackupSource): Promise<unknown> {
+  restore(task: HostTask, source: BackupSource, encryptionKeyFile: string | undefined): Promise<unknown> {
     const [clock, registry, follower, renewal] = [this.#clock, this.#registry, this.#follower, this.#renewal];
     const of = { uuid: this.uuid, kind: this.kind, data: this.#data, report: () => this.#report() };
-    return restoreFor(task, { clock, registry, follower, renewal, source, ...of });
+    return restoreFor(task, { clock, registry, follower, renewal, source, encryptionKeyFile, ...of });
   }
 
   /** What tasks of jobs work with. */

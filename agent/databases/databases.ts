@@ -407,7 +407,7 @@ export class Databases implements AsyncDisposable {
 
   async #restore(task: HostTask): Promise<unknown> {
     const { node, from } = task.params as unknown as RestoreParams;
-    return this.#demand(node).restore(task, this.#backups.sourceAt(from));
+    return this.#demand(node).restore(task, this.#backups.sourceAt(from), this.#backups.encryptionKeyFile);
   }
 
   /** Throws not_found. */

@@ -9,12 +9,13 @@ import type { Registry } from "#agent/ports/registry.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
-import { DatabaseBackup } from "#shared/model/database-backups.ts";
+import { DatabaseBackup, ENCRYPTED_VERSION } from "#shared/model/database-backups.ts";
 import type { EngineReport } from "#shared/model/engines.ts";
 import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/configuration.ts";
 import { settingDifferences, settingsOf } from "#shared/databases/backup-settings.ts";
 import { unfitFor } from "#shared/databases/backups.ts";
 import type { RestoreParams } from "#shared/databases/orders.ts";
+import { decrypt, readKeys } from "./backups/encryption.ts";
 import { fetchBackup } from "./backups/fetching.ts";
 import { memoryFor, openDump } from "./backups/opening.ts";
 import { ABOUT, type BackupSource } from "./backups/store.ts";
@@ -36,6 +37,7 @@ interface Parts {
   readonly clock: Clock;
   /** The backups that the host of the task's `from` can reach. */
   readonly source: BackupSource;
+  readonly encryptionKeyFile: string | undefined;
   readonly follower: Pick<Follower, "error">;
   readonly renewal: Pick<Renewal, "staged" | "copies" | "demandRoomFor" | "isManaged">;
   readonly data: () => Promise<DataFiles>;
@@ -105,6 +107,7 @@ async function prepare(
     renewal,
     data,
     report,
+    encryptionKeyFile,
     replicaset,
   }: Parts & { readonly replicaset: string },
 ): Promise<void> {
@@ -119,13 +122,15 @@ async function prepare(
   if (unfit !== null) throw new Error(unfit);
   const { dump, bound = dump?.obstacle ?? null } = await data();
   if (bound !== null) throw new Error(bound);
+  const keys = backup.version === ENCRYPTED_VERSION ? await readKeys(encryptionKeyFile) : null;
   // What an earlier attempt has left takes room, too.
   await renewal.staged.remove();
-  await renewal.demandRoomFor(backup.bytes);
+  await renewal.demandRoomFor(backup.bytes * (keys === null ? 1 : 2));
   const folder = await renewal.staged.begin();
   tell(`The files of ${id} are brought here.`);
   await fetchBackup(source, backup, folder, signal);
-  const files = backup.files.map(({ name }) => name);
+  const files =
+    keys === null ? backup.files.map(({ name }) => name) : await decrypt(backup, { keys, folder }, signal);
   const { memoryBytes } = backup;
   const scratch = join(folder, "..", OPENING);
   await openDump({ clock }, { engine: kind, folder, files, memoryBytes }, { scratch, signal });

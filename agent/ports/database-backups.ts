@@ -21,6 +21,8 @@ export interface DatabaseBackupSetting {
   readonly place: string;
   /** In place of the folder; absent: none. */
   readonly bucket?: BucketSetting;
+  /** Holds the keys that encrypt backups; absent: they are not encrypted. */
+  readonly encryptionKeyFile?: string;
   /** Between two backups of a replica set; 0: none but those that are asked for. */
   readonly intervalMs: number;
   readonly keepMs: number;

@@ -25,9 +25,12 @@ const BackupSettings = Type.Object({
 });
 export type BackupSettings = Readonly<Static<typeof BackupSettings>>;
 
+/** The format of a backup whose files are encrypted. Versions before 0.4 neither list nor restore it. */
+export const ENCRYPTED_VERSION = 2;
+
 /** All data of a replica set as of one moment. What is told of it stands beside its files. */
 export const DatabaseBackup = Type.Object({
-  version: Type.Literal(1),
+  version: Type.Enum([1, ENCRYPTED_VERSION]),
   id: BackupId,
   /** Uuid of the replica set, and name and host of the node that it was taken from. */
   replicaset: Text,

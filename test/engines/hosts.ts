@@ -65,12 +65,16 @@ export class TestHost {
   }
 
   /** Starts the agent. */
-  async start(): Promise<void> {
+  async start(backupSetting: { readonly encryptionKeyFile?: string } = {}): Promise<void> {
     const { clock, registry, mesh, privileged } = this.#hosts;
     const transport = mesh.join(this.peer);
     const [reports, consents] = [new MeshEngineReports({ transport }), new MeshConsents({ transport })];
     const kept = { place: this.backups, intervalMs: this.#hosts.backupEveryMs, keepMs: 1000 };
-    const options = { dataDir: this.#folder, engines: [this.setting], backups: kept };
+    const options = {
+      dataDir: this.#folder,
+      engines: [this.setting],
+      backups: { ...kept, ...backupSetting },
+    };
     const backups = new MeshDatabaseBackups({ transport });
     const office = new LeaseOffice({ registry, uptimeMs });
     const deps = {

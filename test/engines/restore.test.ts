@@ -1,10 +1,12 @@
-import { cp, readFile, writeFile } from "node:fs/promises";
+import { execFileSync } from "node:child_process";
+import { cp, readdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 
 import { BACK_UP } from "#shared/databases/orders.ts";
 import { APPLICATION } from "#test/support/application.ts";
+import { printed } from "#test/support/manual.ts";
 import { RedisClient, TarantoolClient, type TestClient } from "./clients.ts";
 import { SET, TestHosts, type TestHost } from "./hosts.ts";
 
@@ -130,5 +132,36 @@ describe.each([
     await only.restore(id, only, 2);
     expect(await client.missing(only.address, ["own", "late"])).toEqual(["late"]);
     await writes(only, "after");
+  }, 120_000);
+
+  test("is encrypted with the last key, and restored only with that key", async () => {
+    const keyFile = join(a.backups, "backup.key");
+    const addKey = (): Promise<string> => {
+      execFileSync("sh", ["-c", printed("DATABASES", "(umask 077; age-keygen")], {
+        cwd: a.backups,
+        stdio: "pipe",
+      });
+      return readFile(keyFile, "utf8");
+    };
+    await a.stop();
+    await a.start({ encryptionKeyFile: keyFile });
+    await expect(a.carryOut(BACK_UP, 20)).rejects.toThrow("cannot be read (ENOENT)");
+    const old = await addKey();
+    await addKey();
+    const { id } = (await vi.waitFor(() => a.carryOut(BACK_UP, 21), LONG)) as { id: string };
+    const names = (await readdir(join(a.backups, id))).filter((name) => name !== "backup.json");
+    const heads = names.map((name) =>
+      execFileSync("age", ["-d", "-i", keyFile, join(a.backups, id, name)]).toString("latin1", 0, 6),
+    );
+    expect(heads).toEqual([expect.stringMatching(/^(?:SNAP|REDIS|VALKEY)/)]);
+    await writes(b, "after the backup");
+
+    await expect(b.restore(id, a, 22)).rejects.toThrow("set database.backup_encryption_key_file");
+    const rotated = await addKey();
+    await writeFile(keyFile, old);
+    await expect(a.restore(id, a, 23)).rejects.toThrow("the backup's key is not in");
+    await writeFile(keyFile, `\uFEFF${rotated}`.replaceAll("\n", "\r\n"), "utf16le");
+    await a.restore(id, a, 24);
+    expect(await client.missing(a.address, ["first", "after the backup"])).toEqual(["after the backup"]);
   }, 120_000);
 });

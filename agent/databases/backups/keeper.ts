@@ -16,6 +16,7 @@ import { isAbandonedBackup, isOwnBackup, newBackupId } from "#shared/databases/b
 import { settingsOf } from "#shared/databases/backup-settings.ts";
 import { backupDelayMs, backupsToRemove, isBackupLate, type BackupSeat } from "#shared/databases/backups.ts";
 import { hasAll } from "#shared/databases/heirs.ts";
+import { encrypt, readKeys } from "./encryption.ts";
 import { openDump } from "./opening.ts";
 import type { BackupStore } from "./store.ts";
 
@@ -72,6 +73,7 @@ interface Options {
   /** Between two backups of a set; 0: none are made but by order. */
   readonly intervalMs: number;
   readonly keepMs: number;
+  readonly encryptionKeyFile?: string;
 }
 
 type Told = NonNullable<EngineStatus["backup"]>;
@@ -239,7 +241,9 @@ export class BackupKeeper implements AsyncDisposable {
   ): Promise<DatabaseBackup> {
     const { uuid, name, kind, engine } = source;
     const { registry, self, clock, log, store } = this.#deps;
-    await demandRoom(source);
+    const { encryptionKeyFile } = this.#options;
+    const keys = encryptionKeyFile === undefined ? null : await readKeys(encryptionKeyFile);
+    await demandSpace(source, keys === null ? 1 : 2);
     const host = nameOf(registry.state, self);
     const fromMs = clock.monotonicMs();
     await this.#catchUp(source, of.replicaset, signal);
@@ -259,12 +263,16 @@ export class BackupKeeper implements AsyncDisposable {
       );
       const about = { version: 1, id, node: name, host, engine: kind, engineVersion, at, position } as const;
       const settings = settingsOf(registry.state, uuid, kind);
+      const plain = {
+        folder,
+        files,
+        about: { ...about, ...of, memoryBytes, checked, ...(settings && { settings }) },
+      };
+      const final =
+        keys === null ? plain : await encrypt(plain, { keys, into: join(stage, "encrypted") }, signal);
       await this.#sweep(signal);
-      await this.#makeRoom(of.replicaset, await bytesOf(folder, files));
-      const backup = await store.save(
-        { folder, files, about: { ...about, ...of, memoryBytes, checked, ...(settings && { settings }) } },
-        signal,
-      );
+      await this.#makeRoom(of.replicaset, await bytesOf(final.folder, final.files));
+      const backup = await store.save(final, signal);
       const tookMs = clock.monotonicMs() - fromMs;
       log.info(
         { id, bytes: backup.bytes, place: store.place, tookMs },
@@ -373,9 +381,9 @@ async function stageIn(stage: string, folder: string, files: readonly string[]):
 }
 
 /** Rejects where the disk of a database may be too small: one that could not write its data refuses all writes from then on. */
-async function demandRoom({ engine, workDir }: BackupSource): Promise<void> {
+async function demandSpace({ engine, workDir }: BackupSource, copies: number): Promise<void> {
   const { dataBytes = 0 } = await engine.report();
   const { bavail, bsize } = await statfs(workDir);
-  const lacks = dataBytes + SPARE_BYTES - bavail * bsize;
+  const lacks = copies * dataBytes + SPARE_BYTES - bavail * bsize;
   if (lacks > 0) throw new Error(`${workDir} lacks ${Math.ceil(lacks / 2 ** 20)} MiB of free space`);
 }

@@ -1,0 +1,73 @@
+import { readFile, rm } from "node:fs/promises";
+import { dirname, join } from "node:path";
+
+import { makeFolder } from "#agent/files/make-folder.ts";
+import { runTool, whyFailed } from "#agent/programs/tool.ts";
+import { backupKeysIn } from "#shared/lib/backup-keys.ts";
+import { errorCode } from "#shared/lib/error-code.ts";
+import { ENCRYPTED_VERSION, type DatabaseBackup } from "#shared/model/database-backups.ts";
+import type { NewBackup } from "./store.ts";
+
+// Each data file is encrypted by age (https://age-encryption.org), so that an operator can decrypt it without muster. backup.json stays readable:
+// listing and retention need no key.
+
+const SETTING = "database.backup_encryption_key_file";
+const SUFFIX = ".age";
+/** Deadline for one file. Milliseconds. */
+const FILE_MS_MAX = 7_200_000;
+
+/** The keys of the operator's file. It is read for each backup and restore, so a new key needs no restart. */
+export async function readKeys(keyFile: string | undefined): Promise<readonly string[]> {
+  if (keyFile === undefined) throw new Error(`the backup is encrypted: set ${SETTING} on this host`);
+  const keys = await readFile(keyFile).then(
+    backupKeysIn,
+    (error: unknown) => `cannot be read (${errorCode(error)})`,
+  );
+  if (typeof keys === "string") throw new Error(`${SETTING}: ${keyFile} ${keys}`);
+  return keys;
+}
+
+/** Encrypts a backup's files with the last key, into a private directory of the agent's. */
+export async function encrypt(
+  { folder, files, about }: NewBackup,
+  { keys, into }: { readonly keys: readonly string[]; readonly into: string },
+  signal: AbortSignal,
+): Promise<NewBackup> {
+  for (const name of files) {
+    const to = join(into, name + SUFFIX);
+    await makeFolder(dirname(to), 0o700);
+    await runAge(["--encrypt", "-o", to, join(folder, name)], keys.slice(-1), signal);
+  }
+  return {
+    folder: into,
+    files: files.map((name) => name + SUFFIX),
+    about: { ...about, version: ENCRYPTED_VERSION },
+  };
+}
+
+/** Replaces the fetched files of an encrypted backup by their contents, and returns the new names. */
+export async function decrypt(
+  { files }: DatabaseBackup,
+  { keys, folder }: { readonly keys: readonly string[]; readonly folder: string },
+  signal: AbortSignal,
+): Promise<string[]> {
+  const names = files.map(({ name }) => name.slice(0, -SUFFIX.length));
+  for (const path of names.map((name) => join(folder, name))) {
+    await runAge(["--decrypt", "-o", path, path + SUFFIX], keys, signal);
+    await rm(path + SUFFIX);
+  }
+  return names;
+}
+
+async function runAge(args: readonly string[], keys: readonly string[], signal: AbortSignal): Promise<void> {
+  const running = runTool(["age", "--identity", "-", ...args], { signal, timeout: FILE_MS_MAX });
+  running.child.stdin?.on("error", () => {}).end(`${keys.join("\n")}\n`);
+  await running.catch((error: unknown) => {
+    if (errorCode(error) === "ENOENT")
+      throw new Error("encrypted backups need the program age: apt install age");
+    const [reason = ""] = whyFailed(error).split("\n");
+    throw new Error(
+      reason.includes("no identity matched") ? `the backup's key is not in ${SETTING}` : reason,
+    );
+  });
+}

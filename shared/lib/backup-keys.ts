@@ -1,0 +1,19 @@
+import { NotText, textOf } from "./text-bytes.ts";
+
+const KEY = /^AGE-SECRET-KEY-(?:PQ-)?1[0-9A-Z]{58}$/;
+
+/** The keys in a file that `age-keygen` wrote, or what is wrong with the file, in words that follow its path. Never quotes the file. */
+export function backupKeysIn(bytes: Uint8Array): readonly string[] | string {
+  try {
+    const keys = textOf(bytes)
+      .split(/[\r\n]/)
+      .map((line) => line.trim().toUpperCase())
+      .filter((line) => line !== "" && !line.startsWith("#"));
+    return keys.length > 0 && keys.every((key) => KEY.test(key))
+      ? keys
+      : "must hold keys from age-keygen (AGE-SECRET-KEY-1…), one per line, without a passphrase";
+  } catch (error) {
+    if (error instanceof NotText) return error.message;
+    throw error;
+  }
+}
