@@ -160,6 +160,7 @@ export const WALLS: Walls = {
     "#shared/contract/**",
     "#shared/lib/**",
     "#agent/files/backup-directory.ts",
+    "#agent/programs/find.ts",
     "#agent/programs/qemu.ts",
     "#agent/programs/containers.ts",
     "#agent/programs/definitions.ts",
