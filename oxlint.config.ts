@@ -84,7 +84,7 @@ export const WALLS: Walls = {
   "agent/config": [...PART, ...TYPEBOX, "ipaddr.js"],
   "agent/membership": [...PART, ...TYPEBOX],
   "agent/duties": PART,
-  "agent/supervision": [...PART, ...TYPEBOX],
+  "agent/supervision": [...PART, ...TYPEBOX, "p-queue"],
   ...inOrder("agent/services", ["checks", "commands"], [...PART, ...TYPEBOX, SUPERVISION]),
   ...inOrder(
     "agent/instances",

@@ -205,7 +205,11 @@ export async function bundle(
   if (prebuilt === undefined) throw new Error(`LevelDB has no build for ${arch} with ${libc}`);
   await copyFile(join(ROOT, prebuilds, prebuilt), join(out, ADDON));
   const programs = (await readdir(join(ROOT, ENGINES, "tarantool"))).filter((name) => name.endsWith(".lua"));
-  for (const name of [...programs.map((program) => `tarantool/${program}`), "redis/guard.sh"]) {
+  for (const name of [
+    ...programs.map((program) => `tarantool/${program}`),
+    "redis/guard.sh",
+    "redis/load.sh",
+  ]) {
     await copyFile(join(ROOT, ENGINES, name), join(out, basename(name)));
   }
   for (const name of [
@@ -217,7 +221,7 @@ export async function bundle(
     "containers/unpack.sh",
   ])
     await copyFile(join(ROOT, "agent/instances", name), join(out, basename(name)));
-  for (const name of ["fence-units.sh", "container.sh", "definition.sh", "volume.sh"])
+  for (const name of ["fence-units.sh", "container.sh", "definition.sh", "volume.sh", "pin.sh"])
     await copyFile(join(ROOT, "agent/privileged", name), join(out, name));
   // Else Node reads each file twice, to find that out.
   await writeFile(join(out, "package.json"), '{"type": "module"}\n');

@@ -102,7 +102,6 @@ async function prepare(
     uuid,
     kind,
     registry,
-    clock,
     source,
     renewal,
     data,
@@ -133,7 +132,7 @@ async function prepare(
     keys === null ? backup.files.map(({ name }) => name) : await decrypt(backup, { keys, folder }, signal);
   const { memoryBytes } = backup;
   const scratch = join(folder, "..", OPENING);
-  await openDump({ clock }, { engine: kind, folder, files, memoryBytes }, { scratch, signal });
+  await openDump({ engine: kind, folder, files, memoryBytes }, { scratch, signal });
   const loaded = { folder, files, memoryBytes: memoryFor(memoryBytes), signal };
   await DRIVERS[kind].rename(loaded, { uuid, replicaset });
   const [file = ""] = files;

@@ -43,7 +43,7 @@ export interface Container {
 /** A program that runs apart from the agent: as a unit of systemd, with a user of its own. */
 export interface StartOrder {
   readonly do: "start";
-  /** What the unit is called after `muster-`. */
+  /** What the unit is called after `muster-`. A `sandbox-…` has no network, and starts in its first directory, which it sees under another path. */
   readonly unit: string;
   readonly command: readonly string[];
   /** Where it starts. */

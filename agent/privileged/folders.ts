@@ -1,81 +1,121 @@
 import {
+  chmodSync,
+  chownSync,
   closeSync,
   constants,
   fchmodSync,
   fchownSync,
   fstatSync,
-  lchownSync,
-  lstatSync,
   openSync,
   readdirSync,
+  statSync,
+  type Stats,
 } from "node:fs";
 
 import type { SharedFolder } from "#agent/ports/privileged.ts";
+import type { CheckedDirectory } from "./stage.ts";
 
 /** What the agent keeps in the folder of a program, unless it says otherwise. */
 const AGENTS = /^(?:muster[.-]|output\.log)/;
-const { O_DIRECTORY, O_NOFOLLOW, O_NONBLOCK, O_RDONLY } = constants;
+const { O_DIRECTORY, O_NOFOLLOW, O_RDONLY } = constants;
+/** Refers to a file of any type without opening it: open(2). Node does not export the flag. */
+const O_PATH = 0o10_000_000;
 
 interface User {
   readonly uid: number;
   readonly gid: number;
 }
 
+interface Program extends User {
+  /** A sandbox gets every name, but no file with another hard link: that may be a running database's. */
+  readonly isSandbox?: boolean;
+}
+
+type Filter = (name: string, found: Stats, isTopLevel: boolean) => boolean;
+
 /**
  * Lets a program write into a folder of the agent's, and makes its own files there its own. The folder itself stays the agent's, and is sticky: so the
  * program can neither write nor replace the agent's files in it, while the agent may move all. Nobody else gets in.
  */
-export function give(folder: SharedFolder, agent: User, program: User): void {
-  within(folder, agent, (fd) => {
+export function give(folder: SharedFolder, agent: User, program: Program): CheckedDirectory {
+  return within(folder, agent, (fd) => {
     fchownSync(fd, agent.uid, program.gid);
     fchmodSync(fd, 0o1770);
-    passOn(fd, agent, program, mayTake(folder));
+    passOn(fd, { from: agent, to: program, filter: filterOf(folder, program) });
+    const { dev, ino } = fstatSync(fd, { bigint: true });
+    return { path: folder.path, identity: `${dev}:${ino}` };
   });
 }
 
 /** The other way round, once the program has ended. */
-export function take(folder: SharedFolder, agent: User, program: User): void {
+export function take(folder: SharedFolder, agent: User, program: Program): void {
   within(folder, agent, (fd) => {
-    passOn(fd, program, agent, mayTake(folder));
+    passOn(fd, { from: program, to: agent, filter: filterOf(folder, program) });
     fchownSync(fd, agent.uid, agent.gid);
     fchmodSync(fd, 0o700);
   });
 }
 
-function mayTake({ names }: SharedFolder): (name: string) => boolean {
-  return (name) => names?.includes(name) ?? !AGENTS.test(name);
+/** For each directory, the topmost one above it that other users cannot enter. A unit gets an empty one in its place, to reach its own. */
+export function closedAbove(folders: readonly SharedFolder[]): readonly string[] {
+  const paths = folders.map(({ path }) => path);
+  const closed = paths.flatMap((path) => {
+    const parents = [...path.matchAll(/(?<!^)\//g)].map(({ index }) => path.slice(0, index));
+    return parents.find((parent) => (statSync(parent).mode & constants.S_IXOTH) === 0) ?? [];
+  });
+  return [...new Set(closed)].filter((path) => !paths.includes(path));
 }
 
-function within({ path }: SharedFolder, agent: User, work: (fd: number) => void): void {
+function filterOf({ names }: SharedFolder, program: Program): Filter {
+  if (program.isSandbox === true)
+    return (_, found) => found.isDirectory() || found.nlink === 1 || found.uid === program.uid;
+  return (name, _, isTopLevel) => !isTopLevel || (names?.includes(name) ?? !AGENTS.test(name));
+}
+
+function within<T>({ path }: SharedFolder, agent: User, work: (fd: number) => T): T {
   const fd = openSync(path, O_RDONLY | O_DIRECTORY | O_NOFOLLOW);
   try {
     if (fstatSync(fd).uid !== agent.uid) throw new Error(`${path} does not belong to the agent's user`);
-    work(fd);
+    return work(fd);
   } finally {
     closeSync(fd);
   }
 }
 
-/**
- * What belongs to anybody else stays as it is, and no link is followed. Names are looked up in the folder that is open: one that is replaced meanwhile leads
- * nowhere else.
- */
-function passOn(fd: number, from: User, to: User, may: (name: string) => boolean = () => true): void {
-  for (const name of readdirSync(`/proc/self/fd/${fd}`)) {
-    if (!may(name)) continue;
-    const path = `/proc/self/fd/${fd}/${name}`;
-    const found = lstatSync(path);
-    if (found.uid !== from.uid && found.uid !== to.uid) continue;
-    lchownSync(path, to.uid, to.gid);
-    if (!found.isDirectory() && !found.isFile()) continue;
-    const inner = openSync(path, O_RDONLY | O_NOFOLLOW | O_NONBLOCK);
+/** Files of other users stay as they are, and no link is followed. Each name is resolved once; checks and changes use its descriptor. */
+function passOn(
+  fd: number,
+  change: { readonly from: User; readonly to: User; readonly filter: Filter },
+  isTopLevel = true,
+): void {
+  const { from, to, filter } = change;
+  // Names need not be valid UTF-8.
+  for (const name of readdirSync(pathOf(fd), "buffer")) {
+    const entry = openEntry(fd, name);
+    if (entry === null) continue;
     try {
-      // Both may do with it what its owner may.
-      const owners = (found.mode >> 6) & 7;
-      fchmodSync(inner, owners * 0o111);
-      if (found.isDirectory()) passOn(inner, from, to);
+      const found = fstatSync(entry);
+      if (![from.uid, to.uid].includes(found.uid) || !filter(name.toString(), found, isTopLevel)) continue;
+      chownSync(pathOf(entry), to.uid, to.gid);
+      // Both users get the owner's permissions.
+      if (found.isFile()) chmodSync(pathOf(entry), ((found.mode >> 6) & 7) * 0o111);
+      if (!found.isDirectory()) continue;
+      chmodSync(pathOf(entry), 0o777);
+      passOn(entry, change, false);
     } finally {
-      closeSync(inner);
+      closeSync(entry);
     }
   }
 }
+
+/** Null if the entry was removed meanwhile. */
+function openEntry(directory: number, name: Buffer): number | null {
+  try {
+    return openSync(Buffer.concat([Buffer.from(`${pathOf(directory)}/`), name]), O_PATH | O_NOFOLLOW);
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === "ENOENT") return null;
+    throw error;
+  }
+}
+
+const pathOf = (fd: number): string => `/proc/self/fd/${fd}`;

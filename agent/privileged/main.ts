@@ -1,5 +1,5 @@
 import { execFile, spawn } from "node:child_process";
-import { lstatSync, rmSync, writeFileSync } from "node:fs";
+import { lstatSync } from "node:fs";
 import { readFile } from "node:fs/promises";
 import { constants } from "node:os";
 import { promisify } from "node:util";
@@ -7,24 +7,24 @@ import { promisify } from "node:util";
 import type { InstallOrder, PrivilegedAnswer, PrivilegedOrder, StartOrder } from "#agent/ports/privileged.ts";
 import { CONSENT } from "./containers.ts";
 import { demandAllowed, installationOf } from "./definitions.ts";
-import { give, take } from "./folders.ts";
+import { closedAbove, give, take } from "./folders.ts";
+import { readOrder } from "./orders.ts";
+import { createStage } from "./stage.ts";
+import { tapCommands } from "./taps.ts";
 import {
   fenceArguments,
   installArguments,
+  isSandbox,
   limitsOf,
   quotaArguments,
-  readOrder,
   runOf,
   serviceOf,
   startArguments,
   toolArguments,
   userOf,
-  variablesFile,
-  variablesText,
   weighArguments,
   type MachineHost,
-} from "./orders.ts";
-import { tapCommands } from "./taps.ts";
+} from "./units.ts";
 import { demandAllowedGroup, volumeCommand } from "./volumes.ts";
 
 // The only part of muster with the rights of root. systemd starts it for each order on a socket that nobody but the agent's user can open: see
@@ -32,8 +32,8 @@ import { demandAllowedGroup, volumeCommand } from "./volumes.ts";
 //
 // Its orders (orders.ts): start a unit, limit it, end it, give its files back, tell what it prints, how it has ended and what its files
 // take; watch over the leases of instances; put a tap device on a bridge; run an OS definition; keep a machine's disks as volumes; list,
-// allow and repair volumes of LVM. No shell reads names or paths, files of others are never touched, and variables that load code are
-// refused. A machine can open /dev/kvm and its own taps and volumes. Volumes are made only in groups that root has allowed, and only those
+// allow and repair volumes of LVM. No shell reads names or paths, files of others are never touched, and only known variables are
+// accepted. A machine can open /dev/kvm and its own taps and volumes. Volumes are made only in groups that root has allowed, and only those
 // with muster's tag are touched. Scripts of OS definitions write to new files of root's, which are copied to the disks with the agent's
 // rights.
 
@@ -63,7 +63,7 @@ async function carryOut(order: PrivilegedOrder): Promise<PrivilegedAnswer> {
   }
   const [agent, program] = [
     { uid, gid },
-    { uid: userOf(order.unit), gid: userOf(order.unit) },
+    { uid: userOf(order.unit), gid: userOf(order.unit), isSandbox: isSandbox(order.unit) },
   ];
   const service = serviceOf(order.unit);
   const state = await stateOf(service);
@@ -73,22 +73,19 @@ async function carryOut(order: PrivilegedOrder): Promise<PrivilegedAnswer> {
       if (order.container !== undefined && lstatSync(CONSENT, { throwIfNoEntry: false })?.uid !== 0)
         throw new Error(`root has not allowed containers by ${CONSENT}`);
       await run("systemctl", ["reset-failed", service]).catch(() => undefined);
-      for (const folder of order.folders) give(folder, agent, program);
+      const checked = order.folders.map((folder) => give(folder, agent, program));
       const { room } = order;
       // Where there is none to be set, there may be none to be lifted either.
       if (room !== undefined)
         await limitRoom(order, program.uid, room).catch((error: unknown) => {
           if (room > 0) throw error;
         });
-      try {
-        writeFileSync(variablesFile(order.unit), variablesText(runOf(order).variables), { mode: 0o600 });
-        await run(
-          "systemd-run",
-          startArguments(order, order.isMachine === true ? await machineHost() : undefined),
-        );
-      } finally {
-        rmSync(variablesFile(order.unit), { force: true });
-      }
+      const stage = await createStage(runOf(order).variables, checked);
+      const machine = order.isMachine === true && { host: await machineHost() };
+      await run(
+        "systemd-run",
+        startArguments(order, { stage, closed: closedAbove(order.folders), ...machine }),
+      );
       return { pid: Number((await stateOf(service))["MainPID"]) };
     }
     case "limit":
@@ -139,23 +136,18 @@ async function carryOut(order: PrivilegedOrder): Promise<PrivilegedAnswer> {
 async function install(order: InstallOrder): Promise<void> {
   demandAllowed(order.folder);
   const installation = installationOf(order, lstatSync(SOCKET));
-  const file = variablesFile(installation.name);
-  try {
-    writeFileSync(file, variablesText(installation.variables), { mode: 0o600 });
-    const starter = spawn("systemd-run", installArguments(installation, order.seconds), {
-      stdio: ["inherit", "inherit", "pipe"],
-    });
-    let said = "";
-    for await (const chunk of starter.stderr.setEncoding("utf8")) {
-      said += String(chunk);
-      if (!/^begun$/m.test(said)) continue;
-      starter.kill("SIGKILL"); // It would wait for the end.
-      return;
-    }
-    throw new Error(said.trim() || "its scripts were not started");
-  } finally {
-    rmSync(file, { force: true });
+  const stage = await createStage(installation.variables);
+  const starter = spawn("systemd-run", installArguments(installation, order.seconds, stage), {
+    stdio: ["inherit", "inherit", "pipe"],
+  });
+  let said = "";
+  for await (const chunk of starter.stderr.setEncoding("utf8")) {
+    said += String(chunk);
+    if (!/^begun$/m.test(said)) continue;
+    starter.kill("SIGKILL"); // It would wait for the end.
+    return;
   }
+  throw new Error(said.trim() || "its scripts were not started");
 }
 
 /** Before the program writes its first byte. It may write to its folders, and to places for temporary files. */

@@ -12,8 +12,7 @@ export const NODES = "/dev/muster-volumes";
 /** lvm(8), "Valid names"; but for those that look like an option or a folder. */
 const GROUP = /^[\w+][\w+.-]{0,63}$/;
 const UUID = /^[\w-]{1,64}$/;
-/** In arguments systemd would put a variable in the place of `$NAME`. */
-const FILE = /^\/[^$\p{Cc}]*$/u;
+const FILE = /^\/\P{Cc}*$/u;
 
 /** Throws unless root has named that group. */
 export function demandAllowedGroup(group: string, list = ALLOWED): void {

@@ -4,7 +4,7 @@ export function isUnder(path: string, folder: string): boolean {
   return path === base || path.startsWith(`${base}/`);
 }
 
-/** Whether systemd takes it as one of a list of paths, as it is. */
+/** Whether the root helper accepts a path for a unit's settings. */
 export function isPlain(path: string): boolean {
-  return !/[\s:"'\\%]/.test(path);
+  return !/[:"'\\%\p{Cc}]| (?:\/|$)/u.test(path);
 }

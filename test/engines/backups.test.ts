@@ -1,17 +1,16 @@
 import type { ChildProcess } from "node:child_process";
 import { subscribe, unsubscribe } from "node:diagnostics_channel";
-import { renameSync } from "node:fs";
+import { rmSync } from "node:fs";
 import { mkdtemp, readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 
-import { SystemClock } from "#agent/clock/system-clock.ts";
 import { fetchBackup } from "#agent/databases/backups/fetching.ts";
 import { FolderStore } from "#agent/databases/backups/folder-store.ts";
 import { openDump } from "#agent/databases/backups/opening.ts";
-import { runAside } from "#agent/databases/engines/aside.ts";
+import { runEngine } from "#agent/databases/engines/run-engine.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import { BACK_UP } from "#shared/databases/orders.ts";
 import { APPLICATION } from "#test/support/application.ts";
@@ -54,17 +53,18 @@ describe.each([
     const folder = join(b.backups, "fetched");
     await fetchBackup(storeOf(b), first, folder, signal);
     const dump = { ...first, folder, files: first.files.map(({ name }) => name) };
-    expect(await openDump(all, dump, { scratch: join(b.backups, "scratch"), signal })).toBe("opened");
+    expect(await openDump(dump, { scratch: join(b.backups, "scratch"), signal })).toBe("opened");
     expect(await readdir(b.setting.workDir)).not.toContain("muster-backup");
   }, 60_000);
 
   if (engine === "redis")
     test("a verification fails, and does not block later backups, when its database is deleted meanwhile", async () => {
       const scratch = join(b.backups, "vanishing");
-      // The directory goes as soon as the verifying Redis has been started.
+      // The file goes after the first check, just before the verifying Redis starts.
       const onProcess = (message: unknown): void => {
         const { process: child } = message as { readonly process: ChildProcess };
-        if (former?.spawnargs.includes("--unixsocket") === true) renameSync(scratch, `${scratch}.gone`);
+        if (former?.spawnargs.some((word) => word.endsWith("check-rdb")) === true)
+          rmSync(join(scratch, "dump.rdb"), { force: true });
         former = child;
       };
       let former: ChildProcess | undefined;
@@ -75,7 +75,7 @@ describe.each([
         folder: join(b.backups, first.id),
         files: first.files.map(({ name }) => name),
       };
-      await expect(openDump(all, dump, { scratch, signal: AbortSignal.timeout(30_000) })).rejects.toThrow(
+      await expect(openDump(dump, { scratch, signal: AbortSignal.timeout(30_000) })).rejects.toThrow(
         "was removed",
       );
     }, 60_000);
@@ -110,7 +110,7 @@ describe.each([
     await expect(fetchBackup(storeOf(b), first, join(b.backups, "again"), signal)).rejects.toThrow("damaged");
     const dump = { ...first, folder: join(b.backups, first.id), files: first.files.map((file) => file.name) };
     const options = { scratch: join(b.backups, "scratch"), signal };
-    await expect(openDump(all, dump, options)).rejects.toThrow("cannot be opened");
+    await expect(openDump(dump, options)).rejects.toThrow("cannot be opened");
   }, 60_000);
 
   // It takes a minute, and is the same for all engines: one of them shows it.
@@ -151,10 +151,9 @@ test("damage to Tarantool's files is found without loading them", async () => {
     box.snapshot()
     io.write(table.concat(box.backup.start(), ' '))
     os.exit()`;
-  const files = (await runAside(["tarantool", "-e", program], { cwd: folder, signal })).split(" ");
+  const files = (await runEngine(["tarantool", "-e", program], { cwd: folder, signal })).split(" ");
   const dump = { engine: "tarantool", folder, files, memoryBytes: 2 ** 50 } as const;
-  const check = () =>
-    openDump({ clock: new SystemClock() }, dump, { scratch: join(folder, "scratch"), signal });
+  const check = () => openDump(dump, { scratch: join(folder, "scratch"), signal });
   expect(await check()).toBe("read");
   for (const ending of [".snap", ".run"]) {
     const path = join(folder, files.find((name) => name.endsWith(ending)) ?? "");

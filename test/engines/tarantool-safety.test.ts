@@ -5,7 +5,6 @@ import { promisify } from "node:util";
 
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
-import { SystemClock } from "#agent/clock/system-clock.ts";
 import { openDump } from "#agent/databases/backups/opening.ts";
 import { EngineUnreachable } from "#agent/databases/engines/engine.ts";
 import { uptimeMs } from "#agent/supervision/uptime.ts";
@@ -524,11 +523,7 @@ describe("the promise that a write is answered once others have it", () => {
     }, LONG_MS);
     const scratch = join(a.process.folder, "opened");
     const { signal } = new AbortController();
-    const opened = openDump(
-      { clock: new SystemClock() },
-      { ...dump, engine: "tarantool" },
-      { scratch, signal },
-    );
+    const opened = openDump({ ...dump, engine: "tarantool" }, { scratch, signal });
     expect(await opened).toBe("opened");
   });
 

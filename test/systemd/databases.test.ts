@@ -146,6 +146,32 @@ describe.skipIf(deb === "")("a database of the package", () => {
     expect(said).toMatch(/^1\n1\n$/m); // One of the two is there, and it is the right one.
   });
 
+  test("has its stored code confined while a backup is verified, and restored as another database", async () => {
+    const said = await hosts.run(
+      "h1",
+      `muster databases create first --engine tarantool --copies 1 >&2
+       cat >/tmp/eval.lua <<'END'
+         print(require('net.box').connect(arg[1], {user = arg[2], password = arg[3]}):eval(io.read('*a')))
+         os.exit()
+END
+       evaluate() { tarantool /tmp/eval.lua 127.0.0.1:$2 $1 "$(muster databases show $1 | awk '$1 == "password" {print $2}')"; }
+       evaluate first 10000 <<'END'
+         box.schema.func.create('NOTED', {returns = 'boolean', param_list = {'integer'}, exports = {'LUA', 'SQL'}, is_deterministic = true,
+           body = [[function() io.open('/var/lib/muster/escaped', 'w') return true end]]})
+         assert(box.session.su('admin', box.execute, 'CREATE TABLE things (id INTEGER PRIMARY KEY, CHECK (noted(id)))'))
+         assert(box.execute('INSERT INTO things VALUES (7)'))
+         box.schema.space.create('cold', {engine = 'vinyl'}):create_index('id')
+         box.space.cold:insert({8})
+END
+       muster databases backup first >&2
+       muster databases create second --engine tarantool --copies 1 --from first >&2
+       echo 'return box.space.THINGS:get(7)[1] + box.space.cold:get(8)[1]' | evaluate second 10001
+       for name in first second; do muster databases delete $name --force >&2; done`,
+    );
+    expect(said.trim()).toBe("15");
+    for (const host of HOSTS) expect(await hosts.run(host, "ls /var/lib/muster")).not.toContain("escaped");
+  });
+
   // Last: the writes of its set may still be moving afterwards.
   test("that eats memory ends alone", async () => {
     const before = await hosts.run(

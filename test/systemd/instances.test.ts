@@ -31,7 +31,7 @@ const SETTINGS = JSON.stringify({
       command: [
         "/bin/sh",
         "-c",
-        "(id -u; echo $OSP_WORD; ls /var/lib/muster /run/muster; kill 1) >seen 2>&1; exec sleep 1000",
+        "word=${OSP_WORD}; (id -u; echo ${word}; ls /var/lib/muster /run/muster; kill 1) >seen 2>&1; exec sleep 1000",
       ],
     },
   ],
@@ -119,6 +119,16 @@ describe.skipIf(deb === "")("an instance of the package", () => {
     );
     expect(shown).toMatch(/it took the last of its host's disk/);
     expect(shown).toMatch(/^polite .* running/m);
+  });
+
+  test("is stopped and started after the helper's socket has gone down, and no staged mount is left", async () => {
+    await hosts.run(
+      "h1",
+      `systemctl stop muster-privileged.socket
+       muster instances stop polite; muster instances start polite
+       timeout 60 sh -c 'while ls /run/muster-privileged | grep .; do sleep 0.1; done'
+       ${until("polite", "running")}`,
+    );
   });
 
   test("has the programs for quotas by the package that the manual names", async () => {

@@ -255,7 +255,7 @@ export class BackupKeeper implements AsyncDisposable {
       const folder = await stageIn(stage, dump.folder, files);
       const { version: engineVersion, position, memoryBytes } = dump;
       const checking = { engine: kind, folder, files, memoryBytes };
-      const checked = await openDump({ clock }, checking, { scratch: join(stage, "open"), signal });
+      const checked = await openDump(checking, { scratch: join(stage, "open"), signal });
       const id = newBackupId(
         registry.state,
         { at, host, node: name },

@@ -1,8 +1,8 @@
-import { copyFile, link, mkdir, rm } from "node:fs/promises";
+import { chmod, copyFile, link, lstat, mkdir, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
 
-import type { Clock } from "#agent/ports/clock.ts";
 import { DRIVERS } from "#agent/databases/engines/kinds.ts";
+import { isLinkable } from "#agent/supervision/sandbox.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 
@@ -26,7 +26,6 @@ interface Dump {
  * @param scratch a folder on the same disk that is not there
  */
 export async function openDump(
-  { clock }: { readonly clock: Clock },
   dump: Dump,
   { scratch, signal }: { readonly scratch: string; readonly signal: AbortSignal },
 ): Promise<DatabaseBackup["checked"]> {
@@ -39,14 +38,24 @@ export async function openDump(
       await mkdir(dirname(to), { recursive: true, mode: 0o700 });
       // Only this kind of file is ever written to once it is there.
       if (name.endsWith(".vylog")) await copyFile(join(dump.folder, name), to);
-      else await link(join(dump.folder, name), to).catch(() => copyFile(join(dump.folder, name), to));
+      else await linkOrCopy(join(dump.folder, name), to);
     }
     const data = { folder: scratch, files: dump.files, memoryBytes: memory, signal };
-    await DRIVERS[dump.engine].open({ clock }, data, fits);
+    await DRIVERS[dump.engine].open(data, fits);
     return fits ? "opened" : "read";
   } finally {
     await rm(scratch, { recursive: true, force: true });
   }
+}
+
+async function linkOrCopy(from: string, to: string): Promise<void> {
+  const found = await lstat(from);
+  if (!(await isLinkable(found.mode, "read"))) {
+    // A file with one link is in the agent's private staging directory only. Others belong to a running database, and keep their mode.
+    if (!found.isFile() || found.nlink > 1 || found.uid !== process.getuid?.()) return copyFile(from, to);
+    await chmod(from, 0o644);
+  }
+  await link(from, to).catch(() => copyFile(from, to));
 }
 
 /** What an engine needs to load data that takes so much. Bytes. */

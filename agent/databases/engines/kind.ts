@@ -57,7 +57,7 @@ export interface EngineDriver {
     options: HostingOptions,
   ) => Promise<HostedEngine>;
   /** Has an engine of its own load the data, or where `fits` is false read all of it. Rejects when it is damaged. */
-  readonly open: (deps: Pick<HostingDeps, "clock">, data: DumpedData, fits: boolean) => Promise<void>;
+  readonly open: (data: DumpedData, fits: boolean) => Promise<void>;
   /** Makes the data that of another database and its set. */
   readonly rename: (
     data: DumpedData,

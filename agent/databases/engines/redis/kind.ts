@@ -1,10 +1,7 @@
-import { spawn, type ChildProcess } from "node:child_process";
-import { existsSync } from "node:fs";
 import { join } from "node:path";
+import { fileURLToPath } from "node:url";
 
-import type { Clock } from "#agent/ports/clock.ts";
 import type { EngineSetting } from "#agent/ports/engines.ts";
-import { ASIDE_S_MAX, giveWay, runAside, type Place } from "#agent/databases/engines/aside.ts";
 import type {
   EngineDriver,
   HostedEngine,
@@ -12,23 +9,22 @@ import type {
   HostingOptions,
 } from "#agent/databases/engines/kind.ts";
 import { syncData } from "#agent/databases/engines/data-files.ts";
-import { variablesFor } from "#agent/programs/surroundings.ts";
-import { runTool } from "#agent/programs/tool.ts";
+import { runEngine } from "#agent/databases/engines/run-engine.ts";
 import { isLoopback } from "./address.ts";
 import { redisFiles } from "./data-files.ts";
 import { redisPrograms } from "./programs.ts";
 
-/** How often a Redis is asked whether it has loaded everything. Milliseconds. */
-const ASK_EVERY_MS = 200;
+const LOAD_FILE = fileURLToPath(new URL("./load.sh", import.meta.url));
 
 export const REDIS: EngineDriver = {
   versionIn: (text) => /\bv=(\S+)/.exec(text)?.[1] ?? null,
   load: loadRedis,
   uuidOf: async () => null,
   host: hostRedis,
-  open: async ({ clock }, { folder: cwd, files: [file = ""], signal }, fits) => {
-    await runAside([(await redisPrograms()).checkDump, file], { cwd, signal });
-    if (fits) await loadInRedis(clock, file, { cwd, signal });
+  open: async ({ folder: cwd, files: [file = ""], signal }, fits) => {
+    const { checkDump, server, client } = await redisPrograms();
+    await runEngine([checkDump, file], { cwd, signal });
+    if (fits) await runEngine(["sh", LOAD_FILE, server, client, file], { cwd, signal });
   },
   rename: async () => {},
 };
@@ -118,53 +114,4 @@ function withLoopback(address: string): { readonly bind: readonly string[]; read
   if (address === "0.0.0.0") return { bind: [address], reachable: "127.0.0.1" };
   if (isLoopback(address)) return { bind: [address], reachable: address };
   return { bind: [address, "127.0.0.1"], reachable: "127.0.0.1" };
-}
-
-/** A Redis of its own, which nobody else can reach, and which writes nothing. */
-async function loadInRedis(clock: Clock, file: string, place: Place): Promise<void> {
-  const options = {
-    port: 0,
-    unixsocket: "open.sock",
-    dir: ".",
-    dbfilename: file,
-    appendonly: "no",
-    save: "",
-  };
-  const words = Object.entries(options).flatMap(([name, value]) => [`--${name}`, String(value)]);
-  const programs = await redisPrograms();
-  const server = spawn("timeout", [String(ASIDE_S_MAX), programs.server, ...words], {
-    cwd: place.cwd,
-    stdio: "ignore",
-    env: variablesFor("tool"),
-  });
-  giveWay(server.pid);
-  const ended = new Promise<string>((resolve) => {
-    server.once("error", (error) => resolve(error.message));
-    server.once("exit", (code) => resolve(`exit code ${code}`));
-  });
-  let end: string | null = null;
-  void ended.then((reason) => (end = reason));
-  try {
-    for (;;) {
-      const asked = await runTool([programs.client, "-s", "open.sock", "DBSIZE"], place).catch(() => null);
-      place.signal.throwIfAborted();
-      if (/^\d+$/.test(asked?.stdout.trim() ?? "")) return;
-      // Deleting the database removes the socket, and the host's other backups wait for this one.
-      if (!existsSync(join(place.cwd, file))) throw new Error("it cannot be opened: its file was removed");
-      if (end !== null) throw new Error(`it cannot be opened: Redis ends with ${String(end)}`);
-      await clock.sleep(ASK_EVERY_MS, place.signal);
-    }
-  } finally {
-    killWithChild(server);
-    await ended;
-  }
-}
-
-/** `timeout` does not forward a signal that arrives right after its fork, so its process group is killed too. */
-function killWithChild(timeout: ChildProcess): void {
-  try {
-    if (timeout.pid !== undefined && timeout.kill("SIGKILL")) process.kill(-timeout.pid, "SIGKILL");
-  } catch {
-    // Without a process group, `timeout` had not started its child yet.
-  }
 }

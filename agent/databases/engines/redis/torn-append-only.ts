@@ -1,8 +1,8 @@
-import { open, type FileHandle } from "node:fs/promises";
+import { copyFile, link, mkdir, open, rm, type FileHandle } from "node:fs/promises";
 import { join } from "node:path";
 
-import { runTool } from "#agent/programs/tool.ts";
 import { endOfOutput } from "#agent/supervision/output.ts";
+import { isLinkable, runInSandbox } from "#agent/supervision/sandbox.ts";
 import { namesIn } from "#agent/databases/engines/data-files.ts";
 import { redisPrograms } from "./programs.ts";
 
@@ -35,7 +35,7 @@ export async function mendAppendOnlyFile(
   if (path === null) return;
   await using file = await open(path, "r+");
   await cutZeros(file);
-  if (await wasRefused(workDir)) await cutFault(file, path);
+  if (await wasRefused(workDir)) await cutFault(file, path, join(workDir, "muster-check"));
 }
 
 async function cutZeros(file: FileHandle): Promise<void> {
@@ -69,11 +69,20 @@ async function wasRefused(workDir: string): Promise<boolean> {
  * A power cut may have left a hole with newer commands behind it: what was written last reached the disk in any order. Redis's own tool tells how far the file
  * is whole, which takes as long as to load it.
  */
-async function cutFault(file: FileHandle, path: string): Promise<void> {
+async function cutFault(file: FileHandle, path: string, scratch: string): Promise<void> {
   const { checkAppendOnly } = await redisPrograms();
-  const said = await runTool([checkAppendOnly, path], { timeout: CHECK_MS_MAX }).catch(
-    (error: { readonly stdout?: string }) => error,
-  );
-  const [, end] = /\bok_up_to=(\d+)/.exec(said.stdout ?? "") ?? [];
-  if (end !== undefined) await cut(file, Number(end));
+  await rm(scratch, { recursive: true, force: true });
+  await mkdir(scratch, { mode: 0o700 });
+  try {
+    // The tool opens the file for writing, though it only reads.
+    const provide = (await isLinkable((await file.stat()).mode, "write")) ? link : copyFile;
+    const to = join(scratch, "checked.aof");
+    await provide(path, to).catch(() => copyFile(path, to));
+    const options = { cwd: scratch, signal: AbortSignal.timeout(CHECK_MS_MAX) };
+    const { output } = await runInSandbox([checkAppendOnly, "checked.aof"], options);
+    const [, end] = /\bok_up_to=(\d+)/.exec(output) ?? [];
+    if (end !== undefined) await cut(file, Number(end));
+  } finally {
+    await rm(scratch, { recursive: true, force: true });
+  }
 }

@@ -1,7 +1,7 @@
 import { namesIn, type DataFiles } from "#agent/databases/engines/data-files.ts";
 
 /** Snapshots and journals; and of vinyl one folder for each space. */
-const DATA = /\.(?:snap|xlog|vylog)(?:\.inprogress)?$|^\d+$/;
+export const DATA = /\.(?:snap|xlog|vylog)(?:\.inprogress)?$|^\d+$/;
 
 /** In the folder that muster gives to the database: options cannot move them. */
 export async function tarantoolFiles(workDir: string): Promise<DataFiles> {

@@ -4,6 +4,7 @@ import { join, normalize } from "node:path";
 import { Type } from "typebox";
 
 import { checkerOf } from "#shared/lib/checker.ts";
+import { DATA } from "./data-files.ts";
 
 /** Each part knows those before it. */
 const PARTS = ["kept.lua", "versions.lua", "snapshots.lua", "identity.lua"] as const;
@@ -35,15 +36,17 @@ export async function takeIdentity(
   const parts = PARTS.map((name) => readFile(new URL(`./${name}`, import.meta.url), "utf8"));
   await writeFile(join(folder, PROGRAM), (await Promise.all(parts)).join(""), { mode: 0o600 });
   const said = await run(["tarantool", PROGRAM, uuid, replicaset, String(memoryBytes)]);
-  const answer: unknown = JSON.parse(said.trim().split("\n").at(-1) ?? "");
+  const answer: unknown = JSON.parse(said.split("\n").findLast((line) => line.startsWith("{")) ?? "");
   if (!answers.Check(answer)) throw new TypeError("Tarantool answers in an unknown form");
-  await rm(join(folder, PROGRAM));
+  // Stored code may have left anything here, and what stays moves into the database's directory.
+  for (const name of await readdir(folder))
+    if (!DATA.test(name)) await rm(join(folder, name), { recursive: true });
   const names = answer.files?.map((name) => normalize(name));
   const entries = await readdir(folder, { recursive: true, withFileTypes: true });
-  for (const entry of entries.filter((one) => one.isFile())) {
+  for (const entry of entries.filter((one) => !one.isDirectory())) {
     const path = join(entry.parentPath, entry.name);
     const isPart = names?.some((name) => join(folder, name) === path) ?? true;
-    if (isPart) await sign(path, uuid);
+    if (isPart && entry.isFile()) await sign(path, uuid);
     else await rm(path);
   }
 }

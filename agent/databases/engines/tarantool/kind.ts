@@ -4,7 +4,7 @@ import { fileURLToPath } from "node:url";
 
 import type { EngineSetting } from "#agent/ports/engines.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
-import { runAside } from "#agent/databases/engines/aside.ts";
+import { runEngine } from "#agent/databases/engines/run-engine.ts";
 import type {
   EngineDriver,
   HostedEngine,
@@ -24,17 +24,17 @@ export const TARANTOOL: EngineDriver = {
   load: async () => {},
   uuidOf: uuidOfTarantool,
   host: hostTarantool,
-  open: async (_, { folder: cwd, files, memoryBytes, signal }, fits) => {
+  open: async ({ folder: cwd, files, memoryBytes, signal }, fits) => {
     const snapshots = files.filter((name) => name.endsWith(".snap"));
     // `xlog.pairs` skips damaged blocks, and a starting engine does not read vinyl's runs.
     for (const name of [...(fits ? [] : snapshots), ...files.filter((one) => /\.(?:run|index)$/.test(one))])
       if (!(await isIntact(join(cwd, name), signal)))
         throw new Error(`it cannot be opened: ${name} is damaged`);
     const asked = fits ? [pathOf("open.lua"), String(memoryBytes)] : [pathOf("read.lua"), ...snapshots];
-    await runAside(["tarantool", ...asked], { cwd, signal });
+    await runEngine(["tarantool", ...asked], { cwd, signal });
   },
   rename: ({ folder: cwd, memoryBytes, signal }, to) =>
-    takeIdentity(cwd, { ...to, memoryBytes }, (command) => runAside(command, { cwd, signal })),
+    takeIdentity(cwd, { ...to, memoryBytes }, (command) => runEngine(command, { cwd, signal })),
 };
 
 const OWN_START =

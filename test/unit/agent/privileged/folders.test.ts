@@ -1,6 +1,7 @@
 import {
   chmodSync,
   chownSync,
+  lchownSync,
   linkSync,
   lstatSync,
   mkdirSync,
@@ -72,4 +73,24 @@ test.skipIf(!isRoot)("a folder of somebody else's is refused, and so is a link",
   expect(() => give({ path: elsewhere }, AGENT, PROGRAM)).toThrow("does not belong to the agent's user");
   symlinkSync(folder, join(elsewhere, "data"));
   expect(() => give({ path: join(elsewhere, "data") }, AGENT, PROGRAM)).toThrow("ENOTDIR");
+});
+
+test.skipIf(!isRoot)("a link of the agent's changes its owner, and its target does not", () => {
+  lchownSync(join(folder, "link"), AGENT.uid, AGENT.gid);
+  give({ path: folder }, AGENT, PROGRAM);
+  expect([at("link"), at("../elsewhere/secret")]).toEqual(["12003:12003 777", "0:0 600"]);
+});
+
+test.skipIf(!isRoot)("a name that is not UTF-8 does not keep the agent from getting its files back", () => {
+  const path = Buffer.concat([Buffer.from(`${folder}/`), Buffer.of(0xff)]);
+  writeFileSync(path, "");
+  chownSync(path, PROGRAM.uid, PROGRAM.gid);
+  take({ path: folder }, AGENT, PROGRAM);
+  expect(lstatSync(path).uid).toBe(AGENT.uid);
+});
+
+test.skipIf(!isRoot)("a sandbox does not get a file that has another hard link", () => {
+  linkSync(join(folder, "data"), join(elsewhere, "live"));
+  give({ path: folder }, AGENT, { ...PROGRAM, isSandbox: true });
+  expect([at("data"), at("inner/more")]).toEqual(["12001:12002 600", "12003:12003 666"]);
 });

@@ -1,14 +1,16 @@
 import { expect, test } from "vitest";
 
+import { readOrder } from "#agent/privileged/orders.ts";
 import {
+  fenceArguments,
+  pinArguments,
   quotaArguments,
-  readOrder,
   runOf,
   startArguments,
   toolArguments,
   userOf,
   variablesText,
-} from "#agent/privileged/orders.ts";
+} from "#agent/privileged/units.ts";
 import type { StartOrder } from "#agent/ports/privileged.ts";
 
 const START: StartOrder = {
@@ -20,6 +22,8 @@ const START: StartOrder = {
   variables: { HOME: "/srv/cache" },
 };
 
+const stage = "/run/stage";
+
 test("an order is taken as it is", () => {
   expect(readOrder(JSON.stringify(START))).toEqual(START);
 });
@@ -28,6 +32,9 @@ test.each([
   ["another order", { do: "run" }],
   ["a unit of somebody else's", { unit: "../ssh" }],
   ["an option in place of a unit", { unit: "--property=User=root" }],
+  ["the name of an installation's unit", { unit: "install-0123456789abcdef" }],
+  ["a signal to the unit that fences instances", { do: "signal", unit: "fence-instances" }],
+  ["a start-up file for bash", { variables: { BASH_ENV: "/srv/cache/mine" } }],
   ["no command", { command: [] }],
   ["a command that is a shell line", { command: "redis-server; id" }],
   ["a folder above", { folders: [{ path: "/srv/../etc" }], workDir: "/srv/../etc" }],
@@ -37,8 +44,8 @@ test.each([
   ["a line more", { folders: [{ path: "/srv\nUser=root" }], workDir: "/srv\nUser=root" }],
   ["a folder that it may not write", { workDir: "/etc" }],
   ["a variable that is none", { variables: { "A=B": "c" } }],
-  ["a library for what is root at first", { variables: { LD_PRELOAD: "/srv/cache/a.so" } }],
-  ["a variable that is no text", { variables: { A: 1 } }],
+  ["a library to preload", { variables: { LD_PRELOAD: "/srv/cache/a.so" } }],
+  ["a variable that is no text", { variables: { HOME: 1 } }],
   ["limits that are none", { limits: { memory: "1\nUser=root", vcpus: 1 } }],
   ["room that is no size", { room: "1 0 0 /" }],
   ["a place in the journal that is none", { do: "tell", after: "s=1 --merge" }],
@@ -49,7 +56,6 @@ test.each([
 
 test.each([
   ["a folder above", { folder: "/srv/../tmp" }],
-  ["a variable for a folder", { folder: "/srv/${OSP_A}" }],
   ["a variable for a disk", { disks: [{ path: "$OSP_A", size: 1 }] }],
   ["a disk that is none", { disks: [null] }],
 ])("what is refused of an installation: %s", (_what, change) => {
@@ -58,24 +64,38 @@ test.each([
   expect(() => readOrder(JSON.stringify({ ...order, ...change }))).toThrow("not understood");
 });
 
-test("a program gets its arguments as they are, after it has become its own user", () => {
-  const said = startArguments(START);
-  const user = userOf("database-cache");
-  const asItsUser = [
-    "setpriv",
-    `--reuid=${user}`,
-    `--regid=${user}`,
-    "--clear-groups",
-    "--inh-caps=-all",
-    "--ambient-caps=-all",
-  ];
-  expect(said.slice(said.indexOf("--"))).toEqual(["--", ...asItsUser, "--", ...START.command]);
-  expect(said).toContain("--property=BindPaths=/srv/cache /var/lib/muster/engines/cache");
+test("systemd changes the user, and binds directories from the stage", () => {
+  expect(startArguments(START, { stage })).toEqual(
+    expect.arrayContaining([
+      `--property=User=${userOf("database-cache")}`,
+      "--property=CapabilityBoundingSet=",
+      '--property=BindPaths=/run/stage/0:"/srv/cache"',
+      "--property=EnvironmentFile=/run/stage/variables",
+    ]),
+  );
+});
+
+test("no unit has variables expanded in its arguments", () => {
+  const word = "$A ${B} $$";
+  for (const args of [
+    startArguments({ ...START, command: ["echo", word] }, { stage }),
+    toolArguments(["find", word]),
+    pinArguments([word]),
+    fenceArguments(word),
+  ])
+    expect(args.at(-1)).toBe("$$A $${B} $$$$");
+});
+
+test("a sandbox works on a directory with any name, which stays out of its settings", () => {
+  const path = '/srv/a:"b" 100%';
+  const order = { ...START, unit: "sandbox-1", command: ["true"], workDir: path, folders: [{ path }] };
+  expect(readOrder(JSON.stringify(order))).toEqual(order);
+  expect(startArguments(order, { stage, closed: ["/srv"] }).join(" ")).not.toContain("/srv");
 });
 
 test("what it is told is no argument, which everybody sees", () => {
   const order = { ...START, variables: { SECRET: 'a "b" \\ $c `d`\ne' } };
-  expect(startArguments(order).join(" ")).not.toContain("d`");
+  expect(startArguments(order, { stage }).join(" ")).not.toContain("d`");
   expect(variablesText(order.variables)).toBe('SECRET="a \\"b\\" \\\\ \\$c \\`d\\`\ne"\n');
 });
 
@@ -121,20 +141,22 @@ test("a user is held to what the program may keep, in KiB, whoever's folder it i
 
 test("only a virtual machine gets devices, and the group that may open KVM", () => {
   const rights = (order: StartOrder) =>
-    startArguments(order, { kvmGroup: 104, resolver: "" }).filter((one) => /Device|groups/.test(one));
-  expect(rights(START)).toEqual(["--property=PrivateDevices=yes", "--clear-groups"]);
+    startArguments(order, { stage, host: { kvmGroup: 104, resolver: "" } }).filter((one) =>
+      /Device|SupplementaryGroups/.test(one),
+    );
+  expect(rights(START)).toEqual(["--property=PrivateDevices=yes"]);
   expect(rights({ ...START, isMachine: true })).toEqual([
     "--property=DevicePolicy=closed",
     "--property=DeviceAllow=/dev/kvm rw",
     "--property=DeviceAllow=/dev/net/tun rw",
-    "--groups=104",
+    "--property=SupplementaryGroups=104",
   ]);
 });
 
 test("a guest reaches nothing that is for its host alone, but name servers", () => {
   const resolver =
     "# nameserver 127.0.0.1\nnameserver 127.0.0.53\r\nnameserver\tfe80::1%eth0\nnameserver any\n";
-  const given = startArguments({ ...START, isMachine: true }, { kvmGroup: null, resolver });
+  const given = startArguments({ ...START, isMachine: true }, { stage, host: { kvmGroup: null, resolver } });
   expect(given.filter((one) => one.includes("IPAddress"))).toEqual([
     "--property=IPAddressDeny=localhost",
     "--property=IPAddressDeny=link-local",
@@ -190,7 +212,8 @@ test.each([
 
 test("what makes a container is root, and gets neither the agent's command nor its variables", () => {
   const order = { ...START, variables: { BASH_ENV: "/srv/cache/mine" }, container: CONTAINER };
-  const said = startArguments(order);
+  const said = startArguments(order, { stage, closed: ["/srv"] });
+  expect(said.join(" ")).not.toContain("/srv");
   expect(said.slice(said.indexOf("--"))).not.toContain("redis-server");
   const { BASH_ENV, MUSTER_CONTAINER = "" } = runOf(order).variables;
   expect(BASH_ENV).toBeUndefined();

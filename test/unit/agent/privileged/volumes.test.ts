@@ -1,7 +1,8 @@
 import { expect, test } from "vitest";
 
 import type { VolumeOrder } from "#agent/ports/privileged.ts";
-import { readOrder, startArguments } from "#agent/privileged/orders.ts";
+import { readOrder } from "#agent/privileged/orders.ts";
+import { startArguments } from "#agent/privileged/units.ts";
 import { demandAllowedGroup, volumeCommand } from "#agent/privileged/volumes.ts";
 
 const FILL = {
@@ -35,7 +36,6 @@ test.each([
   { instance: "i-1.d-1" },
   { disk: "../../sda" },
   { disk: ["d-1"] },
-  { file: "/srv/$HOME" },
   { file: "srv" },
   { from: "a[0]" },
   { from: "010" },
@@ -64,7 +64,9 @@ const start = (volume: string) => {
 test("a machine may open its own volumes", () => {
   const order = start("/dev/muster-volumes/guests/i-1.d-1");
   expect(readOrder(JSON.stringify(order))).toEqual(order);
-  expect(startArguments(order)).toContain("--property=DeviceAllow=/dev/muster-volumes/guests/i-1.d-1 rw");
+  expect(startArguments(order, { stage: "/run/stage" })).toContain(
+    "--property=DeviceAllow=/dev/muster-volumes/guests/i-1.d-1 rw",
+  );
 });
 
 test.each([

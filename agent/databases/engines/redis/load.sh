@@ -1,0 +1,15 @@
+#!/bin/sh
+# Loads a dump into a Redis that has no TCP port and saves nothing. Succeeds once all data is loaded.
+#
+#   load.sh SERVER CLIENT DUMP
+"$1" --port 0 --unixsocket open.sock --dir . --dbfilename "$3" --appendonly no --save '' --loglevel warning &
+server=$!
+trap 'kill -KILL $server 2>/dev/null; wait' EXIT
+while :; do
+	keys=$("$2" -s open.sock DBSIZE 2>/dev/null)
+	# Deleting the database removes the socket too, and the host's other backups wait for this one.
+	[ -e "$3" ] || { echo "its file was removed" >&2 && exit 1; }
+	case $keys in [0-9]*) exit 0 ;; esac
+	kill -0 $server 2>/dev/null || exit 1
+	sleep 0.1
+done

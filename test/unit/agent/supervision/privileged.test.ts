@@ -1,0 +1,61 @@
+import { mkdtempSync, rmSync } from "node:fs";
+import { createServer, type Socket } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+
+import { expect, onTestFinished, test } from "vitest";
+
+import { privilegedClient } from "#agent/supervision/privileged.ts";
+
+const TELL = { do: "tell", unit: "instance-a" } as const;
+
+function helper(onConnection: (connection: Socket) => void) {
+  const directory = mkdtempSync(join(tmpdir(), "muster-helper-"));
+  const socket = join(directory, "socket");
+  const server = createServer({ pauseOnConnect: true }, onConnection);
+  onTestFinished(() => {
+    server.close();
+    rmSync(directory, { recursive: true });
+  });
+  return { send: privilegedClient(socket), listen: () => server.listen(socket) };
+}
+
+test("orders for 512 instances run a few at a time, and delay neither signals nor databases", async () => {
+  const release = Promise.withResolvers<void>();
+  let received = 0;
+  const { send, listen } = helper((connection) => {
+    connection.resume().once("data", (line) => {
+      if (String(line).trim() !== JSON.stringify(TELL)) return void connection.end("{}");
+      received += 1;
+      void release.promise.then(() => connection.end("{}"));
+    });
+  });
+  listen();
+  const all = Promise.all(Array.from({ length: 512 }, () => send(TELL)));
+  await send({ do: "signal", unit: "instance-a", signal: "SIGKILL" });
+  await send({ do: "tell", unit: "database-a" });
+  expect(received).toBeLessThanOrEqual(8);
+  release.resolve();
+  await all;
+  expect(received).toBe(512);
+});
+
+test("an order is sent again while the socket is missing or drops it unread", async () => {
+  let connections = 0;
+  const { send, listen } = helper((connection) => {
+    connections += 1;
+    if (connections === 1) connection.destroy();
+    else connection.resume().once("data", () => connection.end('{"pid":7}'));
+  });
+  const answer = send(TELL);
+  setImmediate(listen);
+  expect(await answer).toEqual({ pid: 7 });
+});
+
+test("an order that the helper has read is not sent again", async () => {
+  const { send, listen } = helper((connection) =>
+    connection.resume().once("data", () => connection.destroy()),
+  );
+  listen();
+  await expect(send(TELL)).rejects.toThrow("ended without an answer");
+});
