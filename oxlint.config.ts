@@ -94,6 +94,7 @@ export const WALLS: Walls = {
       ...PART,
       ...TYPEBOX,
       SUPERVISION,
+      "p-queue",
       "#agent/privileged/taps.ts",
       "#agent/privileged/containers.ts",
       "#agent/privileged/definitions.ts",

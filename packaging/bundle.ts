@@ -221,7 +221,7 @@ export async function bundle(
     "containers/unpack.sh",
   ])
     await copyFile(join(ROOT, "agent/instances", name), join(out, basename(name)));
-  for (const name of ["fence-units.sh", "container.sh", "definition.sh", "volume.sh", "pin.sh"])
+  for (const name of ["fence-units.sh", "container.sh", "definition.sh", "volume.sh", "pin.sh", "idmap.pl"])
     await copyFile(join(ROOT, "agent/privileged", name), join(out, name));
   // Else Node reads each file twice, to find that out.
   await writeFile(join(out, "package.json"), '{"type": "module"}\n');

@@ -178,7 +178,7 @@ async function build(arch: string): Promise<{ readonly deb: string; readonly sta
   tree.write("DEBIAN/control", control(SOFTWARE_VERSION, architecture, kib));
   tree.write("DEBIAN/md5sums", sums.join(""));
   tree.write("DEBIAN/conffiles", "/etc/muster/muster.json\n");
-  for (const script of ["postinst", "prerm", "postrm"])
+  for (const script of ["preinst", "postinst", "prerm", "postrm"])
     tree.copy(`packaging/deb/${script}`, `DEBIAN/${script}`, 0o755);
   tree.settle(time);
 

@@ -47,7 +47,7 @@ interface Settings {
   readonly mesh_listen?: readonly string[];
   readonly engines?: readonly (EngineFiles & {
     readonly name?: string;
-    readonly command?: readonly string[];
+    readonly isolated?: boolean;
     readonly work_dir?: string;
     readonly listen?: string;
     readonly managed?: boolean;
@@ -111,12 +111,9 @@ function besideTheAgent({ engines = [], data_dir }: Settings): readonly string[]
   const agent = ownerOf(String(data_dir));
   return engines
     .filter(({ managed }) => managed !== false)
-    .filter(({ command, work_dir = "" }) => {
+    .filter(({ isolated, work_dir = "" }) => {
       return (
-        !hasSocket ||
-        Array.isArray(command) ||
-        !isPlain(work_dir) ||
-        ![agent, null].includes(ownerOf(work_dir))
+        !hasSocket || isolated === false || !isPlain(work_dir) || ![agent, null].includes(ownerOf(work_dir))
       );
     })
     .map(({ name = "" }) => name);

@@ -31,6 +31,7 @@ const FIELDS: Fields = {
     rule: "is not a list of a program and its arguments",
   },
   managed: { schema: Type.Boolean(), rule: "is neither true nor false" },
+  isolated: { schema: Type.Boolean(), rule: "is neither true nor false" },
   ...Object.fromEntries(REDIS_FILES.map((key) => [key, Path])),
 };
 const REQUIRED = ["engine", "name", "work_dir", "listen"];
@@ -43,6 +44,7 @@ interface Written extends RedisFiles {
   readonly listen: string;
   readonly command?: [string, ...string[]];
   readonly managed?: boolean;
+  readonly isolated?: boolean;
 }
 
 /** Reads one entry of the setting `engines`, the `number`th; else the rules that it breaks. */
@@ -63,6 +65,7 @@ export function parseEngine(item: unknown, number: number): EngineSetting | read
     listen: parseSocketAddress(written.listen) ?? { address: "", port: 0 },
     command: written.command ?? null,
     managed: written.managed ?? true,
+    ...(written.isolated === false && { isolated: false }),
     ...filesOf(written),
   };
 }

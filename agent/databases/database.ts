@@ -229,6 +229,7 @@ export class Database implements AsyncDisposable {
       {
         ...deps,
         isBeside: () => deps.supervisor.isBeside(workDir),
+        whyNotIsolated: () => deps.supervisor.whyNotIsolated(workDir),
         restart: () => renewal.restart(),
         handOn: (reason, signal) => keeper.handOn(reason, signal),
       },
@@ -393,7 +394,7 @@ export class Database implements AsyncDisposable {
     if (report === null) return null;
     const replication = report.replication.map((link) => ({ ...link, error: cut(link.error) }));
     const { generation } = this.#memory.known;
-    const warning = report.warning ?? this.#moving.warning;
+    const warning = cut([report.warning, this.#moving.warning].filter(Boolean).join("; ") || null);
     return {
       ...report,
       ...(warning === null ? {} : { warning }),

@@ -23,6 +23,7 @@ interface Deps {
   readonly statusOf: (uuid: string) => Promise<EngineStatus | null>;
   /** Whether the process is the agent's user, though it could be another one. */
   readonly isBeside: () => boolean;
+  readonly whyNotIsolated: () => string | null;
   readonly restart: () => Promise<void>;
   /** Has another one take the writes that has all data. */
   readonly handOn: (reason: string, signal: AbortSignal) => Promise<unknown>;
@@ -50,6 +51,8 @@ export class Moving implements AsyncDisposable {
 
   /** What its operator should know; null: nothing. */
   get warning(): string | null {
+    const why = this.#deps.whyNotIsolated();
+    if (why !== null) return `it runs as the agent's user, and can do all that the agent can: ${why}`;
     return this.isBeside && this.#isAlone ? ALONE : null;
   }
 

@@ -50,6 +50,7 @@ import { RemoteSender } from "./remote/sender.ts";
 import { Primary } from "./replicas/primary.ts";
 import { Secondary } from "./replicas/secondary.ts";
 import { holdToReplace, untilCaughtUp } from "./replicas/tasks.ts";
+import { StartSlots } from "./start-slots.ts";
 import { Storage } from "./storage.ts";
 import { Transfers } from "./transfers.ts";
 import { usageOnHost, type NamedUsage } from "./usage.ts";
@@ -113,6 +114,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
   readonly #migrations: Migrations;
   readonly #drivers: DriversOfHost["drivers"];
   readonly #definitions: Definitions;
+  readonly #startSlots = new StartSlots();
   readonly #leases: InstanceLeases;
   readonly #storage: Storage;
   readonly #volumes: Volumes | undefined;
@@ -377,6 +379,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
         drivers: this.#drivers,
         definitions: this.#definitions,
         leases: this.#leases,
+        startSlots: this.#startSlots,
         storage: this.#storage,
         primary: new Primary({ ...this.#deps, driver: this.#drivers.vm, storage: this.#storage }, uuid, () =>
           keeper.wake(),

@@ -38,6 +38,7 @@ import {
 } from "./outcome.ts";
 import { claim, readHistory } from "./replicas/history.ts";
 import type { Primary } from "./replicas/primary.ts";
+import type { StartSlots } from "./start-slots.ts";
 import { StartTimes } from "./start-times.ts";
 import { DisksLost, type Install, type Storage } from "./storage.ts";
 import type { Transfers } from "./transfers.ts";
@@ -59,6 +60,8 @@ interface Deps {
   readonly transfers: Pick<Transfers, "fetch">;
   /** Left out: this host has none. */
   readonly definitions?: Pick<Definitions, "install">;
+  /** Left out: any number start at once. */
+  readonly startSlots?: StartSlots;
   /** Its report is another one. */
   readonly onChange: () => void;
   /** Nothing of it is here any more. */
@@ -339,6 +342,7 @@ export class InstanceKeeper implements AsyncDisposable {
     await this.primary.letGo();
     const place = await this.#make(instance, signal);
     times.done("disks");
+    using _slot = await this.#deps.startSlots?.take(signal);
     let untilMs: number | null = null;
     if (isPinned(instance)) await registry.readBarrier({ timeoutMs: BARRIER_MS });
     else untilMs = await leases.take(this.#uuid);

@@ -45,5 +45,7 @@ export interface EngineSetting {
   readonly command: readonly [string, ...string[]] | null;
   /** Whether the agent keeps it running. */
   readonly managed: boolean;
+  /** False: it runs as the agent's user, not in a unit of its own. Left out: true. */
+  readonly isolated?: boolean;
   readonly files?: RedisFiles;
 }

@@ -11,7 +11,7 @@ export const RUNTIMES = ["runc", "crun"] as const;
 export const INIT = "/usr/bin/catatonit";
 /** Root says by this file that containers may run: its kernel mounts disks that the agent's user has written. */
 export const CONSENT = "/etc/muster/allow-containers";
-/** The host's numbers for the users of containers, their root first. The same on all hosts, as disks move. systemd: docs/UIDS-GIDS. */
+/** The ids that a container's users have on its disks, its root first. The same on all hosts, as disks move. container.sh maps them to a range of its own. */
 export const IDS = { first: 0x6f_ff_00_00, count: 0x1_00_00 } as const;
 const PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
@@ -42,6 +42,7 @@ export function launcherOf(container: Container, inside: Run, owner: number | nu
     variables: {
       PATH,
       MUSTER_CONTAINER: JSON.stringify(configOf(container, inside)),
+      MUSTER_IDS: `${IDS.first} ${IDS.count}`,
       MUSTER_HOSTS: `127.0.0.1 localhost ${hostname}\n::1 localhost`,
       MUSTER_RESOLVER: nameServers.map((address) => `nameserver ${address}`).join("\n"),
     },

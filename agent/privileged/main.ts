@@ -4,7 +4,14 @@ import { readFile } from "node:fs/promises";
 import { constants } from "node:os";
 import { promisify } from "node:util";
 
-import type { InstallOrder, PrivilegedAnswer, PrivilegedOrder, StartOrder } from "#agent/ports/privileged.ts";
+import type {
+  InstallOrder,
+  LvmOrder,
+  PrivilegedAnswer,
+  PrivilegedOrder,
+  StartOrder,
+} from "#agent/ports/privileged.ts";
+import { BRIDGES, MAINTAINED_GROUPS, requireListed, VOLUME_GROUPS } from "./allowed.ts";
 import { CONSENT } from "./containers.ts";
 import { demandAllowed, installationOf } from "./definitions.ts";
 import { closedAbove, give, take } from "./folders.ts";
@@ -48,7 +55,11 @@ const OUTPUT_CHARS_TOLD = 64 * 1024;
 const run = promisify(execFile);
 
 async function carryOut(order: PrivilegedOrder): Promise<PrivilegedAnswer> {
-  if (order.do === "lvm") return { output: (await run("systemd-run", toolArguments(order.command))).stdout };
+  if (order.do === "lvm") {
+    const group = await groupChangedBy(order);
+    if (group !== null) requireListed("volume group", group, MAINTAINED_GROUPS, VOLUME_GROUPS);
+    return { output: (await run("systemd-run", toolArguments(order.command))).stdout };
+  }
   const { uid, gid } = lstatSync(SOCKET);
   if (order.do === "volume") {
     const unitOf = (unit: string) => [userOf(unit), serviceOf(unit)] as const;
@@ -57,6 +68,7 @@ async function carryOut(order: PrivilegedOrder): Promise<PrivilegedAnswer> {
     return { output: (await run("systemd-run", toolArguments(command))).stdout };
   }
   if (order.do === "tap") {
+    if (order.to !== null) requireListed("bridge", order.to.bridge, BRIDGES);
     for (const command of tapCommands(order, order.unit === undefined ? uid : userOf(order.unit)))
       await run("systemd-run", toolArguments(command, "network"));
     return {};
@@ -72,6 +84,7 @@ async function carryOut(order: PrivilegedOrder): Promise<PrivilegedAnswer> {
     case "start": {
       if (order.container !== undefined && lstatSync(CONSENT, { throwIfNoEntry: false })?.uid !== 0)
         throw new Error(`root has not allowed containers by ${CONSENT}`);
+      for (const { bridge } of order.container?.cards ?? []) requireListed("bridge", bridge, BRIDGES);
       await run("systemctl", ["reset-failed", service]).catch(() => undefined);
       const checked = order.folders.map((folder) => give(folder, agent, program));
       const { room } = order;
@@ -130,6 +143,17 @@ async function carryOut(order: PrivilegedOrder): Promise<PrivilegedAnswer> {
       return { ended: endOf(state), output, ...(cursor !== undefined && { cursor }), ...timeOf(state) };
     }
   }
+}
+
+/** Null for a command that only lists. Rejects with LVM's message if its target does not exist. */
+async function groupChangedBy({ command }: LvmOrder): Promise<string | null> {
+  const [program] = command;
+  if (program === "pvs" || program === "vgs") return null;
+  const target = command.at(-1) ?? "";
+  const query = [program === "pvchange" ? "pvs" : "vgs", "--noheadings", "-o", "vg_name", "--", target];
+  const group = (await run("systemd-run", toolArguments(query))).stdout.trim();
+  if (group === "") throw new Error(`${target} is in no volume group`);
+  return group;
 }
 
 /** Hands the connection to a unit that runs the scripts, and answers by itself: that takes longer than this process may. */

@@ -40,8 +40,8 @@ const PATH = /^(?:\/(?!\.\.?(?:\/|$))[^/:"'\\%\p{Cc}]+(?<! ))+$/u;
 /** What LVM may be asked for, with a blank between arguments, which have none themselves. */
 const LVM = [
   /^(?:pvs|vgs) --reportformat json --units b --nosuffix -o [a-z_,]+$/,
-  // By its path: a tag would stand for many.
-  /^pvchange --allocatable [yn] -- (?:\/(?!\.\.?(?:\/|$))[\w+.:=@-]+)+$/,
+  // By its path: a tag would stand for many, and outside /dev the agent could replace it after its group was checked.
+  /^pvchange --allocatable [yn] -- \/dev(?!\/(?:shm|fd)\/)(?:\/(?!\.\.?(?:\/|$))[\w+.:=@-]+)+$/,
   /^vgreduce --removemissing -- [\w+.][\w+.-]*$/,
 ];
 

@@ -1,11 +1,9 @@
 import { fileURLToPath } from "node:url";
 
 import type { VolumeOrder } from "#agent/ports/privileged.ts";
-import { demandRoots, linesOf } from "./definitions.ts";
+import { requireListed, VOLUME_GROUPS } from "./allowed.ts";
 
 const SCRIPT = fileURLToPath(new URL("./volume.sh", import.meta.url));
-/** Root names the volume groups there that may have disks of instances, one on each line. */
-const ALLOWED = "/etc/muster/allow-volume-groups";
 /** Has a folder for each group, with a device for each volume that only its machine can open. */
 export const NODES = "/dev/muster-volumes";
 
@@ -15,10 +13,8 @@ const UUID = /^[\w-]{1,64}$/;
 const FILE = /^\/\P{Cc}*$/u;
 
 /** Throws unless root has named that group. */
-export function demandAllowedGroup(group: string, list = ALLOWED): void {
-  if (!linesOf(list).includes(group))
-    throw new Error(`root has to allow that volume group on this host: echo ${group} >>${list}`);
-  demandRoots(list);
+export function demandAllowedGroup(group: string, list = VOLUME_GROUPS): void {
+  requireListed("volume group", group, list);
 }
 
 /** Whether that is the device of one of the volumes of the instance that runs as this unit. */

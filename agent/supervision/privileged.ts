@@ -54,13 +54,12 @@ export function privilegedClient(socket: string): Privileged {
   };
 }
 
-/** Signals fence workloads and must not wait for other orders. Databases must not wait for hundreds of instances. */
-function queueOf(order: PrivilegedOrder): "signals" | "storage" | "instances" | "others" {
+/** Signals fence workloads, and starts race a lease, so neither waits for other orders. Nor do databases wait for hundreds of instances. */
+function queueOf(order: PrivilegedOrder): "signals" | "starts" | "storage" | "instances" | "others" {
   if (order.do === "signal") return "signals";
+  if (order.do === "start" || order.do === "tap" || order.do === "fence") return "starts";
   if (order.do === "lvm" || order.do === "volume" || order.do === "weigh") return "storage";
-  return order.do === "tap" || order.do === "fence" || order.unit.startsWith("instance-")
-    ? "instances"
-    : "others";
+  return order.unit.startsWith("instance-") ? "instances" : "others";
 }
 
 /** Sends an order at once. The caller reads the reply, which for an installation streams until its end. */

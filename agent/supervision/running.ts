@@ -3,10 +3,10 @@ import { mkdir, stat, utimes } from "node:fs/promises";
 
 import { writeWhole } from "#agent/files/whole-file.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import type { PrivilegedAnswer, SharedFolder, StartOrder } from "#agent/ports/privileged.ts";
+import type { PrivilegedAnswer, StartOrder } from "#agent/ports/privileged.ts";
 import { variablesFor } from "#agent/programs/surroundings.ts";
-import { isPlain } from "#shared/lib/paths.ts";
 import { identify, isAlive, type ProcessIdentity } from "./identity.ts";
+import { whyNotShareable, type IsolationTrial } from "./isolation.ts";
 import { boundOutput, openOutput, outputIn } from "./output.ts";
 import { readOwnPidFile, writePidFile } from "./pid-file.ts";
 import type { Privileged } from "./privileged.ts";
@@ -21,6 +21,10 @@ export interface Command {
   readonly prepare?: () => Promise<readonly string[]>;
   /** It needs nothing of the agent's but these folders: where the host can do that, it runs apart, as a unit of that name. */
   readonly apart?: Pick<StartOrder, "unit" | "folders" | "lowPorts">;
+  /** Why it runs as the agent's user although it has `apart`. */
+  readonly exempt?: string;
+  /** For a program that may not work in a unit. */
+  readonly trial?: IsolationTrial;
 }
 
 export interface RunningProcess {
@@ -39,6 +43,8 @@ interface Deps {
 
 /** How often a process that is no child of this agent is looked for, as the system does not tell of its end. Milliseconds. */
 const LOOK_EVERY_MS = 250;
+/** The root helper sets this bit on a directory while a unit has its files. */
+const STICKY = 0o1000;
 
 /** The process that an agent started before in this folder; null when it runs no more. `ended` rejects when the signal is given. */
 export async function adopt(folder: string, deps: Deps, signal: AbortSignal): Promise<RunningProcess | null> {
@@ -72,20 +78,33 @@ export async function howEnded(folder: string, unit: string, privileged: Privile
   return ended;
 }
 
-/** Starts a process that outlives the agent. Rejects when there is no such program, or the signal is given before. */
-export async function start(command: Command, deps: Deps, signal: AbortSignal): Promise<RunningProcess> {
-  const { workDir, apart } = command;
+/** Why a command with `apart` would start as the agent's user on a host with the root helper; null if it would not. Creates its directory. */
+export async function isolationObstacle(
+  { workDir, apart, exempt, trial }: Command,
+  { privileged }: Deps,
+): Promise<string | null> {
+  if (privileged === null || apart === undefined) return null;
   await mkdir(workDir, { recursive: true, mode: 0o700 });
-  if (deps.privileged !== null && apart !== undefined && (await canBeShared(apart.folders)))
-    return startApart({ ...command, ...apart }, { ...deps, privileged: deps.privileged }, signal);
-  return startBeside(command, signal);
+  return exempt ?? (await whyNotShareable(apart.folders)) ?? (await trial?.obstacle()) ?? null;
 }
 
-/** Only folders of its own user can the agent share with a program that runs apart. */
-export async function canBeShared(folders: readonly SharedFolder[]): Promise<boolean> {
-  if (!folders.every(({ path }) => isPlain(path))) return false;
-  const owners = await Promise.all(folders.map(async ({ path }) => (await stat(path)).uid));
-  return owners.every((uid) => uid === process.getuid?.());
+/** Starts a process that outlives the agent. Rejects when there is no such program, or the signal is given before. */
+export async function start(
+  command: Command,
+  deps: Deps,
+  { mayIsolate, signal }: { readonly mayIsolate: boolean; readonly signal: AbortSignal },
+): Promise<RunningProcess> {
+  const { workDir, apart } = command;
+  const { privileged } = deps;
+  await mkdir(workDir, { recursive: true, mode: 0o700 });
+  if (privileged === null || apart === undefined) return startBeside(command, signal);
+  if (mayIsolate) return startApart({ ...command, ...apart }, { ...deps, privileged }, signal);
+  const { unit, folders } = apart;
+  if (((await stat(workDir)).mode & STICKY) !== 0 && (await whyNotShareable(folders)) === null) {
+    const { pid } = await privileged({ do: "take", unit, folders, forget: true });
+    if (pid !== undefined) throw new Error(`the unit muster-${unit} is still running`);
+  }
+  return startBeside(command, signal);
 }
 
 async function startApart(

@@ -6,7 +6,7 @@ import { activityOf, isAlive, type Activity, type ProcessIdentity } from "./iden
 import { boundOutput } from "./output.ts";
 import { readOwnPidFile, removePidFile } from "./pid-file.ts";
 import { endsInRow, restartDelayMs } from "./restart-delay.ts";
-import { adopt, canBeShared, start } from "./running.ts";
+import { adopt, isolationObstacle, start } from "./running.ts";
 import type { Command } from "./running.ts";
 import type { Privileged } from "./privileged.ts";
 
@@ -17,6 +17,8 @@ interface SupervisorDeps {
   readonly privileged?: Privileged | null;
 }
 
+const NOT_YET_TRIED =
+  "isolating its command is tried at its next start: end its process when its clients can wait";
 const OUTPUT_CHECK_MS = 10_000;
 /** How often a process that is to end is looked for. Milliseconds. */
 const END_CHECK_MS = 20;
@@ -69,6 +71,11 @@ export class Supervisor implements AsyncDisposable {
   /** Whether it runs as the agent's user because an agent has started it that knew no other way. */
   isBeside(workDir: string): boolean {
     return this.#processes.get(workDir)?.isBeside ?? false;
+  }
+
+  /** Why a process runs as the agent's user on a host that can isolate it; null if it does not, or if `isBeside` says so. */
+  whyNotIsolated(workDir: string): string | null {
+    return this.#processes.get(workDir)?.whyNotIsolated ?? null;
   }
 
   /** Whether the process that was started there last is gone for certain. */
@@ -135,6 +142,7 @@ class SupervisedProcess implements AsyncDisposable {
   command: Command;
   pid: number | null = null;
   isBeside = false;
+  whyNotIsolated: string | null = null;
   readonly #deps: { readonly clock: Clock; readonly privileged: Privileged | null };
   readonly #log: Log;
   readonly #watcher: ProcessWatcher;
@@ -163,6 +171,7 @@ class SupervisedProcess implements AsyncDisposable {
       const reason = await this.#live(left);
       this.pid = null;
       if (left.aborted) return;
+      this.command.trial?.ended(reason, { wasIsolated: this.whyNotIsolated === null });
       this.#watcher.ended?.(reason);
       ends = endsInRow(ends, this.#deps.clock.monotonicMs() - fromMs);
       const delayMs = restartDelayMs(ends);
@@ -176,9 +185,20 @@ class SupervisedProcess implements AsyncDisposable {
     const over = new AbortController();
     try {
       const found = await adopt(this.command.workDir, this.#deps, left);
-      const running = found ?? (await start(this.command, this.#deps, left));
+      const { apart, trial } = this.command;
+      const obstacle = found?.isApart === true ? null : await isolationObstacle(this.command, this.#deps);
+      const couldBeIsolated =
+        found?.isApart === false &&
+        this.#deps.privileged !== null &&
+        apart !== undefined &&
+        obstacle === null;
+      // A trial may fail, so a running command of the operator's is not restarted for one.
+      this.isBeside = couldBeIsolated && trial === undefined;
+      this.whyNotIsolated = couldBeIsolated && trial !== undefined ? NOT_YET_TRIED : obstacle;
+      const running =
+        found ?? (await start(this.command, this.#deps, { mayIsolate: obstacle === null, signal: left }));
       this.pid = running.pid;
-      this.isBeside = found !== null && !found.isApart && (await this.#canBeApart());
+      if (running.isApart) void this.#watchTrial(over.signal);
       this.#log.info({ pid: running.pid }, found === null ? "started a process" : "found a process running");
       this.#watcher.started?.();
       return await Promise.race([running.ended, aborted(left, over.signal)]);
@@ -189,9 +209,14 @@ class SupervisedProcess implements AsyncDisposable {
     }
   }
 
-  async #canBeApart(): Promise<boolean> {
-    const { apart } = this.command;
-    return this.#deps.privileged !== null && apart !== undefined && (await canBeShared(apart.folders));
+  async #watchTrial(signal: AbortSignal): Promise<void> {
+    const { apart, trial } = this.command;
+    try {
+      if (apart !== undefined && (await trial?.passes(signal)) === false)
+        await this.#deps.privileged?.({ do: "signal", unit: apart.unit, signal: "SIGKILL" });
+    } catch (err) {
+      if (!signal.aborted) this.#log.warn({ err }, "the isolation trial of a process could not be finished");
+    }
   }
 
   async #boundOutput(): Promise<void> {

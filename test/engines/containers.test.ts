@@ -136,9 +136,25 @@ describe.skipIf(WITHOUT_CONTAINERS !== null)(WITHOUT_CONTAINERS ?? "containers",
         `kill -0 ${process.pid}`,
       ];
       const script = tries.map((one) => `(${one}) >/dev/null 2>&1 && echo 'could ${one}'`).join("; ");
-      expect(await told(`mkdir -p /mnt; ${script}; echo $(cat /proc/self/uid_map)`)).toBe(
-        "0 1878982656 65536",
+      expect(await told(`mkdir -p /mnt; ${script}; echo $(cat /proc/self/uid_map)`)).toMatch(
+        /^0 1\d{9} 65536$/,
       );
+    });
+
+    test("two that run at once have different ranges of ids, and their disks store the same ones", async () => {
+      expect(
+        await create(3, { params: { do: "cat /proc/self/uid_map; sleep 100000 & wait" } }),
+      ).toMatchObject({ status: "success" });
+      const firstId = (map: string): number => Number(/0 +(\d+) +65536/.exec(map)?.[1] ?? expect.fail(map));
+      const log = join(host.root, "instances", "i-3", "output.log");
+      const other = await vi.waitFor(async () => firstId(await readFile(log, "utf8")), LONG);
+      const own = firstId(await told("touch /made; cat /proc/self/uid_map"));
+      await succeeds(deleteInstance(host.scene, box(3), { graceS: 0 }));
+      expect(Math.abs(own - other)).toBeGreaterThanOrEqual(65_536);
+      await succeeds(stopInstance(host.scene, box()));
+      const disk = join(host.root, "disks", "i-1", `disk-${diskOf(1).uuid}`);
+      const stored = execFileSync("/sbin/debugfs", ["-R", "stat /made", disk], { stdio: "pipe" });
+      expect(stored.toString()).toContain("User: 1878982656");
     });
 
     test("without a card on a bridge it answers at its port of the host, also while the agent restarts", async () => {

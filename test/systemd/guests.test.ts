@@ -117,6 +117,7 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
            chmod 666 /dev/net/tun; mknod /dev/loop-control c 10 237; for n in $(seq 0 63); do mknod /dev/loop$n b 7 $n; done
            ${host === "h2" ? "dpkg --remove runc" : ""}
            ip link add br0 up type bridge; ip address add 192.0.2.1/24 dev br0
+           echo br0 >>/etc/muster/allow-bridges
            apt-get install -y -o Dpkg::Options::=--force-confold /srv/${basename(deb)}`,
         );
       }),
@@ -286,6 +287,11 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
   describe.skipIf(WITHOUT_CONTAINERS !== null)("that is a container", () => {
     const page = (host: string): Promise<string> =>
       hosts.run(host, "curl -s --retry 30 --retry-all-errors --retry-delay 1 --fail 192.0.2.3/told");
+    const expectOwnIds = async (host: string): Promise<void> => {
+      const root = Number(await hosts.run(host, "ps -o uid= -C httpd"));
+      expect(root).toBeGreaterThanOrEqual(0x60_00_00_00);
+      expect(root).toBeLessThan(0x6f_ff_00_00);
+    };
 
     test("has an address of its network, and a root who is nobody on the host", async () => {
       const script = `echo $(stat -c %u /etc/note; ip route | head -n 1) >>/etc/told; echo begun; exec httpd -vv -f -h /etc`;
@@ -296,7 +302,7 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
          muster instances create box --system box --disk 1G --network lan --on h1 --param 'do=${script}'`,
       );
       expect(await page("h1")).toMatch(/^33 default via 192.0.2.1 dev eth0[^\n]*\n$/);
-      expect(await hosts.run("h1", "ps -o uid= -C httpd")).toBe("1878982656\n");
+      await expectOwnIds("h1");
       const info = await hosts.run("h1", "curl -s --unix-socket /run/muster/muster.sock localhost/2/info");
       expect(JSON.parse(info)).toMatchObject({ enabled_hypervisors: ["kvm", "lxc"] });
     });
@@ -323,6 +329,7 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
     test("goes to another host with its disk, and runs with crun there", async () => {
       await hosts.run("h1", "muster instances move box --to h2");
       expect(await page("h2")).toMatch(/^(?:33 default.*\n){2}$/);
+      await expectOwnIds("h2");
       expect(await hosts.run("h2", "ps -o comm= -C crun,runc")).toBe("crun\n");
       await hosts.run("h1", "if pgrep httpd || ip link show master br0 | grep .; then exit 1; fi");
     });
@@ -344,6 +351,15 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
       expect(to).not.toBe(from);
       expect(await note(`${to}:${await shown("web1", "port")}`)).toBe("shipped\n");
       await hosts.run("h1", "muster instances delete web1");
+    });
+
+    test("joins no bridge that root has not allowed, and neither does a machine", async () => {
+      await hosts.run("h1", "ip link add br1 up type bridge");
+      for (const system of ["box", "small"]) {
+        const create = `muster instances create stray --system ${system} --disk 1G --bridge br1 --on h1`;
+        await expect(hosts.run("h1", create)).rejects.toThrow("echo br1 >>/etc/muster/allow-bridges");
+        await hosts.run("h1", "! muster instances show stray || muster instances delete stray");
+      }
     });
 
     test("does not start where root has not allowed that", async () => {

@@ -131,6 +131,18 @@ describe.skipIf(deb === "")("an instance of the package", () => {
     );
   });
 
+  test("gets no directory that was replaced after its check, and staging leaves mounts below a directory alone", async () => {
+    const said = await hosts.run(
+      "h1",
+      `mkdir -p /srv/checked/disk; mount -t tmpfs disk /srv/checked/disk; touch /srv/checked/disk/kept
+       identity=$(stat --format=%d:%i /srv/checked)
+       pin() { bash /usr/lib/muster/pin.sh $(mktemp -dp /run) $identity /srv/checked </dev/null 2>&1; }
+       pin; ls /srv/checked/disk
+       mv /srv/checked /srv/moved; mkdir /srv/other; ln -s other /srv/checked; ! pin`,
+    );
+    expect(said).toBe("pinned\nkept\n/srv/checked was replaced after it was checked\n");
+  });
+
   test("has the programs for quotas by the package that the manual names", async () => {
     const said = await hosts.run("h1", `${printed("INSTANCES", "apt-get install")}; dpkg --listfiles quota`);
     for (const program of ["setquota", "quotacheck", "quotaon"]) expect(said).toContain(`bin/${program}\n`);

@@ -1,5 +1,5 @@
 import { execFile } from "node:child_process";
-import { chmod, cp, mkdir, writeFile } from "node:fs/promises";
+import { chmod, cp, mkdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { promisify } from "node:util";
 
@@ -31,6 +31,12 @@ systemctl daemon-reload
 systemctl enable --now muster.service
 `;
 
+/** From 0.3.0 on, the release's own units and scripts are kept in test/released/package-VERSION. */
+const RELEASED_FILES = {
+  "lib/systemd/system": ["muster.service", "muster-privileged.socket", "muster-privileged@.service"],
+  DEBIAN: ["postinst"],
+};
+
 /** A package of the agent as it was released before, with the files where today's package has them. */
 export async function packReleased(folder: string, version: ReleasedVersion = "0.1.0"): Promise<string> {
   await using released = await Released.unpack(version);
@@ -56,6 +62,12 @@ export async function packReleased(folder: string, version: ReleasedVersion = "0
     await writeFile(file, text);
     await chmod(file, mode);
   }
+  if (version === "0.3.0")
+    for (const [directory, names] of Object.entries(RELEASED_FILES))
+      for (const name of names) {
+        const source = new URL(`../released/package-${version}/${name}`, import.meta.url);
+        await writeFile(join(tree, directory, name), await readFile(source));
+      }
   await chmod(lib, 0o755);
   const deb = join(folder, `muster_${version}_amd64.deb`);
   await promisify(execFile)("dpkg-deb", ["--root-owner-group", "-Znone", "--build", tree, deb]);

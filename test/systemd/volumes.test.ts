@@ -70,6 +70,17 @@ describe.skipIf(deb === "" || !existsSync("/dev/loop-control"))("volumes of a ho
     expect(await hosts.run("h1", printed("VOLUMES", "muster instances allow"))).toMatch(/may have .*plain/);
   });
 
+  test("are not changed in a group that root has not allowed", async () => {
+    await hosts.run("h1", "rm /etc/muster/allow-volume-groups");
+    const allow = "echo guests >>/etc/muster/allow-lvm-maintenance";
+    for (const path of [
+      `/modify?storage_type=lvm-pv\\&name=${devices[0]}\\&allocatable=1`,
+      "/repair?storage_type=lvm-vg\\&name=guests",
+    ])
+      expect(JSON.stringify(await job(path, "PUT"))).toContain(allow);
+    await hosts.run("h1", allow);
+  });
+
   test("are repaired when a disk is lost", async () => {
     await hosts.run("h1", `rm ${devices[1]}`);
     await job("/repair?storage_type=lvm-vg\\&name=guests", "PUT");

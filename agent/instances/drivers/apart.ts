@@ -9,9 +9,10 @@ import { Value } from "typebox/value";
 import { writeWhole } from "#agent/files/whole-file.ts";
 import type { InstanceUsage, SystemSetting } from "#agent/ports/instances.ts";
 import { currentBoot, identify, isAlive, isThisBoot } from "#agent/supervision/identity.ts";
+import { whyNotShareable } from "#agent/supervision/isolation.ts";
 import { endOfOutput, outputIn } from "#agent/supervision/output.ts";
 import type { Privileged } from "#agent/supervision/privileged.ts";
-import { canBeShared, howEnded } from "#agent/supervision/running.ts";
+import { howEnded } from "#agent/supervision/running.ts";
 import { isUnder } from "#shared/lib/paths.ts";
 import type { Ended, Launch, Limits, Owner, Printed, Runner, Seen, Up } from "./driver.ts";
 import { mark } from "./mark.ts";
@@ -145,7 +146,9 @@ export class ApartDriver implements Runner {
   async #runsApart(home: string, user: string | null, isGuest: boolean): Promise<boolean> {
     const own = dirname(home);
     return (
-      user === null && (isGuest || isUnder(own, this.#options.local)) && (await canBeShared([{ path: own }]))
+      user === null &&
+      (isGuest || isUnder(own, this.#options.local)) &&
+      (await whyNotShareable([{ path: own }])) === null
     );
   }
 

@@ -19,16 +19,10 @@ export const INCLUDES_MAX = 16;
  */
 export async function redisFiles(
   workDir: string,
-  [, ...words]: readonly string[],
+  command: readonly string[],
   isOwn = false,
 ): Promise<DataFiles> {
-  const file = words[0]?.startsWith("-") === false ? words[0] : null;
-  const written = file === null ? [] : await optionsOf(file, workDir);
-  const said = words.join(" ").matchAll(/--([\w-]+) ([^-]\S*)/g);
-  const options = new Map([
-    ...written,
-    ...[...said].map(([, name = "", value = ""]) => [name, value] as const),
-  ]);
+  const options = await startOptions(workDir, command);
   const folder = resolve(workDir, options.get("dir") ?? ".");
   const called = new Set([POSITION_FILE]);
   for (const [option, name] of Object.entries(NAMES)) called.add(options.get(option) ?? name);
@@ -41,6 +35,17 @@ export async function redisFiles(
   const dump = { name: options.get("dbfilename") ?? NAMES.dbfilename, obstacle };
   // What its master sends is a file of its own at first, and then the new append-only file as well.
   return { folder, names, spread: 2.2, dump };
+}
+
+/** The options that a command starts Redis with. */
+export async function startOptions(
+  workDir: string,
+  [, ...words]: readonly string[],
+): Promise<ReadonlyMap<string, string>> {
+  const file = words[0]?.startsWith("-") === false ? words[0] : null;
+  const written = file === null ? [] : await optionsOf(file, workDir);
+  const said = words.join(" ").matchAll(/--([\w-]+) ([^-]\S*)/g);
+  return new Map([...written, ...[...said].map(([, name = "", value = ""]) => [name, value] as const)]);
 }
 
 type Option = readonly [name: string, value: string];

@@ -61,6 +61,7 @@ import { inWordsOf, usersOf } from "./users.ts";
 
 export { accessBy } from "./access.ts";
 export { GUARD_FILE, setAside } from "./guard.ts";
+export { whyNotIsolable } from "./isolation.ts";
 export { ADOPTED, OwnRedis } from "./ownership.ts";
 export { redisMemory } from "./memory.ts";
 export { fileOf, prepareStart, startAlone, startAsWritten } from "./start.ts";

@@ -9,6 +9,7 @@ import type {
   HostingOptions,
 } from "#agent/databases/engines/kind.ts";
 import { syncData } from "#agent/databases/engines/data-files.ts";
+import { isolationOf } from "#agent/databases/engines/isolation.ts";
 import { runEngine } from "#agent/databases/engines/run-engine.ts";
 import { isLoopback } from "./address.ts";
 import { redisFiles } from "./data-files.ts";
@@ -36,7 +37,7 @@ function loadRedis() {
 
 async function hostRedis(
   { clock, supervisor }: HostingDeps,
-  { name, workDir, listen, command, managed, files = {} }: EngineSetting,
+  setting: EngineSetting,
   { uuid, folder, watcher }: HostingOptions,
 ): Promise<HostedEngine> {
   const {
@@ -51,7 +52,9 @@ async function hostRedis(
     setAside,
     startAlone,
     startAsWritten,
+    whyNotIsolable,
   } = await loadRedis();
+  const { workDir, listen, command, managed, files = {} } = setting;
   const { address, port } = listen;
   const isOwn = managed && command === null;
   const { bind, reachable } = isOwn ? withLoopback(address) : { bind: [], reachable: address };
@@ -59,10 +62,6 @@ async function hostRedis(
   const file = join(folder, "redis.conf");
   const memoryPath = join(folder, "redis.json");
   const memory = redisMemory(memoryPath);
-  const apart = {
-    unit: `database-${name}`,
-    folders: [{ path: workDir }, { path: folder, names: ["redis.conf"] }],
-  };
   // Others may read the file before. Where this fails, the start says why.
   if (isOwn) await prepareStart(file, workDir, memory).catch(() => {});
   const options = ["--port", String(port), "--bind", ...bind, "--dir", workDir];
@@ -77,7 +76,13 @@ async function hostRedis(
       .catch(() => {});
     return more;
   };
-  const launched = { command: program, workDir, prepare, ...(isOwn && { apart }) };
+  const isolation = isolationOf({ clock }, setting, {
+    folder,
+    shared: isOwn ? [{ path: folder, names: ["redis.conf"] }] : [],
+    endpoint: { host: reachable, port },
+    obstacle: () => whyNotIsolable(setting, program),
+  });
+  const launched = { command: program, workDir, prepare, ...isolation };
   const guardFolder = join(folder, "guard");
   const former = await setAside(supervisor, guardFolder);
   // Redis counts what is written only while it has a backlog, and drops that after an hour without replicas.

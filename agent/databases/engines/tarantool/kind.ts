@@ -12,6 +12,7 @@ import type {
   HostingOptions,
 } from "#agent/databases/engines/kind.ts";
 import { syncData } from "#agent/databases/engines/data-files.ts";
+import { isolationOf } from "#agent/databases/engines/isolation.ts";
 import { tarantoolFiles } from "./data-files.ts";
 import { INIT_FILE, TarantoolEngine } from "./driver.ts";
 import { takeIdentity } from "./identity.ts";
@@ -45,26 +46,27 @@ function pathOf(file: string): string {
 }
 
 async function hostTarantool(
-  { supervisor }: HostingDeps,
-  { name, workDir, listen, command, managed }: EngineSetting,
-  { uuid, watcher }: HostingOptions,
+  { clock, supervisor }: HostingDeps,
+  setting: EngineSetting,
+  { uuid, folder, watcher }: HostingOptions,
 ): Promise<HostedEngine> {
+  const { workDir, listen, command, managed } = setting;
   // Where this fails, the engine says why it does not start.
   const prepare = async (): Promise<readonly string[]> => {
     await mendJournal(workDir).catch(() => {});
     await syncData(await tarantoolFiles(workDir)).catch(() => {});
     return [];
   };
-  const apart = { unit: `database-${name}`, folders: [{ path: workDir }] };
-  const program =
-    command === null ? { command: ["tarantool", INIT_FILE] as const, prepare, apart } : { command, prepare };
+  const adminSocket = join(workDir, "admin.sock");
+  const isolation = isolationOf({ clock }, setting, { folder, endpoint: { path: adminSocket } });
+  const program = { command: command ?? (["tarantool", INIT_FILE] as const), prepare, ...isolation };
   const run = (): void => supervisor.run({ ...program, workDir }, watcher);
   const console = new OwnConsole(workDir);
   const engine = new TarantoolEngine({
     ...(managed && command === null && { isOwn: () => console.check() }),
     uuid,
     listen: `${hostInUrl(listen.address)}:${listen.port}`,
-    adminSocket: join(workDir, "admin.sock"),
+    adminSocket,
     hostMemoryBytes: totalmem(),
   });
   return {

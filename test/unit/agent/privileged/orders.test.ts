@@ -121,6 +121,7 @@ test.each([
   "vgremove --force -- xenvg",
   `vgs ${LIST} --config devices/dir=/srv`,
   "pvchange --allocatable n -- @all",
+  "pvchange --allocatable n -- /var/lib/muster/link",
   "pvchange --allocatable n -- /dev/../srv/disk",
   "pvchange --allocatable n -- /dev/sda /dev/sdb",
   "vgreduce --removemissing -- --force",

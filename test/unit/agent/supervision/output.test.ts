@@ -31,7 +31,10 @@ test("a process that never runs when it is looked at has its output bounded, too
   await truncate(path, 3 * OUTPUT_BYTES_MAX.hosted);
   const deps = { clock: new SystemClock(), privileged: null };
   const command = ["sh", "-c", "echo anew; sleep 0.1"] as const;
-  const running = await start({ command, workDir: own.path }, deps, new AbortController().signal);
+  const running = await start({ command, workDir: own.path }, deps, {
+    mayIsolate: true,
+    signal: new AbortController().signal,
+  });
   await running.ended;
   expect((await stat(path)).size).toBe("anew\n".length);
   expect((await stat(`${path}.1`)).size).toBe(OUTPUT_BYTES_MAX.hosted);

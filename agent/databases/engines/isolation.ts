@@ -1,0 +1,38 @@
+import type { NetConnectOpts } from "node:net";
+import { join } from "node:path";
+
+import type { Clock } from "#agent/ports/clock.ts";
+import type { EngineSetting } from "#agent/ports/engines.ts";
+import type { SharedFolder } from "#agent/ports/privileged.ts";
+import { IsolationTrial } from "#agent/supervision/isolation.ts";
+import type { Command } from "#agent/supervision/running.ts";
+import { isUnder } from "#shared/lib/paths.ts";
+
+const FIRST_UNPRIVILEGED_PORT = 1024;
+
+interface Options {
+  /** The agent's directory for this database. */
+  readonly folder: string;
+  /** What the unit writes besides its working directory. */
+  readonly shared?: readonly SharedFolder[];
+  /** For an operator's command: see IsolationTrial. */
+  readonly endpoint: NetConnectOpts;
+  readonly obstacle?: () => Promise<string | null>;
+}
+
+/** How a managed database is isolated from the agent. */
+export function isolationOf(
+  deps: { readonly clock: Clock },
+  { name, workDir, listen, command, isolated = true }: EngineSetting,
+  { folder, shared = [], endpoint, obstacle = async () => null }: Options,
+): Pick<Command, "apart" | "exempt" | "trial"> {
+  const apart = {
+    unit: `database-${name}`,
+    folders: [{ path: workDir }, ...shared],
+    lowPorts: listen.port < FIRST_UNPRIVILEGED_PORT,
+  };
+  if (!isolated) return { apart, exempt: "`isolated` is false in its settings" };
+  if (command === null) return { apart };
+  if (isUnder(folder, workDir)) return { apart, exempt: "its `work_dir` contains the agent's files" };
+  return { apart, trial: new IsolationTrial(deps, { marker: join(folder, "isolated"), endpoint, obstacle }) };
+}

@@ -1,0 +1,30 @@
+import { lstat } from "node:fs/promises";
+import { basename, resolve } from "node:path";
+
+import type { EngineSetting } from "#agent/ports/engines.ts";
+import { isUnder } from "#shared/lib/paths.ts";
+import { ENGINES } from "#shared/model/engine-kinds.ts";
+import { startOptions } from "./data-files.ts";
+import { fileOf } from "./start.ts";
+
+/** Redis starts even where it cannot save its data, configuration or users. So an operator's command is isolated only if all are in `work_dir`. */
+export async function whyNotIsolable(
+  { workDir, files = {} }: Pick<EngineSetting, "workDir" | "files">,
+  command: readonly [string, ...string[]],
+): Promise<string | null> {
+  if (!ENGINES.redis.programs.some((program) => basename(command[0]).startsWith(program)))
+    return "its command does not start Redis directly, so its files are unknown";
+  const options = await startOptions(workDir, command).catch(() => null);
+  if (options === null) return "its configuration file cannot be read";
+  if (resolve(workDir, options.get("dir") ?? ".") !== workDir) return "its `dir` is not its `work_dir`";
+  if (options.get("unixsocket")) return "other programs could not reach its `unixsocket`";
+  for (const name of [fileOf(command, workDir), options.get("aclfile")]) {
+    if (!name) continue;
+    const path = resolve(workDir, name);
+    if (!isUnder(path, workDir)) return `it rewrites ${path}, which is outside its \`work_dir\``;
+    const found = await lstat(path).catch(() => null);
+    if (found?.uid === 0 || /^muster[.-]/.test(basename(path))) return `its user could not rewrite ${path}`;
+  }
+  const secret = Object.values(files).find((path) => isUnder(path, workDir));
+  return secret === undefined ? null : `the agent's file ${secret} is in its \`work_dir\``;
+}

@@ -1,0 +1,16 @@
+import { demandRoots, linesOf } from "./definitions.ts";
+
+// In these files root names what the agent may use, one on each line.
+export const BRIDGES = "/etc/muster/allow-bridges";
+/** Volume groups that may hold disks of instances. */
+export const VOLUME_GROUPS = "/etc/muster/allow-volume-groups";
+/** Further groups that may be repaired, and whose physical volumes may be taken out of use. */
+export const MAINTAINED_GROUPS = "/etc/muster/allow-lvm-maintenance";
+
+/** Throws unless the name is in one of the lists, and only root can change that list. */
+export function requireListed(kind: string, name: string, ...lists: readonly [string, ...string[]]): void {
+  const list = lists.find((path) => linesOf(path).includes(name));
+  if (list === undefined)
+    throw new Error(`root has to allow that ${kind} on this host: echo ${name} >>${lists[0]}`);
+  demandRoots(list);
+}
