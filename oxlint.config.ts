@@ -9,6 +9,7 @@ const PORTS = ["#shared/**", "#agent/ports/**"];
 const FILES = "#agent/files/**";
 const PROGRAMS = "#agent/programs/**";
 const SUPERVISION = "#agent/supervision/**";
+const ADMISSION = "#agent/admission/**";
 const GATHERING = "#agent/clock/gathering.ts";
 /** What a part of the agent may know beside its library. Only agent/agent.ts knows other parts. */
 const PART = [OWN, ...PORTS, FILES, PROGRAMS, GATHERING, ...NODE];
@@ -101,7 +102,8 @@ export const WALLS: Walls = {
       "#agent/privileged/volumes.ts",
     ],
   ),
-  "agent/masters": PART,
+  "agent/admission": PART,
+  "agent/masters": [...PART, ADMISSION],
   "agent/issues": [...PART, ...TYPEBOX, SUPERVISION],
   "agent/balancers": [...PART, ...TYPEBOX, SUPERVISION],
   "agent/forwarding": [...PART, ...TYPEBOX, SUPERVISION, "redis"],
@@ -137,6 +139,7 @@ export const WALLS: Walls = {
   ),
   "agent/api": [
     ...PART,
+    ADMISSION,
     ...TYPEBOX,
     "fastify",
     "@fastify/*",

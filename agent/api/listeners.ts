@@ -1,6 +1,7 @@
 import {
   createServer as createHttpServer,
   type IncomingMessage,
+  type RequestListener,
   type Server,
   type ServerResponse,
 } from "node:http";
@@ -8,6 +9,7 @@ import { createServer as createHttpsServer } from "node:https";
 import { isIP, isIPv4, isIPv6, type AddressInfo } from "node:net";
 import { Server as TlsServer } from "node:tls";
 
+import { fairlyScheduled } from "#agent/admission/http-requests.ts";
 import { isLoopback, markUnixConnection } from "#agent/api/callers.ts";
 import type { TlsIdentity } from "#agent/api/certificate.ts";
 import { OpenSockets } from "#agent/api/open-sockets.ts";
@@ -66,6 +68,7 @@ export class Listeners {
   readonly #files: AsyncDisposable[] = [];
   /** In places that are emptied: V8 would keep what was ever in the Set until a full collection (agent/registry/writes/pending-commands.ts). */
   readonly #open = new Set<{ response: ServerResponse | null }>();
+  readonly #onRequest: RequestListener;
   #closing = false;
   /** Those of the next life, once callers wait for them. */
   #next: PromiseWithResolvers<Listeners> | null = null;
@@ -73,6 +76,7 @@ export class Listeners {
   constructor(deps: Deps, options: ListenerOptions) {
     this.#deps = deps;
     this.#options = options;
+    this.#onRequest = fairlyScheduled(deps.clock, this.#answer);
   }
 
   /**
@@ -174,8 +178,8 @@ export class Listeners {
     if (this.#options.tls !== null) this.secure(this.#options.tls);
     this.#files.push(...former.#files.splice(0));
     for (const { server } of this.#servers) {
-      server.off("request", former.#answer);
-      server.on("request", this.#answer);
+      server.off("request", former.#onRequest);
+      server.on("request", this.#onRequest);
     }
     former.#next?.resolve(this);
   }
@@ -239,9 +243,9 @@ export class Listeners {
     const server = this.#isTls(listen)
       ? createHttpsServer(
           { ...options, ...tlsOptions(this.#options.tls), handshakeTimeout: HEADERS_MS_MAX },
-          this.#answer,
+          this.#onRequest,
         )
-      : createHttpServer(options, this.#answer);
+      : createHttpServer(options, this.#onRequest);
     server.timeout = IDLE_MS_MAX;
     answerUnreadable(server);
     return server;

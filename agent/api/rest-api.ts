@@ -2,6 +2,7 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 
 import type { FastifyInstance } from "fastify";
 
+import { WorkQueue } from "#agent/admission/work-queue.ts";
 import { LoginTokens } from "#agent/api/auth/login-tokens.ts";
 import { Sessions } from "#agent/api/auth/sessions.ts";
 import { Verifier } from "#agent/api/auth/verifier.ts";
@@ -19,6 +20,8 @@ import { Reads } from "#agent/api/reads.ts";
 import { pathOf } from "#agent/api/request-log.ts";
 import { createServer, urlOf, type Common } from "#agent/api/server.ts";
 import type { FileUsers, GuessLimit, Passwords, TokenSecrets } from "#agent/ports/credentials.ts";
+import { LARGE_BODIES_MAX } from "#shared/lib/limits.ts";
+import { Shares } from "#shared/lib/shares.ts";
 
 // A dialect gets its routes, and a schema its check, when it is first needed: most agents never need most of them. The code of all dialects
 // is loaded at the start all the same, because an upgrade replaces the files of an agent that still runs.
@@ -78,6 +81,8 @@ export class RestApi {
     this.#common = {
       ...deps,
       reads,
+      parsing: new WorkQueue(deps),
+      largeBodies: new Shares(LARGE_BODIES_MAX),
       bootstrapWaits: this.#waits.use(new BootstrapWaits(deps)),
       history: new History(deps),
       keeper: gateKeeper(deps, options),

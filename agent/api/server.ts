@@ -3,6 +3,7 @@ import type { IncomingMessage } from "node:http";
 
 import Fastify, { type FastifyInstance, type FastifyRequest, LogController } from "fastify";
 
+import { registerJsonBodies, type BodyBudget } from "#agent/api/bodies.ts";
 import { registerBootstrapWaits, type BootstrapWaits } from "#agent/api/bootstrap-waits.ts";
 import { registerDryRuns, withoutDryRun } from "#agent/api/dry-run.ts";
 import type { GateKeeper } from "#agent/api/gate.ts";
@@ -15,14 +16,14 @@ import { registerReads, type Reads } from "#agent/api/reads.ts";
 import { pathOf, registerRequestLog, RequestLog } from "#agent/api/request-log.ts";
 import { collectRoutes, type RouteTable } from "#agent/api/routes.ts";
 import { routedUrl } from "#agent/api/service-header.ts";
-import { registerJsonBodies, registerValidation } from "#agent/api/validation.ts";
+import { registerValidation } from "#agent/api/validation.ts";
 import { wantsPage } from "#agent/api/web-pages.ts";
 import { ErrorForms, sendError, type ToWire } from "#agent/api/wire.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { HTTP_BODY_BYTES_MAX, HTTP_URL_BYTES_MAX } from "#shared/lib/limits.ts";
 
 /** What the servers of all dialects share. */
-export interface Common extends Pick<NativeDeps, "queries" | "registry" | "log" | "metrics"> {
+export interface Common extends BodyBudget, Pick<NativeDeps, "queries" | "registry" | "log" | "metrics"> {
   readonly keeper: GateKeeper;
   readonly history: History;
   readonly reads: Reads;
@@ -57,7 +58,7 @@ export function createServer(common: Common, owns: (path: string) => boolean): F
 
   registerHangUps(app);
   registerValidation(app);
-  registerJsonBodies(app);
+  registerJsonBodies(app, common);
   registerHeaders(app);
   registerGate(app, keeper);
   registerDryRuns(app);

@@ -1,16 +1,6 @@
-import { brotliDecompressSync, gunzipSync, inflateSync, type ZlibOptions } from "node:zlib";
-
 import { SerializerSelector } from "@fastify/fast-json-stringify-compiler";
 import { Ajv, type ValidateFunction } from "ajv";
 import type { FastifyInstance } from "fastify";
-
-import { AppError } from "#shared/errors/app-error.ts";
-import { nestsDeeperThan } from "#shared/lib/depth.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
-import { faultIn } from "#shared/lib/json-place.ts";
-import { HTTP_BODY_BYTES_MAX, JSON_DEPTH_MAX } from "#shared/lib/limits.ts";
-import { lostNumber } from "#shared/lib/lost-numbers.ts";
-import { textOf } from "#shared/lib/text-bytes.ts";
 
 const COMMON = {
   removeAdditional: false,
@@ -98,91 +88,4 @@ function dropNothing(body: unknown, pointer: string, texts: boolean): boolean {
 
 function isHolder(value: unknown): value is Record<string, unknown> {
   return typeof value === "object" && value !== null;
-}
-
-/** Reads every body as JSON, whatever its Content-Type says: scripts call with `curl -d`, which says it is a form. */
-export function registerJsonBodies(app: FastifyInstance): void {
-  const parse = app.getDefaultJsonParser("error", "error");
-  app.removeAllContentTypeParsers();
-  // By its own name it is found at once; the star is for bodies of which nothing is said.
-  app.addContentTypeParser(["application/json", "*"], { parseAs: "buffer" }, (request, body, done) => {
-    let text: string;
-    try {
-      text = textIn(Buffer.from(body), request.headers["content-encoding"]);
-    } catch (error) {
-      return done(error as Error);
-    }
-    // A DELETE with a Content-Type and nothing in it is no mistake worth refusing.
-    if (text.trim() === "") return done(null, undefined);
-    void parse(request, text, (error, value) => {
-      // Each level takes two brackets, so that a short text need not be looked through.
-      if (error === null && text.length > 2 * JSON_DEPTH_MAX && nestsDeeperThan(value, JSON_DEPTH_MAX)) {
-        const rule = `must not nest deeper than ${JSON_DEPTH_MAX} levels`;
-        return done(new AppError("bad_request", { field: "body", rule }));
-      }
-      if (error !== null && isJson(text)) {
-        const rule = "must not have the keys __proto__ or constructor.prototype";
-        return done(new AppError("bad_request", { field: "body", rule }));
-      }
-      if (error !== null) {
-        const rule = `must be valid JSON; the first mistake is in ${faultIn(text)?.place ?? "it"}`;
-        return done(new AppError("bad_request", { field: "body", rule }));
-      }
-      const lost = lostNumber(text);
-      if (lost !== null) {
-        const rule = `the number ${lost.slice(0, 40)} cannot be kept as it is; write it as a text, or shorter`;
-        return done(new AppError("bad_request", { field: "body", rule }));
-      }
-      done(null, value);
-    });
-  });
-  // A Content-Type that cannot even be read would otherwise be refused before a parser is asked.
-  app.addHook("onRequest", (request, _reply, done) => {
-    if (request.raw.headers["content-type"] !== undefined) {
-      request.raw.headers["content-type"] = "application/json";
-    }
-    done();
-  });
-}
-
-/** RFC 9110, section 8.4.1. */
-const UNPACK: Readonly<Record<string, (packed: Buffer, options: ZlibOptions) => Buffer>> = {
-  gzip: gunzipSync,
-  "x-gzip": gunzipSync,
-  deflate: inflateSync,
-  br: brotliDecompressSync,
-};
-
-/** A body as text, unpacked. Throws bad_request or too_large. */
-function textIn(body: Buffer, encoding = "identity"): string {
-  const bytes = unpacked(body, encoding.trim().toLowerCase());
-  try {
-    return textOf(bytes);
-  } catch {
-    throw new AppError("bad_request", { field: "body", rule: "must be UTF-8 (RFC 8259, section 8.1)" });
-  }
-}
-
-function unpacked(body: Buffer, encoding: string): Buffer {
-  if (encoding === "identity" || encoding === "") return body;
-  const unpack = Object.hasOwn(UNPACK, encoding) ? UNPACK[encoding] : undefined;
-  const bad = (rule: string): AppError => new AppError("bad_request", { field: "Content-Encoding", rule });
-  if (unpack === undefined) throw bad(`must be one of ${Object.keys(UNPACK).join(", ")}, or left out`);
-  try {
-    return unpack(body, { maxOutputLength: HTTP_BODY_BYTES_MAX });
-  } catch (error) {
-    if (errorCode(error) === "ERR_BUFFER_TOO_LARGE")
-      throw new AppError("too_large", { what: "the body", limit_bytes: HTTP_BODY_BYTES_MAX });
-    throw bad(`says ${encoding}, and the body is not packed so`);
-  }
-}
-
-/** Fastify's parser tells a forbidden key and broken JSON by one error. */
-function isJson(text: string): boolean {
-  try {
-    JSON.parse(text);
-    return true;
-  } catch {
-    return false;
-  }
 }

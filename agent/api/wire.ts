@@ -14,7 +14,6 @@ import { viaOf } from "#agent/api/via.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { ErrorClass } from "#shared/errors/classes.ts";
 import type { BadField } from "#shared/errors/kinds.ts";
-import { HTTP_BODY_BYTES_MAX } from "#shared/lib/limits.ts";
 
 /** An error in the words of one dialect. */
 export interface WireError {
@@ -180,7 +179,7 @@ export function sendError(
   error: unknown,
 ): FastifyReply {
   if (error instanceof DryRunEnded) return sendLosses(reply, error.losses);
-  const known = toAppError(error);
+  const known = toAppError(error, request);
   const incident = randomUUID();
   // Nobody reads the answer to a caller that hung up; what its going away broke off is no defect.
   if (known === null && !request.raw.socket.destroyed)
@@ -215,13 +214,13 @@ function standardHeaders(error: AppError, status: number): Record<string, string
 }
 
 /** An AppError for every error that is the caller's fault; null for ours. */
-function toAppError(error: unknown): AppError | null {
+function toAppError(error: unknown, request: FastifyRequest): AppError | null {
   if (error instanceof AppError) return error;
   if (!(error instanceof Error)) return null;
   const { validation, validationContext, code, statusCode } = error as FastifyError;
   if (validation !== undefined) return new AppError("bad_request", badField(validation, validationContext));
   if (code === "FST_ERR_CTP_BODY_TOO_LARGE") {
-    return new AppError("too_large", { what: "the body", limit_bytes: HTTP_BODY_BYTES_MAX });
+    return new AppError("too_large", { what: "the body", limit_bytes: request.routeOptions.bodyLimit });
   }
   if (code === "FST_ERR_CTP_INVALID_JSON_BODY" || code === "FST_ERR_CTP_EMPTY_JSON_BODY") {
     return new AppError("bad_request", NOT_JSON);

@@ -1,6 +1,8 @@
 import type { Socket } from "node:net";
 
+import type { WorkQueue } from "#agent/admission/work-queue.ts";
 import { SENTINEL_UNREAD_BYTES_MAX } from "#shared/lib/limits.ts";
+import { sourceOfAddress } from "#shared/lib/source.ts";
 import { CommandReader, Unreadable } from "#shared/sentinel/command-reader.ts";
 import type { News } from "#shared/sentinel/news.ts";
 import { encode, type Reply } from "#shared/sentinel/reply.ts";
@@ -8,64 +10,108 @@ import { answer, heard, isListening, type Scene, type Session } from "#shared/se
 
 /** A client that wants nothing for this long is hung up on, unless it waits for news. Milliseconds. */
 const IDLE_MS_MAX = 15 * 60_000;
+/** How long a client may take to complete a command, or to close after its last reply. Milliseconds. */
+const COMMAND_MS_MAX = 10_000;
+/** Events that may wait for one subscriber before it is disconnected. */
+const EVENTS_MAX = 4096;
+
+interface Deps {
+  readonly scene: (source: string) => Scene;
+  readonly work: WorkQueue;
+}
 
 /** One client that takes this agent for a Sentinel. */
 export class Caller {
-  readonly #scene: () => Scene;
+  readonly #deps: Deps;
   readonly #socket: Socket;
+  readonly #source: string;
   readonly #reader = new CommandReader();
+  readonly #events: News[] = [];
   #session: Session;
-  /** It has to read before it is answered further. */
-  #isFull = false;
+  #isQueued = false;
+  #deadline: NodeJS.Timeout | undefined;
 
-  constructor(scene: () => Scene, socket: Socket, session: Session) {
-    this.#scene = scene;
+  constructor(deps: Deps, socket: Socket, session: Session) {
+    this.#deps = deps;
     this.#socket = socket;
+    this.#source = sourceOfAddress(socket.remoteAddress ?? "");
     this.#session = session;
     socket.setTimeout(IDLE_MS_MAX, () => {
       if (!isListening(this.#session) || socket.writableLength > 0) socket.destroy();
     });
+    // Commands may still be queued when the client closes its side.
+    socket.allowHalfOpen = true;
     // One byte in each character.
     socket.setEncoding("latin1");
     socket.on("data", (bytes: string) => {
+      if (!socket.writable) return;
+      socket.pause();
       this.#reader.push(bytes);
-      this.#work();
+      this.#wake();
     });
-    socket.on("drain", () => {
-      this.#isFull = false;
-      socket.resume();
-      this.#work();
-    });
+    socket.on("drain", () => this.#wake());
+    socket.on("end", () => this.#wake());
+    socket.on("close", () => this.#clearDeadline());
   }
 
-  /** Whoever does not read is hung up on. */
+  /** A subscriber that does not keep up is disconnected. */
   tell(news: News): void {
-    this.#write(heard(this.#session, news));
-    if (this.#socket.writableLength > SENTINEL_UNREAD_BYTES_MAX) this.#socket.destroy();
+    if (!isListening(this.#session)) return;
+    if (this.#events.push(news) > EVENTS_MAX) this.#socket.destroy();
+    else this.#wake();
   }
 
-  #work(): void {
+  #wake(): void {
+    if (this.#isQueued) return;
+    this.#isQueued = true;
+    this.#deps.work.run(this.#source, () => (this.#isQueued = this.#step()));
+  }
+
+  /** Sends one event, or runs one command. Returns whether there may be more to do. */
+  #step(): boolean {
+    const socket = this.#socket;
+    if (!socket.writable) return false;
+    const event = this.#events.shift();
+    if (event === undefined) return !socket.writableNeedDrain && this.#runCommand();
+    this.#write(heard(this.#session, event));
+    if (socket.writableLength > SENTINEL_UNREAD_BYTES_MAX) socket.destroy();
+    return true;
+  }
+
+  #runCommand(): boolean {
     try {
-      while (!this.#isFull && this.#socket.writable) {
-        const command = this.#reader.next();
-        if (command === null) return;
-        const { session, replies, ends } = answer(this.#session, command, this.#scene());
-        this.#session = session;
-        this.#write(replies);
-        if (ends === true) this.#socket.end();
+      const command = this.#reader.next();
+      if (command === null) {
+        if (this.#socket.readableEnded) this.#socket.end();
+        return this.#awaitClient();
       }
+      this.#clearDeadline();
+      const { session, replies, ends } = answer(this.#session, command, this.#deps.scene(this.#source));
+      this.#session = session;
+      this.#write(replies);
+      if (ends !== true) return true;
     } catch (error) {
       if (!(error instanceof Unreadable)) throw error;
       this.#write([{ error: `ERR Protocol error: ${error.message}` }]);
-      this.#socket.end();
     }
+    this.#socket.end();
+    return this.#awaitClient();
+  }
+
+  #awaitClient(): false {
+    if (this.#reader.isEmpty && this.#socket.writable) this.#clearDeadline();
+    else this.#deadline ??= setTimeout(() => this.#socket.destroy(), COMMAND_MS_MAX).unref();
+    this.#socket.resume();
+    return false;
+  }
+
+  #clearDeadline(): void {
+    clearTimeout(this.#deadline);
+    this.#deadline = undefined;
   }
 
   #write(replies: readonly Reply[]): void {
     if (replies.length === 0) return;
-    const text = replies.map((reply) => encode(reply, this.#session.protocol)).join("");
-    if (this.#socket.write(text, "utf8")) return;
-    this.#isFull = true;
-    this.#socket.pause();
+    this.#socket.write(replies.map((reply) => encode(reply, this.#session.protocol)).join(""), "utf8");
   }
 }

@@ -1,5 +1,6 @@
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
 
+import { fairlyScheduled } from "#agent/admission/http-requests.ts";
 import type { Beat, Clock } from "#agent/ports/clock.ts";
 import type { EngineReports } from "#agent/ports/engines.ts";
 import type { SocketAddress } from "#agent/ports/listen.ts";
@@ -29,6 +30,8 @@ const OPEN_EVERY_MS = 30_000;
 /** Longest request. Milliseconds, bytes. */
 const REQUEST_MS_MAX = 10_000;
 const REQUEST_BYTES_MAX = 8192;
+/** A client that does not read its response is disconnected after this long. Milliseconds. */
+const IDLE_MS_MAX = 60_000;
 
 interface Deps {
   readonly registry: Registry;
@@ -44,16 +47,14 @@ interface Deps {
 export class HealthChecks implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #door: Door;
-  readonly #server = createServer(
-    {
-      // Old probes, and those to an address, send none.
-      requireHostHeader: false,
-      maxHeaderSize: REQUEST_BYTES_MAX,
-      requestTimeout: REQUEST_MS_MAX,
-      headersTimeout: REQUEST_MS_MAX,
-    },
-    (request, response) => void this.#answer(request, response),
-  );
+  readonly #server = createServer({
+    // Old probes, and those to an address, send none.
+    requireHostHeader: false,
+    maxHeaderSize: REQUEST_BYTES_MAX,
+    requestTimeout: REQUEST_MS_MAX,
+    headersTimeout: REQUEST_MS_MAX,
+    connectionsCheckingInterval: REQUEST_MS_MAX,
+  });
   readonly #stack = new DisposableStack();
   #beat: Beat | null = null;
   #wantedMs = -Infinity;
@@ -88,6 +89,13 @@ export class HealthChecks implements AsyncDisposable {
     this.#beat = this.#stack.use(clock.every(ASK_EVERY_MS, () => this.#tick()));
     this.#stack.use(clock.every(OPEN_EVERY_MS, () => void this.#door.open()));
     this.#stack.use(registry.watch(["masters"], () => this.#tick()));
+    this.#server.on(
+      "request",
+      fairlyScheduled(clock, (request, response) => void this.#answer(request, response)),
+    );
+    this.#server.timeout = IDLE_MS_MAX;
+    // Node enforces request deadlines only after this event, and this server is handed its connections instead of listening.
+    this.#server.emit("listening");
     await this.#door.open();
   }
 

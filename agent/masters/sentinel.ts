@@ -1,7 +1,8 @@
-import { createHash, timingSafeEqual } from "node:crypto";
+import { hash, timingSafeEqual } from "node:crypto";
 import { readFile } from "node:fs/promises";
 import { isIP } from "node:net";
 
+import { WorkQueue } from "#agent/admission/work-queue.ts";
 import type { Beat, Clock } from "#agent/ports/clock.ts";
 import type { EngineReports } from "#agent/ports/engines.ts";
 import type { SocketAddress } from "#agent/ports/listen.ts";
@@ -16,6 +17,7 @@ import { textOf } from "#shared/lib/text-bytes.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 import type { Topic } from "#shared/registry/tables.ts";
 import { newsSince, type Told } from "#shared/sentinel/news.ts";
+import { PasswordThrottle, type Verdict } from "#shared/sentinel/password-throttle.ts";
 import type { SentinelNode } from "#shared/sentinel/sentinel-command.ts";
 import { newSession, type Scene } from "#shared/sentinel/session.ts";
 import { atPorts } from "#shared/sentinel/at-ports.ts";
@@ -64,10 +66,11 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
   readonly #listeners = new Set<() => void>();
   readonly #stack = new DisposableStack();
   readonly #conditions: ReplicaConditions;
+  readonly #throttle = new PasswordThrottle();
   #beat: Beat | null = null;
   /** Whether the registry, or who is alive, has changed since the sets were made of them. */
   #hasChanged = true;
-  #isPassword: Scene["isPassword"] = null;
+  #passwordDigest: Buffer | null = null;
   #sets: readonly WatchedSet[] = [];
   #told: Told = new Map();
   #nextId = 1;
@@ -80,11 +83,12 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
     this.#deps = deps;
     this.#options = options;
     this.#conditions = new ReplicaConditions(deps);
+    const forCallers = { work: new WorkQueue(deps), scene: (source: string) => this.#sceneFor(source) };
     this.#door = new Door(
       {
         log: deps.log,
         serve: (socket) => {
-          const caller = new Caller(() => this.#scene, socket, newSession(this.#nextId));
+          const caller = new Caller(forCallers, socket, newSession(this.#nextId));
           this.#nextId += 1;
           this.#callers.add(caller);
           socket.once("close", () => this.#callers.delete(caller));
@@ -109,7 +113,7 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
     if (listen.length === 0) return;
     if (passwordFile !== null) {
       try {
-        this.#isPassword = sameAs(textOf(await readFile(passwordFile)).trim());
+        this.#passwordDigest = hash("sha256", textOf(await readFile(passwordFile)).trim(), "buffer");
       } catch (err) {
         log.error(
           { err },
@@ -192,7 +196,14 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
     for (const listener of this.#listeners) listener();
   }
 
-  get #scene(): Scene {
+  #checkPassword(text: string, expected: Buffer, source: string): Verdict {
+    const digest = hash("sha256", text, "buffer");
+    const attempt = { source, digest: digest.toString("base64"), isRight: timingSafeEqual(digest, expected) };
+    return this.#throttle.check(attempt, this.#deps.clock.monotonicMs());
+  }
+
+  #sceneFor(source: string): Scene {
+    const expected = this.#passwordDigest;
     const { registry, membership, self } = this.#deps;
     const { members } = registry.state;
     const others = [...members.values()].flatMap(({ peer, uuid }): SentinelNode[] => {
@@ -210,7 +221,7 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
       conditionOf: (uuid) => this.#conditions.of(uuid),
       quorum: Math.floor(registry.status().config.voters.length / 2) + 1,
       version: SOFTWARE_VERSION,
-      isPassword: this.#isPassword,
+      checkPassword: expected === null ? null : (text) => this.#checkPassword(text, expected, source),
     };
   }
 }
@@ -224,11 +235,4 @@ function knowsMajority({ quorum, electing, ageMs, halted, quarantined }: Registr
 function nodeAt(id: string, address: string): SentinelNode | null {
   const [, host = "", port = ""] = /^\[?([^\]]+)\]?:(\d+)$/.exec(address) ?? [];
   return isIP(host) === 0 ? null : { id, host, port };
-}
-
-/** In constant time. */
-function sameAs(password: string): (text: string) => boolean {
-  const digest = (text: string): Buffer => createHash("sha256").update(text).digest();
-  const own = digest(password);
-  return (text) => timingSafeEqual(digest(text), own);
 }

@@ -10,6 +10,7 @@ interface Visit {
   /** Gives a stranger's place back; a member needs none. */
   readonly release: (() => void) | null;
   timer: NodeJS.Timeout;
+  isJoining?: true;
 }
 
 /**
@@ -38,10 +39,11 @@ export class Lobby {
     });
   }
 
-  /** It opened the join protocol: it has the time of one conversation. */
+  /** It opened the join protocol: it has the time of one conversation, however many streams it opens. */
   converse(connection: Connection): void {
     const visit = this.#visits.get(connection);
-    if (visit === undefined) return;
+    if (visit === undefined || visit.isJoining) return;
+    visit.isJoining = true;
     clearTimeout(visit.timer);
     visit.timer = this.#deadline(connection, JOIN_CONVERSATION_MS_MAX, "the conversation took too long");
   }

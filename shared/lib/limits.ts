@@ -17,6 +17,16 @@ export const JOIN_FRAME_BYTES_MAX = 64 * 1024;
 
 /** Largest body of a REST request. */
 export const HTTP_BODY_BYTES_MAX = 1024 * 1024;
+/** Largest body of a login request. */
+export const LOGIN_BODY_BYTES_MAX = 32 * 1024;
+/** Requests of anonymous callers and viewers with a large body that may be in progress at once. One caller may have half. */
+export const LARGE_BODIES_MAX = 128;
+/** Requests that may wait behind another one on their connection. One address may have half. */
+export const HTTP_PIPELINED_MAX = 4096;
+/** How long the clients of a port may keep the agent's thread before timers and other sockets run. */
+export const CLIENT_WORK_SLICE_MS = 20;
+/** Work that the filter of one Ganeti query may cause, counted in comparisons. */
+export const QUERY_COMPARISONS_MAX = 20_000_000;
 /** Longest URL (path and query) of a REST request. */
 export const HTTP_URL_BYTES_MAX = 8 * 1024;
 /** All request headers together. */

@@ -6,6 +6,13 @@ const PATTERN_CHARS_MAX = 256;
 const REPEATS_MAX = 64;
 const STEPS_MAX = 4096;
 
+/** What compiling and running one step cost, in comparisons of two short strings. */
+const COMPILE_COST = 200;
+const RUN_COST = 8;
+
+/** Is called with the cost of work, in comparisons of two short strings. Throws to stop the work. */
+export type Spend = (comparisons: number) => void;
+
 type Has = (char: string) => boolean;
 
 /** One step of the program; `to` are places of steps. */
@@ -17,7 +24,10 @@ type Step =
 type Part = (program: Step[]) => void;
 
 /** Whether the pattern is found anywhere in a text. Null for a pattern that is none, or beyond these limits. */
-export function patternOf(source: string): ((text: string) => boolean) | null {
+export function patternOf(
+  source: string,
+  spend: Spend = () => undefined,
+): ((text: string) => boolean) | null {
   if (source.length > PATTERN_CHARS_MAX) return null;
   const parser = new Parser(source);
   const part = parser.parse();
@@ -30,15 +40,21 @@ export function patternOf(source: string): ((text: string) => boolean) | null {
     throw error;
   }
   program.push({ do: "found" });
-  return (text) => isFoundIn(program, text);
+  spend((source.length + program.length) * COMPILE_COST);
+  // A character class is one step, and takes time in proportion to its length.
+  const stepCost = RUN_COST + parser.longestClass;
+  return (text) => isFoundIn(program, text, (steps) => spend(steps * stepCost));
 }
 
-function isFoundIn(program: readonly Step[], text: string): boolean {
+function isFoundIn(program: readonly Step[], text: string, count: (steps: number) => void): boolean {
   const chars = Array.from(text);
+  count(chars.length);
   let places = new Set<number>();
   for (let at = 0; at <= chars.length; at += 1) {
     // It may begin anywhere.
-    if (follow(program, places, 0, { isStart: at === 0, isEnd: at === chars.length })) return true;
+    const isFound = follow(program, places, 0, { isStart: at === 0, isEnd: at === chars.length });
+    count(places.size);
+    if (isFound) return true;
     const char = chars[at];
     if (char === undefined) break;
     const next = new Set<number>();
@@ -46,7 +62,9 @@ function isFoundIn(program: readonly Step[], text: string): boolean {
     for (const place of places) {
       const step = program[place];
       if (step?.do !== "take" || !step.has(char)) continue;
-      if (follow(program, next, place + 1, around)) return true;
+      if (!follow(program, next, place + 1, around)) continue;
+      count(next.size);
+      return true;
     }
     places = next;
   }
@@ -92,6 +110,7 @@ const SPACES: Readonly<Record<string, string>> = { n: "\n", t: "\t", r: "\r" };
 
 /** By recursive descent; each method answers null where the pattern is broken. */
 class Parser {
+  longestClass = 0;
   readonly #chars: readonly string[];
   #at = 0;
 
@@ -161,7 +180,12 @@ class Parser {
     const again = this.#peek();
     if (again === "*" || again === "+" || again === "?") return null;
     return (program) => {
-      for (let i = 0; i < least; i += 1) one(program);
+      const start = program.length;
+      for (let i = 0; i < least; i += 1) {
+        one(program);
+        // An empty group adds no steps, so STEPS_MAX would never stop its nested repeats.
+        if (program.length === start) break;
+      }
       if (most === Infinity) loop(program, one);
       else for (let i = least; i < most; i += 1) optional(program, one);
     };
@@ -213,6 +237,7 @@ class Parser {
       } else parts.push((char) => char === from);
     }
     this.#at += 1;
+    this.longestClass = Math.max(this.longestClass, parts.length);
     return (char) => parts.some((has) => has(char)) !== isNot;
   }
 }

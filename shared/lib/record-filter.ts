@@ -1,4 +1,4 @@
-import { patternOf } from "./pattern.ts";
+import { patternOf, type Spend } from "./pattern.ts";
 
 /** Whether a record is asked for; the argument gives its fields. */
 type Matches = (valueOf: (field: string) => unknown) => boolean;
@@ -7,6 +7,18 @@ const NESTING_MAX = 16;
 
 /** A filter is wrong; the message says what of it. */
 export class FilterFault extends Error {}
+
+/** A budget for compiling a filter and for all its matches. Throws FilterFault once it is used up. */
+export function filterBudget(comparisonsMax: number): Spend {
+  let left = comparisonsMax;
+  return (comparisons) => {
+    left -= comparisons;
+    if (left < 0)
+      throw new FilterFault(
+        `it needs more than ${comparisonsMax} comparisons; simplify its patterns, or split the query`,
+      );
+  };
+}
 
 const COMPARED: Readonly<Record<string, (value: unknown, wanted: unknown) => boolean>> = {
   "=": equal,
@@ -23,26 +35,41 @@ const COMPARED: Readonly<Record<string, (value: unknown, wanted: unknown) => boo
  * Ganeti's query filters: `["|", ["=", "name", "node1"], ["?", "offline"]]`. No filter asks for all. Throws FilterFault. `fields`: those that
  * there are; null: whatever a record has.
  */
-export function matcherOf(filter: unknown, fields: ReadonlySet<string> | null, depth = 0): Matches {
+export function matcherOf(
+  filter: unknown,
+  fields: ReadonlySet<string> | null,
+  spend: Spend = () => undefined,
+  depth = 0,
+): Matches {
   if (filter === null || filter === undefined) return () => true;
   if (!Array.isArray(filter) || filter.length === 0)
     throw new FilterFault("a filter is a list that begins with an operator");
   if (depth > NESTING_MAX) throw new FilterFault(`filters nest at most ${NESTING_MAX} deep`);
   const [operator, ...rest] = filter as readonly unknown[];
-  const inner = (one: unknown): Matches => matcherOf(one ?? [], fields, depth + 1);
+  const inner = (one: unknown): Matches => matcherOf(one ?? [], fields, spend, depth + 1);
   if (operator === "|" || operator === "&") {
     const parts = rest.map(inner);
-    return (valueOf) =>
-      operator === "|" ? parts.some((part) => part(valueOf)) : parts.every((part) => part(valueOf));
+    return (valueOf) => {
+      spend(1);
+      return operator === "|" ? parts.some((part) => part(valueOf)) : parts.every((part) => part(valueOf));
+    };
   }
   if (operator === "!" && rest.length === 1) {
     const part = inner(rest[0]);
-    return (valueOf) => !part(valueOf);
+    return (valueOf) => {
+      spend(1);
+      return !part(valueOf);
+    };
   }
-  return compared(String(operator), rest, fields);
+  return compared(String(operator), rest, fields, spend);
 }
 
-function compared(operator: string, rest: readonly unknown[], fields: ReadonlySet<string> | null): Matches {
+function compared(
+  operator: string,
+  rest: readonly unknown[],
+  fields: ReadonlySet<string> | null,
+  spend: Spend,
+): Matches {
   const compare = COMPARED[operator];
   const isKnown = compare !== undefined || operator === "?" || operator === "=~";
   if (!isKnown) throw new FilterFault(`Unknown filter operand '${operator}'`);
@@ -50,13 +77,18 @@ function compared(operator: string, rest: readonly unknown[], fields: ReadonlySe
   if (typeof field !== "string" || rest.length !== (operator === "?" ? 1 : 2))
     throw new FilterFault(`'${operator}' wants a field${operator === "?" ? "" : " and a value"}`);
   if (fields?.has(field) === false) throw new FilterFault(`Unknown field '${field}'`);
-  if (compare !== undefined) return (valueOf) => compare(valueOf(field), wanted);
-  if (operator === "?") return (valueOf) => isTrue(valueOf(field));
-  const finds = patternOf(String(wanted));
+  const read = (valueOf: (field: string) => unknown): unknown => {
+    const value = valueOf(field);
+    spend(Array.isArray(value) ? 1 + value.length : 1);
+    return value;
+  };
+  if (compare !== undefined) return (valueOf) => compare(read(valueOf), wanted);
+  if (operator === "?") return (valueOf) => isTrue(read(valueOf));
+  const finds = patternOf(String(wanted), spend);
   if (finds === null)
     throw new FilterFault(`'${String(wanted)}' is not a regular expression that is understood here`);
   return (valueOf) => {
-    const value = valueOf(field);
+    const value = read(valueOf);
     return typeof value === "string" && finds(value);
   };
 }
@@ -64,7 +96,13 @@ function compared(operator: string, rest: readonly unknown[], fields: ReadonlySe
 /** A name also by its first labels, as everywhere in this API. */
 function equal(value: unknown, wanted: unknown): boolean {
   if (value === wanted) return true;
-  return typeof value === "string" && typeof wanted === "string" && value.startsWith(`${wanted}.`);
+  return (
+    typeof value === "string" &&
+    typeof wanted === "string" &&
+    value.length > wanted.length &&
+    value[wanted.length] === "." &&
+    value.startsWith(wanted)
+  );
 }
 
 function isBefore(one: unknown, other: unknown): boolean {

@@ -22,6 +22,10 @@ export class CommandReader {
     this.#rest += bytes;
   }
 
+  get isEmpty(): boolean {
+    return this.#rest === "";
+  }
+
   /** Null: the next one has not arrived yet. Throws Unreadable. */
   next(): readonly string[] | null {
     for (;;) {

@@ -1,5 +1,6 @@
 import { fits } from "./glob.ts";
 import type { News } from "./news.ts";
+import { BLOCKED_MS, FREE_GUESSES, type Verdict } from "./password-throttle.ts";
 import { OK, type Fields, type Protocol, type Reply } from "./reply.ts";
 import { aboutSentinels, sentinelCommand, type Watch } from "./sentinel-command.ts";
 
@@ -7,6 +8,8 @@ import { aboutSentinels, sentinelCommand, type Watch } from "./sentinel-command.
 const SPEAKS = "7.2.0";
 /** Channels and patterns of one connection. */
 const SUBSCRIPTIONS_MAX = 64;
+/** Total length of the channels, or of the patterns. Every event is matched against all of them. */
+const SUBSCRIBED_CHARS_MAX = 2048;
 
 /** What is known of one connection. */
 export interface Session {
@@ -28,7 +31,7 @@ export interface Answered {
 /** What answers are made of. */
 export interface Scene extends Watch {
   /** Null: anybody may ask, whatever password they send along. */
-  readonly isPassword: ((text: string) => boolean) | null;
+  readonly checkPassword: ((text: string) => Verdict) | null;
 }
 
 export function newSession(id: number): Session {
@@ -46,9 +49,10 @@ const COMMANDS: Readonly<Record<string, Command>> = {
   hello,
   auth: (session, parts, scene) => {
     if (parts.length === 0 || parts.length > 2) return refused(session, wrongNumber("auth"));
-    return letIn(parts.at(-1) ?? "", scene)
+    const error = loginError(parts.at(-1) ?? "", scene);
+    return error === null
       ? { session: { ...session, hasLoggedIn: true }, replies: [OK] }
-      : refused(session, WRONG);
+      : refused(session, error);
   },
   ping: says((session, [text]) => {
     if (isListening(session) && session.protocol === 2) return ["pong", text ?? ""];
@@ -72,13 +76,17 @@ const WHILE_LISTENING = new Set(["ping", "quit", "subscribe", "psubscribe", "uns
 /** How a browser begins that a page on the web has sent here. */
 const OF_BROWSERS = new Set(["post", "host:"]);
 
-const WRONG = "WRONGPASS invalid username-password pair or user is disabled.";
+const LOGIN_ERRORS = {
+  right: null,
+  wrong: "WRONGPASS invalid username-password pair or user is disabled.",
+  throttled: `ERR ${FREE_GUESSES} or more wrong passwords from this address; try again in ${BLOCKED_MS / 1000} seconds`,
+} as const;
 
 /** Answers one command, which has at least one part. */
 export function answer(session: Session, [word = "", ...parts]: readonly string[], scene: Scene): Answered {
   const name = word.toLowerCase();
   if (OF_BROWSERS.has(name)) return { session, replies: [], ends: true };
-  if (scene.isPassword !== null && !session.hasLoggedIn && !BEFORE_LOGIN.has(name))
+  if (scene.checkPassword !== null && !session.hasLoggedIn && !BEFORE_LOGIN.has(name))
     return refused(session, "NOAUTH Authentication required.");
   const command = Object.hasOwn(COMMANDS, name) ? COMMANDS[name] : undefined;
   if (command === undefined) return refused(session, `ERR unknown command '${word}'`);
@@ -109,7 +117,8 @@ function hello(session: Session, parts: readonly string[], scene: Scene): Answer
   while (rest.length > 0) {
     const [option = "", first, second] = rest;
     if (option.toLowerCase() === "auth" && second !== undefined) {
-      if (!letIn(second, scene)) return refused(session, WRONG);
+      const error = loginError(second, scene);
+      if (error !== null) return refused(session, error);
       next = { ...next, hasLoggedIn: true };
       rest.splice(0, 3);
     } else if (option.toLowerCase() === "setname" && first !== undefined) {
@@ -117,7 +126,7 @@ function hello(session: Session, parts: readonly string[], scene: Scene): Answer
       rest.splice(0, 2);
     } else return refused(session, `ERR Syntax error in HELLO option '${option}'`);
   }
-  if (scene.isPassword !== null && !next.hasLoggedIn)
+  if (scene.checkPassword !== null && !next.hasLoggedIn)
     return refused(session, "NOAUTH HELLO must be called with the client already authenticated");
   const told: Fields = {
     fields: [
@@ -132,8 +141,9 @@ function hello(session: Session, parts: readonly string[], scene: Scene): Answer
   return { session: next, replies: [told] };
 }
 
-function letIn(password: string, { isPassword }: Scene): boolean {
-  return isPassword === null || isPassword(password);
+/** Null: the password is accepted. */
+function loginError(password: string, { checkPassword }: Scene): string | null {
+  return LOGIN_ERRORS[checkPassword?.(password) ?? "right"];
 }
 
 function client(session: Session, [word = "", value = ""]: readonly string[]): Answered {
@@ -171,6 +181,11 @@ function subscribing(word: string, kind: Kind): Command {
     if (parts.length === 0) return refused(session, wrongNumber(word));
     const all = [...new Set([...session[kind], ...parts])];
     if (all.length > SUBSCRIPTIONS_MAX) return refused(session, "ERR too many subscriptions");
+    if (all.join("").length > SUBSCRIBED_CHARS_MAX)
+      return refused(
+        session,
+        `ERR ${kind} may have ${SUBSCRIBED_CHARS_MAX} characters in total; use shorter ones`,
+      );
     return confirmed(session, parts, (now, part) => {
       const changed = { ...now, [kind]: [...new Set([...now[kind], part])] };
       return [changed, { push: [word, part, counted(changed)] }];

@@ -3,6 +3,7 @@ import type { FastifyContextConfig } from "fastify";
 import { Type } from "typebox";
 
 import { NewSession, Session, SessionRequest } from "#shared/contract/dashboard.ts";
+import { LOGIN_BODY_BYTES_MAX } from "#shared/lib/limits.ts";
 
 import { READ_CLUSTER } from "./gates.ts";
 
@@ -18,7 +19,11 @@ const WHO: FastifyContextConfig = {
 
 /** Logins of browsers. None of it needs a majority. */
 export const sessionRoutes: FastifyPluginAsyncTypebox = async (app) => {
-  const logIn = { schema: { body: SessionRequest, response: { 201: NewSession } }, config: LOG_IN };
+  const logIn = {
+    schema: { body: SessionRequest, response: { 201: NewSession } },
+    config: LOG_IN,
+    bodyLimit: LOGIN_BODY_BYTES_MAX,
+  };
   app.post("/session", logIn, async (request, reply) => {
     const user = await app.keeper.logIn(request, request.body);
     request.principal = user;

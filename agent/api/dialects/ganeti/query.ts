@@ -2,8 +2,9 @@ import type { FastifyPluginAsync, FastifyRequest } from "fastify";
 
 import type { Queries } from "#agent/api/ports.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { QUERY_COMPARISONS_MAX } from "#shared/lib/limits.ts";
 import { byText } from "#shared/lib/order.ts";
-import { FilterFault, matcherOf } from "#shared/lib/record-filter.ts";
+import { filterBudget, FilterFault, matcherOf } from "#shared/lib/record-filter.ts";
 
 import { partsOf, textIn } from "./arguments.ts";
 import { badRequest } from "./errors.ts";
@@ -14,6 +15,8 @@ import { serve } from "./serve.ts";
 
 /** Fields that one question may name. Ganeti has 292 of instances, and some clients ask for all that they know. */
 const FIELDS_MAX = 1024;
+/** How often a query may name one field. Each repeat of a large field multiplies the response. */
+const REPEATS_MAX = 8;
 
 /** How much is known of a value (RS_NORMAL and so on). */
 const STATUS = { known: 0, noSuchField: 1, noData: 2, offline: 4 } as const;
@@ -44,21 +47,18 @@ export const queryRoutes: FastifyPluginAsync<{ queries: Queries }> = async (app,
 
 function answer(queries: Queries, { fields, rows }: Resource, names: readonly string[], filter: unknown) {
   const known = new Set(fields.map(({ name }) => name));
-  const matches = ((): ReturnType<typeof matcherOf> => {
-    try {
-      return matcherOf(filter, known);
-    } catch (error) {
-      if (error instanceof FilterFault)
-        throw badRequest("qfilter", `Can't read the filter: ${error.message}`);
-      throw error;
-    }
-  })();
-  const wanted = new Set([...names, ...textsOf(filter)]);
-  const found = rows(queries, wanted).filter((row) => matches((field) => row[field]));
-  return {
-    data: found.map((row) => names.map((name) => valueIn(row, name, known))),
-    fields: names.map((name) => fieldOf(fields, name)),
-  };
+  try {
+    const matches = matcherOf(filter, known, filterBudget(QUERY_COMPARISONS_MAX));
+    const wanted = new Set([...names, ...textsOf(filter)]);
+    const found = rows(queries, wanted).filter((row) => matches((field) => row[field]));
+    return {
+      data: found.map((row) => names.map((name) => valueIn(row, name, known))),
+      fields: names.map((name) => fieldOf(fields, name)),
+    };
+  } catch (error) {
+    if (error instanceof FilterFault) throw badRequest("qfilter", `Can't read the filter: ${error.message}`);
+    throw error;
+  }
 }
 
 /** All texts in a filter, its fields among them. */
@@ -95,5 +95,8 @@ function namesIn(names: unknown): readonly string[] {
   const isList = Array.isArray(list) && list.every((name) => typeof name === "string");
   if (!isList) throw badRequest("fields", "The 'fields' parameter should be a list");
   if (list.length > FIELDS_MAX) throw badRequest("fields", `At most ${FIELDS_MAX} fields can be asked for`);
+  for (const [name, { length }] of Map.groupBy(list, (one) => one))
+    if (length > REPEATS_MAX)
+      throw badRequest("fields", `'${name}' is named more than ${REPEATS_MAX} times; name it once`);
   return list;
 }

@@ -5,7 +5,7 @@ import { Type } from "typebox";
 import { baseUrl } from "#agent/api/openstack/links.ts";
 import type { ApiDeps, GoodToken, Principal, WriteContext } from "#agent/api/ports.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
-import { PASSWORD_CHARS_MAX } from "#shared/lib/limits.ts";
+import { LOGIN_BODY_BYTES_MAX, PASSWORD_CHARS_MAX } from "#shared/lib/limits.ts";
 import { USER_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
 
 import { toToken } from "./document.ts";
@@ -47,7 +47,8 @@ export const tokenRoutes: FastifyPluginAsyncTypebox<Pick<ApiDeps, "commands" | "
     return { token: toToken(token, principal, wantsCatalog ? baseUrl(request, queries.agent) : null) };
   };
 
-  app.post("/v3/auth/tokens", { config: LOGIN, schema: { body: Body } }, async (request, reply) => {
+  const logIn = { config: LOGIN, schema: { body: Body }, bodyLimit: LOGIN_BODY_BYTES_MAX };
+  app.post("/v3/auth/tokens", logIn, async (request, reply) => {
     const { methods, password, token } = request.body.auth.identity;
     let by: Principal;
     let from: { readonly parent?: string } = {};

@@ -3,6 +3,7 @@ import { Duplex } from "node:stream";
 
 import { expect, test } from "vitest";
 
+import { WorkQueue } from "#agent/admission/work-queue.ts";
 import { Caller } from "#agent/masters/caller.ts";
 import { SENTINEL_UNREAD_BYTES_MAX } from "#shared/lib/limits.ts";
 import { newSession, type Scene } from "#shared/sentinel/session.ts";
@@ -14,7 +15,7 @@ const SCENE: Scene = {
   conditionOf: () => null,
   quorum: 1,
   version: "0.3.0",
-  isPassword: null,
+  checkPassword: null,
 };
 
 /** A connection to a client that reads only when the test says so. */
@@ -36,11 +37,15 @@ class Lazy extends Duplex {
   }
 }
 
+const deps = (monotonicMs = () => 0) => ({
+  scene: () => SCENE,
+  work: new WorkQueue({ clock: { monotonicMs } }),
+});
 const turn = () => new Promise((resolve) => setImmediate(resolve));
 
 test("a client that does not read is answered no further, and gets the rest once it does", async () => {
   const client = new Lazy();
-  const caller = new Caller(() => SCENE, client as unknown as Socket, newSession(1));
+  const caller = new Caller(deps(), client as unknown as Socket, newSession(1));
   expect(caller).toBeDefined();
   const text = "x".repeat(8000);
   client.push(`PING ${text}\r\n`.repeat(1000));
@@ -55,7 +60,7 @@ test("a client that does not read is answered no further, and gets the rest once
 
 test("one that waits for news and does not read them is hung up on", async () => {
   const client = new Lazy();
-  const caller = new Caller(() => SCENE, client as unknown as Socket, newSession(1));
+  const caller = new Caller(deps(), client as unknown as Socket, newSession(1));
   client.push("PSUBSCRIBE *\r\n");
   await turn();
   const message = "x".repeat(1000);
@@ -65,4 +70,23 @@ test("one that waits for news and does not read them is hung up on", async () =>
     if (client.writableLength > SENTINEL_UNREAD_BYTES_MAX) break;
   }
   expect(client.destroyed).toBe(true);
+});
+
+test("queued commands are answered after the client has closed its side", async () => {
+  const client = new Lazy({ allowHalfOpen: false });
+  let nowMs = 0;
+  expect(
+    new Caller(
+      deps(() => (nowMs += 1000)),
+      client as unknown as Socket,
+      newSession(1),
+    ),
+  ).toBeDefined();
+  client.push("PING\r\n".repeat(20));
+  client.push(null);
+  while (!client.destroyed) {
+    client.reads();
+    await turn();
+  }
+  expect(client.got).toBe("+PONG\r\n".repeat(20));
 });

@@ -160,6 +160,8 @@ test("a password is wanted where there is one, and nothing opens when it cannot 
   await isOpen();
   expect(await askSentinel(HOST, "SENTINEL masters", port)).toMatch(/^-NOAUTH/);
   expect(await askSentinel(HOST, "AUTH secret\r\nSENTINEL masters", port)).toContain(SET);
+  for (let n = 0; n < 10; n += 1) await askSentinel(HOST, `HELLO 2 AUTH default guess${n}`, port);
+  expect(await askSentinel(HOST, "AUTH secret", port)).toMatch(/^-ERR 10 or more wrong passwords/);
 });
 
 test("how replicas are is what their hosts say, and nobody waits for these", async () => {

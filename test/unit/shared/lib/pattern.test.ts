@@ -2,6 +2,7 @@ import * as fc from "fast-check";
 import { expect, test } from "vitest";
 
 import { patternOf } from "#shared/lib/pattern.ts";
+import { filterBudget } from "#shared/lib/record-filter.ts";
 
 /** Patterns of all kinds over few letters, so that texts meet them. */
 const { pattern } = fc.letrec<{ pattern: string }>((tie) => ({
@@ -40,3 +41,14 @@ test.each(["(", ")", "a)", "*", "a**", "[", "[b-a]", "\\", "\\1", "(?=a)", "a{3,
     expect(patternOf(source)).toBeNull();
   },
 );
+
+test.each(["", "a{0}"])("nested repeats of the empty group (%s) compile at once", (empty) => {
+  const matches = patternOf(`^${"(".repeat(20)}${empty}${"){64}".repeat(20)}b`);
+  expect([matches?.("b"), matches?.("ab")]).toEqual([true, false]);
+});
+
+test("matching stops when its budget is used up", () => {
+  const matches = patternOf(".{0,64}b", filterBudget(100_000));
+  expect(matches?.("aab")).toBe(true);
+  expect(() => matches?.("a".repeat(1000))).toThrow("more than 100000 comparisons");
+});

@@ -26,7 +26,7 @@ const SCENE: Scene = {
   conditionOf: (uuid) => (uuid === "r2" ? { isLinked: false, offset: 42 } : null),
   quorum: 2,
   version: "0.3.0",
-  isPassword: null,
+  checkPassword: null,
 };
 
 /** What a connection gets for each of these lines, as its protocol writes it. */
@@ -136,7 +136,7 @@ test("HELLO 3 changes to RESP 3, in which instances are maps", () => {
 });
 
 test("with a password, nobody learns anything without it", () => {
-  const scene = { ...SCENE, isPassword: (text: string) => text === "secret" };
+  const scene: Scene = { ...SCENE, checkPassword: (text) => (text === "secret" ? "right" : "wrong") };
   const { said } = talk(
     [
       "SENTINEL masters",
@@ -201,4 +201,10 @@ describe("who has subscribed", () => {
     const many = Array.from({ length: 65 }, (_, n) => `c${n}`).join(" ");
     expect(first(`SUBSCRIBE ${many}`)).toBe("-ERR too many subscriptions\r\n");
   });
+});
+
+test("the total length of a connection's patterns is limited", () => {
+  const { said, now } = talk(["a", "b"].map((letter) => `PSUBSCRIBE ${letter.repeat(1500)}`));
+  expect(said[1]).toMatch(/^-ERR patterns may have 2048 characters/);
+  expect(now.patterns).toHaveLength(1);
 });

@@ -1,0 +1,55 @@
+import type { Clock } from "#agent/ports/clock.ts";
+import { CLIENT_WORK_SLICE_MS } from "#shared/lib/limits.ts";
+
+/** One bounded piece of synchronous work. Returns true to be run again. */
+type Step = () => boolean | void;
+
+/**
+ * Shares the agent's thread among the clients of a port. Work runs at once until a time slice is used up. The rest waits for the next turn of
+ * the event loop, where addresses take turns, so that lease renewals and other clients are not starved.
+ *
+ * A connection queues one step at a time, so the port's connection limit bounds the queue.
+ */
+export class WorkQueue {
+  readonly #clock: Pick<Clock, "monotonicMs">;
+  /** By address, in round-robin order. */
+  readonly #queues = new Map<string, Step[]>();
+  #spentMs = 0;
+  #isScheduled = false;
+
+  constructor(deps: { readonly clock: Pick<Clock, "monotonicMs"> }) {
+    this.#clock = deps.clock;
+  }
+
+  run(source: string, step: Step): void {
+    while (this.#spentMs < CLIENT_WORK_SLICE_MS) if (!this.#timed(step)) return;
+    if (this.#queues.get(source)?.push(step) === undefined) this.#queues.set(source, [step]);
+    this.#schedule();
+  }
+
+  #timed(step: Step): boolean {
+    const startMs = this.#clock.monotonicMs();
+    const hasMore = step() === true;
+    this.#spentMs += this.#clock.monotonicMs() - startMs;
+    return hasMore;
+  }
+
+  #schedule(): void {
+    if (this.#isScheduled) return;
+    this.#isScheduled = true;
+    setImmediate(() => this.#nextSlice());
+  }
+
+  #nextSlice(): void {
+    this.#isScheduled = false;
+    this.#spentMs = 0;
+    // The iterator also visits an address that was moved to the end.
+    for (const [source, steps] of this.#queues) {
+      if (this.#spentMs >= CLIENT_WORK_SLICE_MS) return this.#schedule();
+      const step = steps.shift();
+      if (step !== undefined && this.#timed(step)) steps.push(step);
+      this.#queues.delete(source);
+      if (steps.length > 0) this.#queues.set(source, steps);
+    }
+  }
+}

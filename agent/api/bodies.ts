@@ -1,0 +1,128 @@
+import { brotliDecompressSync, gunzipSync, inflateSync, type ZlibOptions } from "node:zlib";
+
+import type { FastifyInstance, FastifyRequest } from "fastify";
+
+import type { WorkQueue } from "#agent/admission/work-queue.ts";
+import { callerOf, holderOf, sourceOf } from "#agent/api/callers.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { textNestsDeeperThan } from "#shared/lib/depth.ts";
+import { errorCode } from "#shared/lib/error-code.ts";
+import { faultIn } from "#shared/lib/json-place.ts";
+import { JSON_DEPTH_MAX } from "#shared/lib/limits.ts";
+import { lostNumber } from "#shared/lib/lost-numbers.ts";
+import type { Shares } from "#shared/lib/shares.ts";
+import { textOf } from "#shared/lib/text-bytes.ts";
+
+/** Every connection may hold a body of this size without taking a slot. */
+const SMALL_BYTES_MAX = 4096;
+/** Locating a syntax error costs many times as much as parsing, so longer bodies are refused without a line and column. */
+const LOCATED_CHARS_MAX = 128 * 1024;
+
+/** The processor time and memory for request bodies, shared by all dialects. */
+export interface BodyBudget {
+  readonly parsing: WorkQueue;
+  readonly largeBodies: Shares;
+}
+
+/** Reads every body as JSON, whatever its Content-Type says: scripts call with `curl -d`, which says it is a form. */
+export function registerJsonBodies(app: FastifyInstance, { parsing, largeBodies }: BodyBudget): void {
+  const parse = app.getDefaultJsonParser("error", "error");
+  app.removeAllContentTypeParsers();
+  // By its own name it is found at once; the star is for bodies of which nothing is said.
+  app.addContentTypeParser(["application/json", "*"], { parseAs: "buffer" }, (request, body, done) => {
+    // No gate guards an unknown path, and no handler needs its body.
+    if (request.is404) return done(null, undefined);
+    parsing.run(sourceOf(callerOf(request)), () => {
+      if (request.answer?.closed === true) return done(badBody("was abandoned by the caller"));
+      let text: string;
+      try {
+        text = textIn(body as Buffer, request);
+      } catch (error) {
+        return done(error as Error);
+      }
+      // A DELETE with a Content-Type and nothing in it is no mistake worth refusing.
+      if (text.trim() === "") return done(null, undefined);
+      if (textNestsDeeperThan(text, JSON_DEPTH_MAX))
+        return done(badBody(`must not nest deeper than ${JSON_DEPTH_MAX} levels`));
+      void parse(request, text, (error, value) =>
+        done(error === null ? numberError(text) : syntaxError(text), value),
+      );
+    });
+  });
+  app.addHook("preParsing", (request, reply, _payload, done) => {
+    // A Content-Type that cannot even be read would otherwise be refused before a parser is asked.
+    if (request.raw.headers["content-type"] !== undefined)
+      request.raw.headers["content-type"] = "application/json";
+    if (!needsSlot(request) || reply.raw.closed) return done();
+    const release = largeBodies.take(holderOf(request));
+    if (release === null) return done(new AppError("overloaded", { what: "the reading of large bodies" }));
+    reply.raw.once("close", release);
+    done();
+  });
+}
+
+/** Operators and administrators are exempt: they can stop the cluster anyway. */
+function needsSlot({ principal, headers }: FastifyRequest): boolean {
+  if (principal !== null && principal.role !== "viewer") return false;
+  const hasUnknownSize = "transfer-encoding" in headers || "content-encoding" in headers;
+  return hasUnknownSize || Number(headers["content-length"]) > SMALL_BYTES_MAX;
+}
+
+function badBody(rule: string): AppError {
+  return new AppError("bad_request", { field: "body", rule });
+}
+
+function syntaxError(text: string): AppError {
+  if (isJson(text)) return badBody("must not have the keys __proto__ or constructor.prototype");
+  const fault = text.length > LOCATED_CHARS_MAX ? null : faultIn(text);
+  return badBody(`must be valid JSON${fault === null ? "" : `; the first mistake is in ${fault.place}`}`);
+}
+
+function numberError(text: string): AppError | null {
+  const lost = lostNumber(text)?.slice(0, 40);
+  if (lost === undefined) return null;
+  return badBody(`the number ${lost} cannot be kept as it is; write it as a text, or shorter`);
+}
+
+/** RFC 9110, section 8.4.1. */
+const UNPACK: Readonly<Record<string, (packed: Buffer, options: ZlibOptions) => Buffer>> = {
+  gzip: gunzipSync,
+  "x-gzip": gunzipSync,
+  deflate: inflateSync,
+  br: brotliDecompressSync,
+};
+
+/** A body as text, unpacked. Throws bad_request or too_large. */
+function textIn(body: Buffer, request: FastifyRequest): string {
+  const encoding = request.headers["content-encoding"]?.trim().toLowerCase();
+  const bytes = encoding === undefined ? body : unpacked(body, encoding, request.routeOptions.bodyLimit);
+  try {
+    return textOf(bytes);
+  } catch {
+    throw badBody("must be UTF-8 (RFC 8259, section 8.1)");
+  }
+}
+
+function unpacked(body: Buffer, encoding: string, bytesMax: number): Buffer {
+  if (encoding === "identity" || encoding === "") return body;
+  const unpack = Object.hasOwn(UNPACK, encoding) ? UNPACK[encoding] : undefined;
+  const bad = (rule: string): AppError => new AppError("bad_request", { field: "Content-Encoding", rule });
+  if (unpack === undefined) throw bad(`must be one of ${Object.keys(UNPACK).join(", ")}, or left out`);
+  try {
+    return unpack(body, { maxOutputLength: bytesMax });
+  } catch (error) {
+    if (errorCode(error) === "ERR_BUFFER_TOO_LARGE")
+      throw new AppError("too_large", { what: "the body", limit_bytes: bytesMax });
+    throw bad(`says ${encoding}, and the body is not packed so`);
+  }
+}
+
+/** Fastify's parser tells a forbidden key and broken JSON by one error. */
+function isJson(text: string): boolean {
+  try {
+    JSON.parse(text);
+    return true;
+  } catch {
+    return false;
+  }
+}
