@@ -112,6 +112,7 @@ export class Mesh implements Transport, StrangerTransport {
       identity: this.#deps.identity,
       listen: this.#bound,
       handshakesMax: this.#options.handshakesMax ?? MESH_HANDSHAKES_MAX,
+      isMember: (peer) => this.#peers.has(peer),
       refuses: (peer, source) => !this.#lobby.hasRoom(source) && !this.#peers.has(peer),
     });
     node.addEventListener("connection:open", ({ detail }) => this.#connectionOpened(detail));

@@ -1,5 +1,5 @@
 import { type Libp2p, createLibp2p } from "libp2p";
-import type { Logger } from "@libp2p/interface";
+import type { Logger, MultiaddrConnection } from "@libp2p/interface";
 import type { MeshIdentity } from "./identity.ts";
 import { noise, type NoiseComponents } from "@libp2p/noise";
 import { tcp } from "@libp2p/tcp";
@@ -9,6 +9,7 @@ import { meshCrypto } from "./cipher.ts";
 import { sourceOfCaller } from "./addresses.ts";
 import { Handshakes } from "./handshakes.ts";
 import { inOnePiece } from "./fewer-packets.ts";
+import { limitStranger } from "./stranger-budget.ts";
 
 const DAY_MS = 86_400_000;
 
@@ -51,10 +52,12 @@ export async function createNode(options: {
   /** Multiaddrs to listen on. */
   readonly listen: readonly string[];
   readonly handshakesMax: number;
+  readonly isMember: (peer: string) => boolean;
   /** Asked once the peer id of a caller is proven; true cuts it off. `source`: see sourceOfAddress. */
   readonly refuses: (peer: string, source: string) => boolean;
 }): Promise<MeshNode> {
   const handshakes = new Handshakes(options.handshakesMax);
+  const peers = new WeakMap<MultiaddrConnection, string>();
   return createLibp2p({
     start: false,
     logger: { forComponent: () => SILENT },
@@ -99,10 +102,14 @@ export async function createNode(options: {
     },
     connectionGater: {
       denyDialMultiaddr: () => false,
-      denyInboundConnection: (caller) => !handshakes.begin(caller),
+      denyInboundConnection: (caller) => {
+        limitStranger(caller, () => options.isMember(peers.get(caller) ?? ""));
+        return !handshakes.begin(caller);
+      },
       denyInboundEncryptedConnection: (peer, caller) =>
         options.refuses(peer.toString(), sourceOfCaller(caller)),
-      denyInboundUpgradedConnection: (_peer, caller) => {
+      denyInboundUpgradedConnection: (peer, caller) => {
+        peers.set(caller, peer.toString());
         handshakes.end(caller);
         return false;
       },

@@ -92,5 +92,6 @@ function limited(parts: number): number {
 }
 
 function textOf(bytes: string): string {
+  if (!/[\x80-\xff]/.test(bytes)) return bytes;
   return UTF8.decode(Uint8Array.from(bytes, (byte) => byte.charCodeAt(0)));
 }

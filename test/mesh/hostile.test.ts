@@ -2,6 +2,7 @@ import { once } from "node:events";
 import { setImmediate as turn } from "node:timers/promises";
 import { expect, test } from "vitest";
 
+import { JoinChannel } from "#agent/mesh/join-channel.ts";
 import { MESH_FRAME_BYTES_MAX, MESH_SEND_BUFFER_BYTES_MAX } from "#shared/lib/limits.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { Bed, CLUSTER, newIdentity, orderedIdentities, unite, until, untilMeshed } from "./bed.ts";
@@ -304,4 +305,29 @@ test("strangers that open streams by the thousand, or say nothing, are shown out
   await until(() => busy.status !== "open");
   if (silent.status === "open") await once(silent, "close");
   expect([...a.events, ...b.events].map(({ type }) => type)).toEqual(["up", "up"]);
+});
+
+test.each([
+  ["large pieces to their end", 32_000, true],
+  ["tiny replies only until its budget is used up", 1, false],
+])("a stranger may fetch %s", async (_what, chars, finishes) => {
+  await using bed = new Bed();
+  const { mesh } = await bed.add();
+  mesh.onJoin(async (channel) => {
+    for (;;) {
+      await channel.receive(SOON);
+      await channel.send({ piece: "x".repeat(chars) });
+    }
+  });
+  await using raw = await RawPeer.start();
+  const connection = await raw.call(mesh);
+  const channel = new JoinChannel({ connection, stream: await connection.newStream("/muster/join/1") });
+  const fetchAll = async (): Promise<boolean> => {
+    for (let n = 0; n < 600; n += 1) {
+      await channel.send({ n });
+      await channel.receive(SOON);
+    }
+    return true;
+  };
+  expect(await fetchAll().catch(() => false)).toBe(finishes);
 });

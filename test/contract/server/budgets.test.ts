@@ -8,7 +8,7 @@ import { ADMIN, FakeApi } from "#test/support/fake-api.ts";
 
 let api: FakeApi;
 beforeEach(async () => {
-  api = new FakeApi();
+  api = new FakeApi({ identity: true });
   await api.createCluster();
 });
 afterEach(() => api[Symbol.asyncDispose]());
@@ -25,7 +25,7 @@ const post = (url: string, text: string, remoteAddress = "127.0.0.1") =>
 const query = (payload: object) =>
   api.app.inject({ method: "PUT", url: "/2/query/node", headers: ADMIN, payload });
 
-test.each([LOGIN, "/identity/v3/auth/tokens"])("%s decompresses no more than a login needs", async (url) => {
+test.each([LOGIN, "/v3/auth/tokens"])("%s decompresses no more than a login needs", async (url) => {
   const { statusCode, body } = await post(url, " ".repeat(LOGIN_BODY_BYTES_MAX + 1));
   expect([statusCode, body]).toEqual([413, expect.stringContaining(String(LOGIN_BODY_BYTES_MAX))]);
 });

@@ -136,7 +136,7 @@ function actionOf(given: Values): string | undefined {
 export const webhookRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) => {
   const { queries } = deps;
 
-  app.post<Path>("/webhooks/:id/trigger", { config: TRIGGER }, async (request, reply) => {
+  const webhookOf = (request: FastifyRequest<Path>) => {
     const { V: version } = request.query as Record<string, string | undefined>;
     if (version === undefined) throw malformed("V query parameter is required in webhook trigger URL");
     const id = request.params.id.toLowerCase();
@@ -144,6 +144,13 @@ export const webhookRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) =
     const { kind, cluster: target = null, action: name = null } = receiver ?? {};
     if (receiver === undefined || kind !== "webhook" || target === null || name === null)
       throw refusal("ResourceNotFound", `The receiver '${request.params.id}' could not be found.`);
+    return { version, receiver, target, name };
+  };
+  // A caller without a valid id is refused before the body is read.
+  const onRequest = async (request: FastifyRequest<Path>): Promise<void> => void webhookOf(request);
+
+  app.post<Path>("/webhooks/:id/trigger", { config: TRIGGER, onRequest }, async (request, reply) => {
+    const { version, receiver, target, name } = webhookOf(request);
     request.principal = ownerOf(queries, receiver);
     const body = isMap(request.body) ? request.body : {};
     const { params } = body;

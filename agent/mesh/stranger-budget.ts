@@ -1,0 +1,36 @@
+import type { MultiaddrConnection } from "@libp2p/interface";
+
+/** One unit is one write, or one KiB received. A join takes a few dozen, and 64 more for each frame of the largest size. */
+const UNITS_MAX = 512;
+const KIB = 1024;
+
+/** Where the TCP transport delivers bytes. Not part of libp2p's interface; a `message` listener would take them from the handshake. */
+interface Receiver {
+  onData: (data: Uint8Array) => void;
+}
+
+/**
+ * Closes an inbound connection that causes too much work, unless it is a member's. libp2p replies to every negotiation line and every ping,
+ * and one packet can hold thousands. Each KiB sent earns a unit, so a host that has proven its right to a registry snapshot can fetch all of it.
+ */
+export function limitStranger(connection: MultiaddrConnection, isMember: () => boolean): void {
+  const receiver = connection as unknown as Receiver;
+  const [send, onData] = [connection.send.bind(connection), receiver.onData.bind(connection)];
+  let left = UNITS_MAX;
+  const spend = (units: number): void => {
+    left -= units;
+    if (left >= 0) return;
+    // Closing may write, too.
+    left = Infinity;
+    if (!isMember()) connection.abort(new Error("a stranger has used up its budget"));
+  };
+  connection.send = (data) => {
+    const canSendMore = send(data);
+    spend(1 - data.byteLength / KIB);
+    return canSendMore;
+  };
+  receiver.onData = (data) => {
+    spend(data.byteLength / KIB);
+    onData(data);
+  };
+}
