@@ -10,6 +10,8 @@ const FILES = "#agent/files/**";
 const PROGRAMS = "#agent/programs/**";
 const SUPERVISION = "#agent/supervision/**";
 const ADMISSION = "#agent/admission/**";
+const OUTBOUND = "#agent/outbound/**";
+const AUDIT = "#agent/audit/**";
 const GATHERING = "#agent/clock/gathering.ts";
 /** What a part of the agent may know beside its library. Only agent/agent.ts knows other parts. */
 const PART = [OWN, ...PORTS, FILES, PROGRAMS, GATHERING, ...NODE];
@@ -81,7 +83,8 @@ export const WALLS: Walls = {
   "agent/credentials": PART,
   "agent/backup": PART,
   "agent/clock": PART,
-  "agent/jobs": [...PART, ...TYPEBOX],
+  "agent/outbound": PART,
+  "agent/jobs": [...PART, ...TYPEBOX, OUTBOUND],
   "agent/config": [...PART, ...TYPEBOX, "ipaddr.js"],
   "agent/membership": [...PART, ...TYPEBOX],
   "agent/duties": PART,
@@ -96,6 +99,7 @@ export const WALLS: Walls = {
       ...TYPEBOX,
       SUPERVISION,
       "p-queue",
+      OUTBOUND,
       "#agent/privileged/taps.ts",
       "#agent/privileged/containers.ts",
       "#agent/privileged/definitions.ts",
@@ -103,7 +107,8 @@ export const WALLS: Walls = {
     ],
   ),
   "agent/admission": PART,
-  "agent/masters": [...PART, ADMISSION],
+  "agent/audit": PART,
+  "agent/masters": [...PART, ADMISSION, AUDIT],
   "agent/issues": [...PART, ...TYPEBOX, SUPERVISION],
   "agent/balancers": [...PART, ...TYPEBOX, SUPERVISION],
   "agent/forwarding": [...PART, ...TYPEBOX, SUPERVISION, "redis"],
@@ -140,6 +145,7 @@ export const WALLS: Walls = {
   "agent/api": [
     ...PART,
     ADMISSION,
+    AUDIT,
     ...TYPEBOX,
     "fastify",
     "@fastify/*",

@@ -1,3 +1,5 @@
+import { ClosedAddress } from "#agent/outbound/guard.ts";
+import { openAddresses, type Network } from "#agent/outbound/open-addresses.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { HostTask, HostWork } from "#agent/ports/jobs.ts";
 import type { Log } from "#agent/ports/log.ts";
@@ -5,8 +7,7 @@ import type { Registry } from "#agent/ports/registry.ts";
 import { actingPolicies } from "#shared/elastic/acting.ts";
 import { TELL, type TellParams } from "#shared/elastic/plans/farewell.ts";
 import type { Departure } from "#shared/registry/records/departure.ts";
-import { openAddresses, type Network } from "./open-addresses.ts";
-import { ClosedAddress, post } from "./post.ts";
+import { post } from "./post.ts";
 
 /** Calls under way at once, and the longest that one may take. Milliseconds. */
 const CALLS_MAX = 8;

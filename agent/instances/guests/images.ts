@@ -5,29 +5,42 @@ import { open, readdir, rename, rm, stat } from "node:fs/promises";
 import { basename, join } from "node:path";
 
 import { makeFolder } from "#agent/files/make-folder.ts";
+import { spaceUnder, type Space } from "#agent/files/space.ts";
 import { syncFolder } from "#agent/files/whole-file.ts";
+import { download } from "#agent/outbound/download.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Image } from "#agent/ports/instances.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
+import { ROOM_LEFT_BYTES, ROOM_LEFT_SHARE } from "#shared/lib/limits.ts";
 
-/** Longest that a server may send nothing. Milliseconds. */
-const SILENT_MS_MAX = 60_000;
+const MIB = 1024 * 1024;
+/** A download fails when it makes less progress than this in this time. */
+const PROGRESS_BYTES_MIN = 64 * 1024;
+const STALLED_MS_MAX = 60_000;
+const SPACE_CHECK_BYTES = 8 * MIB;
 /** Until an image that could not be had is asked for again. Milliseconds. */
 const RETRY_MS = 10_000;
 
 /** Names that the cache creates: a checksum, or an unfinished download or disk. */
 const CACHED = /^(?:[\da-f]{64}|[\da-f]{128}|[\da-f-]{36,128}\.coming)$/;
 
+type SpaceUnder = (path: string) => Promise<Space>;
+
 /** The images that this host's settings name. One from a server is fetched when it is first needed, and kept for as long as they name it. */
 export class Images implements Disposable {
   readonly #clock: Clock;
+  readonly #space: SpaceUnder;
   readonly #folder: string;
   readonly #over = new AbortController();
   /** By their checksums. */
   readonly #coming = new Map<string, Promise<string>>();
 
-  constructor(deps: { readonly clock: Clock }, options: { readonly folder: string }) {
+  constructor(
+    deps: { readonly clock: Clock; readonly space?: SpaceUnder },
+    options: { readonly folder: string },
+  ) {
     this.#clock = deps.clock;
+    this.#space = deps.space ?? spaceUnder;
     this.#folder = options.folder;
   }
 
@@ -90,26 +103,48 @@ export class Images implements Disposable {
 
   /** Writes it to a file, and hands on what it writes. */
   async *#download(url: string, path: string): AsyncGenerator<Uint8Array> {
-    const silent = new AbortController();
-    const timer = setTimeout(() => silent.abort(new Error("its server is silent")), SILENT_MS_MAX);
+    const stop = new AbortController();
+    const stalled = new Error(
+      `its server is silent, or sends less than ${PROGRESS_BYTES_MIN} bytes a minute`,
+    );
+    const timer = setTimeout(() => stop.abort(stalled), STALLED_MS_MAX);
+    const signal = AbortSignal.any([stop.signal, this.#over.signal]);
     try {
-      const { ok, status, body } = await fetch(url, {
-        signal: AbortSignal.any([silent.signal, this.#over.signal]),
-      });
-      if (!ok || body === null) throw new Error(`its server answers ${status}`);
       await using file = await open(path, "w", 0o600);
+      const { body, bytes } = await download(url, signal);
+      let [written, progressAt, checkAt] = [0, 0, 0];
       for await (const piece of body as AsyncIterable<Uint8Array>) {
-        timer.refresh();
+        if (written >= checkAt) {
+          await this.#requireSpace(written, bytes);
+          checkAt = written + SPACE_CHECK_BYTES;
+        }
         await file.writeFile(piece);
+        written += piece.length;
+        if (written >= progressAt) {
+          timer.refresh();
+          progressAt = written + PROGRESS_BYTES_MIN;
+        }
         yield piece;
       }
       await file.sync();
     } catch (error) {
-      const { cause = error } = error as Error;
-      throw new Error(`${shown(url)} cannot be fetched: ${(cause as Error).message}`, { cause: error });
+      const { message } = (signal.aborted ? signal.reason : error) as Error;
+      throw new Error(`${shown(url)} cannot be fetched: ${message || errorCode(error)}`, { cause: error });
     } finally {
       clearTimeout(timer);
     }
+  }
+
+  /** An image must leave the host its reserve. One of undeclared size may never end, so it gets half of the usable space. */
+  async #requireSpace(written: number, declared: number | null): Promise<void> {
+    const { freeBytes, totalBytes } = await this.#space(this.#folder);
+    const usable = written + freeBytes - Math.min(totalBytes * ROOM_LEFT_SHARE, ROOM_LEFT_BYTES);
+    const limit = declared === null ? usable / 2 : usable;
+    if ((declared ?? written) <= limit) return;
+    const mib = Math.max(0, Math.floor(limit / MIB));
+    throw new Error(
+      `it exceeds the ${mib} MiB that it may take in ${this.#folder}; free space there, or name a local file`,
+    );
   }
 }
 

@@ -5,7 +5,7 @@ import { Jobs } from "#agent/duties/jobs.ts";
 import type { RestApiOptions } from "#agent/api/rest-api.ts";
 import { farewells } from "#agent/jobs/farewells.ts";
 import { HostTasks } from "#agent/jobs/host-tasks.ts";
-import type { Network } from "#agent/jobs/open-addresses.ts";
+import type { Network } from "#agent/outbound/open-addresses.ts";
 import type { HostInstances, InstanceReport } from "#shared/model/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { breaches } from "#shared/registry/invariants.ts";

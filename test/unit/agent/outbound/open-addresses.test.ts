@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { openAddresses } from "#agent/jobs/open-addresses.ts";
+import { openAddresses } from "#agent/outbound/open-addresses.ts";
 
 // Only judged: nothing here is called.
 

@@ -1,0 +1,66 @@
+import { hash } from "node:crypto";
+import { once } from "node:events";
+import { mkdtemp, readdir, readFile, rm, stat } from "node:fs/promises";
+import { createServer, type RequestListener } from "node:http";
+import type { AddressInfo } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { gzipSync } from "node:zlib";
+
+import { expect, onTestFinished, test, vi } from "vitest";
+
+import { Images } from "#agent/instances/guests/images.ts";
+import { FakeClock } from "#test/support/fake-clock.ts";
+
+const DISK_BYTES = 12 * 1024 * 1024;
+const checksum = hash("sha256", "image");
+
+async function serve(address: string, listener: RequestListener): Promise<string> {
+  const server = createServer(listener).listen(0, address);
+  onTestFinished(() => void server.close());
+  await once(server, "listening");
+  return `http://${address}:${(server.address() as AddressInfo).port}`;
+}
+
+/** Downloads from a server with this listener, onto a small disk. */
+async function fetched(listener: RequestListener): Promise<string> {
+  const folder = await mkdtemp(join(tmpdir(), "muster-images-"));
+  onTestFinished(() => rm(folder, { recursive: true }));
+  const space = async () => ({
+    totalBytes: DISK_BYTES,
+    freeBytes: DISK_BYTES - (await stat(join(folder, `${checksum}.coming`))).size,
+  });
+  using images = new Images({ clock: new FakeClock(), space }, { folder });
+  try {
+    const source = await serve("127.0.0.2", listener);
+    return await readFile(await images.find({ source, checksum }, new AbortController().signal), "utf8");
+  } finally {
+    expect(await readdir(folder)).not.toContain(`${checksum}.coming`);
+  }
+}
+
+test("a redirect within the server is followed, and a content encoding is undone", async () => {
+  const image = fetched(({ url }, out) => {
+    if (url === "/") out.writeHead(302, { location: "mirror" }).end();
+    else out.writeHead(200, { "content-encoding": "gzip" }).end(gzipSync("image"));
+  });
+  expect(await image).toBe("image");
+});
+
+test.each(["127.0.0.1", "localhost"])("a redirect to a local service at %s is refused", async (host) => {
+  const service = vi.fn<RequestListener>((_, out) => void out.end("image"));
+  const location = (await serve("127.0.0.1", service)).replace("127.0.0.1", host);
+  await expect(fetched((_, out) => out.writeHead(302, { location }).end())).rejects.toThrow(
+    "a local or reserved address",
+  );
+  expect(service).not.toHaveBeenCalled();
+});
+
+test.each<[string, RequestListener, string]>([
+  ["redirects in a loop", (_, out) => out.writeHead(302, { location: "/" }).end(), "more than 20 times"],
+  ["declares too much", (_, out) => out.end(Buffer.alloc(DISK_BYTES)), "exceeds the 11 MiB"],
+  ["streams too much", (_, out) => out.writeHead(200).end(Buffer.alloc(DISK_BYTES)), "exceeds the 5 MiB"],
+  ["breaks off", (_, out) => out.write("ima", () => out.destroy()), "cannot be fetched"],
+])("a download fails when the server %s", async (_what, listener, message) => {
+  await expect(fetched(listener)).rejects.toThrow(message);
+});
