@@ -29,16 +29,16 @@ export function openIssues(
   { mesh, replica: registry, membership, split, engines, databaseBackups, logins }: Group,
   parts: Running & {
     readonly backups: BackupHealth;
-    readonly certificate: Pick<CertificateKeeper, "notAfter" | "maker">;
+    readonly certificate: Pick<CertificateKeeper, "notAfter" | "maker" | "forbidden">;
     readonly authority: Pick<ClusterAuthority, "isUnreadable">;
   },
 ) {
   const { databases, instances, backups } = parts;
   const path = join(config.dataDir, CERTIFICATE_FILE);
   const certificate = () => {
-    const { notAfter, maker } = parts.certificate;
+    const { notAfter, maker, forbidden } = parts.certificate;
     if (notAfter === null || maker === null) return null;
-    return { path, notAfter, maker, lacksKey: parts.authority.isUnreadable };
+    return { path, notAfter, maker, forbidden, lacksKey: parts.authority.isUnreadable };
   };
   const known = { self: mesh.self, registry, membership, inventory, clock, certificate };
   const own = { engines, databaseBackups, instances, logins, backups, log: part("issues") };

@@ -25,7 +25,7 @@ const PEM = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
 interface Deps {
   readonly registry: Pick<Registry, "state" | "submit" | "watch" | "status">;
   readonly secrets: Secrets;
-  readonly keeper: Pick<CertificateKeeper, "useIssuer">;
+  readonly keeper: Pick<CertificateKeeper, "useIssuer" | "namesUnder">;
   readonly clock: Clock;
   readonly log: Log;
 }
@@ -57,8 +57,13 @@ export class ClusterAuthority implements Authorities, AsyncDisposable {
   }
 
   async sealed(given: TlsIdentity | null): Promise<Authority> {
-    const { secrets, clock } = this.#deps;
+    const { secrets, clock, keeper } = this.#deps;
     const { certificate, key } = given === null ? await this.#make() : usable(given, clock.now());
+    const { isUsable, forbidden } = await keeper.namesUnder(certificate);
+    if (!isUsable) {
+      const rule = `has name constraints that permit no certificate for this host (OU=muster agent; ${forbidden.join(", ")}); add a permitted name to api_advertise, or use another CA`;
+      throw new AppError("bad_request", { field: "certificate", rule });
+    }
     return { certificate, key: await secrets.seal(key, SECRET) };
   }
 

@@ -6,6 +6,7 @@ import {
   type CertificateOptions,
   ensureCertificate,
   factsOf,
+  namesUnder,
   type TlsIdentity,
 } from "#agent/api/certificate.ts";
 import { CROSS_FILE, servedChain } from "#agent/api/served-chain.ts";
@@ -45,6 +46,7 @@ export class CertificateKeeper implements ServedCertificate, Disposable {
   #daily: Disposable | null = null;
   #retry: Disposable | null = null;
   #issuer: Authority | null = null;
+  #forbidden: readonly string[] = [];
 
   constructor(deps: Deps, options: Options) {
     this.#deps = deps;
@@ -58,6 +60,15 @@ export class CertificateKeeper implements ServedCertificate, Disposable {
   /** Null while none is served. */
   get maker(): Maker | null {
     return this.#served?.maker ?? null;
+  }
+
+  /** The names that clients are configured to call, and that the cluster's CA may not sign. */
+  get forbidden(): readonly string[] {
+    return this.#forbidden;
+  }
+
+  namesUnder(chain: string): ReturnType<typeof namesUnder> {
+    return namesUnder(chain, { ...this.#options, addresses: this.#options.addresses() });
   }
 
   /** Rejects as ensureCertificate does. */
@@ -106,11 +117,13 @@ export class CertificateKeeper implements ServedCertificate, Disposable {
     const { log, clock } = this.#deps;
     const { directory, calledBy } = this.#options;
     const now = clock.now();
+    const { forbidden, isUsable } = await this.namesUnder(this.#issuer?.certificate ?? "");
+    this.#forbidden = isUsable ? forbidden.filter((name) => calledBy.includes(name)) : forbidden;
     const tls = await ensureCertificate({
       ...this.#options,
       addresses: this.#options.addresses(),
       now,
-      issuer: this.#issuer,
+      issuer: isUsable ? this.#issuer : null,
     });
     const facts = factsOf(tls.certificate, calledBy);
     const validity = validityAt(facts, now);

@@ -6,6 +6,7 @@ import { createSecureContext } from "node:tls";
 import { fileURLToPath } from "node:url";
 
 import { toWire } from "#agent/api/certificate-wire.ts";
+import { permittedBy } from "#agent/api/name-constraints.ts";
 import { CROSS_FILE } from "#agent/api/served-chain.ts";
 import type { CertificateSubject, MadeCertificate } from "#agent/api/x509.ts";
 import { writeWhole } from "#agent/files/whole-file.ts";
@@ -68,7 +69,11 @@ export async function ensureCertificate(options: CertificateOptions): Promise<Tl
   const { certificate, key } = await readFiles(paths);
   let signing: Signing | null = { as: "agent", ...(options.issuer && { issuer: options.issuer }) };
   if (certificate !== null && key !== null) {
-    signing = signingFor(certificate, checkedPair({ certificate, key }, paths, options.calledBy), options);
+    signing = await signingFor(
+      certificate,
+      checkedPair({ certificate, key }, paths, options.calledBy),
+      options,
+    );
     if (signing === null) return { certificate, key };
   } else if (key !== null) {
     throw missing(paths.certificate, paths.key);
@@ -89,15 +94,37 @@ export async function ensureCertificate(options: CertificateOptions): Promise<Tl
 
 type Signing = Pick<CertificateSubject, "as" | "issuer">;
 
+/** The names and addresses of this host, split by the name constraints of a CA's chain. */
+export async function namesUnder(
+  chain: string,
+  { hostname, calledBy, addresses }: Pick<CertificateOptions, "hostname" | "calledBy" | "addresses">,
+) {
+  const own = [hostname, ...calledBy, ...addresses].filter(isEverywhere);
+  const all = [...new Set([hostname, "localhost", "127.0.0.1", "::1", ...own])];
+  const isPermitted = await permittedBy(chain);
+  return {
+    permitted: all.filter(isPermitted),
+    forbidden: all.filter((name) => !isPermitted(name)),
+    /** A certificate for loopback alone would serve no client. */
+    isUsable: own.some(isPermitted),
+  };
+}
+
 /** How the one is made that takes its place; null: it stays. */
-function signingFor(certificate: string, facts: ApiCertificate, options: CertificateOptions): Signing | null {
-  const { issuer, now, hostname, addresses } = options;
+async function signingFor(
+  certificate: string,
+  stored: ApiCertificate,
+  options: CertificateOptions,
+): Promise<Signing | null> {
+  const { issuer, now, calledBy } = options;
+  if (!isOwn(stored)) return null;
+  const { permitted, forbidden } = await namesUnder(stored.selfSigned ? "" : certificate, options);
+  const has = (name: string): boolean => factsOf(certificate, [name]).complete;
+  const facts = { ...stored, complete: calledBy.every((name) => has(name) || forbidden.includes(name)) };
   const forAll = issuer?.forAll === true;
   if (!issuer || !isIssuedFor(facts, { forAll }))
     return isToRenew(facts, now) ? { ...(facts.marked === true && { as: "agent" }) } : null;
-  const hasIssued =
-    certificate.endsWith(issuer.certificate) &&
-    factsOf(certificate, [hostname, ...addresses.filter(isEverywhere)]).complete;
+  const hasIssued = certificate.endsWith(issuer.certificate) && permitted.every(has) && !forbidden.some(has);
   return isToIssue(facts, { forAll, hasIssued }, now) ? { as: "agent", issuer } : null;
 }
 
@@ -152,21 +179,20 @@ function missing(path: string, other: string): AppError {
   return new AppError("path_error", { path, cause });
 }
 
-function makeCertificate(
+async function makeCertificate(
   options: CertificateOptions,
   signing: Signing,
   key: KeyObject | null,
 ): Promise<MadeCertificate> {
-  const { hostname, calledBy, addresses, now } = options;
+  const { hostname, now } = options;
   const { notBefore, notAfter } = signing.issuer === undefined ? validityFrom(now) : issuedValidityFrom(now);
-  const isAddress = (name: string): boolean => isIP(name) !== 0;
+  const { permitted } = await namesUnder(signing.issuer?.certificate ?? "", options);
   return askChild({
     ...signing,
-    commonName: hostname,
-    dnsNames: [...new Set([hostname, "localhost", ...calledBy.filter((name) => !isAddress(name))])],
-    addresses: [...new Set(["127.0.0.1", "::1", ...calledBy.filter(isAddress), ...addresses])].filter(
-      isEverywhere,
-    ),
+    // Clients apply name constraints to a common name that looks like a host name.
+    commonName: permitted.includes(hostname) ? hostname : `host ${hostname}`,
+    dnsNames: permitted.filter((name) => isIP(name) === 0),
+    addresses: permitted.filter((name) => isIP(name) !== 0),
     notBefore: new Date(notBefore),
     notAfter: new Date(notAfter),
     key: key?.export({ type: "pkcs8", format: "pem" }).toString() ?? null,

@@ -23,7 +23,7 @@ export function servedChain(file: string, crossFile: string): string {
 }
 
 /** None where the text is damaged. */
-function certificatesIn(text: string): readonly X509Certificate[] {
+export function certificatesIn(text: string): readonly X509Certificate[] {
   try {
     return (text.match(PEM) ?? []).map((pem) => new X509Certificate(pem));
   } catch {

@@ -40,6 +40,25 @@ export function authorityIssues(known: Known): Found[] {
   ];
 }
 
+/** Hosts with a name that the name constraints of the cluster's CA forbid. */
+export function constraintIssues(known: Known): Found[] {
+  return membersByUid(known.registry).flatMap(({ peer, name }) =>
+    troublesAt(known, peer)
+      .filter(({ kind }) => kind === "authority_constrained")
+      .map(({ why, since }): Found => ({
+        kind: "authority_constrained",
+        subject: name,
+        hosts: [name],
+        since,
+        summary: `the cluster's CA may not sign these names of ${name}: ${why}`,
+        meaning: "Clients that trust the CA reject the host under these names.",
+        remedy:
+          "Use permitted names in api_listen and api_advertise, or set a CA whose name constraints permit these. To see the constraints:",
+        command: "muster authority | openssl x509 -noout -ext nameConstraints",
+      })),
+  );
+}
+
 /** The hosts that have had this trouble since a time at least; null: none. */
 function toldOf(known: Known, kind: TroubleKind, before = Infinity) {
   const told = membersByUid(known.registry).flatMap(({ peer, name }) =>

@@ -34,6 +34,7 @@ export const ISSUE_KINDS = {
   clock_off: "warning",
   certificate_expiring: "warning",
   authority_unreadable: "warning",
+  authority_constrained: "warning",
   certificate_self_signed: "warning",
   backup_failed: "warning",
   versions_differ: "warning",

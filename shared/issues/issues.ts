@@ -1,13 +1,13 @@
 import type { Issue } from "#shared/model/issues.ts";
 
-import { authorityIssues } from "./authority.ts";
+import { authorityIssues, constraintIssues } from "./authority.ts";
 import { clusterIssues } from "./cluster.ts";
 import { databaseIssues } from "./databases.ts";
 import { ISSUE_KINDS, type Known } from "./found.ts";
 import { hostIssues } from "./hosts.ts";
 import { workloadIssues } from "./workloads.ts";
 
-const RULES = [clusterIssues, hostIssues, authorityIssues, databaseIssues, workloadIssues];
+const RULES = [clusterIssues, hostIssues, authorityIssues, constraintIssues, databaseIssues, workloadIssues];
 const ORDER = Object.keys(ISSUE_KINDS);
 
 /**

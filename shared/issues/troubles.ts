@@ -36,6 +36,8 @@ export interface Served {
   readonly maker: Maker;
   /** The cluster has an authority, whose key this host cannot decrypt. */
   readonly lacksKey: boolean;
+  /** Names of this host that clients need, and that the cluster's CA may not sign. */
+  readonly forbidden?: readonly string[];
 }
 
 export interface OwnAgent {
@@ -76,6 +78,8 @@ export function agentTroubles(own: OwnAgent, before: readonly Trouble[], now: nu
   if (certificate?.maker === "older") seen.push({ kind: "certificate_older", of: "", why: "" });
   if (certificate?.lacksKey === true && certificate.maker !== "operator")
     seen.push({ kind: "authority_unreadable", of: "", why: "" });
+  const forbidden = certificate?.maker === "operator" ? [] : (certificate?.forbidden ?? []);
+  if (forbidden.length > 0) seen.push({ kind: "authority_constrained", of: "", why: forbidden.join(", ") });
   if (backupFailure !== null) seen.push({ kind: "backup_failed", of: "", why: backupFailure });
   if (logins.reason !== null) {
     const nodes = logins.unreadable.length === 0 ? "" : ` (${logins.unreadable.join(" ")})`;

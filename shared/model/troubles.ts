@@ -22,6 +22,7 @@ export type TroubleKind =
   | "certificate_expired"
   | "certificate_expiring"
   | "certificate_older"
+  | "authority_constrained"
   | "authority_unreadable"
   | "backup_failed"
   | "logins_unreadable"

@@ -2,6 +2,8 @@ import "reflect-metadata";
 import { webcrypto } from "node:crypto";
 import { isIP } from "node:net";
 
+import { AsnConvert } from "@peculiar/asn1-schema";
+import * as asn1 from "@peculiar/asn1-x509";
 import * as x509 from "@peculiar/x509";
 
 const EC = { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" } as const;
@@ -33,6 +35,8 @@ export interface CertificateWish {
   readonly pathLength?: number;
   /** Of an authority: the beginning that the subjects of its holders must have, such as `O=team`. */
   readonly permits?: string;
+  /** Of an authority: the domains and networks that it may sign, and those that it may not. */
+  readonly constraints?: Partial<Record<"permittedSubtrees" | "excludedSubtrees", readonly string[]>>;
   /** Names and IP addresses of a server. */
   readonly hosts?: readonly string[];
   /** The digest that the issuer signs. */
@@ -85,6 +89,7 @@ export async function issue(wish: CertificateWish): Promise<Issued> {
           ? []
           : [new x509.ExtendedKeyUsageExtension(uses.map((use) => x509.ExtendedKeyUsage[use]))]),
         ...(permits === undefined ? [] : [new x509.Extension(NAME_CONSTRAINTS, true, permitted(permits))]),
+        ...(wish.constraints === undefined ? [] : [constraintsOf(wish.constraints)]),
         ...(hosts.length === 0
           ? []
           : [
@@ -110,4 +115,20 @@ function permitted(subject: string): Buffer {
   const inside = (tag: number, content: Buffer) => Buffer.concat([Buffer.of(tag, content.length), content]);
   const name = Buffer.from(new x509.Name(subject).toArrayBuffer());
   return inside(0x30, inside(0xa0, inside(0x30, inside(0xa4, name))));
+}
+
+function constraintsOf(lists: NonNullable<CertificateWish["constraints"]>): x509.Extension {
+  const subtree = (name: string) =>
+    new asn1.GeneralSubtree({
+      base: new asn1.GeneralName(name.includes("/") ? { iPAddress: name } : { dNSName: name }),
+    });
+  const fields = Object.entries(lists).map(([key, names]) => [
+    key,
+    new asn1.GeneralSubtrees(names.map(subtree)),
+  ]);
+  return new x509.Extension(
+    NAME_CONSTRAINTS,
+    true,
+    AsnConvert.serialize(new asn1.NameConstraints(Object.fromEntries(fields))),
+  );
 }

@@ -136,6 +136,14 @@ describe("a certificate", () => {
     expect(listed(OF_THEM)).toEqual([]);
   });
 
+  test("that lacks a name because of the CA's name constraints is listed with that name", () => {
+    serve(A, { maker: "operator", forbidden: ["a.example"] });
+    serve(B, { maker: "authority", forbidden: ["b.example"] });
+    expect(listed(OF_THEM)).toMatchObject([
+      { kind: "authority_constrained", summary: expect.stringContaining("b.example") },
+    ]);
+  });
+
   test("that cannot be issued is listed once the key should have come, unless it is an operator's", async () => {
     await submit(SET);
     serve(A, { maker: "operator", lacksKey: true });

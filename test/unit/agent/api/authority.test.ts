@@ -1,5 +1,5 @@
 import { X509Certificate } from "node:crypto";
-import { mkdir, mkdtemp, rm } from "node:fs/promises";
+import { mkdir, mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
@@ -7,8 +7,10 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { ClusterAuthority } from "#agent/api/authority.ts";
 import { CertificateKeeper } from "#agent/api/certificate-keeper.ts";
+import { makeCertificate } from "#agent/api/x509.ts";
 import { LoginKey } from "#agent/credentials/login-key.ts";
 import { SealedLogins } from "#agent/credentials/sealed-logins.ts";
+import { issuedValidityFrom } from "#shared/model/api-certificate.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import { encodeState } from "#shared/registry/snapshot.ts";
 import { type CertificateWish, issue } from "#test/support/certificates.ts";
@@ -135,7 +137,54 @@ test(
   },
 );
 
+test(
+  "names that a CA of the chain may not sign are left out, also of a certificate from before the upgrade",
+  SLOW,
+  async () => {
+    const root = await issue({
+      name: "root",
+      ca: true,
+      constraints: { permittedSubtrees: ["Example", "host", "10.0.0.0/8"] },
+    });
+    const own = await issue({
+      name: "own",
+      ca: true,
+      issuer: root,
+      constraints: { excludedSubtrees: ["api.example", ".one.example"] },
+    });
+    const issuer = { certificate: own.certificate + root.certificate, key: own.key };
+    const { notBefore, notAfter } = issuedValidityFrom(clock.now());
+    const old = await makeCertificate({
+      commonName: "one.example",
+      dnsNames: ["one.example", "localhost", "api.example"],
+      addresses,
+      notBefore: new Date(notBefore),
+      notAfter: new Date(notAfter),
+      key: null,
+      as: "agent",
+      issuer,
+    });
+    await writeFile(join(directory, "api-certificate.pem"), old.certificate);
+    await writeFile(join(directory, "api-key.pem"), old.key);
+    await keeper.start();
+    await keeper.useIssuer(issuer);
+    expect(keeper.forbidden).toEqual(["api.example"]);
+    // Neither the daily check nor a start, when the CA is not known yet, replaces it for the missing names.
+    await keeper.reload();
+    await keeper.useIssuer(null);
+    expect(served.map(({ subjectAltName }) => subjectAltName)).toEqual([
+      "DNS:one.example, IP Address:10.0.0.1",
+    ]);
+  },
+);
+
 test.each<[string, Partial<CertificateWish>, string]>([
+  [
+    "constraints to other hosts",
+    { constraints: { permittedSubtrees: ["other", "127.0.0.0/8"] } },
+    "name constraints",
+  ],
+  ["constraints to other subjects", { permits: "O=team" }, "name constraints"],
   ["a short key", { keys: "rsa1024" }, "is too weak"],
   ["its time to come", { from: 1, to: 2 }, "is not valid yet"],
   ["its time gone by", { from: -2, to: -1 }, "has expired"],
