@@ -14,15 +14,15 @@ import { visible } from "#shared/lib/visible.ts";
 import { NoAnswer, type Target } from "./client.ts";
 import { connecting, listOption, print, targetOf, wholeNumber, type Connection } from "./connection.ts";
 import { consoleCommand } from "./console.ts";
+import { readPublicKeys, readUserData } from "./guest-files.ts";
 import { ask, asInstance, finish, finishRisky, INSTANCE, PATH, pathOf } from "./instance-calls.ts";
 import { demandAllowed, diskCommands } from "./instance-disks.ts";
 import { USAGE_HEAD, usageCells, usageOfAll, usageOfOne, usageRows } from "./instance-usage.ts";
 import { reviewLosses } from "./losses.ts";
 import { bytes, table } from "./print.ts";
-import { readText } from "./text-file.ts";
+import { complain } from "./terminal.ts";
 
 const MIB = 1024 * 1024;
-const FILE_BYTES_MAX = 64 * 1024;
 
 interface Details {
   readonly system: string;
@@ -191,13 +191,11 @@ const MOVES = [
 
 /** With what is in files. */
 async function paramsOf({ param, sshKey, userData }: Details): Promise<Record<string, string>> {
-  const keys = sshKey === undefined ? undefined : (await readText(sshKey, FILE_BYTES_MAX)).trim();
-  if (keys?.includes("PRIVATE KEY"))
-    throw new NoAnswer(`${sshKey} is a private key; the public one ends in .pub`);
+  const warn = (text: string): void => complain(`warning: ${text}`);
   return {
     ...param,
-    ...(keys !== undefined && { ssh_key: keys }),
-    ...(userData !== undefined && { user_data: await readText(userData, FILE_BYTES_MAX) }),
+    ...(sshKey !== undefined && { ssh_key: await readPublicKeys(sshKey, warn) }),
+    ...(userData !== undefined && { user_data: await readUserData(userData, warn) }),
   };
 }
 

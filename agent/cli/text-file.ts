@@ -1,32 +1,34 @@
-import { open } from "node:fs/promises";
-import { buffer } from "node:stream/consumers";
+import { createReadStream } from "node:fs";
 
 import { errorCode } from "#shared/lib/error-code.ts";
 import { NotText, textOf } from "#shared/lib/text-bytes.ts";
 
 import { NoAnswer } from "./client.ts";
 
-/** The text of a file, or of the input for `-`; what is beyond the limit is left out. Rejects with NoAnswer. */
+/** The whole text of a file or pipe, or of the input for `-`. Rejects with NoAnswer, also when there is more than the limit. */
 export async function readText(file: string, bytesMax: number): Promise<string> {
-  const bytes = file === "-" ? await buffer(process.stdin) : await readSmall(file, bytesMax);
+  const name = file === "-" ? "the input" : file;
+  if (file === "-" && process.stdin.readableEnded)
+    throw new NoAnswer("the input can be read only once; give - for one option, and files for the others");
+  const pieces: Buffer[] = [];
+  let bytes = 0;
   try {
-    return textOf(bytes.subarray(0, bytesMax));
+    for await (const piece of (file === "-"
+      ? process.stdin
+      : createReadStream(file)) as AsyncIterable<Buffer>) {
+      bytes += piece.length;
+      if (bytes > bytesMax) break;
+      pieces.push(piece);
+    }
+    if (bytes <= bytesMax) return textOf(Buffer.concat(pieces));
   } catch (error) {
-    throw error instanceof NotText
-      ? new NoAnswer(`${file === "-" ? "the input" : file} ${error.message}`)
-      : error;
-  }
-}
-
-async function readSmall(file: string, bytesMax: number): Promise<Buffer> {
-  try {
-    await using opened = await open(file);
-    const { buffer: bytes, bytesRead } = await opened.read(Buffer.alloc(bytesMax));
-    return bytes.subarray(0, bytesRead);
-  } catch (error) {
+    if (error instanceof NotText) throw new NoAnswer(`${name} ${error.message}`);
     const code = errorCode(error) ?? "";
-    throw new NoAnswer(`${file} cannot be read: ${REASONS[code] ?? code}`);
+    throw new NoAnswer(`${name} cannot be read: ${REASONS[code] ?? code}`);
   }
+  throw new NoAnswer(
+    `${name} is larger than ${bytesMax / 1024} KiB; shorten it, or check that it is the right file`,
+  );
 }
 
 const REASONS: Readonly<Record<string, string>> = {

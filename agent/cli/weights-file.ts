@@ -22,6 +22,12 @@ export function readWeights(text: string, zones: readonly Zone[]): ZoneWeights {
   for (const [from, to, weight] of JSON_START.test(text) ? cellsOfJson(text) : cellsOfTable(text)) {
     const [row, column] = [idOf(from, zones), idOf(to, zones)];
     if (weight === null) continue;
+    if (typeof weight === "string" && isAmbiguous(weight, text)) {
+      const choices = `${weight.replace(/[.,]/, "")} or ${weight.replace(",", ".")}0`;
+      throw new NoAnswer(
+        `the weight from ${from} to ${to} is ${weight}, which may have a thousands or a decimal separator; write ${choices}`,
+      );
+    }
     const value = typeof weight === "string" ? numberIn(weight) : weight;
     if (!(value >= 0 && value < Infinity))
       throw new NoAnswer(`the weight from ${from} to ${to} is ${weight}; it must be a number of 0 or more`);
@@ -83,6 +89,11 @@ function rowsOf(text: string, between: string): readonly (readonly string[])[] {
     if (end === "\n") rows.push([]);
   }
   return rows;
+}
+
+/** `1,000` always is. `1.000` is in a table with semicolons, which spreadsheets write where a dot separates thousands. */
+function isAmbiguous(number: string, file: string): boolean {
+  return /^[1-9]\d{0,2}[.,]\d{3}$/.test(number.trim()) && (number.includes(",") || file.includes(";"));
 }
 
 /** Spreadsheets write a comma where their language does. */

@@ -1,0 +1,40 @@
+import { hasPrivateKey } from "#shared/lib/secrets.ts";
+
+import { NoAnswer } from "./client.ts";
+import { readText } from "./text-file.ts";
+
+/** The API takes 65,536 characters, which may be three times as many bytes. */
+const FILE_BYTES_MAX = 256 * 1024;
+/** A line of authorized_keys: options may precede the key type. */
+const PUBLIC_KEY = /(?:^|[ \t])(?:sk-)?(?:ssh|ecdsa|rsa)-[\w.@-]+[ \t]+AAAA/;
+/** How cloud-init recognizes user data (its documentation: "User-data formats"). */
+const USER_DATA =
+  /^\s*(?:#!|#cloud-config|#cloud-boothook|#include|#part-handler|## template: ?jinja)|mime-version:/i;
+
+type Warn = (text: string) => void;
+
+/** The file of `--ssh-key`. No message quotes it, because it may hold a secret. Rejects with NoAnswer. */
+export async function readPublicKeys(file: string, warn: Warn): Promise<string> {
+  // Concatenated files from Windows have a byte-order mark before each key.
+  const text = (await readText(file, FILE_BYTES_MAX)).replaceAll("\uFEFF", "");
+  if (hasPrivateKey(text))
+    throw new NoAnswer(
+      `${file} is a private key; the public one ends in .pub, and puttygen -L prints that of a .ppk file`,
+    );
+  if (text.includes("BEGIN SSH2 PUBLIC KEY"))
+    throw new NoAnswer(`${file} has a key in the format of RFC 4716; convert it with ssh-keygen -i -f`);
+  const lines = text.split("\n").map((line) => (line.trim().startsWith("#") ? "" : line.trim()));
+  if (!lines.some((line) => PUBLIC_KEY.test(line)))
+    throw new NoAnswer(`${file} has no public key; expected lines such as "ssh-ed25519 AAAA… ann"`);
+  const stray = lines.findIndex((line) => line !== "" && !PUBLIC_KEY.test(line));
+  if (stray >= 0) warn(`line ${stray + 1} of ${file} is not a public key; each key must be on a single line`);
+  return text.trim();
+}
+
+/** The file of `--user-data`. Other formats only get a warning, because a guest need not run cloud-init. Rejects with NoAnswer. */
+export async function readUserData(file: string, warn: Warn): Promise<string> {
+  const text = await readText(file, FILE_BYTES_MAX);
+  if (!USER_DATA.test(text))
+    warn(`cloud-init will ignore ${file}: begin it with #cloud-config, or with #! for a script`);
+  return text;
+}

@@ -1,0 +1,52 @@
+import { canonicalJson } from "./order.ts";
+
+/** What callers see in place of a secret. */
+export const MASK = "********";
+
+/** Parts of names whose values are secret: `osparams_secret`, `rapi-password`, `privateKey`, `DB_PASS`, `dbPwd`, `masterauth`. */
+const SECRET_NAME =
+  /secret|passw|passphrase|(?:^|_|db|user|root|admin|require)pass(?:_|$)|pwd|private|token|credential|verifier|authorization|cookie|api_?key|^(?:user_data|masterauth|primaryauth|rename_command)$/;
+/** The password of `scheme://user:password@host`, or of Tarantool's `user:password@host`. An image's `name:tag@sha256:…` has none. */
+const URI_PASSWORD = /:[^\s:/@]+@(?!sha\d+:)/g;
+
+type Values = Readonly<Record<string, unknown>>;
+
+export function isSecret(name: string): boolean {
+  return SECRET_NAME.test(name.toLowerCase().replaceAll("-", "_"));
+}
+
+/** In the formats of PEM, OpenSSH and PuTTY. */
+export function hasPrivateKey(text: string): boolean {
+  return /PRIVATE KEY|PuTTY-User-Key-File/.test(text);
+}
+
+/** Masks the secrets that can be recognized without a field name. */
+export function maskedText(text: string): string {
+  return hasPrivateKey(text) ? MASK : text.replaceAll(URI_PASSWORD, `:${MASK}@`);
+}
+
+/** Options or parameters as viewers and operators see them, masked at every depth. */
+export function withoutSecrets(values: Values, isSecretName = isSecret): Values {
+  const masked = (value: unknown): unknown => {
+    if (typeof value === "string") return maskedText(value);
+    if (typeof value !== "object" || value === null) return value;
+    return Array.isArray(value) ? value.map(masked) : withoutSecrets(value as Values, isSecretName);
+  };
+  return Object.fromEntries(
+    Object.entries(values).map(([name, value]) => [
+      name,
+      isSecretName(name) && value !== null && value !== "" ? MASK : masked(value),
+    ]),
+  );
+}
+
+/** A caller may write back what was read with masks. Each value that equals the masked form of the stored one keeps the stored one. */
+export function withSecretsKept<T extends Values>(given: T, stored: Values): T {
+  const shown = withoutSecrets(stored);
+  return Object.fromEntries(
+    Object.entries(given).map(([name, value]) => {
+      const isUnchanged = Object.hasOwn(stored, name) && canonicalJson(value) === canonicalJson(shown[name]);
+      return [name, isUnchanged ? stored[name] : value];
+    }),
+  ) as T;
+}
