@@ -195,6 +195,7 @@ export class GateKeeper {
   /** Who has this name and password, which came in a body. Throws or rejects as `admit` does. */
   logIn(request: FastifyRequest, credentials: Credentials): Principal | Promise<Principal> {
     this.#demandUsers();
+    request.claimedUser = credentials.username;
     // The connection is not logged in by that.
     return this.#verifier.check(credentials, {
       source: sourceOf(callerOf(request)),
@@ -206,6 +207,7 @@ export class GateKeeper {
   /** What a token stands for that came with this request. Throws or rejects as `admit` does. */
   tokenOf(request: FastifyRequest, text: string): GoodToken | Promise<GoodToken> {
     this.#demandUsers();
+    request.claimedUser ??= "";
     return this.#tokens.check(text, sourceOf(callerOf(request)));
   }
 

@@ -1,6 +1,7 @@
 import type { FastifyBaseLogger, FastifyContextConfig, FastifyInstance } from "fastify";
 
 import { callerOf, isInner, sourceOf } from "#agent/api/callers.ts";
+import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 
 type Level = "trace" | "debug" | "info" | "warn" | "error";
@@ -75,19 +76,32 @@ declare module "fastify" {
 const RECEIVER = /(\/(?:webhooks|receivers)\/)[^/]+/;
 /** From this on a read that went well is worth a line. Milliseconds. */
 const SLOW_MS = 1000;
+/** Lines per minute and dialect for anonymous callers and viewers; the rest go to `debug`. In a flood, journald would drop audit lines too. */
+const UNPRIVILEGED_LINES_MAX = 300;
 
 /**
  * One line per answered request. Queries, headers and bodies are left out: they may hold secrets. It goes to the agent's
  * log itself, not to a child of the request: pino's cost of a child is more than that of a line that is not printed.
  */
-export function registerRequestLog(app: FastifyInstance, log: Log): void {
+export function registerRequestLog(
+  app: FastifyInstance,
+  { log, clock }: { readonly log: Log; readonly clock: Clock },
+): void {
+  let counted = { minute: 0, lines: 0 };
+  const exceedsLimit = (): boolean => {
+    const minute = Math.floor(clock.monotonicMs() / 60_000);
+    counted = { minute, lines: minute === counted.minute ? counted.lines + 1 : 1 };
+    return counted.lines > UNPRIVILEGED_LINES_MAX;
+  };
   app.addHook("onResponse", (request, reply, done) => {
     if (isInner(request)) return done();
     const { method } = request;
     const routine = request.waited ? "stream" : request.routeOptions.config.routine;
     const status = reply.statusCode;
     const ms = Math.round(reply.elapsedTime * 1000) / 1000;
-    log[requestLevel({ method, status, ms, routine })](
+    const level = requestLevel({ method, status, ms, routine });
+    const isUnprivileged = (request.principal?.role ?? "viewer") === "viewer";
+    log[level !== "debug" && isUnprivileged && exceedsLimit() ? "debug" : level](
       {
         request: request.id,
         method,

@@ -3,6 +3,7 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 import type { FastifyInstance } from "fastify";
 
 import { WorkQueue } from "#agent/admission/work-queue.ts";
+import { AccessAudit } from "#agent/api/access-audit.ts";
 import { LoginTokens } from "#agent/api/auth/login-tokens.ts";
 import { Sessions } from "#agent/api/auth/sessions.ts";
 import { Verifier } from "#agent/api/auth/verifier.ts";
@@ -81,6 +82,7 @@ export class RestApi {
     this.#common = {
       ...deps,
       reads,
+      accessAudit: this.#waits.use(new AccessAudit(deps)),
       parsing: new WorkQueue(deps),
       largeBodies: new Shares(LARGE_BODIES_MAX),
       bootstrapWaits: this.#waits.use(new BootstrapWaits(deps)),

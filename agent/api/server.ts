@@ -3,6 +3,7 @@ import type { IncomingMessage } from "node:http";
 
 import Fastify, { type FastifyInstance, type FastifyRequest, LogController } from "fastify";
 
+import type { AccessAudit } from "#agent/api/access-audit.ts";
 import { registerJsonBodies, type BodyBudget } from "#agent/api/bodies.ts";
 import { registerBootstrapWaits, type BootstrapWaits } from "#agent/api/bootstrap-waits.ts";
 import { registerDryRuns, withoutDryRun } from "#agent/api/dry-run.ts";
@@ -23,7 +24,9 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { HTTP_BODY_BYTES_MAX, HTTP_URL_BYTES_MAX } from "#shared/lib/limits.ts";
 
 /** What the servers of all dialects share. */
-export interface Common extends BodyBudget, Pick<NativeDeps, "queries" | "registry" | "log" | "metrics"> {
+export interface Common
+  extends BodyBudget, Pick<NativeDeps, "queries" | "registry" | "clock" | "log" | "metrics"> {
+  readonly accessAudit: AccessAudit;
   readonly keeper: GateKeeper;
   readonly history: History;
   readonly reads: Reads;
@@ -53,6 +56,8 @@ export function createServer(common: Common, owns: (path: string) => boolean): F
   app.decorate("errorForms", forms);
   app.decorate("history", common.history);
   app.decorate("keeper", keeper);
+  app.decorate("accessAudit", common.accessAudit);
+  app.decorateRequest("claimedUser", null);
   app.decorateRequest("principal", null);
   const routes = collectRoutes(app, owns);
 
@@ -64,7 +69,7 @@ export function createServer(common: Common, owns: (path: string) => boolean): F
   registerDryRuns(app);
   registerBootstrapWaits(app, common);
   registerReads(app, common);
-  registerRequestLog(app, log);
+  registerRequestLog(app, common);
   registerMeasure(app, common.metrics);
 
   app.setErrorHandler((error, request, reply) => sendError(request, reply, formOf(request), error));

@@ -10,8 +10,14 @@ const WITH_SECRETS = /receivers|webhooks|tokens/;
  * What the audit keeps of a request. Null for a read, though some of Ganeti's make a job; and for viewers, who could otherwise push all out of
  * it by making and revoking their own tokens.
  */
-export function viaOf({ method, originalUrl, routeOptions, principal }: FastifyRequest): Via | null {
-  if (method === "GET" || method === "HEAD" || principal?.role === "viewer") return null;
+export function viaOf(request: FastifyRequest): Via | null {
+  const { method, principal } = request;
+  return method === "GET" || method === "HEAD" || principal?.role === "viewer"
+    ? null
+    : describeRequest(request);
+}
+
+export function describeRequest({ method, originalUrl, routeOptions, principal }: FastifyRequest): Via {
   const { url = "", config } = routeOptions;
   const path = WITH_SECRETS.test(url) ? url : pathOf(originalUrl);
   return {

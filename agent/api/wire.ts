@@ -98,6 +98,11 @@ export class ErrorForms {
   }
 }
 
+/** Whether the caller may see passwords, and secrets in options and parameters. */
+export function seesSecrets({ principal }: FastifyRequest): boolean {
+  return principal?.role === "admin";
+}
+
 /** Visible ASCII, taken as it is: quotes a caller sends belong to the key. */
 const KEY = /^[\x21-\x7e]{1,128}$/;
 
@@ -185,6 +190,8 @@ export function sendError(
   if (known === null && !request.raw.socket.destroyed)
     request.log.error({ err: error, incident }, "request failed");
   const said = known ?? new AppError("internal_error", { incident });
+  if (isKind(said, "unauthenticated") || isKind(said, "too_many_attempts"))
+    request.server.accessAudit.loginRefused(request);
   const wire = toWire(said, { method: request.method, path: pathOf(request.originalUrl) });
   reply.code(wire.status).headers({ ...standardHeaders(said, wire.status), ...wire.headers });
   // A browser would answer a challenge of Basic with a dialog of its own.

@@ -3,6 +3,7 @@ import { readFile } from "node:fs/promises";
 import { isIP } from "node:net";
 
 import { WorkQueue } from "#agent/admission/work-queue.ts";
+import { RefusedLogins } from "#agent/audit/refused-logins.ts";
 import type { Beat, Clock } from "#agent/ports/clock.ts";
 import type { EngineReports } from "#agent/ports/engines.ts";
 import type { SocketAddress } from "#agent/ports/listen.ts";
@@ -67,6 +68,7 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
   readonly #stack = new DisposableStack();
   readonly #conditions: ReplicaConditions;
   readonly #throttle = new PasswordThrottle();
+  readonly #refusedLogins: RefusedLogins;
   #beat: Beat | null = null;
   /** Whether the registry, or who is alive, has changed since the sets were made of them. */
   #hasChanged = true;
@@ -83,6 +85,7 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
     this.#deps = deps;
     this.#options = options;
     this.#conditions = new ReplicaConditions(deps);
+    this.#refusedLogins = this.#stack.use(new RefusedLogins(deps, { api: "sentinel" }));
     const forCallers = { work: new WorkQueue(deps), scene: (source: string) => this.#sceneFor(source) };
     this.#door = new Door(
       {
@@ -199,7 +202,9 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
   #checkPassword(text: string, expected: Buffer, source: string): Verdict {
     const digest = hash("sha256", text, "buffer");
     const attempt = { source, digest: digest.toString("base64"), isRight: timingSafeEqual(digest, expected) };
-    return this.#throttle.check(attempt, this.#deps.clock.monotonicMs());
+    const verdict = this.#throttle.check(attempt, this.#deps.clock.monotonicMs());
+    if (verdict !== "right") this.#refusedLogins.add(source);
+    return verdict;
   }
 
   #sceneFor(source: string): Scene {

@@ -15,12 +15,12 @@ export const AuditQuery = Type.Object({
 export const AuditEntry = Type.Object({
   id: Type.Integer(),
   at_ms: Type.Integer(),
-  user: text("`local` for a caller on the unix socket."),
+  user: text("`local` for a caller on the unix socket, `-` for refused logins."),
   token: textOrNull("Id of the login token that was sent."),
   host: text("Whose agent took the request."),
   api: textOrNull("Null for a host that joined."),
   request: textOrNull("Method and path."),
-  action: text("The command, or the first operation of a job."),
+  action: text("The command, the first operation of a job, or an event such as `secret.read`."),
   objects: Type.Array(Type.String(), { description: "The first few things that it touched." }),
 });
 export type AuditEntry = Static<typeof AuditEntry>;

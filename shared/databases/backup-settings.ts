@@ -1,4 +1,4 @@
-import { isSecret } from "#shared/jobs/params.ts";
+import { isSecret } from "#shared/lib/secrets.ts";
 import { canonicalJson } from "#shared/lib/order.ts";
 import type { BackupSettings } from "#shared/model/database-backups.ts";
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";

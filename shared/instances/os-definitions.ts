@@ -53,7 +53,9 @@ export function verifying(
   const offered = heardFrom(scene, host.peer)?.instances?.systems ?? [];
   const meant = offered.find(({ name }) => name === system) ?? offered.find(isNamed);
   if (meant?.verifies !== true) return [];
-  return [onHost(VERIFY, host, { system, params: shownParamsOf({ ...instance, params }) }, MAKE_MS_MAX)];
+  return [
+    onHost(VERIFY, host, { system, params: shownParamsOf({ ...instance, params }, true) }, MAKE_MS_MAX),
+  ];
 }
 
 /** The variables that tell of it. */

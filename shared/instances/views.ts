@@ -1,4 +1,5 @@
 import type { MemberId } from "#shared/lib/ids.ts";
+import { withoutSecrets } from "#shared/lib/secrets.ts";
 import { INSTANCE_KINDS, type InstanceReport } from "#shared/model/instances.ts";
 import { instancesByName, placeOf } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -42,10 +43,11 @@ export function isRunning({ report }: Pick<InstanceView, "report">): boolean | n
   return report === null ? null : report.state === "up" || report.state === "stopping";
 }
 
-/** What everybody may see of what it is told. What sets up a guest mostly has secrets. */
-export function shownParamsOf({ kind, params }: Instance): Instance["params"] {
-  const { user_data: _hidden, ...shown } = params;
-  return INSTANCE_KINDS[kind].isGuest ? shown : params;
+/** An instance's parameters. Only administrators see secrets, and no caller sees the `user_data` of a guest. */
+export function shownParamsOf({ kind, params }: Instance, showsSecrets: boolean): Instance["params"] {
+  const { user_data: _hidden, ...rest } = params;
+  const shown = INSTANCE_KINDS[kind].isGuest ? rest : params;
+  return showsSecrets ? shown : (withoutSecrets(shown) as Instance["params"]);
 }
 
 /** What all hosts say of instances. */

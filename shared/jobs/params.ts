@@ -1,9 +1,7 @@
 import { byText } from "#shared/lib/order.ts";
+import { isSecret, maskedText } from "#shared/lib/secrets.ts";
 import { JOB_PARAMS_CHARS_MAX } from "#shared/registry/limits.ts";
 
-/** Parts of names whose values nobody is shown: `osparams_secret`, `rapi-password`, `privateKey`, `DB_PASS`, `dbPwd`. */
-const SECRET =
-  /secret|passw|passphrase|(?:^|_|db|user|root|admin)pass(?:_|$)|pwd|private|token|credential|verifier|authorization|cookie|api_?key|^user_data$/;
 const MASK = "[secret]";
 /** How much of a value is shown: characters, items, levels. The tighter one is for operations with very many values. */
 const ROOMY = { chars: 1024, items: 128, depth: 8 };
@@ -19,7 +17,10 @@ export function shownParams(params: Readonly<Record<string, unknown>>): Record<s
 }
 
 function shownIn(value: unknown, room: typeof ROOMY, depth: number): unknown {
-  if (typeof value === "string") return value.length > room.chars ? `${value.slice(0, room.chars)}…` : value;
+  if (typeof value === "string") {
+    const text = maskedText(value);
+    return text.length > room.chars ? `${text.slice(0, room.chars)}…` : text;
+  }
   if (typeof value !== "object" || value === null) return value;
   if (depth >= room.depth) return "…";
   if (Array.isArray(value)) {
@@ -35,8 +36,4 @@ function shownIn(value: unknown, room: typeof ROOMY, depth: number): unknown {
       isSecret(name) && one !== null ? MASK : shownIn(one, room, depth + 1),
     ]),
   );
-}
-
-export function isSecret(name: string): boolean {
-  return SECRET.test(name.toLowerCase().replaceAll("-", "_"));
 }

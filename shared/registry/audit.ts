@@ -1,19 +1,23 @@
 import type { Command } from "#shared/registry/commands.ts";
 import type { Envelope } from "#shared/registry/envelope.ts";
 import { remark } from "#shared/registry/fingerprint.ts";
-import { AUDIT_ENTRIES_MAX } from "#shared/registry/limits.ts";
-import { AUDIT_SINCE } from "#shared/registry/records/audit.ts";
+import { AUDIT_ENTRIES_MAX, AUDIT_EVENT_ENTRIES_MAX } from "#shared/registry/limits.ts";
+import {
+  AUDIT_EVENTS,
+  AUDIT_NAME_CHARS_MAX,
+  AUDIT_OBJECTS_MAX,
+  AUDIT_SINCE,
+  type AuditEntry,
+} from "#shared/registry/records/audit.ts";
 import type { Touched } from "#shared/registry/reducers/outcome.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { isNumbered, recordsOf } from "#shared/registry/tables.ts";
 
-const OBJECTS_MAX = 4;
-const NAME_CHARS_MAX = 80;
 /** Parameters by which the operations of jobs name what they are about. */
 const SUBJECTS = ["instance_name", "network_name", "group_name", "node_name", "of", "name"];
 
 /**
- * Notes a command of a caller that has just changed something, in the same entry of the log, and forgets one if there are too many. Notes are part of the
+ * Notes an event, or a caller's command that has just changed something, in the same entry of the log, and forgets one if there are too many. Notes are part of the
  * state's hash. They have no versions and are no changes, so nobody is woken by one.
  */
 export function audit(
@@ -23,20 +27,15 @@ export function audit(
   touched: readonly Touched[],
 ): void {
   const isOfCaller = via !== undefined || command.type === "member.add";
-  if (!isOfCaller || state.level < AUDIT_SINCE || touched.length === 0) return;
-  const op = command.type === "job.submit" ? command.ops[0] : undefined;
-  const subject = SUBJECTS.map((key) => op?.params[key]).find((value) => typeof value === "string");
-  const objects = new Set(subject === undefined ? [] : [subject.slice(0, NAME_CHARS_MAX)]);
-  for (const one of touched) {
-    if (objects.size === OBJECTS_MAX) break;
-    objects.add(nameOf(state, one).slice(0, NAME_CHARS_MAX));
-  }
+  const isEvent = command.type === "audit.record";
+  if (!isOfCaller || state.level < AUDIT_SINCE || (touched.length === 0 && !isEvent)) return;
+  const { action, objects } = isEvent ? command : describeChange(state, command, touched);
   const id = state.nextAuditId;
   state.nextAuditId += 1;
-  const byUser = idsByUser(state.audit);
+  const quota = charge(quotasOf(state.audit), { action, by, id });
   // Keys in order: so it is hashed and saved at a third of the cost (canonicalJson).
   state.audit.set(id, {
-    action: op?.name ?? command.type,
+    action,
     at: state.at,
     by,
     host: state.members.get(origin)?.name ?? origin,
@@ -47,31 +46,60 @@ export function audit(
         ? null
         : { api: via.api, request: via.request, ...(via.token !== undefined && { token: via.token }) },
   });
-  if (byUser.get(by)?.push(id) === undefined) byUser.set(by, [id]);
   const noted: Touched[] = [{ topic: "audit", op: "set", id: String(id) }];
-  if (state.audit.size > AUDIT_ENTRIES_MAX) {
-    const forgotten = takeOldestOfBusiest(byUser);
+  if (quota.free < 0) {
+    quota.free += 1;
+    const forgotten = takeOldestOfBusiest(quota.byUser);
     state.audit.delete(forgotten);
     noted.push({ topic: "audit", op: "delete", id: String(forgotten) });
   }
   remark(state, noted);
 }
 
+function describeChange(state: RegistryState, command: Command, touched: readonly Touched[]) {
+  const op = command.type === "job.submit" ? command.ops[0] : undefined;
+  const subject = SUBJECTS.map((key) => op?.params[key]).find((value) => typeof value === "string");
+  const objects = new Set(subject === undefined ? [] : [subject.slice(0, AUDIT_NAME_CHARS_MAX)]);
+  for (const one of touched) {
+    if (objects.size === AUDIT_OBJECTS_MAX) break;
+    objects.add(nameOf(state, one).slice(0, AUDIT_NAME_CHARS_MAX));
+  }
+  return { action: op?.name ?? command.type, objects };
+}
+
 /** The ids of each user's notes, the oldest first. */
 type IdsByUser = Map<string, number[]>;
+/** Changes share one quota. Each kind of event has its own, so that no flood of events displaces anything else. */
+interface Quota {
+  free: number;
+  readonly byUser: IdsByUser;
+}
 /** Follows from the notes, which nothing but `audit` changes. */
-const INDEXES = new WeakMap<RegistryState["audit"], IdsByUser>();
+const INDEXES = new WeakMap<RegistryState["audit"], Map<string, Quota>>();
 
-function idsByUser(notes: RegistryState["audit"]): IdsByUser {
+export function isAuditEvent(action: string): boolean {
+  return (AUDIT_EVENTS as readonly string[]).includes(action);
+}
+
+function quotasOf(notes: RegistryState["audit"]): Map<string, Quota> {
   const known = INDEXES.get(notes);
   if (known !== undefined) return known;
-  const groups = Map.groupBy(
-    [...notes.values()].toSorted((a, b) => a.id - b.id),
-    ({ by }) => by,
-  );
-  const made = new Map([...groups].map(([by, own]) => [by, own.map(({ id }) => id)]));
+  const made = new Map<string, Quota>();
+  for (const entry of [...notes.values()].toSorted((a, b) => a.id - b.id)) charge(made, entry);
   INDEXES.set(notes, made);
   return made;
+}
+
+function charge(
+  quotas: Map<string, Quota>,
+  { action, by, id }: Pick<AuditEntry, "action" | "by" | "id">,
+): Quota {
+  const [name, free] = isAuditEvent(action) ? [action, AUDIT_EVENT_ENTRIES_MAX] : ["", AUDIT_ENTRIES_MAX];
+  const quota: Quota = quotas.get(name) ?? { free, byUser: new Map() };
+  quotas.set(name, quota);
+  quota.free -= 1;
+  if (quota.byUser.get(by)?.push(id) === undefined) quota.byUser.set(by, [id]);
+  return quota;
 }
 
 /** So a user who writes much pushes out their own notes, and not those of the others. Of users with as many, the oldest note goes. */
@@ -91,4 +119,14 @@ function nameOf(state: Readonly<RegistryState>, { topic, id }: Touched): string 
   if (topic === "cluster" || topic === "weights") return topic;
   const name = recordsOf(state, topic).get(isNumbered(topic) ? Number(id) : id)?.["name"];
   return `${topic}/${typeof name === "string" ? name : id}`;
+}
+
+/** The fields of an entry's line in the journal. The logger would mask a field named `token`. */
+export function journalFields({
+  by,
+  via,
+  action,
+  objects,
+}: Pick<AuditEntry, "by" | "via" | "action" | "objects">) {
+  return { user: by, action, objects, api: via?.api, call: via?.request, token_id: via?.token };
 }

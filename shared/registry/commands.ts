@@ -1,5 +1,6 @@
 import type { Static } from "typebox";
 
+import { auditRules } from "#shared/registry/reducers/audit.ts";
 import { authorityRules } from "#shared/registry/reducers/authority.ts";
 import { clusterRules } from "#shared/registry/reducers/cluster.ts";
 import { configurationRules } from "#shared/registry/reducers/configuration.ts";
@@ -36,6 +37,7 @@ import { zoneRules } from "#shared/registry/reducers/zone.ts";
 /** Everything that may change cluster-owned facts. A command carries all it needs (ids, verifiers, times): reducers draw nothing. */
 export const RULES = {
   ...clusterRules,
+  ...auditRules,
   ...authorityRules,
   ...memberRules,
   ...userRules,

@@ -21,7 +21,7 @@ const NONE: readonly Command[] = [];
  * levels rise, and masters and the hosts of instances change, by rules of their own.
  */
 const APART =
-  /^(?:authority|job|level|user|token|node|login_key|login_token|logins|master)\.|^(?:cluster\.create|member\.add|replicaset\.(?:reserve_uid|transact)|instance\.(?:place|released|arrived|deleted|migrated|stays|behind|caught_up))$/;
+  /^(?:audit|authority|job|level|user|token|node|login_key|login_token|logins|master)\.|^(?:cluster\.create|member\.add|replicaset\.(?:reserve_uid|transact)|instance\.(?:place|released|arrived|deleted|migrated|stays|behind|caught_up))$/;
 
 export function mayBeInJob(type: string): boolean {
   return !APART.test(type);

@@ -155,6 +155,8 @@ export const IDEMPOTENCY_KEY_AGE_MS_MAX = 3_600_000;
 export const LOG_LEAP_MS_MAX = 60_000;
 /** Changes of callers that are noted down; beyond that, the oldest of the user with most is forgotten. */
 export const AUDIT_ENTRIES_MAX = 2048;
+/** The same for each kind of audit event, counted separately. */
+export const AUDIT_EVENT_ENTRIES_MAX = 256;
 
 /** Records that one refusal names. Refusals are kept in the registry, so they must stay small. */
 export const REFUSAL_NAMES_MAX = 32;

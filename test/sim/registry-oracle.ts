@@ -521,6 +521,8 @@ export class RegistryOracle {
         this.loginKey = command.id;
         return say();
       }
+      case "audit.record":
+        return this.level < 4 ? no("bad_request") : say();
       case "authority.set":
         if (!this.created) return no("not_in_cluster");
         if ("instead_of" in command && this.issuer !== command.instead_of) return no("change_refused");

@@ -8,6 +8,8 @@ export interface Occasions {
   readonly gossip?: true;
   /** When the agent whose log it is has a new line. */
   readonly logged?: true;
+  /** An administrator's response has a password. Administrators do not share it, so that the audit names each of them. */
+  readonly hasSecret?: true;
   /** After so long in any case, for figures that no event tells of. Milliseconds. */
   readonly everyMs: number;
 }
@@ -29,7 +31,7 @@ const WATCHABLE: Readonly<Record<string, Occasions>> = {
   "/muster/v1/hosts/*/round-trips": { topics: ["members"], everyMs: 5000 },
   // Asks every host that has one.
   "/muster/v1/databases": { topics: DATABASES, everyMs: 5000 },
-  "/muster/v1/databases/sets/*": { topics: DATABASES, everyMs: 2000 },
+  "/muster/v1/databases/sets/*": { topics: DATABASES, hasSecret: true, everyMs: 2000 },
   "/muster/v1/services": SERVICES,
   "/muster/v1/service-clusters": SERVICES,
   "/2/instances?bulk=1": INSTANCES,

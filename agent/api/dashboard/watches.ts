@@ -67,5 +67,6 @@ export class Watches {
 }
 
 function keyOf({ user }: Reader, url: string): string {
-  return `${user.role} ${url}`;
+  const isPersonal = user.role === "admin" && occasionsOf(url)?.hasSecret === true;
+  return `${user.role} ${url} ${isPersonal ? user.name : ""}`;
 }

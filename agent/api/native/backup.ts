@@ -16,8 +16,9 @@ interface Deps {
  * of the file as it is sent (RFC 9530, section 3), beside the one inside it, which stays with it.
  */
 export const backupRoutes: FastifyPluginAsync<Deps> = async (app, { packBackup }) => {
-  app.get("/backup", { config: WITHOUT_MAJORITY }, async (_request, reply) => {
+  app.get("/backup", { config: WITHOUT_MAJORITY }, async (request, reply) => {
     const { head, bytes } = await packBackup();
+    app.accessAudit.secretRead(request);
     const name = backupName(head);
     const digest = createHash("sha256").update(bytes).digest("base64");
     return reply

@@ -47,6 +47,7 @@ export const consoleRoutes: FastifyPluginAsyncTypebox<{ queries: Queries; consol
       throw new AppError("change_refused", { what, reason: "only virtual machines have a screen" });
     if (host === null) throw new AppError("change_refused", { what, reason: "it does not run" });
     const session = await consoles.open(host, uuid, isMachine ? wished : "output");
+    app.accessAudit.record(request, "console.open", `instances/${name}`);
     reply.code(201);
     return { session: `${host}.${session}`, read_only: !isMachine };
   });

@@ -18,6 +18,7 @@ import { createFromBackup } from "#shared/databases/create-from-backup.ts";
 import { databaseWish, planned } from "#shared/databases/founding-orders.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { JobWish } from "#shared/jobs/wish.ts";
+import { withSecretsKept } from "#shared/lib/secrets.ts";
 import { EngineKind } from "#shared/model/engine-kinds.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import { nodeCalled } from "#shared/registry/queries/nodes.ts";
@@ -135,8 +136,12 @@ export const databaseSetRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries:
     config: WRITE,
   };
   app.patch("/databases/sets/:set", change, async (request, reply) => {
-    const { uuid: replicaset, name = replicaset } = demand(queries, request.params.set);
+    const { uuid: replicaset, name = replicaset, nodes } = demand(queries, request.params.set);
     const { copies: count, memory_mb: memory, ...changes } = request.body;
+    changes.options &&= withSecretsKept(
+      changes.options,
+      queries.registry.nodes.get(nodes[0]?.uuid ?? "")?.cfg ?? {},
+    );
     if (Object.keys(request.body).length === 0)
       throw new AppError("bad_request", { field: "body", rule: "must name something that is to change" });
     const uuids = Array.from({ length: count ?? 0 }, () => crypto.randomUUID());
@@ -162,9 +167,11 @@ export const databaseSetRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries:
   });
 
   const read = { schema: { params: Params, response: { 200: DatabaseAccess } }, config: READ_SET };
-  app.get("/databases/sets/:set", read, async (request) =>
-    databaseView(queries, demand(queries, request.params.set), request.principal),
-  );
+  app.get("/databases/sets/:set", read, async (request) => {
+    const view = await databaseView(queries, demand(queries, request.params.set), request.principal);
+    if (view.password !== null) app.accessAudit.secretRead(request);
+    return view;
+  });
 };
 
 /** Hosts run Redis where they have both. Throws bad_request where some would. */

@@ -22,6 +22,8 @@ export const leaderRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queri
     const to = wanted === undefined ? undefined : findMember(queries, wanted);
     if (wanted !== undefined && to === undefined) throw new AppError("member_not_found", { peer: wanted });
     const leader = await commands.lead(to?.peer ?? null);
-    return { leader: nameOf(queries.registry, leader), leader_peer: leader };
+    const name = nameOf(queries.registry, leader);
+    app.accessAudit.record(request, "leader.transfer", `members/${name}`);
+    return { leader: name, leader_peer: leader };
   });
 };

@@ -5,6 +5,7 @@ import type { Log } from "#agent/ports/log.ts";
 import type { StatePoint } from "#agent/registry/protocol/wire.ts";
 import type { Entry } from "#shared/consensus/messages.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import { isAuditEvent, journalFields } from "#shared/registry/audit.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
 import { stateHash } from "#shared/registry/fingerprint.ts";
 import { applyEntry, type Applied } from "#shared/registry/reduce.ts";
@@ -87,6 +88,7 @@ export class StateMachine {
   apply(entry: Entry): void {
     // A copy that took the state's place may hold what consensus has yet to hand out here.
     if (this.halted !== null || entry.index <= this.#state.index) return;
+    const { nextAuditId } = this.#state;
     let applied: Applied;
     try {
       applied = applyEntry(this.#state, entry);
@@ -103,6 +105,10 @@ export class StateMachine {
     if (applied.changes.length > 0) this.#listeners.changed(applied.changes);
     const { envelope, result } = applied;
     if (envelope?.origin === this.#self && envelope.session === this.#session.chosen && result !== null) {
+      // The agent that took the request writes the journal line. An event was logged when it happened.
+      const audited = this.#state.audit.get(nextAuditId);
+      if (audited !== undefined && !isAuditEvent(audited.action))
+        this.#log.info(journalFields(audited), "audit");
       this.#onAnswer(envelope.seq, applied.effectIndex, result);
     }
     this.#waiters.applied(entry.index);

@@ -6,6 +6,13 @@ import { At, Count } from "#shared/registry/records/fields.ts";
 export const AUDIT_SINCE = 3;
 export const VIA_CHARS_MAX = 160;
 
+/** The level since which the audit also has events that change no record. */
+export const AUDIT_EVENTS_SINCE = 4;
+export const AUDIT_EVENTS = ["console.open", "leader.transfer", "secret.read", "login.refused"] as const;
+export type AuditEvent = (typeof AUDIT_EVENTS)[number];
+export const AUDIT_OBJECTS_MAX = 4;
+export const AUDIT_NAME_CHARS_MAX = 80;
+
 /** How a caller asked for a command. */
 export const Via = Type.Object({
   api: Type.String({ maxLength: 16 }),
@@ -16,7 +23,7 @@ export const Via = Type.Object({
 });
 export type Via = Readonly<Static<typeof Via>>;
 
-/** One change that a caller has made. It names things and holds none of their values, so no secret gets into it. */
+/** One change or event that a caller has caused. It names things and holds none of their values, so no secret gets into it. */
 export const AuditEntry = Type.Object({
   /** Counts them. */
   id: Count,

@@ -1,13 +1,14 @@
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
+import { AUDIT_WINDOW_MS } from "#agent/audit/events.ts";
 import { auditCommand } from "#agent/cli/audit.ts";
 import type { AuditEntry } from "#shared/contract/audit.ts";
-import { AUDIT_ENTRIES_MAX } from "#shared/registry/limits.ts";
+import { AUDIT_ENTRIES_MAX, AUDIT_EVENT_ENTRIES_MAX } from "#shared/registry/limits.ts";
 import { recovered } from "#shared/registry/recovery.ts";
 import { applyEntry } from "#shared/registry/reduce.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
 import { CommandLine } from "#test/support/command-line.ts";
-import { ADMIN, FakeApi, SELF_PEER, VIEWER } from "#test/support/fake-api.ts";
+import { ADMIN, basic, FakeApi, SELF_PEER, VIEWER } from "#test/support/fake-api.ts";
 import { RegistryLog } from "#test/support/registry-log.ts";
 
 let api: FakeApi;
@@ -139,4 +140,60 @@ test("the command line shows those that are asked for", async () => {
     [],
     [],
   ]);
+});
+
+const raise = () => api.registry.submit({ type: "level.raise", to: 4 }, { by: "agent" });
+const journal = () => api.log.lines.filter(({ text }) => text === "audit").map(({ fields }) => fields);
+
+test("reads of passwords are recorded once per window; below level 4 or without a quorum, in the journal only", async () => {
+  const read = async (): Promise<void> => {
+    for (const headers of [ADMIN, ADMIN, VIEWER])
+      expect((await call("GET", "/api/v1/registry/node", undefined, headers)).statusCode).toBe(200);
+    await call("GET", "/api/v1/replicaset?logins=masked");
+    await api.clock.advance(AUDIT_WINDOW_MS);
+  };
+  const { index } = api.registry.state;
+  await read();
+  expect(api.registry.state.index).toBe(index);
+  await raise();
+  await read();
+  api.registry.quorum = false;
+  await read();
+  const entry = { user: "admin", action: "secret.read", objects: ["from/127.0.0.1"] };
+  expect(await entries()).toMatchObject([{ ...entry, request: "GET /api/v1/registry/node" }]);
+  expect(journal()).toMatchObject([entry, entry, entry]);
+});
+
+test("a flood of refused logins makes one entry per window, and names existing users only", async () => {
+  await raise();
+  const { index } = api.registry.state;
+  await call("GET", "/muster/v1/status", undefined, {});
+  await call("POST", "/muster/v1/session", { username: "eve", password: "wrong" }, {});
+  for (let n = 0; n < 350; n += 1) await call("GET", "/muster/v1/status", undefined, basic("admin", "wrong"));
+  await call("GET", "/2/info", undefined, basic("my password", "admin"));
+  await call("GET", "/2/info", undefined, { authorization: "Bearer wrong" });
+  await api.clock.advance(3 * AUDIT_WINDOW_MS);
+  expect(await entries()).toMatchObject([
+    { action: "login.refused", objects: ["attempts/1", "from/127.0.0.1/eve"] },
+    { action: "login.refused", objects: ["attempts/352", "from/127.0.0.1/admin", "from/127.0.0.1"] },
+  ]);
+  expect(api.registry.state.index).toBe(index + 2);
+  expect(api.log.lines.filter(({ level }) => level === "info").length).toBeLessThan(320);
+});
+
+test("events displace only events of their kind, also on an agent that starts from a snapshot", async () => {
+  await raise();
+  const log = new RegistryLog(decodeState(encodeState(api.registry.state)));
+  const apply = (command: object) =>
+    log.apply(command, { by: "ann", via: { api: "native", request: "PUT /" } });
+  const record = (action: string) => apply({ type: "audit.record", action, objects: [] });
+  record("console.open");
+  for (let n = 0; n < AUDIT_ENTRIES_MAX; n += 1) apply({ type: "zone.rename", id: 1, name: `zone ${n}` });
+  record("login.refused");
+  const [restarted, known] = [decodeState(encodeState(log.state)), log.entries.length];
+  for (let n = 0; n < 2 * AUDIT_EVENT_ENTRIES_MAX; n += 1) record("login.refused");
+  const kept = [...Map.groupBy(log.state.audit.values(), ({ action }) => action).values()];
+  expect(kept.map(({ length }) => length)).toEqual([1, AUDIT_ENTRIES_MAX, AUDIT_EVENT_ENTRIES_MAX]);
+  for (const entry of log.entries.slice(known)) applyEntry(restarted, entry);
+  expect(encodeState(restarted)).toBe(encodeState(log.state));
 });

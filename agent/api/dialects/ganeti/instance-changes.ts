@@ -2,6 +2,7 @@ import type { Queries } from "#agent/api/ports.ts";
 import { withAddresses, withMacs, type WantedNic } from "#shared/instances/cards.ts";
 import type { changeInstance } from "#shared/instances/work.ts";
 import type { StepWish } from "#shared/jobs/wish.ts";
+import { withoutSecrets, withSecretsKept } from "#shared/lib/secrets.ts";
 import { DISK_TEMPLATES, INSTANCE_KINDS } from "#shared/model/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
@@ -51,13 +52,13 @@ export function changesOf(queries: Queries, instance: Instance, params: Given): 
     ...nics.told,
     ...Object.entries(isSaid ? said : {}).map(([name, value]): Told => [`hv/${name}`, value]),
     ...backend.told,
-    ...Object.entries(own).map(([name, value]): Told => [`os/${name}`, value]),
+    ...Object.entries(withoutSecrets(own)).map(([name, value]): Told => [`os/${name}`, value]),
   ];
   return { changes, told };
 }
 
 export function mergedParams({ params }: Instance, given: Given): Record<string, string> {
-  return merged("osparams", params, given);
+  return merged("osparams", params, withSecretsKept(given, params));
 }
 
 /** `default` and null take a value back. */

@@ -18,8 +18,10 @@ interface Made {
 export class InstanceTexts {
   readonly #queries: Pick<Queries, "registry" | "membership">;
   readonly #made = new WeakMap<Instance, Made>();
+  readonly #showsSecrets: boolean;
 
-  constructor(queries: Pick<Queries, "registry" | "membership">) {
+  constructor(queries: Pick<Queries, "registry" | "membership">, showsSecrets: boolean) {
+    this.#showsSecrets = showsSecrets;
     this.#queries = queries;
   }
 
@@ -47,7 +49,7 @@ export class InstanceTexts {
     const of = [status, host?.name, report?.state, report?.memory, report?.vcpus, ...nets].join(" ");
     const known = this.#made.get(instance);
     if (known?.of === of) return known;
-    const made = { of, text: toPart(toInstance(this.#queries, view)) };
+    const made = { of, text: toPart(toInstance(this.#queries, view, this.#showsSecrets)) };
     this.#made.set(instance, made);
     return made;
   }

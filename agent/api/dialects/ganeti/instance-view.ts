@@ -13,7 +13,7 @@ import { toSeconds } from "./text.ts";
 type Known = Pick<Queries, "registry" | "membership">;
 
 /** With how its program has ended if nobody had asked it to, what is wrong, where it answers, and how its replica is: the original has no such fields. */
-export function oneInstance(queries: Known, instance: Instance) {
+export function oneInstance(queries: Known, instance: Instance, showsSecrets: boolean) {
   const view = instanceView(queries, instance);
   const isLost = view.status === "ERROR_nodedown" && instance.wanted === "up" && instance.host !== null;
   const waits = isLost ? whyItWaits(queries.registry, instance) : null;
@@ -25,7 +25,7 @@ export function oneInstance(queries: Known, instance: Instance) {
     output: end.said === "" ? [] : end.said.split("\n"),
   };
   return {
-    ...toInstance(queries, view),
+    ...toInstance(queries, view, showsSecrets),
     ...(told && { last_end: told }),
     ...(why !== "" && { trouble: why }),
     ...(port !== undefined && { port }),
@@ -34,7 +34,7 @@ export function oneInstance(queries: Known, instance: Instance) {
 }
 
 /** An instance as every list has it. Sizes in MiB. */
-export function toInstance(queries: Known, view: InstanceView) {
+export function toInstance(queries: Known, view: InstanceView, showsSecrets: boolean) {
   const { instance, host, status, report } = view;
   const { name, uuid, disks, nics, system, wanted, diskTemplate, tags } = instance;
   const isThere = !status.startsWith("ERROR_node");
@@ -71,7 +71,7 @@ export function toInstance(queries: Known, view: InstanceView) {
     custom_hvparams: typedParameters(instance.hvparams ?? {}),
     custom_beparams: { minmem: instance.memory.min, maxmem: instance.memory.max, vcpus: instance.vcpus },
     custom_nicparams: nics.map(ownOf),
-    custom_osparams: shownParamsOf(instance),
+    custom_osparams: shownParamsOf(instance, showsSecrets),
     ctime: toSeconds(instance.createdAt),
     mtime: toSeconds(instance.changedAt),
     uuid,
@@ -83,7 +83,8 @@ export function toInstance(queries: Known, view: InstanceView) {
 /** What a job tells of an instance that was asked for by its name. `isStatic`: nothing of how it is now. */
 export function toInstanceInfo(queries: Known, instance: Instance, isStatic: boolean) {
   const view = instanceView(queries, instance);
-  const full = toInstance(queries, view);
+  // This becomes a job's result, which viewers can read.
+  const full = toInstance(queries, view, false);
   const group = view.host === null ? undefined : groupOf(queries.registry, view.host);
   const { memory: _alias, ...beparams } = full.beparams;
   return {

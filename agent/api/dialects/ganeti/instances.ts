@@ -2,6 +2,7 @@ import type { FastifyPluginAsync, FastifyRequest } from "fastify";
 
 import type { KeptAnswers } from "#agent/api/kept-answers.ts";
 import type { Jobs, Queries } from "#agent/api/ports.ts";
+import { seesSecrets } from "#agent/api/wire.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { ordered, type InstanceOrder } from "#shared/instances/orders.ts";
 import { instanceView } from "#shared/instances/views.ts";
@@ -40,10 +41,11 @@ export const instanceRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
     return found;
   };
 
-  const texts = new InstanceTexts(queries);
+  const [full, masked] = [new InstanceTexts(queries, true), new InstanceTexts(queries, false)];
   const allInstances = async (request: FastifyRequest) => {
-    if (!answers.has("instances")) await texts.prepare();
-    return answers.tagged("instances", request, () => texts.all());
+    const [key, texts] = seesSecrets(request) ? ["instances", full] : ["masked instances", masked];
+    if (!answers.has(key)) await texts.prepare();
+    return answers.tagged(key, request, () => texts.all());
   };
 
   serve(app, { method: "GET", url: "/2/instances", config: READ_INSTANCES }, (request) => {
@@ -52,7 +54,7 @@ export const instanceRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
     return all.map(({ name }) => ({ id: name, name, uri: `/2/instances/${name}` }));
   });
   serve(app, { method: "GET", url, config: READ_INSTANCES }, (request) =>
-    oneInstance(queries, known(request)),
+    oneInstance(queries, known(request), seesSecrets(request)),
   );
   serve(app, { method: "GET", url: "/2/os", config: READ }, () => [...systemsNow(queries).keys()].sort());
 

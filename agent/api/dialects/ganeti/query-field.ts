@@ -15,7 +15,7 @@ export type Row = Readonly<Record<string, unknown>>;
 export interface Resource {
   readonly fields: readonly Field[];
   /** `wanted`: fields that are asked for; others may be left out. */
-  readonly rows: (queries: Queries, wanted: ReadonlySet<string>) => readonly Row[];
+  readonly rows: (queries: Queries, wanted: ReadonlySet<string>, showsSecrets: boolean) => readonly Row[];
 }
 
 export function fields(

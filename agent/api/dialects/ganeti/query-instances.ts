@@ -114,12 +114,16 @@ export const INSTANCE_FIELDS: readonly Field[] = [
   })),
 ];
 
-export function instanceRows(queries: Queries, wanted: ReadonlySet<string>): readonly Row[] {
+export function instanceRows(
+  queries: Queries,
+  wanted: ReadonlySet<string>,
+  showsSecrets: boolean,
+): readonly Row[] {
   const places = PLACES.filter(({ name }) => wanted.has(name));
   return instanceViews(queries).map((view) => {
     const { instance, host } = view;
     const full: Row = {
-      ...toInstance(queries, view),
+      ...toInstance(queries, view, showsSecrets),
       "nic.vlans": instance.nics.map(({ vlan }) => vlan ?? ""),
     };
     const group = host === null ? undefined : groupOf(queries.registry, host);

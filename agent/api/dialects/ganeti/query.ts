@@ -1,6 +1,7 @@
 import type { FastifyPluginAsync, FastifyRequest } from "fastify";
 
 import type { Queries } from "#agent/api/ports.ts";
+import { seesSecrets } from "#agent/api/wire.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { QUERY_COMPARISONS_MAX } from "#shared/lib/limits.ts";
 import { byText } from "#shared/lib/order.ts";
@@ -27,14 +28,14 @@ export const queryRoutes: FastifyPluginAsync<{ queries: Queries }> = async (app,
   serve(app, { method: "GET", url, config: ASK }, (request) => {
     const names = textIn(request, "fields");
     if (names === undefined) throw badRequest("fields", "Missing 'fields' query argument");
-    return answer(queries, resourceIn(request), namesIn(names), null);
+    return answer(queries, request, namesIn(names), null);
   });
 
   serve(app, { method: "PUT", url, config: ASK }, (request) => {
     const body = (request.body ?? {}) as Readonly<Record<string, unknown>>;
     const names = body["fields"] ?? textIn(request, "fields");
     if (names === undefined) throw badRequest("fields", "Missing 'fields' query argument");
-    return answer(queries, resourceIn(request), namesIn(names), body["qfilter"] ?? body["filter"]);
+    return answer(queries, request, namesIn(names), body["qfilter"] ?? body["filter"]);
   });
 
   serve(app, { method: "GET", url: `${url}/fields`, config: READ }, (request) => {
@@ -45,12 +46,13 @@ export const queryRoutes: FastifyPluginAsync<{ queries: Queries }> = async (app,
   });
 };
 
-function answer(queries: Queries, { fields, rows }: Resource, names: readonly string[], filter: unknown) {
+function answer(queries: Queries, request: FastifyRequest, names: readonly string[], filter: unknown) {
+  const { fields, rows } = resourceIn(request);
   const known = new Set(fields.map(({ name }) => name));
   try {
     const matches = matcherOf(filter, known, filterBudget(QUERY_COMPARISONS_MAX));
     const wanted = new Set([...names, ...textsOf(filter)]);
-    const found = rows(queries, wanted).filter((row) => matches((field) => row[field]));
+    const found = rows(queries, wanted, seesSecrets(request)).filter((row) => matches((field) => row[field]));
     return {
       data: found.map((row) => names.map((name) => valueIn(row, name, known))),
       fields: names.map((name) => fieldOf(fields, name)),

@@ -3,6 +3,7 @@ import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import type { Commands, Queries, Target } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/wire.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { withSecretsKept } from "#shared/lib/secrets.ts";
 import { detectedNodes, nodesByUuid } from "#shared/registry/queries/nodes.ts";
 
 import { askNodes } from "./conditions.ts";
@@ -10,7 +11,7 @@ import { askFollowed, knowsDatabases } from "./followed.ts";
 import { READ_CONDITIONS, READ_DETECTED, READ_NODE, READ_NODES, WRITE } from "./gates.ts";
 import { NodeList } from "./node-list.ts";
 import { NodePath, RegisterBody, UpdateBody } from "./schemas.ts";
-import { DONE, masked, ok, seesLogins, sightOf, toWireNode } from "./translate.ts";
+import { DONE, masked, ok, sightOf, toWireNode, type Sight } from "./translate.ts";
 
 // What If-Match is about.
 const NODES: Target = { topic: "nodes", id: "" };
@@ -21,8 +22,7 @@ export const nodeRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries
   app,
   { commands, queries },
 ) => {
-  const full = new NodeList((node) => toWireNode(queries.logins.open(node)));
-  const veiled = new NodeList((node) => toWireNode(masked(node)));
+  const lists = new WeakMap<Sight, NodeList>();
 
   app.get("/api/v1/registry/nodes/new", { config: READ_DETECTED }, async () =>
     ok(detectedNodes(queries.registry)),
@@ -49,21 +49,26 @@ export const nodeRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries
     { config: WRITE, schema: { params: NodePath, body: UpdateBody } },
     async (request) => {
       const { zone_id, uri, user, repl_user, cfg } = request.body;
+      const uuid = request.params.node;
+      const stored = queries.registry.nodes.get(uuid);
+      // A masked login that is written back leaves the real one as it is.
+      const shown = stored && masked(stored);
       const passed = {
         ...(zone_id !== undefined && { zone_id }),
         ...(uri !== undefined && { uri }),
-        ...(user !== undefined && { user }),
-        ...(repl_user !== undefined && { repl_user }),
-        ...(cfg !== undefined && { cfg }),
+        ...(user !== undefined && user !== shown?.user && { user }),
+        ...(repl_user !== undefined && repl_user !== shown?.replUser && { repl_user }),
+        ...(cfg !== undefined && { cfg: withSecretsKept(cfg, stored?.cfg ?? {}) }),
       };
-      const uuid = request.params.node;
       await commands.submit({ type: "node.update", uuid, ...passed }, writeContext(request, node(uuid)));
       return DONE;
     },
   );
 
   app.get("/api/v1/registry/node", { config: READ_NODES }, async (request, reply) => {
-    const list = seesLogins(request) ? full : veiled;
+    const sight = sightOf(request, queries);
+    const list = lists.get(sight) ?? new NodeList((node) => toWireNode(sight(node)));
+    lists.set(sight, list);
     const { registry } = queries;
     void reply.type("application/json; charset=utf-8");
     if (!knowsDatabases(registry)) return reply.send(list.body(registry));

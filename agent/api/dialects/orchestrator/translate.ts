@@ -1,7 +1,9 @@
 import type { FastifyRequest } from "fastify";
 
 import type { Queries } from "#agent/api/ports.ts";
+import { seesSecrets } from "#agent/api/wire.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { MASK, withoutSecrets } from "#shared/lib/secrets.ts";
 import { oneWayWeights } from "#shared/registry/queries/zones.ts";
 import type { Configuration } from "#shared/registry/records/config-version.ts";
 import type { OpenNode, RegisteredNode, StoredLogin } from "#shared/registry/records/node.ts";
@@ -112,12 +114,19 @@ export type Sight = (node: RegisteredNode) => OpenNode;
 
 /** Logins into databases are no part of what somebody may see who may only read. The names stay. */
 export function sightOf(request: FastifyRequest, { logins }: Pick<Queries, "logins">): Sight {
-  return seesLogins(request) ? logins.open : masked;
+  if (!seesSecrets(request)) return forViewers;
+  if (!seesLogins(request)) return masked;
+  request.server.accessAudit.secretRead(request);
+  return logins.open;
 }
 
-/** An administrator without a use for passwords says so by `?logins=masked`. */
-export function seesLogins({ principal, query }: FastifyRequest): boolean {
-  return principal?.role === "admin" && (query as { readonly logins?: unknown }).logins !== "masked";
+/** An administrator without a use for passwords says so by `?logins=masked`. Options stay whole then: the command line writes them back. */
+function seesLogins({ query }: FastifyRequest): boolean {
+  return (query as { readonly logins?: unknown }).logins !== "masked";
+}
+
+function forViewers(node: RegisteredNode): OpenNode {
+  return { ...masked(node), cfg: withoutSecrets(node.cfg) };
 }
 
 export function masked(node: RegisteredNode): OpenNode {
@@ -135,8 +144,6 @@ function maskedLogin(login: StoredLogin): string {
   const colon = login.indexOf(":");
   return colon === -1 ? MASK : `${login.slice(0, colon)}:${MASK}`;
 }
-
-const MASK = "********";
 
 /** What is allowed and yet mostly a slip. */
 export function warningsOf(weights: Configuration["weights"]): readonly string[] {

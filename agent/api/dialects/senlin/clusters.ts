@@ -1,6 +1,6 @@
 import type { FastifyPluginAsync } from "fastify";
 
-import { writeContext } from "#agent/api/wire.ts";
+import { seesSecrets, writeContext } from "#agent/api/wire.ts";
 
 import { clusterSubject, orderWish } from "#shared/elastic/orders.ts";
 import { commands } from "#shared/elastic/plans/action.ts";
@@ -210,7 +210,7 @@ export const clusterRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) =
       .sort((a, b) => (a.id < b.id ? -1 : 1))
       .map((node) => ({
         ...toNode(queries.registry, node, { isTold: true }),
-        ...(path.includes("details") ? { details: toDetails(queries, node) } : {}),
+        ...(path.includes("details") ? { details: toDetails(queries, node, seesSecrets(request)) } : {}),
       }));
     return { cluster_attributes: attributesOf(shown, steps) };
   });

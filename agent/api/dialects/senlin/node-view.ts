@@ -13,7 +13,11 @@ const STATUSES: Readonly<Partial<Record<InstanceView["status"], string>>> = {
 };
 
 /** The instance that a node is; empty when there is none. */
-export function toDetails({ registry, membership }: Queries, { instance, port }: ElasticNode): object {
+export function toDetails(
+  { registry, membership }: Queries,
+  { instance, port }: ElasticNode,
+  showsSecrets: boolean,
+): object {
   const known = registry.instances.get(instance);
   if (known === undefined) return {};
   const { host, status } = instanceView({ registry, membership }, known);
@@ -25,7 +29,7 @@ export function toDetails({ registry, membership }: Queries, { instance, port }:
     host: host?.name ?? null,
     id: known.uuid,
     image: known.system,
-    metadata: shownParamsOf(known),
+    metadata: shownParamsOf(known, showsSecrets),
     name: known.name,
     status: STATUSES[status] ?? "ERROR",
     updated_at: timeOf(known.changedAt),

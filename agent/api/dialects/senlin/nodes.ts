@@ -1,6 +1,6 @@
 import type { FastifyPluginAsync } from "fastify";
 
-import { writeContext } from "#agent/api/wire.ts";
+import { seesSecrets, writeContext } from "#agent/api/wire.ts";
 import { nodeName } from "#shared/registry/queries/elastic.ts";
 import { instanceCalled } from "#shared/registry/queries/instances.ts";
 import { actionWish, type ElasticOrder, nodeSubject, orderWish } from "#shared/elastic/orders.ts";
@@ -90,7 +90,9 @@ export const nodeRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) => {
     const isDetailed = queryFlag(request.query as Record<string, string>, "show_details") ?? false;
     const node = known(request.params.id);
     const shown = toNode(queries.registry, node, { isTold: knows(request, TAINTED) });
-    return { node: isDetailed ? { ...shown, details: toDetails(queries, node) } : shown };
+    return {
+      node: isDetailed ? { ...shown, details: toDetails(queries, node, seesSecrets(request)) } : shown,
+    };
   });
 
   app.post("/nodes", { config: WRITE }, async (request, reply) => {

@@ -1,7 +1,7 @@
 import type { FastifyPluginAsync, FastifyRequest } from "fastify";
 
 import { repr } from "#agent/api/openstack/python.ts";
-import { writeContext } from "#agent/api/wire.ts";
+import { seesSecrets, writeContext } from "#agent/api/wire.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { nodesBeside, profilesBeside } from "#shared/elastic/beside.ts";
 import { SpecFault } from "#shared/elastic/fields.ts";
@@ -9,6 +9,7 @@ import { missingPlaces } from "#shared/elastic/regions.ts";
 import { laterPropertyIn } from "#shared/elastic/types/loadbalance.ts";
 import { namedType, policyFault, policyType, profileType, propertiesOf } from "#shared/elastic/specs.ts";
 import { flavorFault, profileFault } from "#shared/elastic/template.ts";
+import { MASK, withoutSecrets } from "#shared/lib/secrets.ts";
 import { levelOfVersion } from "#shared/registry/level.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { Policy, Profile } from "#shared/registry/records/profile.ts";
@@ -103,12 +104,12 @@ export const profileRoutes: FastifyPluginAsync<SenlinDeps> = async (app, { queri
 
   app.get("/policies", { config: shows("policies") }, async (request) => ({
     policies: listed(request, queries.registry.policies.values(), SPEC_LISTING).map((one) =>
-      toPolicy(queries.registry, one),
+      toPolicy(queries.registry, policySeenBy(request, one)),
     ),
   }));
-  app.get<Path>("/policies/:id", { config: shows("policies") }, async ({ params }) => {
-    const policy = toPolicy(queries.registry, demanded(queries.registry.policies, "policy", params.id));
-    return { policy };
+  app.get<Path>("/policies/:id", { config: shows("policies") }, async (request) => {
+    const known = demanded(queries.registry.policies, "policy", request.params.id);
+    return { policy: toPolicy(queries.registry, policySeenBy(request, known)) };
   });
 
   app.post("/policies", { config: WRITE }, async (request, reply) => {
@@ -197,21 +198,15 @@ export function changed<T extends Values>(known: Values, wished: T): Given<T> {
   return Object.fromEntries(news) as Given<T>;
 }
 
-const HIDDEN = "********";
-
-/** What sets up a guest mostly has secrets: only administrators read it. */
-function seenBy({ principal }: FastifyRequest, profile: Profile): Profile {
-  return principal?.role === "admin" ? profile : { ...profile, spec: withoutUserData(profile.spec) };
+function seenBy(request: FastifyRequest, profile: Profile): Profile {
+  return seesSecrets(request) ? profile : { ...profile, spec: withoutSecrets(profile.spec) };
 }
 
-/** It is a property, or one of the texts in `metadata` or `params`. */
-function withoutUserData(values: Values): Values {
-  return Object.fromEntries(
-    Object.entries(values).map(([name, value]) => {
-      if (name === "user_data" && value !== null) return [name, HIDDEN];
-      return [name, isMap(value) ? withoutUserData(value) : value];
-    }),
-  );
+/** The URL of a webhook is usually its only credential. */
+function policySeenBy(request: FastifyRequest, policy: Policy): Policy {
+  return seesSecrets(request)
+    ? policy
+    : { ...policy, spec: withoutSecrets(policy.spec, (name) => name === "url") };
 }
 
 /** `before`: what comes before the sentence that says what is wrong. Null: it is only tried, by all that can be known of it. */
@@ -233,7 +228,7 @@ function profileIn(
     const properties = spec["properties"] as Values;
     // Instances have no password, so none is kept.
     const safe =
-      isMap(properties) && "admin_pass" in properties ? { ...properties, admin_pass: HIDDEN } : properties;
+      isMap(properties) && "admin_pass" in properties ? { ...properties, admin_pass: MASK } : properties;
     return { type, spec: { ...spec, properties: safe } };
   });
 }

@@ -54,7 +54,7 @@ const MEANINGS: Readonly<Record<string, string>> = {
   disk_template: "Here `diskless`, `file`, `sharedfile` or `drbd`.",
   snode: "With `drbd`, the node of its replica.",
   pnode: "Its node. Default: the one with most room.",
-  osparams: "Texts that the instance is told. Whoever may look at it sees them.",
+  osparams: "Texts that the instance is told. Viewers see them, except those that are recognized as secrets.",
   osparams_private: "Must be empty.",
   osparams_secret: "Must be empty.",
   iallocator: "Any name: there is one allocator.",

@@ -1,0 +1,75 @@
+import type { FastifyRequest } from "fastify";
+
+import { parseBasic } from "#agent/api/auth/basic.ts";
+import { callerOf, sourceOf } from "#agent/api/callers.ts";
+import { describeRequest } from "#agent/api/via.ts";
+import { AUDIT_WINDOW_MS, recordEvent, type AuditDeps } from "#agent/audit/events.ts";
+import { RefusedLogins } from "#agent/audit/refused-logins.ts";
+import { userCalled } from "#shared/registry/queries/users.ts";
+import type { AuditEvent } from "#shared/registry/records/audit.ts";
+
+declare module "fastify" {
+  interface FastifyInstance {
+    accessAudit: AccessAudit;
+  }
+  interface FastifyRequest {
+    /** The user name of a login in the body; empty for a token. Null: neither was checked. */
+    claimedUser: string | null;
+  }
+}
+
+/** Reads that are remembered in order to skip their repeats. */
+const READS_MAX = 4096;
+
+/** Audits the requests that change no record. */
+export class AccessAudit implements Disposable {
+  readonly #deps: AuditDeps;
+  readonly #refusedLogins: RefusedLogins;
+  /** When each read was last recorded, oldest first. Monotonic. */
+  readonly #reads = new Map<string, number>();
+
+  constructor(deps: AuditDeps) {
+    this.#deps = deps;
+    this.#refusedLogins = new RefusedLogins(deps, { api: "http" });
+  }
+
+  record(request: FastifyRequest, action: AuditEvent, ...objects: string[]): void {
+    const from = `from/${sourceOf(callerOf(request))}`;
+    recordEvent(this.#deps, {
+      action,
+      by: request.principal?.name ?? "-",
+      via: describeRequest(request),
+      objects: [...objects, from],
+    });
+  }
+
+  /** Monitoring and the dashboard poll, so one caller's reads of one path make one entry per window. */
+  secretRead(request: FastifyRequest): void {
+    const key = JSON.stringify([
+      request.principal?.name,
+      sourceOf(callerOf(request)),
+      describeRequest(request),
+    ]);
+    const nowMs = this.#deps.clock.monotonicMs();
+    if (nowMs - (this.#reads.get(key) ?? -Infinity) < AUDIT_WINDOW_MS) return;
+    this.#reads.delete(key);
+    this.#reads.set(key, nowMs);
+    const [oldest] = this.#reads.keys();
+    if (this.#reads.size > READS_MAX && oldest !== undefined) this.#reads.delete(oldest);
+    this.record(request, "secret.read");
+  }
+
+  /** A request without credentials is no login: many clients wait for the challenge before they send theirs. */
+  loginRefused(request: FastifyRequest): void {
+    const name = request.claimedUser ?? parseBasic(request.headers.authorization ?? "")?.username;
+    if (name === undefined) return;
+    this.#refusedLogins.add(
+      sourceOf(callerOf(request)),
+      userCalled(this.#deps.registry.state.users, name)?.name,
+    );
+  }
+
+  [Symbol.dispose](): void {
+    this.#refusedLogins[Symbol.dispose]();
+  }
+}

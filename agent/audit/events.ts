@@ -1,0 +1,41 @@
+import type { Clock } from "#agent/ports/clock.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { journalFields } from "#shared/registry/audit.ts";
+import {
+  AUDIT_EVENTS_SINCE,
+  AUDIT_NAME_CHARS_MAX,
+  AUDIT_OBJECTS_MAX,
+  type AuditEvent,
+  type Via,
+} from "#shared/registry/records/audit.ts";
+
+/** Repeated events make one entry per window. */
+export const AUDIT_WINDOW_MS = 10 * 60_000;
+const SUBMIT_MS_MAX = 10_000;
+
+export interface AuditDeps {
+  readonly registry: Pick<Registry, "state" | "submit">;
+  readonly clock: Clock;
+  readonly log: Log;
+}
+
+interface Event {
+  readonly action: AuditEvent;
+  readonly by: string;
+  readonly via: Via;
+  readonly objects: string[];
+}
+
+/** Writes an event to the journal, and to the registry if it can. No caller waits for that: consoles and reads must work without a quorum. */
+export function recordEvent({ registry, log }: AuditDeps, event: Event): void {
+  log.info(journalFields(event), "audit");
+  if (registry.state.level < AUDIT_EVENTS_SINCE) return;
+  const { action, by, via } = event;
+  const objects = event.objects
+    .slice(0, AUDIT_OBJECTS_MAX)
+    .map((name) => name.slice(0, AUDIT_NAME_CHARS_MAX).toWellFormed());
+  registry
+    .submit({ type: "audit.record", action, objects }, { by, via, timeoutMs: SUBMIT_MS_MAX })
+    .catch((err: unknown) => log.info({ err, action }, "an audit event may be in this journal only"));
+}

@@ -1,0 +1,55 @@
+import { AUDIT_WINDOW_MS, recordEvent, type AuditDeps } from "./events.ts";
+
+/** Pairs of user and address that one summary names. The journal gets all of them, the registry the most frequent. */
+const CALLERS_MAX = 256;
+
+/**
+ * Audits the refused logins of one port. Strangers cause them, so the rate of entries is fixed: the first refusal is recorded at once, and
+ * those that follow make one summary per window.
+ */
+export class RefusedLogins implements Disposable {
+  readonly #deps: AuditDeps;
+  readonly #api: string;
+  readonly #stopped = new AbortController();
+  readonly #callers = new Map<string, number>();
+  #count = 0;
+  #isCollecting = false;
+
+  constructor(deps: AuditDeps, { api }: { readonly api: string }) {
+    this.#deps = deps;
+    this.#api = api;
+  }
+
+  /** @param user only the name of an existing user: any other may be a password in the wrong field */
+  add(source: string, user?: string): void {
+    const caller = user === undefined ? source : `${source}/${user}`;
+    const before = this.#callers.get(caller) ?? 0;
+    if (before > 0 || this.#callers.size < CALLERS_MAX) this.#callers.set(caller, before + 1);
+    this.#count += 1;
+    if (!this.#isCollecting) this.#flush();
+  }
+
+  [Symbol.dispose](): void {
+    this.#flush();
+    this.#stopped.abort();
+  }
+
+  #flush(): void {
+    this.#isCollecting = this.#count > 0;
+    if (!this.#isCollecting) return;
+    const callers = [...this.#callers].toSorted(([, a], [, b]) => b - a).map(([caller]) => `from/${caller}`);
+    const via = { api: this.#api, request: "login" };
+    recordEvent(this.#deps, {
+      action: "login.refused",
+      by: "-",
+      via,
+      objects: [`attempts/${this.#count}`, ...callers],
+    });
+    this.#callers.clear();
+    this.#count = 0;
+    void this.#deps.clock.sleep(AUDIT_WINDOW_MS, this.#stopped.signal).then(
+      () => this.#flush(),
+      () => undefined,
+    );
+  }
+}

@@ -1,0 +1,22 @@
+import { Type } from "typebox";
+
+import {
+  AUDIT_EVENTS,
+  AUDIT_EVENTS_SINCE,
+  AUDIT_NAME_CHARS_MAX,
+  AUDIT_OBJECTS_MAX,
+} from "#shared/registry/records/audit.ts";
+import { done } from "#shared/registry/reducers/outcome.ts";
+import { ruleSince } from "#shared/registry/reducers/rule.ts";
+
+/** An event that changes no record. shared/registry/audit.ts makes its entry, as for every other command. */
+const record = ruleSince(
+  AUDIT_EVENTS_SINCE,
+  {
+    action: Type.Enum([...AUDIT_EVENTS]),
+    objects: Type.Array(Type.String({ maxLength: AUDIT_NAME_CHARS_MAX }), { maxItems: AUDIT_OBJECTS_MAX }),
+  },
+  () => done([]),
+);
+
+export const auditRules = { "audit.record": record };

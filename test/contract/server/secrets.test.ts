@@ -1,0 +1,70 @@
+import { afterEach, beforeEach, expect, test } from "vitest";
+
+import { GanetiCluster } from "#test/contract/ganeti/recorded.ts";
+import { ADMIN, VIEWER } from "#test/support/fake-api.ts";
+
+const SECRET = "hunter2";
+let cluster: GanetiCluster;
+beforeEach(async () => {
+  cluster = await GanetiCluster.start();
+  await cluster.api.addViewer();
+});
+afterEach(() => cluster[Symbol.asyncDispose]());
+
+async function call(method: "GET" | "POST" | "PUT", url: string, payload?: object, headers = ADMIN) {
+  const response = await cluster.api.app.inject({ method, url, headers, ...(payload && { payload }) });
+  expect(response.statusCode, `${url} ${response.body}`).toBeLessThan(300);
+  return response;
+}
+const asViewer = (url: string) => call("GET", url, undefined, VIEWER);
+
+/** The administrator reads first, so that a cached response would leak. */
+async function expectForAdminsOnly(...urls: readonly string[]): Promise<void> {
+  for (const url of urls) {
+    expect((await call("GET", url)).body, url).toContain(SECRET);
+    expect((await asViewer(url)).body, url).not.toContain(SECRET);
+  }
+}
+
+test("secret options of a node are masked, and masks that are written back change nothing", async () => {
+  const [uuid = ""] = [...cluster.api.registry.state.members.values()].map((member) => member.uuid);
+  const path = `/api/v1/registry/node/${uuid}`;
+  const node = { zone_id: 1, uri: "db:3301", user: "ann:login", cfg: { "tls-key-file-pass": SECRET } };
+  await call("POST", "/api/v1/zone", { name: "hall" });
+  await call("POST", "/api/v1/registry/node", { uuid, ...node });
+  await expectForAdminsOnly("/api/v1/registry/node", path, `${path}?logins=masked`);
+  const { user, cfg } = (await asViewer(path)).json().data[uuid];
+  await call("PUT", path, { user, cfg: { ...cfg, hz: 5 } });
+  expect((await call("GET", path)).json().data[uuid]).toMatchObject({ ...node, cfg: { ...node.cfg, hz: 5 } });
+});
+
+test("secret parameters of a program are masked, also in its jobs", async () => {
+  const job = async (method: "GET" | "POST" | "PUT", path: string, body?: object): Promise<void> => {
+    const { answer, text } = await cluster.job(
+      (await cluster.ask({ method, path, user: "writer", body })).answer,
+    );
+    expect(answer, text).toMatchObject({ status: "success" });
+    expect(text).not.toContain(SECRET);
+  };
+  const [path, osparams] = ["/2/instances/web", { user_data: SECRET, db_pass: SECRET }];
+  await job("POST", "/2/instances", {
+    __version__: 1,
+    mode: "create",
+    name: "web",
+    os: "dummy+one",
+    disks: [],
+    nics: [{}],
+    osparams,
+  });
+  await job("PUT", `${path}/modify`, { osparams });
+  await job("GET", `${path}/info`);
+  await job("PUT", `${path}/modify`, { osparams: (await asViewer(path)).json().custom_osparams });
+  await expectForAdminsOnly(path, "/2/instances?bulk=1", "/2/query/instance?fields=osparams");
+});
+
+test("the URL of a policy's webhook is masked", async () => {
+  const hooks = { type: "webhook", params: { url: `https://hooks.example/${SECRET}` } };
+  const spec = { type: "senlin.policy.deletion", version: "1.1", properties: { hooks } };
+  await call("POST", "/v1/policies", { policy: { name: "drain", spec } });
+  await expectForAdminsOnly("/v1/policies", "/v1/policies/drain");
+});
