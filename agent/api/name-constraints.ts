@@ -21,12 +21,8 @@ export async function permittedBy(chain: string): Promise<(name: string) => bool
   const constrained = certificatesIn(chain).filter(({ raw }) => raw.includes(EXTENSION_ID));
   if (constrained.length === 0) return () => true;
   // Few clusters need the parser, and it would stay in memory.
-  const { AsnConvert } = await import("@peculiar/asn1-schema");
-  const { Certificate, NameConstraints, id_ce_nameConstraints } = await import("@peculiar/asn1-x509");
-  const constraints = constrained
-    .flatMap(({ raw }) => [...(AsnConvert.parse(raw, Certificate).tbsCertificate.extensions ?? [])])
-    .filter(({ extnID }) => extnID === id_ce_nameConstraints)
-    .map(({ extnValue }) => AsnConvert.parse(extnValue, NameConstraints));
+  const { parseNameConstraints } = await import("./name-constraints-parser.ts");
+  const constraints = constrained.flatMap(({ raw }) => parseNameConstraints(raw));
   const permits = (contains: Contains): boolean =>
     constraints.every(({ permittedSubtrees = [], excludedSubtrees = [] }) => {
       const permitted = Array.from(permittedSubtrees, ({ base }) => contains(base));

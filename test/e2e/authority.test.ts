@@ -98,9 +98,9 @@ test("a script needs nothing but that file and a token", async () => {
   expect((await run(process.execPath, [...remote, "members"], { env })).stdout).toContain(fresh.name);
 });
 
-test("one's own takes its place, with its chain, and its key is shown nowhere", async () => {
+test("one's own takes its place, with its chain and name constraints, and its key is shown nowhere", async () => {
   const script = `
-    openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-384 -nodes -keyout root.key -out root.pem -subj /CN=root -addext keyUsage=keyCertSign
+    openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-384 -nodes -keyout root.key -out root.pem -subj /CN=root -addext keyUsage=keyCertSign -addext 'nameConstraints=critical,excluded;DNS:localhost'
     openssl req -newkey rsa:2048 -nodes -keyout own.key -out own.pem -subj '/O=Müller, Söhne/CN=hosts' -CA root.pem -CAkey root.key -addext keyUsage=keyCertSign
     openssl rsa -traditional -in own.key | sed 's/$/\\r/' >saved.key
     cat root.pem own.pem >chain.pem`;
