@@ -5,7 +5,9 @@ import { resolve } from "node:path";
 import { Value } from "typebox/value";
 
 import { Orders, type ForwarderReport } from "#shared/forwarding/messages.ts";
-import { FORWARDED_CONNECTIONS_MAX } from "#shared/lib/limits.ts";
+import { FORWARDED_CONNECTIONS_MAX, FORWARDED_SHARE_FACTOR } from "#shared/lib/limits.ts";
+import { Shares } from "#shared/lib/shares.ts";
+import { sourceOfAddress } from "#shared/lib/source.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 
 import { CONTROL_SOCKET, Lines, REPORT_EVERY_MS } from "./control.ts";
@@ -28,9 +30,9 @@ let orders: Orders = { listen: [], routes: [] };
 let agent: Socket | null = null;
 let aloneSince = performance.now();
 let isDue = false;
-let open = 0;
 
-const room = Math.min(FORWARDED_CONNECTIONS_MAX, Math.floor((filesMax() - OTHER_FILES) / 2));
+const capacity = Math.min(FORWARDED_CONNECTIONS_MAX, Math.floor((filesMax() - OTHER_FILES) / 2));
+const slots = new Shares(capacity, FORWARDED_SHARE_FACTOR);
 
 /** Of this process; proc(5). */
 function filesMax(): number {
@@ -38,10 +40,8 @@ function filesMax(): number {
   return soft === undefined ? Infinity : Number(soft);
 }
 
-function admit(): (() => void) | null {
-  if (open >= room) return null;
-  open += 1;
-  return () => void (open -= 1);
+function admit(address: string): (() => void) | null {
+  return slots.take(sourceOfAddress(address));
 }
 
 function report(): void {
@@ -114,5 +114,5 @@ setInterval(() => {
   if (socketNow() !== ownSocket) process.exit(0);
   if (performance.now() - aloneSince < ALONE_MS_MAX) return;
   for (const port of ports.values()) port.close({ hangsUp: false });
-  if (open === 0) process.exit(0);
+  if (slots.taken === 0) process.exit(0);
 }, ALONE_LOOK_MS);

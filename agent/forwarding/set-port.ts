@@ -21,8 +21,8 @@ const MASTER = "master";
 const ABSENT = ["EAFNOSUPPORT", "EADDRNOTAVAIL"];
 
 interface Deps {
-  /** Takes a place for a connection, and answers with what gives it back; null: there is no room. */
-  readonly admit: () => (() => void) | null;
+  /** Takes a place for a connection, and answers with what gives it back; null: the address has used up its share. */
+  readonly admit: (address: string) => (() => void) | null;
   /** Something has changed in whether clients get in. */
   readonly onChange: () => void;
 }
@@ -159,7 +159,7 @@ export class SetPort {
   }
 
   #take(client: Socket): void {
-    const release = this.#deps.admit();
+    const release = this.#deps.admit(client.remoteAddress ?? "");
     if (release === null) {
       this.#refused += 1;
       client.destroy();

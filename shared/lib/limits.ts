@@ -94,7 +94,9 @@ export const SENTINEL_UNREAD_BYTES_MAX = 256 * 1024;
 /** The same for those who ask how the databases of a host are. */
 export const HEALTH_CONNECTIONS_MAX = 1024;
 /** The same for clients that one host leads to databases. Each takes two files. */
-export const FORWARDED_CONNECTIONS_MAX = 16_384;
+export const FORWARDED_CONNECTIONS_MAX = 18_432;
+/** All clients may come through one load balancer, so an address may hold this many times what it leaves free: 16,384 when it is alone. */
+export const FORWARDED_SHARE_FACTOR = 8;
 /** Ports of replica sets that a host does not have, of which it tells others. */
 export const CLOSED_PORTS_MAX = 64;
 /** Ports of other programs of which a host tells, so that databases get none of them. */

@@ -4,17 +4,24 @@
  */
 export class Shares {
   readonly #max: number;
+  readonly #factor: number;
   /** Those who have places, and how many. */
   readonly #held = new Map<string, number>();
   #taken = 0;
 
-  constructor(max: number) {
+  /** @param factor a caller may hold this many times what it leaves free */
+  constructor(max: number, factor = 1) {
+    this.#factor = factor;
     this.#max = max;
+  }
+
+  get taken(): number {
+    return this.#taken;
   }
 
   /** Whether this caller may have another place now. */
   hasRoom(caller: string): boolean {
-    return (this.#held.get(caller) ?? 0) < this.#max - this.#taken;
+    return (this.#held.get(caller) ?? 0) < this.#factor * (this.#max - this.#taken);
   }
 
   /** Takes a place. Answers with what gives it back (once, however often it is called), or null when the caller may have no more. */

@@ -1,5 +1,6 @@
 import { describe, expect, test } from "vitest";
 
+import { FORWARDED_CONNECTIONS_MAX, FORWARDED_SHARE_FACTOR } from "#shared/lib/limits.ts";
 import { Shares } from "#shared/lib/shares.ts";
 import { sourceOfAddress } from "#shared/lib/source.ts";
 
@@ -48,4 +49,10 @@ test.each([
   ["fe80::1%eth0", "fe80:0:0:0::/64"],
 ])("%s is counted as %s", (address, source) => {
   expect(sourceOfAddress(address)).toBe(source);
+});
+
+test("one application host gets 16,384 proxy connections, and others still get in", () => {
+  const slots = new Shares(FORWARDED_CONNECTIONS_MAX, FORWARDED_SHARE_FACTOR);
+  while (slots.hasRoom("busy")) slots.take("busy");
+  expect([slots.taken, slots.hasRoom("other")]).toEqual([16_384, true]);
 });
