@@ -192,7 +192,7 @@ describe("users", () => {
 
     const found = await typed(printed("OPERATIONS", "muster audit"));
     expect(found.trim().split("\n").slice(1)).toEqual([expect.stringMatching(/ann.*web1/)]);
-    const saved = JSON.stringify(JSON.parse(await typed(mentioned("muster audit --json --limit 2048"))));
+    const saved = JSON.stringify(JSON.parse(await typed(mentioned("muster audit --json --limit 4096"))));
     for (const name of ["web1", "deploy"]) expect(saved).toContain(name);
 
     const [show, takeBack] = commandsOf(printed("SECURITY", "muster users revoke"), 2);
