@@ -59,7 +59,7 @@ export const WALLS: Walls = {
 
   "agent/*": [...PORTS, ...NODE, ...TYPEBOX],
   "agent/ports": PORTS,
-  "agent/files": NODE,
+  "agent/files": [...NODE, "#shared/lib/error-code.ts"],
   "agent/programs": [OWN, ...NODE],
   "agent/programs/containers.ts": ["#agent/ports/privileged.ts", "#agent/privileged/containers.ts", ...NODE],
   "agent/programs/definitions.ts": ["#agent/privileged/definitions.ts", ...NODE],
@@ -111,6 +111,11 @@ export const WALLS: Walls = {
   "agent/masters": [...PART, ADMISSION, AUDIT],
   "agent/issues": [...PART, ...TYPEBOX, SUPERVISION],
   "agent/balancers": [...PART, ...TYPEBOX, SUPERVISION],
+  "agent/supervision/output.ts": PART,
+  "agent/issues/output.ts": [...PART, SUPERVISION],
+  "agent/balancers/haproxy.ts": [...PART, SUPERVISION],
+  "agent/instances/machines/home.ts": PART,
+  "agent/instances/replicas/disk-file.ts": [...PART, "#agent/instances/machines/extents.ts"],
   "agent/forwarding": [...PART, ...TYPEBOX, SUPERVISION, "redis"],
   "agent/databases": [...PART, ...TYPEBOX, SUPERVISION],
   "agent/databases/backups": [
@@ -118,6 +123,7 @@ export const WALLS: Walls = {
     ...TYPEBOX,
     SUPERVISION,
     "#agent/databases/engines/engine.ts",
+    "#agent/databases/engines/locate.ts",
     "#agent/databases/engines/kinds.ts",
     "aws4",
   ],
@@ -195,14 +201,23 @@ export function inOrder(folder: string, subfolders: readonly string[], outside: 
   return { [folder]: outside, ...Object.fromEntries(rows) };
 }
 
+/** Code that handles a workload's files. A direct use of `node:fs` there has to say why it is safe. */
+const WORKLOAD_CODE = /^agent\/databases|\/(?:output|haproxy|home|disk-file)\.ts$/;
+const DIRECT_FILE_ACCESS = ["node:fs", "node:fs/promises"].map((name) => ({
+  name,
+  allowTypeImports: true,
+  message: "a workload may have put a link or a pipe there: use #agent/files/workload-path.ts",
+}));
+
 export function overridesOf(walls: Walls): OxlintOverride[] {
   return Object.entries(walls).map(([from, may]) => {
     const open = may.map((name) => (name === OWN ? `#${from}/**` : name));
     const group = ["*", "!./**", "./../**", ...open.map((name) => `!${name}`)];
     const message = `${from} may import ${["its neighbours by ./", ...open].join(", ")}; see docs/ARCHITECTURE.md`;
+    const paths = WORKLOAD_CODE.test(from) ? DIRECT_FILE_ACCESS : [];
     return {
       files: [from.endsWith(".ts") ? from : `${from}/**`],
-      rules: { "no-restricted-imports": ["error", { patterns: [{ group, message }] }] },
+      rules: { "no-restricted-imports": ["error", { paths, patterns: [{ group, message }] }] },
     };
   });
 }

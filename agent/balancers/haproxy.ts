@@ -1,7 +1,7 @@
-import { readFile, rm } from "node:fs/promises";
 import { connect } from "node:net";
 import { basename, join } from "node:path";
 
+import { WorkloadPath } from "#agent/files/workload-path.ts";
 import { makeFolder } from "#agent/files/make-folder.ts";
 import { writeWhole } from "#agent/files/whole-file.ts";
 import { endOfOutput } from "#agent/supervision/output.ts";
@@ -47,7 +47,7 @@ export class Haproxy {
   async end(): Promise<void> {
     this.#config = null;
     await this.#deps.supervisor.end(this.#folder, { timeoutMs: END_MS_MAX });
-    await rm(this.#folder, { recursive: true, force: true });
+    await WorkloadPath.entry(this.#folder).remove();
   }
 
   /** The end of what it has printed. */
@@ -58,7 +58,11 @@ export class Haproxy {
   async #run(config: string): Promise<void> {
     const { supervisor, onStart } = this.#deps;
     const path = join(this.#folder, CONFIG);
-    if ((await readFile(path, "utf8").catch(() => null)) !== config) {
+    if (
+      (await WorkloadPath.entry(path)
+        .readText()
+        .catch(() => null)) !== config
+    ) {
       await supervisor.end(this.#folder, { timeoutMs: END_MS_MAX });
       await makeFolder(this.#folder, 0o700);
     }

@@ -1,3 +1,4 @@
+import type { Locate } from "#agent/databases/engines/locate.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { EngineSetting } from "#agent/ports/engines.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
@@ -96,6 +97,7 @@ export class Database implements AsyncDisposable {
   readonly name: string;
   readonly kind: EngineKind;
   readonly workDir: string;
+  readonly locate: Locate;
   readonly #clock: Clock;
   readonly #memory: DatabaseMemory;
   readonly #registry: Registry;
@@ -123,6 +125,7 @@ export class Database implements AsyncDisposable {
     { clock, memory, registry }: Deps,
     {
       setting,
+      locate,
       data,
       installed,
       completeUpgrade,
@@ -130,6 +133,7 @@ export class Database implements AsyncDisposable {
       consent,
     }: {
       readonly setting: EngineSetting;
+      readonly locate: Locate;
       readonly data: () => Promise<DataFiles>;
       readonly installed: () => Promise<string | null>;
       readonly completeUpgrade: HostedEngine["completeUpgrade"];
@@ -143,6 +147,7 @@ export class Database implements AsyncDisposable {
     this.name = setting.name;
     this.kind = setting.engine;
     this.workDir = setting.workDir;
+    this.locate = locate;
     this.#registry = registry;
     this.#data = data;
     this.#installed = installed;
@@ -164,7 +169,11 @@ export class Database implements AsyncDisposable {
   /** @param folder where the agent keeps what belongs to this database */
   static async start(
     deps: Deps,
-    { setting, folder }: { readonly setting: EngineSetting; readonly folder: string },
+    {
+      setting,
+      folder,
+      locate,
+    }: { readonly setting: EngineSetting; readonly locate: Locate; readonly folder: string },
   ): Promise<Database> {
     const { uuid } = deps.memory.known;
     const started = (): void => {
@@ -180,6 +189,7 @@ export class Database implements AsyncDisposable {
     const hosted = await DRIVERS[setting.engine].host(deps, setting, {
       uuid,
       folder,
+      locate,
       watcher: {
         started: () => void ready.promise.then(started),
         ended: (reason) => {
@@ -247,7 +257,7 @@ export class Database implements AsyncDisposable {
     const isOwn = managed && setting.command === null;
     const installed = async () => (isOwn ? deps.installedVersion(setting.engine) : null);
     const { data, completeUpgrade } = hosted;
-    return new Database(deps, { setting, data, installed, completeUpgrade, lastWords, consent }, [
+    return new Database(deps, { setting, locate, data, installed, completeUpgrade, lastWords, consent }, [
       engine,
       follower,
       keeper,

@@ -1,8 +1,10 @@
+// oxlint-disable-next-line no-restricted-imports -- creates and removes whole directories while no database runs there
 import { mkdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 
 import { Value } from "typebox/value";
 
+import { locatorOf } from "#agent/databases/engines/locate.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { EngineSetting } from "#agent/ports/engines.ts";
 import type { DatabaseBackupSetting } from "#agent/ports/database-backups.ts";
@@ -89,7 +91,9 @@ export class Databases implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #known: Known[];
   readonly #ordered: OrderedDatabases;
-  readonly #folderOf: (name: string) => string;
+  readonly #dataDir: string;
+  /** What no database may name outside its own directory. */
+  readonly #foreign: readonly string[];
   /** Those that run, or are kept running. */
   readonly #running: Database[] = [];
   /** What this host tells others of engines, and news of its databases. */
@@ -114,7 +118,13 @@ export class Databases implements AsyncDisposable {
     this.#known = known;
     this.#ordered = ordered;
     this.installed = this.#stack.use(new InstalledEngines(deps));
-    this.#folderOf = (name) => join(dataDir, "engines", name);
+    this.#dataDir = dataDir;
+    this.#foreign = [
+      ...known.map(({ setting }) => setting.workDir),
+      backups?.place,
+      backups?.bucket?.keyFile,
+      backups?.encryptionKeyFile,
+    ].filter((path) => path !== undefined);
     this.#patienceMs = patienceMs;
     this.#endWithAgent = endWithAgent;
     this.#neighbours = new Neighbours(deps);
@@ -232,7 +242,7 @@ export class Databases implements AsyncDisposable {
         rivals: (uuid) => neighbours.rivals(uuid),
         elsewhere: (uuid) => neighbours.elsewhere(uuid),
       },
-      { setting, folder },
+      { setting, folder, locate: locatorOf(setting, this.#dataDir, this.#foreign) },
     );
     this.#running.push(database);
   }
@@ -288,7 +298,7 @@ export class Databases implements AsyncDisposable {
         await this.installed.look(wanted.port);
         throw error;
       });
-      const folder = this.#folderOf(wanted.name);
+      const folder = join(this.#dataDir, "engines", wanted.name);
       await mkdir(folder, { recursive: true, mode: 0o700 });
       const memory = await openMemory(join(folder, "instance.json"), wanted.uuid);
       const known: Known = { setting, memory, folder };

@@ -1,3 +1,4 @@
+// oxlint-disable-next-line no-restricted-imports -- inspects the installed program
 import { stat } from "node:fs/promises";
 
 import type { Clock } from "#agent/ports/clock.ts";

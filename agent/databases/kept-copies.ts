@@ -1,12 +1,8 @@
-import { readFile, rename, rm, stat } from "node:fs/promises";
-import { dirname, join } from "node:path";
-
 import { Type, type Static } from "typebox";
 import { Value } from "typebox/value";
 
-import { makeFolder } from "#agent/files/make-folder.ts";
-import { syncFolder, writeWhole } from "#agent/files/whole-file.ts";
-import { filesBelow, namesIn, syncBelow, type DataFiles } from "#agent/databases/engines/data-files.ts";
+import type { WorkloadPath } from "#agent/files/workload-path.ts";
+import type { DataFiles } from "#agent/databases/engines/data-files.ts";
 import { epochMs, isoMilliseconds } from "#shared/lib/time.ts";
 import type { KeptCopy } from "#shared/databases/copies.ts";
 
@@ -49,15 +45,15 @@ export class KeptCopies {
   /** The newest last. */
   async list(): Promise<readonly CopyOnDisk[]> {
     const folder = await this.#folder();
-    const names = (await namesIn(folder)).filter((name) => !name.endsWith(UNFINISHED));
-    const found = await Promise.all(names.map((name) => copyAt(join(folder, name), name)));
+    const names = (await folder.list()).filter((name) => !name.endsWith(UNFINISHED));
+    const found = await Promise.all(names.map((name) => copyAt(folder.below(name), name)));
     return found.flatMap((copy) => copy ?? []).toSorted((a, b) => a.atMs - b.atMs);
   }
 
   /** How much room the data takes that the database has now. */
   async dataBytes(): Promise<number> {
     const { folder, names } = await this.#data();
-    const sizes = await Promise.all(names.map((name) => bytesBelow(join(folder, name))));
+    const sizes = await Promise.all(names.map((name) => bytesBelow(folder.below(name))));
     return sizes.reduce((sum, bytes) => sum + bytes, 0);
   }
 
@@ -65,65 +61,69 @@ export class KeptCopies {
   async setAside(about: Omit<About, "version" | "bytes">): Promise<void> {
     const bytes = await this.dataBytes();
     const folder = await this.#folder();
-    if (bytes === 0) throw new Error(`there are no data files in ${dirname(folder)}`);
+    const { folder: parent } = await this.#data();
+    if (bytes === 0) throw new Error(`there are no data files in ${parent.text}`);
     const name = isoMilliseconds(epochMs(about.at)).replaceAll(":", "");
-    const copy = join(folder, `${name}${UNFINISHED}`);
-    await makeFolder(copy, 0o700);
+    const copy = folder.below(`${name}${UNFINISHED}`);
+    await folder.makeDirectory();
+    await copy.makeDirectory();
     const text = JSON.stringify({ version: 1, ...about, bytes } satisfies About);
-    await writeWhole(join(copy, ABOUT), `${text}\n`, 0o600);
-    await syncFolder(folder);
-    await syncFolder(dirname(folder));
+    await copy.below(ABOUT).write(`${text}\n`);
+    await folder.syncDirectory();
+    await parent.syncDirectory();
     await this.finish();
   }
 
   /** Completes what was broken off: a database must not start with a part of its data. */
   async finish(): Promise<void> {
     const folder = await this.#folder();
-    for (const name of (await namesIn(folder)).filter((one) => one.endsWith(UNFINISHED))) {
-      const copy = join(folder, name);
+    for (const name of (await folder.list()).filter((one) => one.endsWith(UNFINISHED))) {
+      const copy = folder.below(name);
       // Nothing was moved yet.
-      if ((await aboutOf(copy)) === null) await rm(copy, { recursive: true });
-      else await this.#complete(copy, copy.slice(0, -UNFINISHED.length));
-      await syncFolder(folder);
+      if ((await aboutOf(copy)) === null) await copy.remove();
+      else await this.#complete(copy, folder.below(name.slice(0, -UNFINISHED.length)));
+      await folder.syncDirectory();
     }
   }
 
   async remove(name: string): Promise<void> {
     const folder = await this.#folder();
-    if ((await namesIn(folder)).includes(name)) await rm(join(folder, name), { recursive: true });
+    if ((await folder.list()).includes(name)) await folder.below(name).remove();
   }
 
-  async #complete(unfinished: string, copy: string): Promise<void> {
+  async #complete(unfinished: WorkloadPath, copy: WorkloadPath): Promise<void> {
     const { folder, names } = await this.#data();
     for (const name of names) {
-      await syncBelow(join(folder, name));
-      await rename(join(folder, name), join(unfinished, name));
+      await folder.below(name).syncFiles();
+      await folder.below(name).moveTo(unfinished.below(name));
     }
-    await syncFolder(unfinished);
-    await syncFolder(folder);
-    await rename(unfinished, copy);
+    await unfinished.syncDirectory();
+    await folder.syncDirectory();
+    await unfinished.moveTo(copy);
   }
 
-  async #folder(): Promise<string> {
-    return join((await this.#data()).folder, FOLDER);
+  async #folder(): Promise<WorkloadPath> {
+    return (await this.#data()).folder.below(FOLDER);
   }
 }
 
-async function copyAt(path: string, name: string): Promise<CopyOnDisk | null> {
+async function copyAt(path: WorkloadPath, name: string): Promise<CopyOnDisk | null> {
   const about = await aboutOf(path);
-  return about === null ? null : { name, path, atMs: about.at, bytes: about.bytes, reason: about.reason };
+  return about === null
+    ? null
+    : { name, path: path.text, atMs: about.at, bytes: about.bytes, reason: about.reason };
 }
 
-async function aboutOf(copy: string): Promise<About | null> {
+async function aboutOf(copy: WorkloadPath): Promise<About | null> {
   try {
-    return Value.Parse(About, JSON.parse(await readFile(join(copy, ABOUT), "utf8")));
+    return Value.Parse(About, JSON.parse(await copy.below(ABOUT).readText()));
   } catch {
     return null;
   }
 }
 
-async function bytesBelow(path: string): Promise<number> {
+async function bytesBelow(path: WorkloadPath): Promise<number> {
   let bytes = 0;
-  for await (const file of filesBelow(path)) bytes += (await stat(file)).size;
+  for await (const file of path.files()) bytes += file.bytes;
   return bytes;
 }

@@ -1,4 +1,6 @@
+// oxlint-disable-next-line no-restricted-imports -- creates, moves and removes whole directories while no database runs there
 import { existsSync } from "node:fs";
+// oxlint-disable-next-line no-restricted-imports -- creates, moves and removes whole directories while no database runs there
 import { mkdir, readdir, rename, rm } from "node:fs/promises";
 import { basename, join } from "node:path";
 import { setTimeout } from "node:timers/promises";

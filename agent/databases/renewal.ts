@@ -203,9 +203,11 @@ export class Renewal implements AsyncDisposable {
     const { registry, memory, self, run } = this.#deps;
     const { uuid } = memory.known;
     if (run === null) {
-      const { folder, names } = await this.#deps.data().catch(() => ({ folder: "its folder", names: [] }));
+      const { folder, names } = await this.#deps
+        .data()
+        .catch(() => ({ folder: { text: "its directory" }, names: [] }));
       const files = names.length === 0 ? "its data files" : names.join(", ");
-      return `muster does not run it: end it, move ${files} out of ${folder}, and start it; it then joins with the data of its master`;
+      return `muster does not run it: end it, move ${files} out of ${folder.text}, and start it; it then joins with the data of its master`;
     }
     const { bound } = await this.#deps.data();
     if (bound !== undefined) return bound;
@@ -240,7 +242,7 @@ export class Renewal implements AsyncDisposable {
 
   /** Makes room by removing older copies where that helps. */
   async #lackOf(bytes: number): Promise<string | null> {
-    const { folder } = await this.#deps.data();
+    const folder = (await this.#deps.data()).folder.text;
     const { totalBytes } = await spaceUnder(folder);
     const neededBytes = bytes + Math.min(totalBytes * RESERVE.part, RESERVE.bytesMax);
     const lacks = async (): Promise<number> => neededBytes - (await spaceUnder(folder)).freeBytes;

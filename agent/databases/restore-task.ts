@@ -1,8 +1,8 @@
-import { rename } from "node:fs/promises";
 import { join } from "node:path";
 
 import { Value } from "typebox/value";
 
+import { WorkloadPath } from "#agent/files/workload-path.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
@@ -136,7 +136,8 @@ async function prepare(
   const loaded = { folder, files, memoryBytes: memoryFor(memoryBytes), signal };
   await DRIVERS[kind].rename(loaded, { uuid, replicaset });
   const [file = ""] = files;
-  if (dump !== undefined && file !== dump.name) await rename(join(folder, file), join(folder, dump.name));
+  const staged = new WorkloadPath(folder);
+  if (dump !== undefined && file !== dump.name) await staged.below(file).moveTo(staged.below(dump.name));
   await renewal.staged.finish(job);
   const settings = settingsOf(registry.state, uuid, kind);
   if (settings !== null) for (const line of settingDifferences(backup.settings, settings)) tell(line);

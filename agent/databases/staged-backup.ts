@@ -1,12 +1,8 @@
-import { readFile, rename, rm } from "node:fs/promises";
-import { join } from "node:path";
-
 import { Type, type Static } from "typebox";
 import { Value } from "typebox/value";
 
-import { makeFolder } from "#agent/files/make-folder.ts";
-import { syncFolder, writeWhole } from "#agent/files/whole-file.ts";
-import { namesIn, syncBelow, type DataFiles } from "#agent/databases/engines/data-files.ts";
+import type { WorkloadPath } from "#agent/files/workload-path.ts";
+import type { DataFiles } from "#agent/databases/engines/data-files.ts";
 import { Generation } from "#shared/model/engines.ts";
 
 /** Beside the data, so that files can be moved there whatever their size. */
@@ -40,23 +36,25 @@ export class StagedBackup {
   async begin(): Promise<string> {
     this.isInUse = true;
     const folder = await this.#folder();
-    await rm(folder, { recursive: true, force: true });
-    await makeFolder(join(folder, FILES), 0o700);
-    return join(folder, FILES);
+    await folder.makePrivate();
+    return folder.below(FILES).makePrivate();
   }
 
   /** All files are there, under the names that the database reads. */
   async finish(job: number): Promise<void> {
     const folder = await this.#folder();
-    await syncBelow(join(folder, FILES));
+    await folder.below(FILES).syncFiles();
     await this.#note({ version: 1, job });
-    await syncFolder(join(folder, ".."));
+    await (await this.#data()).folder.syncDirectory();
   }
 
   /** Null: there are none, or not all of them. */
   async about(): Promise<About | null> {
     try {
-      return Value.Parse(About, JSON.parse(await readFile(join(await this.#folder(), ABOUT), "utf8")));
+      const folder = await this.#folder();
+      // The database can create a directory of this name, too.
+      if ((await folder.stat())?.uid !== process.getuid?.()) return null;
+      return Value.Parse(About, JSON.parse(await folder.below(ABOUT).readText()));
     } catch {
       return null;
     }
@@ -74,23 +72,23 @@ export class StagedBackup {
       await this.#note({ ...about, isClear: true });
     }
     const { folder } = await this.#data();
-    const from = join(await this.#folder(), FILES);
-    for (const name of await namesIn(from)) await rename(join(from, name), join(folder, name));
-    await syncFolder(folder);
+    const from = (await this.#folder()).below(FILES);
+    for (const name of await from.list()) await from.below(name).moveTo(folder.below(name));
+    await folder.syncDirectory();
   }
 
   async remove(): Promise<void> {
     const folder = await this.#folder();
-    await rm(join(folder, ABOUT), { force: true });
-    await rm(folder, { recursive: true, force: true });
+    await folder.below(ABOUT).remove();
+    await folder.remove();
     this.isInUse = false;
   }
 
   async #note(about: About): Promise<void> {
-    await writeWhole(join(await this.#folder(), ABOUT), `${JSON.stringify(about)}\n`, 0o600);
+    await (await this.#folder()).below(ABOUT).write(`${JSON.stringify(about)}\n`);
   }
 
-  async #folder(): Promise<string> {
-    return join((await this.#data()).folder, FOLDER);
+  async #folder(): Promise<WorkloadPath> {
+    return (await this.#data()).folder.below(FOLDER);
   }
 }

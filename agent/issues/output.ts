@@ -1,6 +1,4 @@
-import { constants } from "node:fs";
-import { open } from "node:fs/promises";
-
+import { UnsafePath, WorkloadPath } from "#agent/files/workload-path.ts";
 import type { LogWish } from "#agent/ports/issues.ts";
 import { outputIn } from "#agent/supervision/output.ts";
 import type { Privileged } from "#agent/supervision/privileged.ts";
@@ -36,16 +34,18 @@ export async function readOutput(
 }
 
 async function readFile(path: string, { lines, cursor }: Part): Promise<Piece> {
-  // The folder is the program's: it may have put a link to the agent's keys there, or a pipe.
-  const flags = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK;
   const refused = new AppError("change_refused", { what: `read ${path}`, reason: "it is no plain file" });
-  await using file = await open(path, flags).catch((error: unknown) => {
-    if (errorCode(error) === "ENOENT") return null;
-    throw errorCode(error) === "ELOOP" ? refused : new AppError("path_error", { path, cause: String(error) });
-  });
+  await using file = await WorkloadPath.entry(path)
+    .open()
+    .catch((error: unknown) => {
+      if (errorCode(error) === "ENOENT") return null;
+      throw error instanceof UnsafePath
+        ? refused
+        : new AppError("path_error", { path, cause: String(error) });
+    });
   if (file === null) return { text: "", cursor: "" };
   const stats = await file.stat();
-  if (!stats.isFile() || stats.nlink > 1) throw refused;
+  if (stats.nlink > 1) throw refused;
 
   const [, inode, offset] = IN_FILE.exec(cursor) ?? [];
   const isFirst = inode === undefined;

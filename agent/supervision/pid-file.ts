@@ -1,10 +1,10 @@
-import { constants, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
-import { open, rm } from "node:fs/promises";
+import { renameSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 
 import { Type } from "typebox";
 import { Value } from "typebox/value";
 
+import { WorkloadPath } from "#agent/files/workload-path.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import { identify, isAlive, type ProcessIdentity } from "./identity.ts";
 
@@ -37,14 +37,14 @@ export async function readOwnPidFile(folder: string): Promise<ProcessIdentity | 
 
 async function read(folder: string) {
   try {
-    await using file = await open(pathIn(folder), constants.O_RDONLY | constants.O_NOFOLLOW);
+    await using file = await WorkloadPath.entry(pathIn(folder)).open();
     // A program that runs apart may write into its folder, too.
     if (!isOwn((await file.stat()).uid)) return null;
     const { inode, agent, ...identity } = Value.Parse(Stored, JSON.parse(await file.readFile("utf8")));
     return inode === statSync(folder).ino ? { identity, agent } : null;
   } catch (error) {
     const code = errorCode(error);
-    if (code !== null && code !== "ENOENT" && code !== "ELOOP") throw error;
+    if (code !== null && code !== "ENOENT") throw error;
     return null;
   }
 }
@@ -63,5 +63,5 @@ export function writePidFile(folder: string, identity: ProcessIdentity): void {
 }
 
 export function removePidFile(folder: string): Promise<void> {
-  return rm(pathIn(folder), { force: true });
+  return WorkloadPath.entry(pathIn(folder)).remove();
 }

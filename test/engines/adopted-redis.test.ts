@@ -6,6 +6,7 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
+import { locatorOf } from "#agent/databases/engines/locate.ts";
 import { SystemClock } from "#agent/clock/system-clock.ts";
 import type { RedisFiles } from "#agent/ports/engines.ts";
 import { Supervisor } from "#agent/supervision/supervisor.ts";
@@ -58,6 +59,7 @@ describe("a Redis that others have set up is adopted", () => {
     const hosted = await DRIVERS[setting.engine].host({ clock, supervisor }, setting, {
       uuid: "old",
       folder,
+      locate: locatorOf(setting, "/dev"),
       watcher: {},
     });
     stack.use(hosted.engine);

@@ -7,6 +7,7 @@ import { join } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 
+import { runThere } from "#agent/databases/engines/tarantool/console.ts";
 import { fetchBackup } from "#agent/databases/backups/fetching.ts";
 import { FolderStore } from "#agent/databases/backups/folder-store.ts";
 import { openDump } from "#agent/databases/backups/opening.ts";
@@ -79,6 +80,22 @@ describe.each([
         "was removed",
       );
     }, 60_000);
+
+  if (engine === "tarantool")
+    test.each(["note", "../note"])(
+      "a file outside its directory is not backed up as %s",
+      async (name) => {
+        const { workDir } = b.setting;
+        await writeFile(join(workDir, "../note"), "private");
+        const program = `local name, start = ..., box.backup.start
+        require('fio').symlink('../note', 'note')
+        box.backup.start = function() box.backup.start = start return {name, unpack(start())} end
+        return require('digest').base64_encode('true')`;
+        await runThere(join(workDir, "admin.sock"), program, [name, {}], 10_000);
+        await expect(b.carryOut(BACK_UP, 20)).rejects.toThrow("outside");
+      },
+      60_000,
+    );
 
   test("two that are ordered within a second are both kept", async () => {
     vi.spyOn(all.clock, "now").mockReturnValue(all.clock.now());

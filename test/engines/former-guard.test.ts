@@ -7,6 +7,7 @@ import { brotliDecompressSync } from "node:zlib";
 import { createClient } from "redis";
 import { expect, test, vi } from "vitest";
 
+import { anywhere } from "#test/support/locate.ts";
 import { SystemClock } from "#agent/clock/system-clock.ts";
 import type { EngineSetting } from "#agent/ports/engines.ts";
 import { Supervisor } from "#agent/supervision/supervisor.ts";
@@ -54,6 +55,7 @@ test("the guard that version 0.2.0 has left running is replaced without a refuse
       hosted: await DRIVERS[setting.engine].host({ clock, supervisor }, setting, {
         uuid: "u",
         folder,
+        locate: anywhere,
         watcher: {},
       }),
     };

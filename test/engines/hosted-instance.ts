@@ -2,6 +2,7 @@ import { mkdir, mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
+import { locatorOf } from "#agent/databases/engines/locate.ts";
 import { SystemClock } from "#agent/clock/system-clock.ts";
 import type { EngineSetting } from "#agent/ports/engines.ts";
 import { Supervisor } from "#agent/supervision/supervisor.ts";
@@ -54,7 +55,12 @@ export class HostedInstance implements AsyncDisposable {
   /** As after a restart of the agent. */
   async reopen(): Promise<void> {
     await this.#engine?.[Symbol.asyncDispose]();
-    const options = { uuid: this.uuid, folder: this.folder, watcher: {} };
+    const options = {
+      uuid: this.uuid,
+      folder: this.folder,
+      locate: locatorOf(this.#setting, "/dev"),
+      watcher: {},
+    };
     const deps = { clock: new SystemClock(), supervisor: this.#supervisor };
     const hosted = await DRIVERS[this.#setting.engine].host(deps, this.#setting, options);
     this.#engine = hosted.engine;

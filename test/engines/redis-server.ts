@@ -11,6 +11,7 @@ import { promisify } from "node:util";
 import { createClient } from "redis";
 import { vi } from "vitest";
 
+import { anywhere } from "#test/support/locate.ts";
 import { SystemClock } from "#agent/clock/system-clock.ts";
 import type { Login, Peer } from "#agent/databases/engines/engine.ts";
 import { OPEN } from "#agent/databases/engines/redis/access.ts";
@@ -249,6 +250,7 @@ export class RedisServer implements TestInstance, AsyncDisposable {
       { clock: new SystemClock() },
       {
         uuid: this.self.uuid,
+        locate: anywhere,
         host: "127.0.0.1",
         port: this.#port,
         access: async () => ({ ...OPEN, login: this.#login }),

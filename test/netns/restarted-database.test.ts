@@ -4,6 +4,7 @@ import { tmpdir } from "node:os";
 
 import { expect, test } from "vitest";
 
+import { anywhere } from "#test/support/locate.ts";
 import { SystemClock } from "#agent/clock/system-clock.ts";
 import { DRIVERS } from "#agent/databases/engines/kinds.ts";
 import type { Command } from "#agent/supervision/running.ts";
@@ -31,7 +32,7 @@ test.skipIf(whyNot() !== null).each(["redis", "tarantool"] as const)(
     const supervisor = { run: (command: Command) => void commands.push(command) } as unknown as Supervisor;
     const listen = { address: "127.0.0.1", port: 1 };
     const setting = { engine, name: "a", uuid: null, workDir, listen, command: null, managed: true };
-    const options = { uuid: "a", folder: root, watcher: {} };
+    const options = { uuid: "a", folder: root, locate: anywhere, watcher: {} };
     const hosted = await DRIVERS[engine].host({ clock: new SystemClock(), supervisor }, setting, options);
     stack.use(hosted.engine);
     hosted.run?.();

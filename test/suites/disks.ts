@@ -168,6 +168,6 @@ export function diskSuite({ volumes, read, write, lose, ...form }: DiskSubject):
     await symlink(join(root, "secret"), link);
     // Raw files have no other disk than that.
     const got = await storage.make(made).then(() => seen(place), String);
-    expect(got).toEqual(pathIn(place) === link ? expect.stringContaining("ELOOP") : { MiB: 4 });
+    expect(got).toEqual(pathIn(place) === link ? expect.stringContaining("not a regular file") : { MiB: 4 });
   });
 }

@@ -1,4 +1,5 @@
 import { createHash } from "node:crypto";
+// oxlint-disable-next-line no-restricted-imports -- reads a private directory
 import { open, type FileHandle } from "node:fs/promises";
 import { join } from "node:path";
 

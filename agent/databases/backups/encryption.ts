@@ -1,3 +1,4 @@
+// oxlint-disable-next-line no-restricted-imports -- works in a private directory
 import { readFile, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
 

@@ -1,4 +1,5 @@
 import { createHash } from "node:crypto";
+// oxlint-disable-next-line no-restricted-imports -- works in a private directory
 import { open } from "node:fs/promises";
 import { dirname, join } from "node:path";
 

@@ -1,5 +1,7 @@
 import { createHash } from "node:crypto";
+// oxlint-disable-next-line no-restricted-imports -- reads a private directory, and writes the store
 import { createReadStream } from "node:fs";
+// oxlint-disable-next-line no-restricted-imports -- reads a private directory, and writes the store
 import { open, readFile, readdir, rename, rm, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
 

@@ -1,6 +1,9 @@
-import { copyFile, link, mkdir, rm, stat, statfs } from "node:fs/promises";
 import { dirname, join, normalize } from "node:path";
 
+import { WorkloadPath } from "#agent/files/workload-path.ts";
+import { makeFolder } from "#agent/files/make-folder.ts";
+import { spaceUnder } from "#agent/files/space.ts";
+import type { Locate } from "#agent/databases/engines/locate.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
@@ -56,6 +59,7 @@ export interface BackupSource {
   readonly name: string;
   readonly kind: EngineKind;
   readonly workDir: string;
+  readonly locate: Locate;
   readonly engine: Pick<Engine, "dump" | "releaseDump" | "report">;
 }
 
@@ -248,14 +252,15 @@ export class BackupKeeper implements AsyncDisposable {
     const fromMs = clock.monotonicMs();
     await this.#catchUp(source, of.replicaset, signal);
     const dump = await this.#dump(engine, signal);
-    const stage = join(dump.folder, STAGE);
+    let stage: WorkloadPath | undefined;
     try {
+      stage = (await source.locate(dump.folder)).below(STAGE);
       const at = clock.now();
       const files = dump.files.map((file) => normalize(file));
-      const folder = await stageIn(stage, dump.folder, files);
+      const folder = await stageIn(stage, dump, source.locate);
       const { version: engineVersion, position, memoryBytes } = dump;
       const checking = { engine: kind, folder, files, memoryBytes };
-      const checked = await openDump(checking, { scratch: join(stage, "open"), signal });
+      const checked = await openDump(checking, { scratch: join(folder, "open"), signal });
       const id = newBackupId(
         registry.state,
         { at, host, node: name },
@@ -269,7 +274,7 @@ export class BackupKeeper implements AsyncDisposable {
         about: { ...about, ...of, memoryBytes, checked, ...(settings && { settings }) },
       };
       const final =
-        keys === null ? plain : await encrypt(plain, { keys, into: join(stage, "encrypted") }, signal);
+        keys === null ? plain : await encrypt(plain, { keys, into: join(folder, "encrypted") }, signal);
       await this.#sweep(signal);
       await this.#makeRoom(of.replicaset, await bytesOf(final.folder, final.files));
       const backup = await store.save(final, signal);
@@ -284,7 +289,7 @@ export class BackupKeeper implements AsyncDisposable {
       return backup;
     } finally {
       await engine.releaseDump().catch(() => {});
-      await rm(stage, { recursive: true, force: true }).catch(() => {});
+      await stage?.remove().catch(() => {});
     }
   }
 
@@ -360,30 +365,25 @@ function newestOf(backups: readonly { readonly at: number | null }[]): number | 
 }
 
 async function bytesOf(folder: string, files: readonly string[]): Promise<number> {
-  const found = await Promise.all(files.map((name) => stat(join(folder, name))));
-  return found.reduce((sum, { size }) => sum + size, 0);
+  const found = await Promise.all(files.map((name) => new WorkloadPath(folder).below(name).stat()));
+  return found.reduce((sum, file) => sum + (file?.size ?? 0), 0);
 }
 
-/** Links to the files, which stay as they are whatever the engine does. Where none can be made, the files are read where they are. */
-async function stageIn(stage: string, folder: string, files: readonly string[]): Promise<string> {
-  try {
-    await rm(stage, { recursive: true, force: true });
-    for (const name of files) {
-      await mkdir(dirname(join(stage, name)), { recursive: true, mode: 0o700 });
-      await link(join(folder, name), join(stage, name)).catch(() =>
-        copyFile(join(folder, name), join(stage, name)),
-      );
-    }
-    return stage;
-  } catch {
-    return folder;
+/** Puts hard links or copies of a dump's files into a private directory, where the engine can neither delete nor replace them. */
+async function stageIn(stage: WorkloadPath, { folder, files }: EngineDump, locate: Locate): Promise<string> {
+  await stage.makePrivate();
+  for (const name of files) {
+    const to = stage.below(name).text;
+    await makeFolder(dirname(to), 0o700);
+    await (await locate(join(folder, name))).linkTo(to);
   }
+  return stage.text;
 }
 
 /** Rejects where the disk of a database may be too small: one that could not write its data refuses all writes from then on. */
 async function demandSpace({ engine, workDir }: BackupSource, copies: number): Promise<void> {
   const { dataBytes = 0 } = await engine.report();
-  const { bavail, bsize } = await statfs(workDir);
-  const lacks = copies * dataBytes + SPARE_BYTES - bavail * bsize;
+  const { freeBytes } = await spaceUnder(workDir);
+  const lacks = copies * dataBytes + SPARE_BYTES - freeBytes;
   if (lacks > 0) throw new Error(`${workDir} lacks ${Math.ceil(lacks / 2 ** 20)} MiB of free space`);
 }

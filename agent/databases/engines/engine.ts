@@ -14,6 +14,7 @@ export interface Lease {
 
 /** All data of a database as of one moment, in files that do not change until `releaseDump`. */
 export interface EngineDump {
+  /** As the database reports it, like `files`: see Locate. */
   readonly folder: string;
   /** Paths in it. */
   readonly files: readonly string[];

@@ -1,3 +1,4 @@
+import type { Locate } from "#agent/databases/engines/locate.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { EngineSetting } from "#agent/ports/engines.ts";
 import type { ProcessWatcher, Supervisor } from "#agent/supervision/supervisor.ts";
@@ -13,6 +14,7 @@ export interface HostingOptions {
   readonly uuid: string;
   /** Where the agent keeps what belongs to this database; it is there. */
   readonly folder: string;
+  readonly locate: Locate;
   readonly watcher: ProcessWatcher;
 }
 

@@ -1,10 +1,11 @@
-import { mkdir, readFile } from "node:fs/promises";
 import { dirname } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 
 import type { Static, TObject } from "typebox";
 import { Value } from "typebox/value";
 
+import { WorkloadPath } from "#agent/files/workload-path.ts";
+import { makeFolder } from "#agent/files/make-folder.ts";
 import { writeWhole } from "#agent/files/whole-file.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 
@@ -57,16 +58,18 @@ export class MemoryFile<S extends TObject> {
   async #save(): Promise<void> {
     const known = this.#known;
     if (isDeepStrictEqual(known, this.#stored)) return;
-    await mkdir(dirname(this.#path), { recursive: true, mode: 0o700 });
+    await makeFolder(dirname(this.#path), 0o700);
     await writeWhole(this.#path, `${JSON.stringify(known)}\n`, 0o600);
     this.#stored = known;
   }
 
   async #load(): Promise<Readonly<Static<S>>> {
-    const text = await readFile(this.#path, "utf8").catch((error: unknown) => {
-      if (errorCode(error) === "ENOENT") return null;
-      throw error;
-    });
+    const text = await WorkloadPath.entry(this.#path)
+      .readText()
+      .catch((error: unknown) => {
+        if (errorCode(error) === "ENOENT") return null;
+        throw error;
+      });
     if (text === null) return this.#nothing;
     try {
       const stored: unknown = JSON.parse(text);

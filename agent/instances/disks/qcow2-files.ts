@@ -1,6 +1,7 @@
-import { chmod, constants, mkdtemp, open, rename, rm } from "node:fs/promises";
+import { chmod, mkdtemp, open, rename, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
 
+import { WorkloadPath } from "#agent/files/workload-path.ts";
 import { syncFolder } from "#agent/files/whole-file.ts";
 import { qemuImg } from "#agent/instances/machines/disk-image.ts";
 import { disksIn, rawFileOf, takenBy } from "./raw-files.ts";
@@ -70,7 +71,7 @@ export function qcow2Files(stopped: AbortSignal): DiskStore {
 
 /** As its guest sees it; MiB. Rejects when its header names another file, as a guest that has broken out of its machine could make it: QEMU would open that. */
 async function sizeOf(path: string): Promise<number> {
-  await using file = await open(path, constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK);
+  await using file = await WorkloadPath.entry(path).open();
   const { buffer: header } = await file.read(Buffer.alloc(HEADER.bytes), 0, HEADER.bytes, 0);
   if (header.readUInt32BE() !== MAGIC || header.readUInt32BE(HEADER.version) !== 3)
     throw new Error(`${path} is not qcow2 of version 3; bring the disk back, or remove that file`);

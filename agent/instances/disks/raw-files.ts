@@ -1,6 +1,7 @@
-import { constants, lstat, open, readdir, rm } from "node:fs/promises";
+import { lstat, readdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 
+import { WorkloadPath } from "#agent/files/workload-path.ts";
 import { isPlainUuid, plainUuid } from "#agent/instances/names.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import type { DiskStore } from "./store.ts";
@@ -25,13 +26,7 @@ export const RAW_FILES: DiskStore = {
   },
 
   async make({ folder }, { uuid, size }, { isNew }) {
-    // Never a link: the file that it leads to is none of the instance's.
-    const { O_WRONLY, O_CREAT, O_NOFOLLOW } = constants;
-    await using file = await open(
-      rawFileOf(folder, uuid),
-      O_WRONLY | (isNew ? O_CREAT : 0) | O_NOFOLLOW,
-      0o600,
-    );
+    await using file = await WorkloadPath.entry(rawFileOf(folder, uuid)).open(isNew ? "upsert" : "update");
     if ((await file.stat()).size < size * MIB) await file.truncate(size * MIB);
   },
 

@@ -254,10 +254,8 @@ export class MachineDriver implements Driver {
 
   /** One at a time. */
   async mirrorOf(uuid: string): Promise<Mirror> {
-    await using opened = new AsyncDisposableStack();
-    const home = opened.use(await Home.open((await this.#notes.demand(uuid)).home));
+    const home = new Home((await this.#notes.demand(uuid)).home);
     const monitor = await Monitor.open(await home.connect(this.#files.mirror));
-    opened.move();
     return new Mirror({
       monitor,
       home,
@@ -286,7 +284,7 @@ export class MachineDriver implements Driver {
 
   /** It takes one connection at a time. */
   async console(uuid: string, which: "serial" | "vnc"): Promise<Socket> {
-    await using home = await Home.open((await this.#notes.demand(uuid)).home);
+    const home = new Home((await this.#notes.demand(uuid)).home);
     return await home.connect(this.#files[which]);
   }
 
@@ -302,8 +300,8 @@ export class MachineDriver implements Driver {
     if (note === null) return;
     for (const card of note.machine.cards) await this.#deps.taps.remove(card);
     // It may be gone with its disks.
-    await using home = await Home.open(note.home).catch(() => null);
-    for (const name of Object.values(this.#files)) await home?.remove(name);
+    const home = new Home(note.home);
+    for (const name of Object.values(this.#files)) await home.remove(name).catch(() => {});
   }
 
   end(uuid: string, why: string): Promise<void> {
@@ -368,7 +366,7 @@ export class MachineDriver implements Driver {
     const { machine } = note;
     const { user, ...boot } = this.#systemOf(system);
     await this.#notes.put(uuid, { ...note, ...(isMirrored && { isMirrored }) });
-    await using home = await Home.open(launch.home);
+    const home = new Home(launch.home);
     for (const file of Object.values(this.#files)) await home.remove(file);
     await home.write(
       this.#files.seed,
@@ -453,7 +451,7 @@ export class MachineDriver implements Driver {
   /** One after the other. */
   async #talk<T>(uuid: string, work: (monitor: Monitor, home: Home) => Promise<T>): Promise<T> {
     const talk = async (): Promise<T> => {
-      await using home = await Home.open((await this.#notes.demand(uuid)).home);
+      const home = new Home((await this.#notes.demand(uuid)).home);
       using monitor = await Monitor.open(await home.connect(this.#files.monitor));
       return await work(monitor, home);
     };
@@ -469,8 +467,7 @@ export class MachineDriver implements Driver {
 
 /** Writes a key where QEMU reads it, and resolves with the name of that folder. */
 async function keep(home: Home, name: string, key: string): Promise<string> {
-  await using folder = await home.folder(name);
-  await folder.write("keys.psk", `${KEY_USER}:${key}\n`);
+  await home.write(`${name}/keys.psk`, `${KEY_USER}:${key}\n`);
   return name;
 }
 

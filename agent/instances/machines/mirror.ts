@@ -211,7 +211,6 @@ export class Mirror implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     this.#deps.monitor[Symbol.dispose]();
-    await this.#deps.home[Symbol.asyncDispose]();
   }
 
   async #nodes(): Promise<string[]> {

@@ -1,10 +1,9 @@
 import { hash } from "node:crypto";
-import { constants, open, type FileHandle } from "node:fs/promises";
+import type { FileHandle } from "node:fs/promises";
 
+import { WorkloadPath } from "#agent/files/workload-path.ts";
 import { writtenIn } from "#agent/instances/machines/extents.ts";
 import { BLOCK_BYTES, type Run } from "#shared/instances/blocks.ts";
-
-const { O_NOFOLLOW, O_NONBLOCK, O_RDONLY, O_RDWR } = constants;
 
 /** A disk, block by block. QEMU may be using it meanwhile, and may have put anything in its place. */
 export class DiskFile implements AsyncDisposable {
@@ -21,10 +20,8 @@ export class DiskFile implements AsyncDisposable {
     disk: { readonly path: string; readonly size: number },
     to: "read" | "write",
   ): Promise<DiskFile> {
-    const file = await open(disk.path, (to === "read" ? O_RDONLY : O_RDWR) | O_NOFOLLOW | O_NONBLOCK);
-    if ((await file.stat()).isFile()) return new DiskFile(file, (disk.size * 2 ** 20) / BLOCK_BYTES);
-    await file.close();
-    throw new Error(`${disk.path} is no file`);
+    const file = await WorkloadPath.entry(disk.path).open(to === "read" ? "read" : "update");
+    return new DiskFile(file, (disk.size * 2 ** 20) / BLOCK_BYTES);
   }
 
   async written(): Promise<Run[]> {

@@ -1,3 +1,4 @@
+// oxlint-disable-next-line no-restricted-imports -- reads the operator's files; the guard's directory is private
 import { mkdir, readFile, rm } from "node:fs/promises";
 import { join } from "node:path";
 

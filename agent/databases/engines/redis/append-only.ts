@@ -1,6 +1,4 @@
-import { stat } from "node:fs/promises";
-import { join } from "node:path";
-
+import { WorkloadPath } from "#agent/files/workload-path.ts";
 import { spaceUnder } from "#agent/files/space.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import { CfgRefused, EngineUnreachable } from "#agent/databases/engines/engine.ts";
@@ -123,10 +121,11 @@ function hasFailed(info: Info): boolean {
 /** How much more room the disk would need. 0 where nobody can tell. */
 async function missingBytes(folder: string, dump: string, info: Info): Promise<number> {
   try {
-    const saved = await stat(join(folder, dump)).then(
-      ({ size }) => size,
-      () => Number(info.get("used_memory_dataset") ?? 0),
-    );
+    const found = await new WorkloadPath(folder)
+      .below(dump)
+      .stat()
+      .catch(() => null);
+    const saved = found?.size ?? Number(info.get("used_memory_dataset") ?? 0);
     return Math.max(0, saved * ROOM - (await spaceUnder(folder)).freeBytes);
   } catch {
     return 0;

@@ -1,7 +1,9 @@
-import { glob, readFile } from "node:fs/promises";
-import { resolve } from "node:path";
+// oxlint-disable-next-line no-restricted-imports -- lists names, which Locate checks
+import { glob } from "node:fs/promises";
 
-import { namesIn, type DataFiles } from "#agent/databases/engines/data-files.ts";
+import { WorkloadPath } from "#agent/files/workload-path.ts";
+import type { Locate } from "#agent/databases/engines/locate.ts";
+import type { DataFiles } from "#agent/databases/engines/data-files.ts";
 import { POSITION_FILE } from "./position-file.ts";
 
 /** Options that name them, with what Redis takes when it is told nothing else. */
@@ -11,6 +13,12 @@ const TEMPORARY = /^temp-.*\.(?:rdb|aof)$/;
 /** How deep configuration files may include each other. */
 export const INCLUDES_MAX = 16;
 
+/** Where relative paths in a configuration begin, and what checks them. */
+export interface ConfigBase {
+  readonly workDir: string;
+  readonly locate: Locate;
+}
+
 /**
  * As its configuration file has them, which Redis rewrites after each change.
  *
@@ -18,15 +26,16 @@ export const INCLUDES_MAX = 16;
  * @param isOwn whether that is the agent's own
  */
 export async function redisFiles(
-  workDir: string,
+  base: ConfigBase,
   command: readonly string[],
   isOwn = false,
 ): Promise<DataFiles> {
-  const options = await startOptions(workDir, command);
-  const folder = resolve(workDir, options.get("dir") ?? ".");
+  const options = await startOptions(base, command);
+  const dir = isOwn ? "." : (options.get("dir") ?? ".");
+  const folder = dir === "." ? new WorkloadPath(base.workDir) : await base.locate(dir);
   const called = new Set([POSITION_FILE]);
   for (const [option, name] of Object.entries(NAMES)) called.add(options.get(option) ?? name);
-  const names = (await namesIn(folder)).filter((name) => called.has(name) || TEMPORARY.test(name));
+  const names = (await folder.list()).filter((name) => called.has(name) || TEMPORARY.test(name));
   // The agent's own command sees to it: see start.ts.
   const isOverlooked = !isOwn && options.get("appendonly")?.toLowerCase() === "yes";
   const obstacle = isOverlooked
@@ -39,11 +48,11 @@ export async function redisFiles(
 
 /** The options that a command starts Redis with. */
 export async function startOptions(
-  workDir: string,
+  base: ConfigBase,
   [, ...words]: readonly string[],
 ): Promise<ReadonlyMap<string, string>> {
   const file = words[0]?.startsWith("-") === false ? words[0] : null;
-  const written = file === null ? [] : await optionsOf(file, workDir);
+  const written = file === null ? [] : await optionsOf(file, base);
   const said = words.join(" ").matchAll(/--([\w-]+) ([^-]\S*)/g);
   return new Map([...written, ...[...said].map(([, name = "", value = ""]) => [name, value] as const)]);
 }
@@ -51,14 +60,14 @@ export async function startOptions(
 type Option = readonly [name: string, value: string];
 
 /** What a configuration file says, and what those that it includes say, in the order in which Redis reads them. */
-async function optionsOf(file: string, workDir: string, includesMax = INCLUDES_MAX): Promise<Option[]> {
+async function optionsOf(file: string, base: ConfigBase, includesMax = INCLUDES_MAX): Promise<Option[]> {
   const options: Option[] = [];
-  for (const option of optionsIn(await readFile(resolve(workDir, file), "utf8"))) {
+  for (const option of optionsIn(await (await base.locate(file)).readText())) {
     const [name, value] = option;
     if (name !== "include") options.push(option);
     else if (includesMax > 0)
-      for (const path of await filesLike(value, workDir))
-        options.push(...(await optionsOf(path, workDir, includesMax - 1)));
+      for (const path of await filesLike(value, base.workDir))
+        options.push(...(await optionsOf(path, base, includesMax - 1)));
   }
   return options;
 }

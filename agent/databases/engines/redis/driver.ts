@@ -1,3 +1,4 @@
+import type { Locate } from "#agent/databases/engines/locate.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import {
   Behind,
@@ -88,6 +89,7 @@ interface RedisEngineOptions {
   readonly defaults?: Options;
   /** Whether the agent sees to its configuration file before each start. */
   readonly keepsFile?: boolean;
+  readonly locate: Locate;
   readonly callMs?: number;
 }
 
@@ -116,6 +118,7 @@ export class RedisEngine implements Engine {
   #otherWriters: string[] = [];
   #advice: readonly (string | null)[] = [];
   readonly #keepsFile: boolean;
+  readonly #locate: Locate;
   readonly #files: FilesState = { behind: true };
   readonly #dump: DumpState = { begun: false };
 
@@ -128,7 +131,8 @@ export class RedisEngine implements Engine {
     this.#defaults = options.defaults ?? {};
     this.#keepsFile = options.keepsFile === true;
     this.#appendOnlyFile = new AppendOnlyFile(deps.clock);
-    this.#noted = new NotedPosition(deps.clock);
+    this.#noted = new NotedPosition(deps.clock, options.locate);
+    this.#locate = options.locate;
     this.#memory = options.memory;
     const { host, port, access, ownership } = options;
     this.#place = { host, port };
@@ -179,7 +183,7 @@ export class RedisEngine implements Engine {
       const file = info.get("config_file") ?? "";
       if (file === "")
         throw new CfgRefused("config_file", "Redis was started without one and would forget everything");
-      const included = this.#keepsFile ? null : await judgeIncluded(file);
+      const included = this.#keepsFile ? null : await judgeIncluded(file, this.#locate);
       await demandWayIn(database, wanted, options);
       const changed = [...(await setOptions(database, options, this.#appendOnlyFile))];
       await this.#setMembership(database, wanted);
@@ -274,7 +278,7 @@ export class RedisEngine implements Engine {
   }
 
   dump(): Promise<EngineDump | null> {
-    return this.#call(({ redis }) => dumped(redis, this.#dump));
+    return this.#call(({ redis }) => dumped(redis, this.#dump, this.#locate));
   }
 
   /** Redis writes each one anew, in a file that then takes the place of the last one. */

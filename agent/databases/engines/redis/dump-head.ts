@@ -1,4 +1,4 @@
-import { open } from "node:fs/promises";
+import type { WorkloadPath } from "#agent/files/workload-path.ts";
 
 /** What is said of the data comes first in the file. Bytes. */
 const HEAD_BYTES = 1024;
@@ -7,9 +7,9 @@ const NUMBERS: Readonly<Record<number, number>> = { 0xc0: 1, 0xc1: 2, 0xc2: 4 };
 
 /** How far the data in a dump of Redis goes, and when it was written (milliseconds since 1970); null where it does not say. */
 export async function positionInDump(
-  path: string,
+  path: WorkloadPath,
 ): Promise<{ readonly position: string; readonly at: number } | null> {
-  await using file = await open(path);
+  await using file = await path.open();
   const { buffer, bytesRead } = await file.read(Buffer.alloc(HEAD_BYTES), 0, HEAD_BYTES, 0);
   const head = buffer.subarray(0, bytesRead);
   const [history, offset, time] = ["repl-id", "repl-offset", "ctime"].map((name) => fieldIn(head, name));

@@ -1,5 +1,6 @@
 import { join } from "node:path";
 
+import type { Locate } from "#agent/databases/engines/locate.ts";
 import type { EngineDump } from "#agent/databases/engines/engine.ts";
 import type { RedisCommands } from "./commands.ts";
 import { positionInDump } from "./dump-head.ts";
@@ -32,11 +33,15 @@ export async function isDumped(redis: RedisCommands, state: DumpState): Promise<
 }
 
 /** All its data in a file that Redis writes anew; null until it is there. */
-export async function dumped(redis: RedisCommands, state: DumpState): Promise<EngineDump | null> {
+export async function dumped(
+  redis: RedisCommands,
+  state: DumpState,
+  locate: Locate,
+): Promise<EngineDump | null> {
   if (!(await isDumped(redis, state))) return null;
   const info = await redis.info();
   const { dir = "", dbfilename = "" } = await redis.options(["dir", "dbfilename"]);
-  const written = await positionInDump(join(dir, dbfilename));
+  const written = await positionInDump(await locate(join(dir, dbfilename)));
   return {
     folder: dir,
     files: [dbfilename],

@@ -1,4 +1,6 @@
+// oxlint-disable-next-line no-restricted-imports -- the guard's directory is private
 import { closeSync, constants, openSync, readFileSync, writeSync } from "node:fs";
+// oxlint-disable-next-line no-restricted-imports -- the guard's directory is private
 import { readFile, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";

@@ -1,9 +1,8 @@
-import { readFile, stat } from "node:fs/promises";
 import { dirname, resolve } from "node:path";
 
-import { writeWhole } from "#agent/files/whole-file.ts";
+import type { Locate } from "#agent/databases/engines/locate.ts";
 import { CfgRefused } from "#agent/databases/engines/engine.ts";
-import { filesLike, INCLUDES_MAX, optionsIn } from "./data-files.ts";
+import { filesLike, INCLUDES_MAX, optionsIn, type ConfigBase } from "./data-files.ts";
 
 // Redis writes its options anew into the one file that it was started with. What files say that this one includes counts again after each start: a master
 // that it follows no more, or users that are in both, with which it does not start at all.
@@ -21,9 +20,9 @@ interface Known {
 }
 
 /** Makes one file of a configuration and all that it includes. Nothing changes where it includes none, and names no master that is to go. */
-export async function includeAll(path: string, workDir: string, known: Known): Promise<void> {
+export async function includeAll(path: string, base: ConfigBase, known: Known): Promise<void> {
   const { isWritten, isAlone } = known;
-  const text = await readFile(path, "utf8");
+  const text = await textOf(path, base);
   const lines = text.split("\n");
   const own = new Set(lines.map(nameIn));
   const isStale = (line: string): boolean => {
@@ -32,31 +31,32 @@ export async function includeAll(path: string, workDir: string, known: Known): P
     if (LISTED.includes(name)) return lines.includes(line);
     return isWritten && own.has(name);
   };
-  let mode = (await stat(path)).mode % 0o1000;
+  let mode = await modeOf(path, base);
   const whole: string[] = [];
   for (const line of lines) {
-    const files = await includedBy(line, workDir);
+    const files = await includedBy(line, base.workDir);
     if (files.length === 0 && !(isAlone && nameIn(line) === MASTER)) whole.push(line);
     for (const file of files) {
       // Whoever may not read one of them may not read this one either.
-      mode &= (await stat(file)).mode;
-      whole.push(`# From ${file}:`, ...(await linesOf(file, workDir)).filter((one) => !isStale(one)));
+      mode &= await modeOf(file, base);
+      whole.push(`# From ${file}:`, ...(await linesOf(file, base)).filter((one) => !isStale(one)));
     }
   }
   if (whole.length !== lines.length || whole.some((line, at) => line !== lines[at]))
-    await writeWhole(path, whole.join("\n"), mode);
+    await (await base.locate(path)).write(whole.join("\n"), mode);
 }
 
 /**
  * The same of a Redis whose files are for others to change. Throws CfgRefused where it would not start again once it has written its own. Answers with what
  * its operator should know; null: nothing.
  */
-export async function judgeIncluded(path: string): Promise<string | null> {
+export async function judgeIncluded(path: string, locate: Locate): Promise<string | null> {
+  const base = { workDir: dirname(path), locate };
   let advice: string | null = null;
-  const text = await readFile(path, "utf8").catch(() => "");
+  const text = await textOf(path, base).catch(() => "");
   for (const line of text.split("\n")) {
-    for (const file of await includedBy(line, dirname(path))) {
-      const names = new Set((await linesOf(file, dirname(path)).catch(() => [])).map(nameIn));
+    for (const file of await includedBy(line, base.workDir)) {
+      const names = new Set((await linesOf(file, base).catch(() => [])).map(nameIn));
       const where = `in ${file}: move that to ${path}, which includes it`;
       if (names.has(USER)) throw new CfgRefused("include", `Redis would not start again with users ${where}`);
       if (names.has(MASTER)) advice = `it follows another master after a restart, which is named ${where}`;
@@ -65,12 +65,20 @@ export async function judgeIncluded(path: string): Promise<string | null> {
   return advice;
 }
 
-async function linesOf(file: string, workDir: string, includesMax = INCLUDES_MAX): Promise<string[]> {
+async function textOf(path: string, { locate }: ConfigBase): Promise<string> {
+  return (await locate(path)).readText();
+}
+
+async function modeOf(path: string, { locate }: ConfigBase): Promise<number> {
+  return ((await (await locate(path)).stat())?.mode ?? 0o600) % 0o1000;
+}
+
+async function linesOf(file: string, base: ConfigBase, includesMax = INCLUDES_MAX): Promise<string[]> {
   const lines: string[] = [];
-  for (const line of (await readFile(file, "utf8")).split("\n")) {
-    const files = includesMax > 0 ? await includedBy(line, workDir) : [];
+  for (const line of (await textOf(file, base)).split("\n")) {
+    const files = includesMax > 0 ? await includedBy(line, base.workDir) : [];
     if (files.length === 0) lines.push(line);
-    for (const other of files) lines.push(...(await linesOf(other, workDir, includesMax - 1)));
+    for (const other of files) lines.push(...(await linesOf(other, base, includesMax - 1)));
   }
   return lines;
 }

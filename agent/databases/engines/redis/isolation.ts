@@ -1,20 +1,20 @@
-import { lstat } from "node:fs/promises";
 import { basename, resolve } from "node:path";
 
+import { WorkloadPath } from "#agent/files/workload-path.ts";
 import type { EngineSetting } from "#agent/ports/engines.ts";
 import { isUnder } from "#shared/lib/paths.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
-import { startOptions } from "./data-files.ts";
+import { startOptions, type ConfigBase } from "./data-files.ts";
 import { fileOf } from "./start.ts";
 
 /** Redis starts even where it cannot save its data, configuration or users. So an operator's command is isolated only if all are in `work_dir`. */
 export async function whyNotIsolable(
-  { workDir, files = {} }: Pick<EngineSetting, "workDir" | "files">,
+  { workDir, locate, files = {} }: ConfigBase & Pick<EngineSetting, "files">,
   command: readonly [string, ...string[]],
 ): Promise<string | null> {
   if (!ENGINES.redis.programs.some((program) => basename(command[0]).startsWith(program)))
     return "its command does not start Redis directly, so its files are unknown";
-  const options = await startOptions(workDir, command).catch(() => null);
+  const options = await startOptions({ workDir, locate }, command).catch(() => null);
   if (options === null) return "its configuration file cannot be read";
   if (resolve(workDir, options.get("dir") ?? ".") !== workDir) return "its `dir` is not its `work_dir`";
   if (options.get("unixsocket")) return "other programs could not reach its `unixsocket`";
@@ -22,7 +22,9 @@ export async function whyNotIsolable(
     if (!name) continue;
     const path = resolve(workDir, name);
     if (!isUnder(path, workDir)) return `it rewrites ${path}, which is outside its \`work_dir\``;
-    const found = await lstat(path).catch(() => null);
+    const found = await WorkloadPath.entry(path)
+      .stat()
+      .catch(() => null);
     if (found?.uid === 0 || /^muster[.-]/.test(basename(path))) return `its user could not rewrite ${path}`;
   }
   const secret = Object.values(files).find((path) => isUnder(path, workDir));

@@ -1,6 +1,7 @@
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 
+import { WorkloadPath } from "#agent/files/workload-path.ts";
 import type { EngineSetting } from "#agent/ports/engines.ts";
 import type {
   EngineDriver,
@@ -38,7 +39,7 @@ function loadRedis() {
 async function hostRedis(
   { clock, supervisor }: HostingDeps,
   setting: EngineSetting,
-  { uuid, folder, watcher }: HostingOptions,
+  { uuid, folder, watcher, ...hosting }: HostingOptions,
 ): Promise<HostedEngine> {
   const {
     ADOPTED,
@@ -60,17 +61,19 @@ async function hostRedis(
   const { bind, reachable } = isOwn ? withLoopback(address) : { bind: [], reachable: address };
   // Not beside the data: a database that has lost it has to start sealed, too.
   const file = join(folder, "redis.conf");
+  const locate = async (path: string) => (path === file ? WorkloadPath.entry(file) : hosting.locate(path));
+  const base = { workDir, locate };
   const memoryPath = join(folder, "redis.json");
   const memory = redisMemory(memoryPath);
   // Others may read the file before. Where this fails, the start says why.
   if (isOwn) await prepareStart(file, workDir, memory).catch(() => {});
   const options = ["--port", String(port), "--bind", ...bind, "--dir", workDir];
   const program = command ?? ([(await redisPrograms()).server, file, ...options] as const);
-  const data = () => redisFiles(workDir, program, isOwn);
+  const data = () => redisFiles(base, program, isOwn);
   const prepare = async (): Promise<readonly string[]> => {
     const more = isOwn
       ? await prepareStart(file, workDir, memory)
-      : await startAsWritten(workDir, program, memory);
+      : await startAsWritten(base, program, memory);
     await data()
       .then(syncData)
       .catch(() => {});
@@ -80,7 +83,7 @@ async function hostRedis(
     folder,
     shared: isOwn ? [{ path: folder, names: ["redis.conf"] }] : [],
     endpoint: { host: reachable, port },
-    obstacle: () => whyNotIsolable(setting, program),
+    obstacle: () => whyNotIsolable({ ...setting, locate }, program),
   });
   const launched = { command: program, workDir, prepare, ...isolation };
   const guardFolder = join(folder, "guard");
@@ -98,12 +101,22 @@ async function hostRedis(
   await wayIn().catch(() => {});
   const ownership = managed ? new OwnRedis({ ...place, address, workDir, isDirect: isOwn }) : ADOPTED;
   const keepsFile = managed && fileOf(program, workDir) !== null;
-  const driver = { uuid, ...place, access: wayIn, ownership, memory, guardFolder, defaults, keepsFile };
+  const driver = {
+    uuid,
+    ...place,
+    access: wayIn,
+    ownership,
+    memory,
+    guardFolder,
+    defaults,
+    keepsFile,
+    locate,
+  };
   return {
     engine: new RedisEngine({ clock }, driver),
     run: managed ? () => supervisor.run(launched, watcher) : null,
     data,
-    startAlone: () => startAlone(workDir, program, memory),
+    startAlone: () => startAlone(base, program, memory),
     guard: () => supervisor.run({ command: [...guard], workDir: guardFolder }),
     shard: null,
     completeUpgrade: null,

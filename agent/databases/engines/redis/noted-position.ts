@@ -1,5 +1,7 @@
 import { join } from "node:path";
 
+import type { WorkloadPath } from "#agent/files/workload-path.ts";
+import type { Locate } from "#agent/databases/engines/locate.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import { UNWRITTEN_BYTES } from "#shared/model/positions.ts";
 import { isAppending } from "./dump.ts";
@@ -14,7 +16,7 @@ import {
   type Start,
 } from "./info.ts";
 import type { Options } from "./options.ts";
-import { POSITION_FILE, readPosition, writePosition, type PositionNote } from "./position-file.ts";
+import { readPosition, writePosition, type PositionNote } from "./position-file.ts";
 
 /** The options that `look` needs. */
 export const NOTED_BY = ["dir", "dbfilename", "appendfsync"];
@@ -43,13 +45,15 @@ interface Sample {
  */
 export class NotedPosition {
   readonly #clock: Clock;
+  readonly #locate: Locate;
   /** Undefined: not read yet. */
   #note: PositionNote | null | undefined;
   #samples: readonly Sample[] = [];
   /** The Redis whose append-only file was whole at the last look. */
   #whole: string | null = null;
 
-  constructor(clock: Clock) {
+  constructor(clock: Clock, locate: Locate) {
+    this.#locate = locate;
     this.#clock = clock;
   }
 
@@ -59,23 +63,28 @@ export class NotedPosition {
    * @param sealed whether no client can write
    */
   async look(info: Info, options: Options, sealed: boolean): Promise<Start | null> {
-    const path = join(options["dir"] ?? "", POSITION_FILE);
-    const note = await this.#known(path);
+    const folder = await this.#locate(options["dir"] ?? "");
+    const note = await this.#known(folder);
     const run = runOf(info);
     const isUntouched = isFresh(info, sealed);
-    if (note?.run !== run && isUntouched) await this.#write(path, await startOf(note, info, options));
+    if (note?.run !== run && isUntouched)
+      await this.#write(
+        folder,
+        await startOf(note, info, () => this.#locate(join(folder.text, options["dbfilename"] ?? ""))),
+      );
     const { start = null, position = "", at = 0 } = this.#note?.run === run ? this.#note : {};
     if (isUntouched && start !== null && start.own === info.get("master_replid"))
       return position === "" ? null : { position, at, isAll: start.isAll, atMost: start.atMost ?? null };
-    await this.#follow(path, info, ON_DISK_MS[options["appendfsync"] ?? ""] ?? Infinity);
+    await this.#follow(folder, info, ON_DISK_MS[options["appendfsync"] ?? ""] ?? Infinity);
     return null;
   }
 
   /** It is about to take writes: from now on it goes further than what it has begun with. */
   async begins(options: Options): Promise<void> {
-    const path = join(options["dir"] ?? "", POSITION_FILE);
-    const note = await this.#known(path);
-    if (note !== null && note.start !== null) await this.#write(path, { ...note, bytes: null, start: null });
+    const folder = await this.#locate(options["dir"] ?? "");
+    const note = await this.#known(folder);
+    if (note !== null && note.start !== null)
+      await this.#write(folder, { ...note, bytes: null, start: null });
   }
 
   /** Its files are others from now on. */
@@ -85,19 +94,19 @@ export class NotedPosition {
     this.#whole = null;
   }
 
-  async #known(path: string): Promise<PositionNote | null> {
+  async #known(folder: WorkloadPath): Promise<PositionNote | null> {
     // One that cannot be read is none: the data may be where this agent has no business.
-    this.#note ??= await readPosition(path).catch(() => null);
+    this.#note ??= await readPosition(folder).catch(() => null);
     return this.#note;
   }
 
-  async #write(path: string, note: Omit<PositionNote, "number">): Promise<void> {
+  async #write(folder: WorkloadPath, note: Omit<PositionNote, "number">): Promise<void> {
     this.#note = { ...note, number: (this.#note?.number ?? 0) + 1 };
-    await writePosition(path, this.#note);
+    await writePosition(folder, this.#note);
   }
 
   /** Notes the newest position that is on the disk by now. */
-  async #follow(path: string, info: Info, onDiskMs: number): Promise<void> {
+  async #follow(folder: WorkloadPath, info: Info, onDiskMs: number): Promise<void> {
     const run = runOf(info);
     // Redis may write the file anew at any time, and begins it again with the data of a new master.
     const isWhole = isAppending(info) || (this.#whole === run && masterOf(info) === null && isOn(info));
@@ -125,17 +134,17 @@ export class NotedPosition {
         reaches(info, position),
     );
     const sample = this.#samples[safe];
-    if (sample === undefined) return isNew ? this.#noteEarly(path, run, now, onDiskMs) : undefined;
+    if (sample === undefined) return isNew ? this.#noteEarly(folder, run, now, onDiskMs) : undefined;
     this.#samples = this.#samples.slice(safe + 1);
     const { position, bytes, at } = sample;
     const isKnown = this.#note?.run === run && this.#note.start === null;
     if (isKnown && this.#note?.position === position && this.#note.bytes === bytes) return;
-    await this.#write(path, { run, position, at, bytes, start: null });
+    await this.#write(folder, { run, position, at, bytes, start: null });
   }
 
   /** The power of all may fail in the first seconds, too. It never takes the place of what is certain. */
   async #noteEarly(
-    path: string,
+    folder: WorkloadPath,
     run: string,
     { position, at, bytes }: Sample,
     onDiskMs: number,
@@ -144,7 +153,7 @@ export class NotedPosition {
     // One without replicas counts nothing; it begins another history with the first one.
     const isCertain = noted.offset > 0 || noted.history === splitPosition(position).history;
     if (isCertain || !Number.isFinite(onDiskMs)) return;
-    await this.#write(path, { run, position: "", seen: position, at: at - onDiskMs, bytes, start: null });
+    await this.#write(folder, { run, position: "", seen: position, at: at - onDiskMs, bytes, start: null });
   }
 }
 
@@ -152,7 +161,7 @@ export class NotedPosition {
 async function startOf(
   note: PositionNote | null,
   info: Info,
-  options: Options,
+  dumpFile: () => Promise<WorkloadPath>,
 ): Promise<Omit<PositionNote, "number">> {
   const own = info.get("master_replid") ?? "";
   const nothing = { run: runOf(info), position: "", at: 0, bytes: null, start: { own, isAll: false } };
@@ -177,9 +186,9 @@ async function startOf(
     const isAll = more === 0 && note.start?.isAll !== false;
     return { ...nothing, position: note.position, at: note.at, bytes, start: { own, isAll, ...atMost } };
   }
-  const dump = await positionInDump(join(options["dir"] ?? "", options["dbfilename"] ?? "")).catch(
-    () => null,
-  );
+  const dump = await dumpFile()
+    .then(positionInDump)
+    .catch(() => null);
   // One that has gone on since has written it itself.
   const offsets = ["0", dump?.position.split(":")[1]];
   if (dump === null || !offsets.includes(info.get("master_repl_offset"))) return nothing;

@@ -1,10 +1,8 @@
-import { constants, open } from "node:fs/promises";
-import { dirname } from "node:path";
 import { crc32 } from "node:zlib";
 
 import { Type } from "typebox";
 
-import { syncFolder } from "#agent/files/whole-file.ts";
+import type { WorkloadPath } from "#agent/files/workload-path.ts";
 import { checkerOf } from "#shared/lib/checker.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 
@@ -40,9 +38,9 @@ const notes = checkerOf(PositionNote);
 const PLACE_BYTES = 512;
 
 /** The newest one that is whole; null for none. Rejects when the file cannot be read. */
-export async function readPosition(path: string): Promise<PositionNote | null> {
+export async function readPosition(folder: WorkloadPath): Promise<PositionNote | null> {
   try {
-    await using file = await open(path);
+    await using file = await folder.below(POSITION_FILE).open();
     const { buffer, bytesRead } = await file.read(Buffer.alloc(2 * PLACE_BYTES), 0, 2 * PLACE_BYTES, 0);
     const places = [0, PLACE_BYTES].map((from) =>
       buffer.toString("latin1", from, Math.min(from + PLACE_BYTES, bytesRead)),
@@ -55,15 +53,14 @@ export async function readPosition(path: string): Promise<PositionNote | null> {
 }
 
 /** Over the older of the last two: without a new file, a disk has the least to do. Resolves once it is on the disk. */
-export async function writePosition(path: string, note: PositionNote): Promise<void> {
+export async function writePosition(folder: WorkloadPath, note: PositionNote): Promise<void> {
   const text = JSON.stringify(note);
   const place = `${checkOf(text)} ${text}`.padEnd(PLACE_BYTES - 1);
-  // Redis may have put a link there.
-  await using file = await open(path, constants.O_RDWR | constants.O_CREAT | constants.O_NOFOLLOW, 0o600);
+  await using file = await folder.below(POSITION_FILE).open("upsert");
   const isNew = (await file.stat()).size === 0;
   await file.write(`${place}\n`, (note.number % 2) * PLACE_BYTES, "latin1");
   await file.datasync();
-  if (isNew) await syncFolder(dirname(path));
+  if (isNew) await folder.syncDirectory();
 }
 
 function noteIn(place: string): PositionNote[] {

@@ -1,11 +1,11 @@
-import { readFile, stat } from "node:fs/promises";
 import { join, resolve } from "node:path";
 
+import { WorkloadPath } from "#agent/files/workload-path.ts";
 import { writeWhole } from "#agent/files/whole-file.ts";
 import { runTool } from "#agent/programs/tool.ts";
 import { DEFAULT_USER } from "#shared/databases/port-users.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
-import { optionsIn } from "./data-files.ts";
+import { optionsIn, type ConfigBase } from "./data-files.ts";
 import { includeAll } from "./included.ts";
 import { isSince } from "./info.ts";
 import { ownPassword } from "./logins.ts";
@@ -37,10 +37,12 @@ export async function prepareStart(
   workDir: string,
   memory: RedisMemory,
 ): Promise<readonly string[]> {
-  const text = await readFile(file, "utf8").catch((error: unknown) => {
-    if (errorCode(error) === "ENOENT") return null;
-    throw error;
-  });
+  const text = await WorkloadPath.entry(file)
+    .readText()
+    .catch((error: unknown) => {
+      if (errorCode(error) === "ENOENT") return null;
+      throw error;
+    });
   if (text === null) {
     const password = await ownPassword(memory, AGENT_USER);
     await writeWhole(file, fileFor(await installedVersion(), password), 0o600);
@@ -72,25 +74,25 @@ async function keepWayIn(file: string, text: string, memory: RedisMemory): Promi
  * @param command the program with its configuration file, if it has one
  */
 export async function startAlone(
-  workDir: string,
+  base: ConfigBase,
   command: readonly string[],
   memory: RedisMemory,
 ): Promise<void> {
-  const path = fileOf(command, workDir);
+  const path = fileOf(command, base.workDir);
   const { configured: isWritten } = await memory.read();
-  if (path !== null) await includeAll(path, workDir, { isWritten, isAlone: true });
+  if (path !== null) await includeAll(path, base, { isWritten, isAlone: true });
 }
 
 /** The same before each start of a command of the operator's: it goes on as Redis has written, whatever its file includes. */
 export async function startAsWritten(
-  workDir: string,
+  base: ConfigBase,
   command: readonly string[],
   memory: RedisMemory,
 ): Promise<readonly string[]> {
-  const path = fileOf(command, workDir);
+  const path = fileOf(command, base.workDir);
   const { configured: isWritten } = await memory.read();
   if (path === null || !isWritten) return [];
-  await includeAll(path, workDir, { isWritten, isAlone: false }).catch((error: unknown) => {
+  await includeAll(path, base, { isWritten, isAlone: false }).catch((error: unknown) => {
     // What follows the program may be something else, as for `env`.
     if (errorCode(error) !== "ENOENT") throw error;
   });
@@ -110,18 +112,13 @@ function placeIn(options: ReadonlyMap<string, string>): { readonly name: string;
 /** From 7.0 on it is a folder with a list of its parts, made of the one file that older versions have. */
 async function hasAppendOnlyFile(options: ReadonlyMap<string, string>, workDir: string): Promise<boolean> {
   const { name, folder } = placeIn(options);
-  const paths = [join(workDir, folder, `${name}.manifest`), join(workDir, name)];
-  const sizes = await Promise.all(paths.map(sizeOf));
-  return sizes.some((size) => size > 0);
-}
-
-async function sizeOf(path: string): Promise<number> {
-  try {
-    return (await stat(path)).size;
-  } catch (error) {
-    if (errorCode(error) === "ENOENT") return 0;
-    throw error;
-  }
+  const root = new WorkloadPath(workDir);
+  // Redis follows an operator's link to another disk. Starting it without that file would lose the data.
+  if ((await root.below(folder).stat())?.isSymbolicLink() === true) return true;
+  const found = await Promise.all(
+    [join(folder, `${name}.manifest`), name].map((path) => root.below(path).stat()),
+  );
+  return found.some((file) => (file?.size ?? 0) > 0);
 }
 
 async function installedVersion(): Promise<string> {

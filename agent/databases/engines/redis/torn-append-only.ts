@@ -1,9 +1,9 @@
-import { copyFile, link, mkdir, open, rm, type FileHandle } from "node:fs/promises";
+import type { FileHandle } from "node:fs/promises";
 import { join } from "node:path";
 
+import { WorkloadPath } from "#agent/files/workload-path.ts";
 import { endOfOutput } from "#agent/supervision/output.ts";
 import { isLinkable, runInSandbox } from "#agent/supervision/sandbox.ts";
-import { namesIn } from "#agent/databases/engines/data-files.ts";
 import { redisPrograms } from "./programs.ts";
 
 /** What can have been written since the file was synced for the last time, and more. */
@@ -23,19 +23,20 @@ export async function mendAppendOnlyFile(
   workDir: string,
   { name, folder }: { readonly name: string; readonly folder: string },
 ): Promise<void> {
-  const parts = (await namesIn(join(workDir, folder))).flatMap((part) => {
+  const root = new WorkloadPath(workDir);
+  const parts = (await root.below(folder).list()).flatMap((part) => {
     const number = part.startsWith(`${name}.`)
       ? /^(\d+)\.incr\.aof$/.exec(part.slice(name.length + 1))
       : null;
-    return number === null ? [] : [{ path: join(workDir, folder, part), number: Number(number[1]) }];
+    return number === null ? [] : [{ path: root.below(folder).below(part), number: Number(number[1]) }];
   });
   const newest = parts.toSorted((a, b) => b.number - a.number)[0]?.path;
   // Before 7.0 it is one file.
-  const path = newest ?? ((await namesIn(workDir)).includes(name) ? join(workDir, name) : null);
+  const path = newest ?? ((await root.list()).includes(name) ? root.below(name) : null);
   if (path === null) return;
-  await using file = await open(path, "r+");
+  await using file = await path.open("update");
   await cutZeros(file);
-  if (await wasRefused(workDir)) await cutFault(file, path, join(workDir, "muster-check"));
+  if (await wasRefused(workDir)) await cutFault(file, path, root.below("muster-check"));
 }
 
 async function cutZeros(file: FileHandle): Promise<void> {
@@ -69,20 +70,18 @@ async function wasRefused(workDir: string): Promise<boolean> {
  * A power cut may have left a hole with newer commands behind it: what was written last reached the disk in any order. Redis's own tool tells how far the file
  * is whole, which takes as long as to load it.
  */
-async function cutFault(file: FileHandle, path: string, scratch: string): Promise<void> {
+async function cutFault(file: FileHandle, path: WorkloadPath, scratch: WorkloadPath): Promise<void> {
   const { checkAppendOnly } = await redisPrograms();
-  await rm(scratch, { recursive: true, force: true });
-  await mkdir(scratch, { mode: 0o700 });
+  const cwd = await scratch.makePrivate();
   try {
     // The tool opens the file for writing, though it only reads.
-    const provide = (await isLinkable((await file.stat()).mode, "write")) ? link : copyFile;
-    const to = join(scratch, "checked.aof");
-    await provide(path, to).catch(() => copyFile(path, to));
-    const options = { cwd: scratch, signal: AbortSignal.timeout(CHECK_MS_MAX) };
+    const to = join(cwd, "checked.aof");
+    await ((await isLinkable((await file.stat()).mode, "write")) ? path.linkTo(to) : path.copyTo(to));
+    const options = { cwd, signal: AbortSignal.timeout(CHECK_MS_MAX) };
     const { output } = await runInSandbox([checkAppendOnly, "checked.aof"], options);
     const [, end] = /\bok_up_to=(\d+)/.exec(output) ?? [];
     if (end !== undefined) await cut(file, Number(end));
   } finally {
-    await rm(scratch, { recursive: true, force: true });
+    await scratch.remove();
   }
 }

@@ -1,5 +1,6 @@
 import { connect } from "node:net";
 
+import { pathOf, WorkloadPath } from "#agent/files/workload-path.ts";
 import { EngineUnreachable } from "#agent/databases/engines/engine.ts";
 import { ENGINE_ANSWER_BYTES_MAX } from "#shared/lib/limits.ts";
 
@@ -17,7 +18,7 @@ const ANSWER = /^- '?([\w+/=]+)'?$/m;
  * @param program Lua. It gets `call` and the request as JSON, and returns JSON in base64.
  */
 export async function runThere(
-  socket: string,
+  socket: string | WorkloadPath,
   program: string,
   [call, request]: readonly [call: string, request: object],
   timeoutMs: number,
@@ -26,7 +27,12 @@ export async function runThere(
     (text) => `decode('${Buffer.from(text).toString("base64")}')`,
   );
   const line = `local decode = require('digest').base64_decode return loadstring(${code}, '=muster')(${values.join()})`;
-  const document = await ask(socket, line, timeoutMs);
+  // A link here could lead to the console of another database.
+  const path = typeof socket === "string" ? WorkloadPath.entry(socket) : socket;
+  await using pinned = await path.openSocket().catch((error: unknown) => {
+    throw new EngineUnreachable((error as Error).message);
+  });
+  const document = await ask(pathOf(pinned), line, timeoutMs);
   const [, answer] = ANSWER.exec(document) ?? [];
   if (answer === undefined) throw new Error(`the database could not do "${call}": ${document}`);
   return JSON.parse(Buffer.from(answer, "base64").toString());
@@ -42,7 +48,7 @@ function ask(socket: string, line: string, timeoutMs: number): Promise<string> {
     };
     const deadline = setTimeout(() => fail(`no answer within ${timeoutMs} ms`), timeoutMs);
     connection.setEncoding("utf8");
-    connection.on("error", (error) => fail(error.message));
+    connection.on("error", (error) => fail(error.message.replace(socket, "at its admin console")));
     connection.on("close", () => {
       clearTimeout(deadline);
       fail("it ended the connection without an answer");

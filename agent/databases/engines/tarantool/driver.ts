@@ -1,7 +1,9 @@
+// oxlint-disable-next-line no-restricted-imports -- reads muster's own Lua files
 import { readFile } from "node:fs/promises";
 import { dirname } from "node:path";
 import { fileURLToPath } from "node:url";
 
+import type { Locate } from "#agent/databases/engines/locate.ts";
 import { noteLease } from "./lease-file.ts";
 import { isRunning, looks, outcomes, type Look, type Outcome } from "./answers.ts";
 import { runThere } from "./console.ts";
@@ -47,6 +49,8 @@ const PROGRAM_PARTS = [
 ] as const;
 
 interface Options extends Omit<Database, "version"> {
+  /** Lets the operator's `admin.sock` be a link. Absent: no link is followed. */
+  readonly locate?: Locate;
   /** The unix socket that init.lua opened in the database's folder. */
   readonly adminSocket: string;
   /** Rejects with EngineUnreachable when somebody else answers there. Left out: whoever does is meant. */
@@ -196,7 +200,9 @@ export class TarantoolEngine implements Engine {
   async #ask(call: string, request: object, timeoutMs: number): Promise<unknown> {
     this.#program ??= readProgram();
     await this.#options.isOwn?.();
-    return runThere(this.#options.adminSocket, await this.#program, [call, request], timeoutMs);
+    const { adminSocket, locate } = this.#options;
+    const socket = (await locate?.(adminSocket).catch(() => null)) ?? adminSocket;
+    return runThere(socket, await this.#program, [call, request], timeoutMs);
   }
 
   #inTurn<T>(work: () => Promise<T>): Promise<T> {

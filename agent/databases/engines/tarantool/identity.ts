@@ -1,3 +1,4 @@
+// oxlint-disable-next-line no-restricted-imports -- works in a private directory, after its sandbox has ended
 import { open, readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { join, normalize } from "node:path";
 

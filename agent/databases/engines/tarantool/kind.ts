@@ -2,6 +2,7 @@ import { totalmem } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 
+import { WorkloadPath } from "#agent/files/workload-path.ts";
 import type { EngineSetting } from "#agent/ports/engines.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import { runEngine } from "#agent/databases/engines/run-engine.ts";
@@ -29,7 +30,7 @@ export const TARANTOOL: EngineDriver = {
     const snapshots = files.filter((name) => name.endsWith(".snap"));
     // `xlog.pairs` skips damaged blocks, and a starting engine does not read vinyl's runs.
     for (const name of [...(fits ? [] : snapshots), ...files.filter((one) => /\.(?:run|index)$/.test(one))])
-      if (!(await isIntact(join(cwd, name), signal)))
+      if (!(await isIntact(new WorkloadPath(cwd).below(name), signal)))
         throw new Error(`it cannot be opened: ${name} is damaged`);
     const asked = fits ? [pathOf("open.lua"), String(memoryBytes)] : [pathOf("read.lua"), ...snapshots];
     await runEngine(["tarantool", ...asked], { cwd, signal });
@@ -48,7 +49,7 @@ function pathOf(file: string): string {
 async function hostTarantool(
   { clock, supervisor }: HostingDeps,
   setting: EngineSetting,
-  { uuid, folder, watcher }: HostingOptions,
+  { uuid, folder, locate, watcher }: HostingOptions,
 ): Promise<HostedEngine> {
   const { workDir, listen, command, managed } = setting;
   // Where this fails, the engine says why it does not start.
@@ -67,6 +68,7 @@ async function hostTarantool(
     uuid,
     listen: `${hostInUrl(listen.address)}:${listen.port}`,
     adminSocket,
+    locate,
     hostMemoryBytes: totalmem(),
   });
   return {

@@ -1,6 +1,4 @@
-import { constants } from "node:fs";
-import { open } from "node:fs/promises";
-
+import { WorkloadPath } from "#agent/files/workload-path.ts";
 import type { Lease } from "#agent/databases/engines/engine.ts";
 
 /** In the folder of the database. */
@@ -14,6 +12,6 @@ const CHARS = 48;
  */
 export async function noteLease(folder: string, { term, untilMs }: Lease): Promise<void> {
   const text = `${term} ${Math.floor(untilMs)}`.padEnd(CHARS - 1);
-  await using file = await open(`${folder}/${NAME}`, constants.O_WRONLY | constants.O_CREAT, 0o644);
+  await using file = await new WorkloadPath(folder).below(NAME).open("upsert", 0o644);
   await file.write(`${text}\n`, 0);
 }

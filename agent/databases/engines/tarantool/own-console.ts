@@ -1,3 +1,4 @@
+// oxlint-disable-next-line no-restricted-imports -- inspects links, and opens nothing
 import { lstat, readlink, realpath } from "node:fs/promises";
 import { join } from "node:path";
 

@@ -1,7 +1,6 @@
-import { open, rm, type FileHandle } from "node:fs/promises";
-import { join } from "node:path";
+import type { FileHandle } from "node:fs/promises";
 
-import { namesIn } from "#agent/databases/engines/data-files.ts";
+import { WorkloadPath } from "#agent/files/workload-path.ts";
 
 /** The engine's journal (src/box/xlog.c): a header in text, then blocks, each with a head of this size. */
 const HEAD_BYTES = 19;
@@ -20,40 +19,41 @@ const TORN_BYTES_MAX = 64 * 1024 * 1024;
  * them: there are zeros then, half a block, or nothing, and the engine refuses all of it. That was on no disk, so it goes. A journal in which whole
  * blocks follow is damaged in another way, and stays as it is.
  */
-export async function mendJournal(folder: string): Promise<void> {
-  const names = await namesIn(folder);
+export async function mendJournal(workDir: string): Promise<void> {
+  const folder = new WorkloadPath(workDir);
+  const names = await folder.list();
   const newestFirst = (ending: string) =>
     names
       .filter((name) => name.endsWith(ending))
       .toSorted()
       .toReversed()
-      .map((name) => join(folder, name));
+      .map((name) => folder.below(name));
   // What came after the snapshot before is kept for as long as that is.
   const [snapshot, former] = newestFirst(".snap");
-  if (snapshot !== undefined && former !== undefined && !(await isClosed(snapshot))) await rm(snapshot);
+  if (snapshot !== undefined && former !== undefined && !(await isClosed(snapshot))) await snapshot.remove();
   /** In which nothing was written yet: they would begin after what is cut off. */
-  const begun: string[] = [];
+  const begun: WorkloadPath[] = [];
   for (const path of newestFirst(".xlog")) {
     const state = await mend(path);
     if (state === "begun") begun.push(path);
-    if (state === "nothing") await rm(path);
-    if (state === "cut") for (const later of begun) await rm(later);
+    if (state === "nothing") await path.remove();
+    if (state === "cut") for (const later of begun) await later.remove();
     if (state === "cut" || state === "whole") break;
   }
 }
 
 /** Whether every block of a finished file matches its checksum, up to the end marker. Snapshots and vinyl's files have the journal's format. */
-export async function isIntact(path: string, signal: AbortSignal): Promise<boolean> {
+export async function isIntact(path: WorkloadPath, signal: AbortSignal): Promise<boolean> {
   if (!(await isClosed(path))) return false;
-  await using file = await open(path, "r");
+  await using file = await path.open();
   const { size } = await file.stat();
   const { begin } = await wholeUntil(file, size);
   return begin > 0 && (await lastBlockEnd(file, begin, size - 4, signal)) === size - 4;
 }
 
 /** `nothing`: not even its header is there. */
-async function mend(path: string): Promise<"nothing" | "begun" | "cut" | "whole"> {
-  await using file = await open(path, "r+");
+async function mend(path: WorkloadPath): Promise<"nothing" | "begun" | "cut" | "whole"> {
+  await using file = await path.open("update");
   const { size } = await file.stat();
   const { begin, end } = await wholeUntil(file, size);
   if (begin > 0 && end === size) return begin === end ? "begun" : "whole";
@@ -64,8 +64,8 @@ async function mend(path: string): Promise<"nothing" | "begun" | "cut" | "whole"
   return "cut";
 }
 
-async function isClosed(path: string): Promise<boolean> {
-  await using file = await open(path, "r");
+async function isClosed(path: WorkloadPath): Promise<boolean> {
+  await using file = await path.open();
   const { size } = await file.stat();
   return size >= 4 && (await read(file, size - 4, 4)).readUInt32BE() === END;
 }

@@ -2,6 +2,7 @@ import { setImmediate } from "node:timers/promises";
 
 import { expect, test } from "vitest";
 
+import { anywhere } from "#test/support/locate.ts";
 import { BackupKeeper } from "#agent/databases/backups/keeper.ts";
 import type { BackupStore } from "#agent/databases/backups/store.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engines.ts";
@@ -25,7 +26,14 @@ test("an agent that stops does not wait for a place that hangs", async () => {
     store: { place: "/mnt", list } as unknown as BackupStore,
     statusOf: async () => null,
   };
-  const source = { uuid: "a", name: "a", kind: "redis", workDir: "/srv", engine: {} as never } as const;
+  const source = {
+    uuid: "a",
+    name: "a",
+    kind: "redis",
+    locate: anywhere,
+    workDir: "/srv",
+    engine: {} as never,
+  } as const;
   const keeper = new BackupKeeper(deps, [source], { intervalMs: 1000, keepMs: 1 });
   keeper.start();
   await asked.promise;
@@ -57,7 +65,7 @@ test("a backup at a replica has all that its master had when it was asked for", 
   const statusOf = async () => ({ report: at(5) }) as EngineStatus;
   const store = { place: "/mnt", list: async () => [] } as unknown as BackupStore;
   const deps = { registry, self: "peer-2", clock, log: new RecordingLog(), store, statusOf };
-  const source = { uuid: "b", name: "b", kind: "tarantool", workDir: "/", engine } as const;
+  const source = { uuid: "b", name: "b", kind: "tarantool", locate: anywhere, workDir: "/", engine } as const;
   await using keeper = new BackupKeeper(deps, [source], { intervalMs: 0, keepMs: 1 });
   /** What it says in the end. Virtual time does not wait for the disk. */
   const told = async (looks: (n: number) => void = () => {}): Promise<string> => {

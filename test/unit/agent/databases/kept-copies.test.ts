@@ -4,6 +4,7 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, expect, test } from "vitest";
 
+import { locatorOf } from "#agent/databases/engines/locate.ts";
 import { redisFiles } from "#agent/databases/engines/redis/data-files.ts";
 import { tarantoolFiles } from "#agent/databases/engines/tarantool/data-files.ts";
 import { KeptCopies } from "#agent/databases/kept-copies.ts";
@@ -91,7 +92,8 @@ test.each<[what: string, config: string, args: string[], names: string[]]>([
   await mkdir(join(folder, "appendonlydir"));
   await mkdir(join(folder, "db"));
   for (const name of ["dump.rdb", "other.rdb", "own.aof"]) await writeFile(join(folder, "db", name), "");
-  const found = await redisFiles(folder, ["redis-server", "redis.conf", ...args]);
-  expect(found.folder).toBe(names[0] === "appendonlydir" ? folder : join(folder, "db"));
+  const locate = locatorOf({ workDir: folder, managed: false, command: null }, folder);
+  const found = await redisFiles({ workDir: folder, locate }, ["redis-server", "redis.conf", ...args]);
+  expect(found.folder.text).toBe(names[0] === "appendonlydir" ? folder : join(folder, "db"));
   expect(found.names.toSorted()).toEqual(names);
 });

@@ -36,7 +36,7 @@ test("a disk is as large as it is to be", async () => {
 
 test("what a link leads to is not taken for a disk or a home", async () => {
   await symlink(join(root, "precious"), path("disk-d-1"));
-  await expect(storage.make({ ...instance, disks: [disk] })).rejects.toThrow("ELOOP");
+  await expect(storage.make({ ...instance, disks: [disk] })).rejects.toThrow("not a regular file");
   expect(await readFile(join(root, "precious"), "utf8")).toBe("precious");
   await rm(path("home"), { recursive: true });
   await symlink(root, path("home"));

@@ -1,24 +1,25 @@
 import { expect, test } from "vitest";
 
 import { whyNotIsolable } from "#agent/databases/engines/redis/isolation.ts";
+import { anywhere as locate } from "#test/support/locate.ts";
 
 const workDir = "/no/such/cache";
 
 test("a Redis with all its files in work_dir can be isolated", async () => {
   const command = ["/opt/bin/valkey-server", "--dir", workDir, "--aclfile", "users.acl"] as const;
-  expect(await whyNotIsolable({ workDir }, command)).toBeNull();
-  expect(await whyNotIsolable({ workDir, files: { login_file: `${workDir}/login` } }, command)).toContain(
-    "the agent's file",
-  );
+  expect(await whyNotIsolable({ workDir, locate }, command)).toBeNull();
+  expect(
+    await whyNotIsolable({ workDir, locate, files: { login_file: `${workDir}/login` } }, command),
+  ).toContain("the agent's file");
 });
 
 test.each([
   [["docker", "run", "redis"], "does not start Redis directly"],
   [["redis-server", "absent.conf"], "cannot be read"],
-  [["redis-server", "/dev/null"], "outside its `work_dir`"],
+  [["redis-server", import.meta.filename], "outside its `work_dir`"],
   [["redis-server", "--aclfile", "../users.acl"], "outside its `work_dir`"],
   [["redis-server", "--dir", "/srv"], "`dir` is not"],
   [["redis-server", "--unixsocket", "/tmp/redis.sock"], "`unixsocket`"],
 ] as const)("%j is not isolated: %s", async (command, reason) => {
-  expect(await whyNotIsolable({ workDir }, command)).toContain(reason);
+  expect(await whyNotIsolable({ workDir, locate }, command)).toContain(reason);
 });

@@ -1,9 +1,11 @@
 import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
+import { WorkloadPath } from "#agent/files/workload-path.ts";
+import { anywhere } from "#test/support/locate.ts";
 import { parseInfo } from "#agent/databases/engines/redis/info.ts";
 import { NotedPosition } from "#agent/databases/engines/redis/noted-position.ts";
 import { POSITION_FILE, readPosition, writePosition } from "#agent/databases/engines/redis/position-file.ts";
@@ -23,16 +25,16 @@ describe("the position beside the data", () => {
   afterEach(() => rm(folder, { recursive: true }));
 
   test("is the newest one that was written whole", async () => {
-    expect(await readPosition(path)).toBeNull();
+    expect(await readPosition(new WorkloadPath(dirname(path)))).toBeNull();
     for (let number = 1; number <= 5; number += 1) {
-      await writePosition(path, { ...NOTE, number, position: `h:${number}` });
-      expect(await readPosition(path)).toMatchObject({ position: `h:${number}` });
+      await writePosition(new WorkloadPath(dirname(path)), { ...NOTE, number, position: `h:${number}` });
+      expect(await readPosition(new WorkloadPath(dirname(path)))).toMatchObject({ position: `h:${number}` });
     }
     const data = await readFile(path);
     await writeFile(path, data.fill("?", 512 + 100, 512 + 110));
-    expect(await readPosition(path)).toMatchObject({ position: "h:4" });
+    expect(await readPosition(new WorkloadPath(dirname(path)))).toMatchObject({ position: "h:4" });
     await writeFile(path, "nothing of the kind");
-    expect(await readPosition(path)).toBeNull();
+    expect(await readPosition(new WorkloadPath(dirname(path)))).toBeNull();
   });
 
   describe("is noted", () => {
@@ -67,11 +69,11 @@ describe("the position beside the data", () => {
       changesAt: (second: number) => Readonly<Record<string, string | number>> = () => ({}),
     ): Promise<readonly (string | undefined)[]> => {
       const clock = new FakeClock();
-      const noted = new NotedPosition(clock);
+      const noted = new NotedPosition(clock, anywhere);
       const all: (string | undefined)[] = [];
       for (let second = 0; second < seconds; second += 1) {
         await noted.look(info(second, changesAt(second)), { dir: folder, appendfsync }, false);
-        all.push((await readPosition(path))?.position || undefined);
+        all.push((await readPosition(new WorkloadPath(dirname(path))))?.position || undefined);
         await clock.advance(1000);
       }
       return all;
@@ -90,11 +92,11 @@ describe("the position beside the data", () => {
       ["less", 1000, "h:2024"],
     ])("in the first seconds only about, for a file that has %s", async (_what, bytes, atMost) => {
       const options = { dir: folder, appendfsync: "everysec" };
-      await new NotedPosition(new FakeClock()).look(info(3000), options, false);
+      await new NotedPosition(new FakeClock(), anywhere).look(info(3000), options, false);
       // And once more: nothing has changed.
       for (const run of ["second", "third"]) {
         const restarted = info(0, { run_id: run, master_replid: run, aof_current_size: bytes });
-        const start = await new NotedPosition(new FakeClock()).look(restarted, options, true);
+        const start = await new NotedPosition(new FakeClock(), anywhere).look(restarted, options, true);
         expect(start).toMatchObject({ position: "h:0", isAll: false, atMost });
       }
     });

@@ -1,0 +1,250 @@
+import type { PathLike, Stats } from "node:fs";
+import {
+  chmod,
+  constants,
+  copyFile,
+  link,
+  lstat,
+  mkdir,
+  open,
+  readdir,
+  rename,
+  rmdir,
+  unlink,
+  type FileHandle,
+} from "node:fs/promises";
+import { basename, dirname, join } from "node:path";
+
+import { errorCode } from "#shared/lib/error-code.ts";
+import { writeWhole } from "./whole-file.ts";
+
+const {
+  COPYFILE_EXCL,
+  O_CREAT,
+  O_DIRECTORY,
+  O_EXCL,
+  O_NOFOLLOW,
+  O_NONBLOCK,
+  O_RDONLY,
+  O_RDWR,
+  O_WRONLY,
+  O_APPEND,
+} = constants;
+/** From open(2); Node has no name for it. */
+const O_PATH = 0o10_000_000;
+const FLAGS = {
+  read: O_RDONLY,
+  update: O_RDWR,
+  upsert: O_RDWR | O_CREAT,
+  append: O_WRONLY | O_CREAT | O_APPEND,
+  create: O_RDWR | O_CREAT | O_EXCL,
+};
+const TEXT_BYTES_MAX = 16 * 2 ** 20;
+/** A walk holds one descriptor per level. */
+const DEPTH_MAX = 512;
+
+/** A workload has put a link, pipe or directory where a file belongs, or has named a path outside its directory. */
+export class UnsafePath extends Error {}
+
+/**
+ * A path below a directory that a workload can write to. The workload may replace any component at any moment, and the agent has more rights. So each
+ * component is opened through its parent's descriptor, no link is followed, and only regular files are read or written.
+ */
+export class WorkloadPath {
+  readonly #root: string;
+  #names: readonly string[] = [];
+
+  /** @param root a directory that the workload cannot replace; links in this part are followed */
+  constructor(root: string) {
+    this.#root = root;
+  }
+
+  /** A name directly in a directory that the workload cannot replace. */
+  static entry(path: string): WorkloadPath {
+    return new WorkloadPath(dirname(path)).below(basename(path));
+  }
+
+  /** For messages, and for use below a directory that `makePrivate` has created. */
+  get text(): string {
+    return join(this.#root, ...this.#names);
+  }
+
+  below(relative: string): WorkloadPath {
+    const names = relative.split("/").filter((name) => name !== "" && name !== ".");
+    if (relative.startsWith("/") || names.includes(".."))
+      throw new UnsafePath(`${JSON.stringify(relative)} is outside ${this.text}`);
+    const path = new WorkloadPath(this.#root);
+    path.#names = [...this.#names, ...names];
+    return path;
+  }
+
+  /** `upsert` and `append` create a missing file; `create` rejects an existing one. */
+  async open(to: keyof typeof FLAGS = "read", mode = 0o600): Promise<FileHandle> {
+    // Without O_NONBLOCK, opening a pipe would block a thread for good.
+    const file = await this.#at((path) => open(path, FLAGS[to] | O_NOFOLLOW | O_NONBLOCK, mode));
+    if ((await file.stat()).isFile()) return file;
+    await file.close();
+    throw this.#irregular();
+  }
+
+  /** A descriptor of a unix socket: connect to `pathOf` it. */
+  async openSocket(): Promise<FileHandle> {
+    const socket = await this.#at((path) => open(path, O_PATH | O_NOFOLLOW));
+    if ((await socket.stat()).isSocket()) return socket;
+    await socket.close();
+    throw new UnsafePath(`${this.text} is no socket`);
+  }
+
+  async readText(): Promise<string> {
+    await using file = await this.open();
+    const { size } = await file.stat();
+    if (size > TEXT_BYTES_MAX) throw new UnsafePath(`${this.text} is larger than ${TEXT_BYTES_MAX} bytes`);
+    const { buffer, bytesRead } = await file.read(Buffer.alloc(size), 0, size, 0);
+    return buffer.toString("utf8", 0, bytesRead);
+  }
+
+  /** Replaces the file atomically and durably. */
+  write(content: string, mode = 0o600): Promise<void> {
+    return this.#at((path) => writeWhole(path, content, mode));
+  }
+
+  /** Describes a link itself, not its target. Null: nothing has this name. */
+  stat(): Promise<Stats | null> {
+    return this.#at((path) => lstat(path)).catch(ifMissing(null));
+  }
+
+  /** The names in this directory; none if it is missing. */
+  list(): Promise<string[]> {
+    return this.#inside((path) => readdir(path)).catch(ifMissing([]));
+  }
+
+  /** This file, or the regular files below this directory. */
+  async *files(): AsyncGenerator<{ readonly path: WorkloadPath; readonly bytes: number }> {
+    const found = await this.stat();
+    if (found?.isFile() === true) yield { path: this, bytes: found.size };
+    if (found?.isDirectory() !== true) return;
+    if (this.#names.length > DEPTH_MAX) throw tooDeep();
+    for (const name of await this.list()) yield* this.below(name).files();
+  }
+
+  /** Flushes what `files` yields. */
+  async syncFiles(): Promise<void> {
+    for await (const { path } of this.files()) {
+      await using file = await path.open();
+      await file.sync();
+    }
+  }
+
+  /** Flushes this directory's entries. */
+  syncDirectory(): Promise<void> {
+    return this.#inside(async (path) => {
+      await using directory = await open(path);
+      await directory.sync();
+    });
+  }
+
+  /** Creates this directory unless it exists. */
+  async makeDirectory(mode = 0o700): Promise<void> {
+    if ((await this.stat())?.isDirectory() === true) return;
+    await this.#at((path) => mkdir(path, mode));
+    await this.#inside((path) => chmod(path, mode));
+  }
+
+  /** Replaces this name by an empty directory that only the agent can enter. An isolated workload cannot rename it: its own directory is sticky. */
+  async makePrivate(): Promise<string> {
+    await this.remove();
+    await this.#at((path) => mkdir(path, 0o700));
+    return this.text;
+  }
+
+  moveTo(target: WorkloadPath): Promise<void> {
+    return this.#at((from) => target.#at((to) => rename(from, to)));
+  }
+
+  /** Copies this file to a new path in a private directory. */
+  async copyTo(target: string): Promise<void> {
+    await using file = await this.open();
+    await copyFile(pathOf(file), target, COPYFILE_EXCL);
+  }
+
+  /** Like `copyTo`, but makes a hard link where that is possible. */
+  async linkTo(target: string): Promise<void> {
+    await this.#at((path) => link(path, target)).catch(() => this.copyTo(target));
+    if ((await lstat(target)).isFile()) return;
+    await unlink(target);
+    throw this.#irregular();
+  }
+
+  /** Removes this name, if it exists, and everything below it. */
+  remove(): Promise<void> {
+    return this.#at((path) => removeEntry(path, 0)).catch(ifMissing(undefined));
+  }
+
+  /** Calls `use` with a path whose last component alone can be replaced. */
+  async #at<T>(use: (path: string) => Promise<T>): Promise<T> {
+    await using opened = new AsyncDisposableStack();
+    let parent = this.#root;
+    try {
+      for (const name of this.#names.slice(0, -1))
+        parent = pathOf(opened.use(await openDirectory(`${parent}/${name}`)));
+      return await use(`${parent}/${this.#names.at(-1) ?? ""}`);
+    } catch (error) {
+      if (["ELOOP", "ENXIO", "EISDIR"].includes(errorCode(error) ?? "")) throw this.#irregular();
+      if (error instanceof Error)
+        error.message = error.message.replace(/'\/proc\/self\/fd\/[^']*'/, () => `'${this.text}'`);
+      throw error;
+    }
+  }
+
+  #inside<T>(use: (path: string) => Promise<T>): Promise<T> {
+    return this.#at(async (path) => {
+      await using directory = await openDirectory(path);
+      return await use(pathOf(directory));
+    });
+  }
+
+  #irregular(): UnsafePath {
+    return new UnsafePath(`${this.text} is not a regular file`);
+  }
+}
+
+/** A path that leads to an open file, whatever gets its name later. */
+export function pathOf({ fd }: FileHandle): string {
+  return `/proc/self/fd/${fd}`;
+}
+
+/** Node's recursive `rm` works by paths, so it can be led into a directory that has become a link. */
+async function removeEntry(path: PathLike, depth: number): Promise<void> {
+  const found = await lstat(path).catch(ifMissing(null));
+  if (found?.isDirectory() !== true) return unlink(path).catch(ifMissing(undefined));
+  if (depth > DEPTH_MAX) throw tooDeep();
+  // An empty directory can be removed without the right to read it.
+  if (
+    await rmdir(path).then(
+      () => true,
+      () => false,
+    )
+  )
+    return;
+  await using directory = await openDirectory(path);
+  // Names need not be UTF-8.
+  const prefix = Buffer.from(`${pathOf(directory)}/`);
+  for (const name of await readdir(prefix, "buffer"))
+    await removeEntry(Buffer.concat([prefix, name]), depth + 1);
+  await rmdir(path);
+}
+
+function openDirectory(path: PathLike): Promise<FileHandle> {
+  return open(path, O_PATH | O_DIRECTORY | O_NOFOLLOW);
+}
+
+function tooDeep(): UnsafePath {
+  return new UnsafePath(`directories are nested more than ${DEPTH_MAX} deep`);
+}
+
+function ifMissing<T>(value: T): (error: unknown) => T {
+  return (error) => {
+    if (errorCode(error) === "ENOENT") return value;
+    throw error;
+  };
+}

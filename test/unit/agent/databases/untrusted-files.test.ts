@@ -1,0 +1,121 @@
+import { execFileSync } from "node:child_process";
+import { once } from "node:events";
+import { mkdir, mkdtemp, readdir, readFile, rename, rm, symlink, writeFile } from "node:fs/promises";
+import { createServer } from "node:net";
+import { tmpdir } from "node:os";
+import { dirname, join } from "node:path";
+
+import { afterEach, beforeEach, describe, expect, test } from "vitest";
+
+import { locatorOf } from "#agent/databases/engines/locate.ts";
+import { includeAll } from "#agent/databases/engines/redis/included.ts";
+import { mendAppendOnlyFile } from "#agent/databases/engines/redis/torn-append-only.ts";
+import { runThere } from "#agent/databases/engines/tarantool/console.ts";
+import { tarantoolFiles } from "#agent/databases/engines/tarantool/data-files.ts";
+import { noteLease } from "#agent/databases/engines/tarantool/lease-file.ts";
+import { mendJournal } from "#agent/databases/engines/tarantool/torn-journal.ts";
+import { KeptCopies } from "#agent/databases/kept-copies.ts";
+import { StagedBackup } from "#agent/databases/staged-backup.ts";
+import { UnsafePath, WorkloadPath } from "#agent/files/workload-path.ts";
+import { boundOutput, endOfOutput } from "#agent/supervision/output.ts";
+import { readOwnPidFile } from "#agent/supervision/pid-file.ts";
+
+/** Looks like a torn journal and like a torn append-only file, so each repair would truncate it. */
+const SECRET = "secret\n\n\0\0\0";
+const NAMES = ["a.1.incr.aof", "about.json"];
+let [dataDir, workDir, store] = ["", "", ""];
+
+beforeEach(async () => {
+  dataDir = await mkdtemp(join(tmpdir(), "untrusted-"));
+  [workDir, store] = [join(dataDir, "databases/shop"), join(dataDir, "store")];
+  for (const path of [workDir, store]) await mkdir(path, { recursive: true });
+  for (const name of NAMES) await writeFile(join(store, name), SECRET);
+  await writeFile(join(workDir, "1.snap"), "data");
+});
+afterEach(() => rm(dataDir, { recursive: true }));
+
+const data = () => tarantoolFiles(workDir);
+const below = (name: string) => new WorkloadPath(workDir).below(name);
+const repair = () => mendAppendOnlyFile(workDir, { name: "a", folder: "aof" });
+const linked = (name: string) =>
+  below(name)
+    .linkTo(join(dataDir, "link"))
+    .then(() => readFile(join(dataDir, "link"), "utf8"));
+
+describe.each([
+  ["a link to a file", (path: string) => symlink(join(store, "about.json"), path)],
+  ["a link to a directory", (path: string) => symlink(store, path)],
+  ["a pipe", async (path: string) => void execFileSync("mkfifo", [path])],
+])("%s", (_, plant) => {
+  test.each<[string, string, () => Promise<unknown>]>([
+    ["output.log", "rotation", () => boundOutput(workDir, 1)],
+    ["output.log", "a read", () => endOfOutput(workDir)],
+    ["muster.pid", "a read", () => readOwnPidFile(workDir)],
+    ["muster.lease", "a write", () => noteLease(workDir, { term: 1, untilMs: 1 })],
+    ["1.xlog", "a repair", () => mendJournal(workDir)],
+    ["aof", "a repair", repair],
+    ["aof/a.1.incr.aof", "a repair", repair],
+    [
+      "muster-copies",
+      "a move",
+      () => new KeptCopies({ data }).setAside({ at: 0, reason: "", engine: "", uuid: "" }),
+    ],
+    ["muster-copies", "a removal", () => new KeptCopies({ data }).remove("about.json")],
+    ["muster-restore", "a removal", () => new StagedBackup({ data }).remove()],
+    ["512/0", "a removal", () => below("512").remove()],
+    ["512", "a backup", () => linked("512")],
+    ["512", "a backup below it", () => linked("512/about.json")],
+  ])("named %s does not lead %s to other files, or block it", async (name, _what, work) => {
+    await mkdir(dirname(join(workDir, name)), { recursive: true });
+    await plant(join(workDir, name));
+    expect(await work().then(String, String)).not.toContain("secret");
+    expect(await readdir(store)).toEqual(NAMES);
+    for (const one of NAMES) expect(await readFile(join(store, one), "utf8")).toBe(SECRET);
+  });
+});
+
+test("a link named admin.sock does not lead to another console", async () => {
+  await using server = createServer((socket) => socket.destroy()).listen(join(store, "admin.sock"));
+  await once(server, "listening");
+  await symlink(join(store, "admin.sock"), join(workDir, "admin.sock"));
+  await expect(runThere(join(workDir, "admin.sock"), "", ["", {}], 5000)).rejects.toThrow("is no socket");
+});
+
+describe("a path that a database names", () => {
+  const own = (path: string) => locatorOf({ workDir, managed: true, command: null }, dataDir)(path);
+  const declared = (path: string) =>
+    locatorOf({ workDir, managed: true, command: ["redis-server"] }, dataDir, [`${dataDir}/other`])(path);
+
+  test("never leads to the agent's files or to another database", async () => {
+    for (const path of [`${workDir}2`, `${dataDir}/other`]) await mkdir(path);
+    await symlink(store, join(workDir, "link"));
+    for (const path of [store, "../../store/about.json", "link/about.json", "../../other", `${workDir}2`])
+      for (const locate of [own, declared]) await expect(locate(path), path).rejects.toThrow(UnsafePath);
+    expect(() => below("a/../../b")).toThrow(UnsafePath);
+  });
+
+  test("leaves its directory only with the operator's command", async () => {
+    const path = join(dataDir, "redis.conf");
+    await writeFile(path, "hz 20");
+    expect(await (await declared(path)).readText()).toBe("hz 20");
+    await expect(own(path)).rejects.toThrow(UnsafePath);
+  });
+
+  test("cannot be swapped for a link after the check", async () => {
+    await mkdir(join(workDir, "512"));
+    const checked = await own("512");
+    await rename(checked.text, join(workDir, "513"));
+    await symlink(store, checked.text);
+    await expect(checked.below("about.json").readText()).rejects.toThrow("ENOTDIR");
+  });
+
+  test("is checked before it is included in a configuration", async () => {
+    await writeFile(join(workDir, "redis.conf"), `include ${store}/*\n`);
+    const including = includeAll(
+      "redis.conf",
+      { workDir, locate: declared },
+      { isWritten: true, isAlone: false },
+    );
+    await expect(including).rejects.toThrow(UnsafePath);
+  });
+});
