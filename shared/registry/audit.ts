@@ -121,12 +121,19 @@ function nameOf(state: Readonly<RegistryState>, { topic, id }: Touched): string 
   return `${topic}/${typeof name === "string" ? name : id}`;
 }
 
-/** The fields of an entry's line in the journal. The logger would mask a field named `token`. */
+/** The fields of an entry's line in the journal. The logger batches only flat fields, and would mask a field named `token`. */
 export function journalFields({
   by,
   via,
   action,
   objects,
 }: Pick<AuditEntry, "by" | "via" | "action" | "objects">) {
-  return { user: by, action, objects, api: via?.api, call: via?.request, token_id: via?.token };
+  return {
+    user: by,
+    action,
+    objects: objects.join(" "),
+    api: via?.api,
+    call: via?.request,
+    token_id: via?.token,
+  };
 }

@@ -33,7 +33,7 @@ test("an operator's token from one host's socket counts at another, and each hos
       { user: "otto", token: id, host: "host-2", api: "ganeti", request: "POST /2/nodes/host-2/modify" },
     ]);
   }
-  await first.untilSaid('"user":"admin@example.com","action":"user.create","objects":["users/otto"]');
+  await first.untilSaid('"user":"admin@example.com","action":"user.create","objects":"users/otto"');
   await first.post("/muster/v1/leader", { to: "host-1" });
   await second.until("has audited the transfer", async () => {
     return (await second.get("/muster/v1/audit?about=leader.transfer")).json.entries.length === 1;

@@ -220,7 +220,7 @@ test.skipIf(!HAS_CONTAINERS)(
     const watched = await atConsole(box, "life 1");
     const screen = await asked.post("/muster/v1/instances/first/console", { kind: "vnc" });
     expect(screen.text).toContain("only virtual machines have a screen");
-    await asked.untilSaid('"action":"console.open","objects":["instances/first","from/unix"]');
+    await asked.untilSaid('"action":"console.open","objects":"instances/first from/unix"');
     expect((await asked.get("/2/instances/first/console")).json.command).toContain("console");
     await box.does("shutdown");
     expect(await watched.all).toMatch(/^life 1\n.*the instance has ended/m);

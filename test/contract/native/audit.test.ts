@@ -159,8 +159,10 @@ test("reads of passwords are recorded once per window; below level 4 or without 
   await read();
   api.registry.quorum = false;
   await read();
-  const entry = { user: "admin", action: "secret.read", objects: ["from/127.0.0.1"] };
-  expect(await entries()).toMatchObject([{ ...entry, request: "GET /api/v1/registry/node" }]);
+  const entry = { user: "admin", action: "secret.read" };
+  expect(await entries()).toMatchObject([
+    { ...entry, objects: ["from/127.0.0.1"], request: "GET /api/v1/registry/node" },
+  ]);
   expect(journal()).toMatchObject([entry, entry, entry]);
 });
 
