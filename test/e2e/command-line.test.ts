@@ -66,7 +66,7 @@ async function makesReplicaSet(agent: AgentProcess): Promise<void> {
     const { cluster } = (await agent.get("/muster/v1/status")).json;
     return cluster.next_level === null && cluster.level > 1;
   });
-  const script = printed("DATABASES", "(umask 077", { tnt: "host-", "10.0.0.": "127.0.0." });
+  const script = printed("DATABASES", "(umask 077; printf", { tnt: "host-", "10.0.0.": "127.0.0." });
   expect(await typedOn(agent, script, fleet.root)).toContain("version 1 is applied");
   const { out } = await muster(agent, "replicasets");
   expect(out.match(/ host-\d +\w+ +online /g)?.map((row) => row.trim().split(/ +/).slice(0, 2))).toEqual(

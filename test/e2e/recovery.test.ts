@@ -73,7 +73,8 @@ async function incarnationAt(agent: AgentProcess): Promise<number> {
 async function untilLost(agent: AgentProcess): Promise<void> {
   await agent.until("knows no leader", async () => {
     const { registry } = (await agent.get("/muster/v1/status")).json;
-    return registry.leader === null && registry.quorum === false;
+    // An agent that is still starting answers 503.
+    return registry?.leader === null && registry.quorum === false;
   });
 }
 
