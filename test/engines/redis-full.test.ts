@@ -46,8 +46,10 @@ describe("a master that is full", () => {
     return null;
   };
 
-  const refusal = (one: RedisServer, reason: string) =>
+  // Client and replication buffers count as used memory and shrink later, so Redis may have room again after its first refusal.
+  const fillUntilReported = (one: RedisServer, reason: string) =>
     vi.waitFor(async () => {
+      expect(String(await fill(one))).toContain(reason);
       expect((await one.engine.report()).refuses).toContain(reason);
     }, LONG);
 
@@ -64,8 +66,7 @@ describe("a master that is full", () => {
     const cfg = { maxmemory: "6mb", "maxmemory-policy": "noeviction" };
     await form([one, two], cfg);
     await one.engine.promote(AT_ONCE);
-    expect(String(await fill(one))).toContain("OOM");
-    await refusal(one, "OOM");
+    await fillUntilReported(one, "OOM");
     expect(
       await one.engine.configure({
         user: APPLICATION,
@@ -98,8 +99,7 @@ describe("a master that is full", () => {
     const two = stack.use(await RedisServer.start());
     await form([one, two], {});
     await one.engine.promote(AT_ONCE);
-    expect(String(await fill(one))).toContain("MISCONF");
-    await refusal(one, "MISCONF");
+    await fillUntilReported(one, "MISCONF");
     await expect(appendFile(join(disk.path, "rest"), Buffer.alloc(2 ** 20))).rejects.toThrow("ENOSPC");
     await handOver(one, two);
     await two.write("new", "x");
