@@ -15,9 +15,14 @@ export async function offeredFor(
   const { command = null, user = null } =
     systems.find(({ name, kind }) => name === wanted && kind === "process") ?? {};
   if (command === null) throw new Error(`this host does not offer ${wanted}`);
-  const [program] = command;
+  const [program, ...args] = command;
   if (!(await hasProgram(program))) throw new Error(`there is no program ${program} on this host`);
-  return { command: () => command, user };
+  return { command: (port) => [program, ...args.map((word) => withPort(word, port))], user };
+}
+
+/** An argument with a blank may be a script, which expands its own variables. No other variable is expanded: its value could be run as code. */
+function withPort(word: string, port: number): string {
+  return /\s/.test(word) ? word : word.replaceAll(/^\$PORT$|\$\{PORT\}/g, String(port));
 }
 
 /** A program that listens on a port of its own choice has it as its parameter `port`. */
