@@ -114,8 +114,6 @@ export const WALLS: Walls = {
   "agent/supervision/output.ts": PART,
   "agent/issues/output.ts": [...PART, SUPERVISION],
   "agent/balancers/haproxy.ts": [...PART, SUPERVISION],
-  "agent/instances/machines/home.ts": PART,
-  "agent/instances/replicas/disk-file.ts": [...PART, "#agent/instances/machines/extents.ts"],
   "agent/forwarding": [...PART, ...TYPEBOX, SUPERVISION, "redis"],
   "agent/databases": [...PART, ...TYPEBOX, SUPERVISION],
   "agent/databases/backups": [
@@ -202,19 +200,28 @@ export function inOrder(folder: string, subfolders: readonly string[], outside: 
 }
 
 /** Code that handles a workload's files. A direct use of `node:fs` there has to say why it is safe. */
-const WORKLOAD_CODE = /^agent\/databases|\/(?:output|haproxy|home|disk-file)\.ts$/;
-const DIRECT_FILE_ACCESS = ["node:fs", "node:fs/promises"].map((name) => ({
-  name,
-  allowTypeImports: true,
-  message: "a workload may have put a link or a pipe there: use #agent/files/workload-path.ts",
-}));
+const WORKLOAD_CODE = /^agent\/databases|\/(?:output|haproxy)\.ts$/;
+/** The same for instances. `drivers` and `guests` open only the agent's own files. */
+const INSTANCE_CODE = /^agent\/instances(?!\/drivers|\/guests)/;
+/** An instance cannot replace its directory, so calls that open no file in it are safe. */
+const DIRECTORY_CALLS = ["lstat", "mkdir", "mkdtemp", "mkdtempDisposable", "readdir", "rename", "stat"];
+
+function restrictedFileAccess(from: string) {
+  if (!WORKLOAD_CODE.test(from) && !INSTANCE_CODE.test(from)) return [];
+  return ["node:fs", "node:fs/promises"].map((name) => ({
+    name,
+    allowTypeImports: true,
+    ...(INSTANCE_CODE.test(from) && { allowImportNames: DIRECTORY_CALLS }),
+    message: "a workload may have put a link or a pipe there: use #agent/files/workload-path.ts",
+  }));
+}
 
 export function overridesOf(walls: Walls): OxlintOverride[] {
   return Object.entries(walls).map(([from, may]) => {
     const open = may.map((name) => (name === OWN ? `#${from}/**` : name));
     const group = ["*", "!./**", "./../**", ...open.map((name) => `!${name}`)];
     const message = `${from} may import ${["its neighbours by ./", ...open].join(", ")}; see docs/ARCHITECTURE.md`;
-    const paths = WORKLOAD_CODE.test(from) ? DIRECT_FILE_ACCESS : [];
+    const paths = restrictedFileAccess(from);
     return {
       files: [from.endsWith(".ts") ? from : `${from}/**`],
       rules: { "no-restricted-imports": ["error", { paths, patterns: [{ group, message }] }] },

@@ -1,9 +1,10 @@
-import { readdir, readFile, rename, rm } from "node:fs/promises";
+import { readdir, rename } from "node:fs/promises";
 import { join } from "node:path";
 
 import { Type, type Static } from "typebox";
 import { Value } from "typebox/value";
 
+import { WorkloadPath } from "#agent/files/workload-path.ts";
 import { BackupDirectory } from "#agent/files/backup-directory.ts";
 import { makeFolder } from "#agent/files/make-folder.ts";
 import { syncFolder, writeWhole } from "#agent/files/whole-file.ts";
@@ -93,7 +94,7 @@ export class Exports {
       await this.#requireReplaceable(instance.name);
     } catch (error) {
       // Nobody may ever ask for it again, and it may be as large as the disks.
-      await rm(unfinished, { recursive: true, force: true });
+      await WorkloadPath.entry(unfinished).remove();
       throw error;
     }
     const cluster = this.#deps.registry.state.cluster?.id;
@@ -101,11 +102,11 @@ export class Exports {
     await writeWhole(join(unfinished, MANIFEST), manifest, 0o600);
     // The previous export is deleted only once the new one is in place.
     const previous = `${unfinished}.previous`;
-    await rm(previous, { recursive: true, force: true });
+    await WorkloadPath.entry(previous).remove();
     await rename(folder, previous).catch(ignoreMissing);
     await rename(unfinished, folder);
     await syncFolder(this.#folder);
-    await rm(previous, { recursive: true, force: true });
+    await WorkloadPath.entry(previous).remove();
     return null;
   }
 
@@ -132,13 +133,13 @@ export class Exports {
     const folder = folderOf(uuid);
     const unfinished = `${folder}${ARRIVING}`;
     await using cleanup = new AsyncDisposableStack();
-    cleanup.defer(() => rm(unfinished, { recursive: true, force: true }));
+    cleanup.defer(() => WorkloadPath.entry(unfinished).remove());
     const { disks, system } = this.#demand(uuid);
     const arrival = { into: unfinished, disks, owner: await ownerOf(system), signal };
     await transfers.bring({ kind: "export", of: name }, from, arrival);
     const { files, params: told, hvparams, settings } = await readManifest(unfinished);
     const instance = this.#demand(uuid);
-    await rm(join(unfinished, MANIFEST));
+    await new WorkloadPath(unfinished).below(MANIFEST).remove();
     await renameDisks(unfinished, instance.disks, files);
     await adopt(unfinished, folder, instance);
     const isBuilt = hvparams !== undefined && INSTANCE_KINDS[instance.kind].isMachine;
@@ -173,7 +174,7 @@ function isWhole(name: string): boolean {
 }
 
 async function readManifest(folder: string): Promise<Manifest> {
-  return Value.Parse(Manifest, JSON.parse(await readFile(join(folder, MANIFEST), "utf8")));
+  return Value.Parse(Manifest, JSON.parse(await new WorkloadPath(folder).below(MANIFEST).readText()));
 }
 
 function manifestOf(instance: Instance): Manifest {

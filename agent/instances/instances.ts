@@ -1,4 +1,5 @@
 import { randomUUID } from "node:crypto";
+// oxlint-disable-next-line no-restricted-imports -- uses no instance's directory
 import { mkdir, readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 

@@ -1,3 +1,4 @@
+// oxlint-disable-next-line no-restricted-imports -- uses no instance's directory
 import { readFileSync, renameSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";

@@ -1,18 +1,7 @@
-import {
-  copyFile,
-  link,
-  lstat,
-  mkdir,
-  mkdtemp,
-  mkdtempDisposable,
-  open,
-  readdir,
-  readFile,
-  rename,
-  rm,
-} from "node:fs/promises";
+import { lstat, mkdir, mkdtemp, mkdtempDisposable, readdir, rename } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 
+import { WorkloadPath } from "#agent/files/workload-path.ts";
 import { makeFolder } from "#agent/files/make-folder.ts";
 import { spaceUnder } from "#agent/files/space.ts";
 import { syncFolder, writeWhole } from "#agent/files/whole-file.ts";
@@ -120,7 +109,7 @@ export class Storage {
   /** Deletes what earlier reinstalls have kept of an instance. */
   async removeRetired(instance: Kept): Promise<void> {
     for (const entry of await retiredEntries(dirname(this.folderOf(instance))))
-      if (basename(entry).startsWith(`${instance.uuid}.`)) await rm(entry, { recursive: true, force: true });
+      if (basename(entry).startsWith(`${instance.uuid}.`)) await WorkloadPath.entry(entry).remove();
   }
 
   /** Deletes retired files that have expired, or whose space is needed. */
@@ -161,12 +150,17 @@ export class Storage {
     const { folder } = holder;
     if (store.raw === undefined) return pack(folder);
     const copy = await mkdtemp(join(folder, SCRATCH));
-    const remove = (): Promise<void> => rm(copy, { recursive: true, force: true }).catch(() => undefined);
+    const remove = (): Promise<void> =>
+      WorkloadPath.entry(copy)
+        .remove()
+        .catch(() => undefined);
     try {
       await mkdir(join(copy, HOME));
-      if ((await readMark(folder)) !== null) await copyFile(join(folder, MARK), join(copy, MARK));
+      if ((await readMark(folder)) !== null)
+        await new WorkloadPath(folder).below(MARK).copyTo(join(copy, MARK));
       const arrived = await RAW_FILES.list(holder);
-      for (const disk of arrived.keys()) await link(rawFileOf(folder, disk), rawFileOf(copy, disk));
+      for (const disk of arrived.keys())
+        await WorkloadPath.entry(rawFileOf(folder, disk)).linkTo(rawFileOf(copy, disk));
       for (const disk of (await store.list(holder)).keys())
         if (!arrived.has(disk)) await store.raw.write(holder, disk, rawFileOf(copy, disk), signal);
       signal.throwIfAborted();
@@ -209,7 +203,7 @@ export class Storage {
 
   /** Removes what has come of its disks. */
   async discard(uuid: string): Promise<void> {
-    await rm(join(this.local, `${plainUuid(uuid)}${ARRIVING}`), { recursive: true, force: true });
+    await WorkloadPath.entry(join(this.local, `${plainUuid(uuid)}${ARRIVING}`)).remove();
   }
 
   /** What disks may take on this host together: what is free, and what they take already. MiB. */
@@ -240,7 +234,7 @@ export class Storage {
       const store = this.#storeOf({ diskTemplate });
       for (const disk of (await store.list(holder)).keys()) await store.remove(holder, disk);
     }
-    await rm(holder.folder, { recursive: true, force: true });
+    await WorkloadPath.entry(holder.folder).remove();
   }
 
   folderOf({ uuid, diskTemplate }: Pick<Instance, "uuid" | "diskTemplate">): string {
@@ -284,8 +278,7 @@ export class Storage {
       await using scratch = await mkdtempDisposable(join(holder.folder, SCRATCH));
       const copy = rawFileOf(scratch.path, disk);
       await store.raw.write(holder, disk, copy, signal);
-      await using file = await open(copy);
-      await file.sync();
+      await WorkloadPath.entry(copy).syncFiles();
       await rename(copy, rawFileOf(holder.folder, disk));
     }
   }
@@ -313,7 +306,7 @@ export class Storage {
     if (![...there.keys(), ...arrived].every(isWanted)) await confirm?.();
     await makeHome(folder);
     for (const name of await readdir(folder))
-      if (name.startsWith(SCRATCH)) await rm(join(folder, name), { recursive: true, force: true });
+      if (name.startsWith(SCRATCH)) await WorkloadPath.entry(join(folder, name)).remove();
     for (const disk of there.keys()) if (!isWanted(disk)) await store.remove(holder, disk);
     const taken = isInUse ? [] : await takeIn(store, holder, instance.disks);
     for (const disk of instance.disks) {
@@ -389,9 +382,9 @@ export async function adopt(
   folder: string,
   { disks, installed }: Pick<Instance, "disks" | "installed">,
 ): Promise<void> {
-  await rm(join(arrived, MARK), { force: true });
+  await WorkloadPath.entry(join(arrived, MARK)).remove();
   await writeMark(arrived, { disks, installed }, null);
-  await rm(folder, { recursive: true, force: true });
+  await WorkloadPath.entry(folder).remove();
   await rename(arrived, folder);
   await syncFolder(dirname(folder));
 }
@@ -404,7 +397,10 @@ async function makeHome(folder: string): Promise<void> {
 }
 
 async function readMark(folder: string): Promise<Mark | null> {
-  const text = await readFile(join(folder, MARK), "utf8").catch(() => null);
+  const text = await new WorkloadPath(folder)
+    .below(MARK)
+    .readText()
+    .catch(() => null);
   if (text === null) return null;
   const [installed, ...disks] = text.trimEnd().split("\n");
   return { installed: Number(installed), disks: new Set(disks) };

@@ -1,9 +1,9 @@
 import { randomUUID } from "node:crypto";
-import { readFile, rename, rm, writeFile } from "node:fs/promises";
-import { dirname, join } from "node:path";
+import { dirname } from "node:path";
 
 import { Type, type Static } from "typebox";
 
+import { WorkloadPath } from "#agent/files/workload-path.ts";
 import { syncFolder } from "#agent/files/whole-file.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Registry } from "#agent/ports/registry.ts";
@@ -115,7 +115,10 @@ export class Transfers implements Disposable {
     signal: AbortSignal,
   ): Promise<void> {
     const folder = this.#deps.folderOf(uuid);
-    const arrived = await readFile(join(folder, ARRIVED), "utf8").catch(() => "");
+    const arrived = await new WorkloadPath(folder)
+      .below(ARRIVED)
+      .readText()
+      .catch(() => "");
     if (source === null || Number(arrived) === term) return;
     const unfinished = `${folder}${ARRIVING}`;
     const check = (): void => {
@@ -128,10 +131,10 @@ export class Transfers implements Disposable {
     const owner = await this.#deps.ownerOf(system);
     const arrival = { into: unfinished, disks, owner, signal, check };
     await this.bring({ kind: "move", of: uuid }, source, arrival);
-    await writeFile(join(unfinished, ARRIVED), `${term}\n`, { mode: 0o600 });
+    await new WorkloadPath(unfinished).below(ARRIVED).write(`${term}\n`);
     // What is here from before is older.
-    await rm(folder, { recursive: true, force: true });
-    await rename(unfinished, folder);
+    await WorkloadPath.entry(folder).remove();
+    await WorkloadPath.entry(unfinished).moveTo(WorkloadPath.entry(folder));
     await syncFolder(dirname(folder));
   }
 

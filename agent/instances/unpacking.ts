@@ -1,4 +1,5 @@
 import { once } from "node:events";
+// oxlint-disable-next-line no-restricted-imports -- no instance runs in an arriving directory
 import { lchown, link, lstat, mkdir, open, rm, symlink } from "node:fs/promises";
 import { dirname, join } from "node:path/posix";
 import { PassThrough } from "node:stream";

@@ -1,8 +1,10 @@
-import { constants, mkdir, open, readdir, readFile, rm } from "node:fs/promises";
+// oxlint-disable-next-line no-restricted-imports -- reads /sys, and unpacks in a private directory
+import { mkdir, readdir, readFile, rm } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 
+import { WorkloadPath } from "#agent/files/workload-path.ts";
 import { IDS } from "#agent/privileged/containers.ts";
 import { runTool, whyFailed } from "#agent/programs/tool.ts";
 
@@ -70,7 +72,7 @@ export async function prepare(disk: string): Promise<void> {
 }
 
 async function headOf(disk: string): Promise<{ readonly head: Buffer; readonly bytes: number }> {
-  await using file = await open(disk, constants.O_RDONLY | constants.O_NOFOLLOW);
+  await using file = await WorkloadPath.entry(disk).open();
   const { buffer } = await file.read(Buffer.alloc(HEAD_BYTES), 0, HEAD_BYTES, 0);
   return { head: buffer, bytes: (await file.stat()).size };
 }

@@ -1,3 +1,4 @@
+// oxlint-disable-next-line no-restricted-imports -- works in a private directory
 import { mkdir, readFile, rm, truncate, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";

@@ -1,8 +1,7 @@
-import { open } from "node:fs/promises";
-
 import { Type } from "typebox";
 import { Value } from "typebox/value";
 
+import { WorkloadPath } from "#agent/files/workload-path.ts";
 import { Gathering } from "#agent/clock/gathering.ts";
 import type { Place } from "#agent/instances/drivers/driver.ts";
 import type { Clock } from "#agent/ports/clock.ts";
@@ -96,10 +95,7 @@ export class Definitions {
       const either = AbortSignal.any([signal, attempt.canceled.signal]);
       await exposeDataDisks(either);
       await runScripts(order, { ...this.#options, signal: either, tell });
-      for (const { path } of disks) {
-        await using file = await open(path);
-        await file.sync();
-      }
+      for (const { path } of disks) await WorkloadPath.entry(path).syncFiles();
     } catch (cause) {
       const error = new Error(`${system}: ${(cause as Error).message}`, { cause });
       const untilMs = attempt.canceled.signal.aborted ? Infinity : clock.monotonicMs() + AGAIN_AFTER_MS;

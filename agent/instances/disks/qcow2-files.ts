@@ -1,4 +1,4 @@
-import { chmod, mkdtemp, open, rename, rm } from "node:fs/promises";
+import { mkdtemp, rename } from "node:fs/promises";
 import { dirname, join } from "node:path";
 
 import { WorkloadPath } from "#agent/files/workload-path.ts";
@@ -26,13 +26,13 @@ export function qcow2Files(stopped: AbortSignal): DiskStore {
     const unfinished = join(scratch, "disk");
     try {
       await write(unfinished);
-      await chmod(unfinished, 0o600);
-      await using file = await open(unfinished);
+      await using file = await WorkloadPath.entry(unfinished).open();
+      await file.chmod(0o600);
       await file.sync();
       await rename(unfinished, path);
       await syncFolder(dirname(path));
     } finally {
-      await rm(scratch, { recursive: true, force: true });
+      await WorkloadPath.entry(scratch).remove();
     }
   };
   const grow = async (path: string, size: number): Promise<void> => {
@@ -53,7 +53,7 @@ export function qcow2Files(stopped: AbortSignal): DiskStore {
       // Only who has it open may write to it.
       else if (!isInUse) await grow(path, size);
     },
-    remove: (of, disk) => rm(pathOf(of, disk), { force: true }),
+    remove: (of, disk) => WorkloadPath.entry(pathOf(of, disk)).remove(),
     taken: (of, disk) => takenBy(pathOf(of, disk)),
     raw: {
       read: (of, { uuid, size }, from) =>

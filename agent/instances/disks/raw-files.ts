@@ -1,4 +1,4 @@
-import { lstat, readdir, rm } from "node:fs/promises";
+import { lstat, readdir } from "node:fs/promises";
 import { join } from "node:path";
 
 import { WorkloadPath } from "#agent/files/workload-path.ts";
@@ -30,7 +30,7 @@ export const RAW_FILES: DiskStore = {
     if ((await file.stat()).size < size * MIB) await file.truncate(size * MIB);
   },
 
-  remove: ({ folder }, disk) => rm(rawFileOf(folder, disk), { force: true }),
+  remove: ({ folder }, disk) => WorkloadPath.entry(rawFileOf(folder, disk)).remove(),
   taken: ({ folder }, disk) => takenBy(rawFileOf(folder, disk)),
 };
 

@@ -1,6 +1,7 @@
-import { lstat, readdir, rename, rm } from "node:fs/promises";
+import { lstat, readdir, rename } from "node:fs/promises";
 import { basename, join } from "node:path";
 
+import { WorkloadPath } from "#agent/files/workload-path.ts";
 import { makeFolder } from "#agent/files/make-folder.ts";
 import { spaceUnder } from "#agent/files/space.ts";
 import { syncFolder } from "#agent/files/whole-file.ts";
@@ -23,7 +24,7 @@ export async function retire(
   const retired = await readdir(entry);
   for (const path of paths) {
     const name = basename(path);
-    if (retired.includes(name)) await rm(path, { recursive: true, force: true });
+    if (retired.includes(name)) await WorkloadPath.entry(path).remove();
     else await rename(path, join(entry, name));
   }
   await syncFolder(entry);
@@ -44,6 +45,6 @@ export async function pruneRetired(root: string, neededBytes = 0): Promise<void>
   }
   for (const { path, ageMs } of entries.toSorted((a, b) => b.ageMs - a.ageMs)) {
     if (isRetiredKept(await spaceUnder(root), { ageMs, neededBytes })) return;
-    await rm(path, { recursive: true, force: true });
+    await WorkloadPath.entry(path).remove();
   }
 }

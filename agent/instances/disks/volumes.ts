@@ -1,5 +1,4 @@
-import { writeFile } from "node:fs/promises";
-
+import { WorkloadPath } from "#agent/files/workload-path.ts";
 import { plainUuid } from "#agent/instances/names.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
@@ -94,7 +93,7 @@ export class Volumes implements DiskStore {
       await this.#copy(of, { to: "fill", disk: disk.uuid, file }, this.#deps.stopped);
     },
     write: async (of: Holder, disk: string, file: string, signal: AbortSignal): Promise<void> => {
-      await writeFile(file, "", { flag: "wx", mode: 0o600 });
+      await (await WorkloadPath.entry(file).open("create")).close();
       await this.#copy(of, { to: "dump", disk, file }, signal);
     },
   };

@@ -1,8 +1,10 @@
+// oxlint-disable-next-line no-restricted-imports -- reads the operator's image
 import { open } from "node:fs/promises";
 
 import { Type } from "typebox";
 import { Value } from "typebox/value";
 
+import { WorkloadPath } from "#agent/files/workload-path.ts";
 import { shown } from "#agent/instances/guests/images.ts";
 import { runTool, whyFailed } from "#agent/programs/tool.ts";
 
@@ -39,8 +41,7 @@ export async function copyImage(
   const needed = Math.ceil(info["virtual-size"] / MIB);
   if (needed > disk.size) throw new Error(`its image needs a first disk of ${needed} MiB or more`);
   await qemuImg(["convert", "-n", "--target-is-zero", "-f", format, "-O", "raw", path, disk.path], signal);
-  await using file = await open(disk.path);
-  await file.sync();
+  await WorkloadPath.entry(disk.path).syncFiles();
 }
 
 async function formatOf(path: string, source: string): Promise<"qcow2" | "raw"> {

@@ -1,4 +1,5 @@
 import { createHmac, randomBytes, timingSafeEqual, X509Certificate } from "node:crypto";
+// oxlint-disable-next-line no-restricted-imports -- reads the operator's file
 import { open } from "node:fs/promises";
 
 import { Type, type Static, type TSchema } from "typebox";

@@ -1,4 +1,5 @@
 import { randomBytes } from "node:crypto";
+// oxlint-disable-next-line no-restricted-imports -- no instance runs in an arriving directory
 import { access, rm } from "node:fs/promises";
 
 import { Type } from "typebox";

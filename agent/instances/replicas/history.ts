@@ -1,9 +1,9 @@
-import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 
 import { Type, type Static } from "typebox";
 import { Value } from "typebox/value";
 
+import { WorkloadPath } from "#agent/files/workload-path.ts";
 import { writeWhole } from "#agent/files/whole-file.ts";
 import { laterWriter, withWriter, Writers } from "#shared/instances/writers.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
@@ -29,7 +29,9 @@ class NewerHistory extends Error {}
 /** Null: there is none. */
 export async function readHistory(folder: string, uuid: string): Promise<History | null> {
   const path = join(folder, FILE);
-  const text = await readFile(path, "utf8").catch(() => null);
+  const text = await WorkloadPath.entry(path)
+    .readText()
+    .catch(() => null);
   if (text === null) return null;
   const { format = FORMAT, ...found } = fieldsOf(text);
   if (typeof format === "number" && format > FORMAT)
