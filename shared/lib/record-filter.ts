@@ -64,6 +64,18 @@ export function matcherOf(
   return compared(String(operator), rest, fields, spend);
 }
 
+/**
+ * Whether a filter has a part that `matcherOf` accepts and then fails on: an inherited property as its operator, or an object that has no text. The API
+ * refuses these, because `matcherOf` decides log entries and must agree with older agents.
+ */
+export function isMalformed(filter: unknown, depth = 0): boolean {
+  if (!Array.isArray(filter) || filter.length === 0 || depth > NESTING_MAX) return false;
+  const [operator, ...rest] = filter as readonly unknown[];
+  if (typeof operator !== "string" || operator in Object.prototype) return true;
+  if (["|", "&", "!"].includes(operator)) return rest.some((part) => isMalformed(part, depth + 1));
+  return operator === "=~" && typeof rest[1] === "object" && rest[1] !== null;
+}
+
 function compared(
   operator: string,
   rest: readonly unknown[],

@@ -78,6 +78,16 @@ test.each([
   expect((await ask("POST", "/2/filters", body)).status).toBe(400);
 });
 
+test.each([
+  [["__proto__", "id", 1]],
+  [["!", ["valueOf", "id", 1]]],
+  [[{ toString: 1 }, "id", 1]],
+  [["=~", "id", { toString: 1 }]],
+])("%j is refused as a predicate and as a query", async (qfilter) => {
+  expect((await ask("POST", "/2/filters", { predicates: [["jobid", qfilter]] })).status).toBe(400);
+  expect((await ask("PUT", "/2/query/job", { fields: ["id"], qfilter })).status).toBe(400);
+});
+
 test("jobs are asked for with the archived ones", async () => {
   await job(await ask("PUT", "/2/tags?tag=x"));
   const { answer } = await ask("PUT", "/2/query/job", {

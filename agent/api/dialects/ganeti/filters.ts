@@ -5,6 +5,7 @@ import { Value } from "typebox/value";
 import type { Commands, Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/wire.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { isMalformed } from "#shared/lib/record-filter.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { JOBS_RUNNING_MAX } from "#shared/registry/limits.ts";
 import { filtersInOrder } from "#shared/registry/queries/job-filters.ts";
@@ -102,6 +103,8 @@ function wishIn(body: unknown) {
       throw badRequest(key, `Invalid body parameters: '${key}' has no value that it can have`);
   }
   const { priority = 0, predicates = [], action = "CONTINUE", reason, reason_trail } = body as Wish;
+  if (predicates.some(([, filter]) => isMalformed(filter)))
+    throw badRequest("predicates", "Unknown filter operand or pattern");
   const [name, most] = typeof action === "string" ? [action, undefined] : action;
   const trail = reason ?? reason_trail ?? [];
   const now = epochMs(Date.now());

@@ -5,7 +5,7 @@ import { seesSecrets } from "#agent/api/wire.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { QUERY_COMPARISONS_MAX } from "#shared/lib/limits.ts";
 import { byText } from "#shared/lib/order.ts";
-import { filterBudget, FilterFault, matcherOf } from "#shared/lib/record-filter.ts";
+import { filterBudget, FilterFault, isMalformed, matcherOf } from "#shared/lib/record-filter.ts";
 
 import { partsOf, textIn } from "./arguments.ts";
 import { badRequest } from "./errors.ts";
@@ -50,6 +50,7 @@ function answer(queries: Queries, request: FastifyRequest, names: readonly strin
   const { fields, rows } = resourceIn(request);
   const known = new Set(fields.map(({ name }) => name));
   try {
+    if (isMalformed(filter)) throw new FilterFault("Unknown filter operand or pattern");
     const matches = matcherOf(filter, known, filterBudget(QUERY_COMPARISONS_MAX));
     const wanted = new Set([...names, ...textsOf(filter)]);
     const found = rows(queries, wanted, seesSecrets(request)).filter((row) => matches((field) => row[field]));
