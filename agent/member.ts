@@ -159,6 +159,7 @@ export function buildBootstrap(
     readonly proofs: JoinProofs;
     /** Of secrets at the door for other hosts. */
     readonly guesses: GuessLimit;
+    readonly onDenied?: (source: string) => void;
     readonly self: MemberSelf;
   } & Pick<BootstrapDeps, "backups" | "checkFolder" | "dataDir" | "newClusterId" | "socketDirectory">,
   { replica, cluster, membership, split }: Group,
@@ -202,6 +203,7 @@ export function buildBootstrap(
       log: part("sponsor"),
       isMember: () => bootstrap.state.name === "completed",
       isAlive: (peer) => membership.isAlive(peer),
+      onDenied: deps.onDenied,
       copies,
       split,
     },

@@ -6,6 +6,7 @@ import { Listeners } from "#agent/api/listeners.ts";
 import type { AgentInfo, Queries } from "#agent/api/ports.ts";
 import { RestApi } from "#agent/api/rest-api.ts";
 import { apiCommands } from "#agent/api-commands.ts";
+import { RefusedLogins } from "#agent/audit/refused-logins.ts";
 import { BackupFolder } from "#agent/backup/folder.ts";
 import type { BootstrapDriver } from "#agent/bootstrap/driver.ts";
 import type { Departure } from "#agent/bootstrap/leaving/departure.ts";
@@ -165,8 +166,12 @@ function buildEntry({ config, clock, stack, part }: Base, host: Host, group: Gro
   );
   const { dataDir } = config;
   const deps = { ...group.deps, ...socketsOf(config), ...credentials, dataDir, inventory, backups, self };
+  const refusedJoins = stack.use(
+    new RefusedLogins({ registry: group.replica, clock, log: part("audit") }, { api: "mesh" }),
+  );
+  const onDenied = (source: string): void => refusedJoins.add(source);
   const bootstrap = stack.use(
-    buildBootstrap({ ...deps, guesses: credentials.proofGuesses }, group, {
+    buildBootstrap({ ...deps, onDenied, guesses: credentials.proofGuesses }, group, {
       clockLimitMs: config.bootstrap.clockLimitMs,
     }),
   );

@@ -21,6 +21,8 @@ const Opening = Type.Union([MembershipQuestion, CopyQuestion, JoinHello, AnyVers
 interface Deps extends SponsorDeps, MembershipServerDeps {
   readonly transport: SponsorDeps["transport"] & Pick<StrangerTransport, "onJoin">;
   readonly copies: Pick<CopyServer, "answer">;
+  /** Gets the address of a host whose password, token or certificate was refused. */
+  readonly onDenied?: ((source: string) => void) | undefined;
 }
 
 /**
@@ -56,6 +58,7 @@ export class StrangerServer {
         log.info({ joiner, reason: error.message }, "a joiner went away");
         return;
       }
+      if (isKind(error, "access_denied")) this.#deps.onDenied?.(channel.source);
       const { code, details } = failureOf(this.#withNames(error), log);
       log.warn({ joiner, code, reason: details.message }, "a host was refused");
       await channel.send({ refused: { code, details } as unknown as Wire }).catch(() => undefined);

@@ -183,6 +183,9 @@ describe("joining", () => {
     );
     const failed = await joiner.untilState("error");
     expect(failed.json.bootstrap_status.error_code).toBe("access_denied");
+    await at(1).until("has the refusal in its audit", async () =>
+      /"mesh"[^}]*"login.refused"/.test((await at(1).get("/muster/v1/audit")).text),
+    );
 
     expect((await joiner.join([at(1)])).status).toBe(200);
     await joiner.untilState("completed");
