@@ -79,7 +79,7 @@ async function carryOut(order: PrivilegedOrder): Promise<PrivilegedAnswer> {
   ];
   const service = serviceOf(order.unit);
   const state = await stateOf(service);
-  const runs = !["inactive", "failed"].includes(state["ActiveState"] ?? "");
+  const runs = isActive(state);
   switch (order.do) {
     case "start": {
       if (order.container !== undefined && lstatSync(CONSENT, { throwIfNoEntry: false })?.uid !== 0)
@@ -105,7 +105,11 @@ async function carryOut(order: PrivilegedOrder): Promise<PrivilegedAnswer> {
       await run("systemctl", ["set-property", "--runtime", service, ...limitsOf(order.limits)]);
       return {};
     case "fence":
-      if (!runs) await run("systemd-run", fenceArguments(order.folder));
+      if (runs) return {};
+      await run("systemd-run", fenceArguments(order.folder)).catch(async (error: unknown) => {
+        // Instances that start together all order this one unit.
+        if (!isActive(await stateOf(service))) throw error;
+      });
       return {};
     case "signal": {
       const who = order.signal === "SIGTERM" && state["KillMode"] === "mixed" ? "main" : "all";
@@ -206,6 +210,10 @@ async function stateOf(service: string): Promise<State> {
   ];
   const { stdout } = await run("systemctl", ["show", service, `--property=${properties.join(",")}`]);
   return Object.fromEntries(stdout.split("\n").map((line) => line.split(/=(.*)/s, 2))) as State;
+}
+
+function isActive({ ActiveState = "" }: State): boolean {
+  return !["inactive", "failed"].includes(ActiveState);
 }
 
 /** systemd tells the number of a signal as it does an exit code. */
