@@ -1,5 +1,6 @@
 import { connect, type Socket } from "node:net";
 
+import { FirstRequest } from "#shared/forwarding/first-request.ts";
 import { HeldAnswers } from "#shared/forwarding/held-answers.ts";
 import type { Route } from "#shared/forwarding/messages.ts";
 import type { RequestFilter } from "#shared/forwarding/request-filter.ts";
@@ -18,6 +19,8 @@ const HELD_BYTES_MAX = 64 * 1024;
 const KEEP_ALIVE_MS = 60_000;
 /** One side has hung up: longest that the other one may be silent then. Milliseconds. */
 const HALF_OPEN_MS_MAX = 60_000;
+/** From the first byte of a connection's first request, normally its login, to the last. Pools may open connections long before they use them. */
+const FIRST_REQUEST_MS_MAX = 30_000;
 
 /** Where a client is led. */
 export interface Lead {
@@ -53,6 +56,7 @@ export class Passage {
     client.setKeepAlive(true, KEEP_ALIVE_MS);
     client.on("error", () => client.destroy());
     client.once("close", () => this.#end());
+    limitFirstRequest(client);
     client.on("data", this.#keep);
     client.once("end", this.#leave);
     this.lead(lead);
@@ -162,6 +166,20 @@ export class Passage {
     this.#early = [];
     this.#onEnd(this.#isJoined);
   }
+}
+
+function limitFirstRequest(client: Socket): void {
+  const request = new FirstRequest();
+  let deadline: NodeJS.Timeout | undefined;
+  const stop = (): void => {
+    clearTimeout(deadline);
+    client.off("data", read).off("close", stop);
+  };
+  const read = (bytes: Buffer): void => {
+    if (request.isCompleteAfter(bytes)) stop();
+    else deadline ??= setTimeout(() => client.destroy(), FIRST_REQUEST_MS_MAX);
+  };
+  client.on("data", read).on("close", stop);
 }
 
 /** Whoever does not read is not written to, and the other side has to wait. */

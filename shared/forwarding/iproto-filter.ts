@@ -79,7 +79,7 @@ const decoder =
     if (end > bytes.length) return null;
     return { value: bytes.subarray(at + 1, end).reduce((sum, byte) => sum * 256 + byte, 0), end };
   };
-const uintAt = decoder(0x00, 0x7f, { 0xcc: 1, 0xcd: 2, 0xce: 4, 0xcf: 8 });
+export const uintAt = decoder(0x00, 0x7f, { 0xcc: 1, 0xcd: 2, 0xce: 4, 0xcf: 8 });
 const mapAt = decoder(0x80, 0x8f, { 0xde: 2, 0xdf: 4 });
 const arrayAt = decoder(0x90, 0x9f, { 0xdc: 2, 0xdd: 4 });
 /** Also binary data. */

@@ -114,8 +114,7 @@ const PORTS: readonly Port[] = [
     numbers: () => databasePorts,
     connectionsMax: FILES_MAX / 2,
     probe: ["GET a\r\n", "-NO"],
-    // Pooled connections idle for days, so the deadline is the engine's own setting.
-    unfinished: [],
+    unfinished: ["AUTH ", "*1\r\n$9000\r\n", TLS_START],
     costly: [JUNK, `*1\r\n$${100 * MIB}\r\n${JUNK}`],
   },
 ];

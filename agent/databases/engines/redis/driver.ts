@@ -31,6 +31,7 @@ import type { Info, Start } from "./info.ts";
 import { LeaseEnd } from "./lease-end.ts";
 import {
   demandWayIn,
+  evictUnauthenticated,
   lacksLogin,
   setDefaultUser,
   setReplicationLogin,
@@ -154,6 +155,7 @@ export class RedisEngine implements Engine {
           await memory.change({ hasWritten: !isConnected }).catch(() => {});
         // What fails here is tried again by `configure`, which says so.
         await this.#settle(database, info).catch(unlessUnreachable);
+        await evictUnauthenticated(database, info).catch(unlessUnreachable);
         const refuses = await refusalOf(redis, info);
         const warnings = [this.#appendOnlyFile.problem, ...this.#advice].filter((text) => text !== null);
         const warning = warnings.length === 0 ? null : warnings.join("; ");

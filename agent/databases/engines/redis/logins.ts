@@ -5,6 +5,7 @@ import { CfgRefused, type Login, type WantedEngine } from "#agent/databases/engi
 import { DEFAULT_USER, isOpen } from "#shared/databases/port-users.ts";
 import { isLoopback, splitAddress } from "./address.ts";
 import { barred, COPYING, has, mayWrite, SCRIPTS, WRITING } from "./barred.ts";
+import type { Info } from "./info.ts";
 import type { Options } from "./options.ts";
 import type { RedisMemory } from "./memory.ts";
 import type { Database } from "./database.ts";
@@ -12,6 +13,8 @@ import { isSameUser, passwordRule } from "./users.ts";
 import type { AclUser } from "./users.ts";
 
 const PROTECTED = "protected-mode";
+/** A share of `maxclients`. */
+const CROWDED = 0.8;
 
 /** Whether the operator has chosen to serve clients without any login. */
 function isUnprotected(user: Login | null, options: Options): boolean {
@@ -160,6 +163,19 @@ export async function setDefaultUser(
   // The agent's own user still needs the password.
   if (!isClosed) await memory.change({ password: null });
   return ["users"];
+}
+
+/**
+ * Closes the connections that have not logged in once Redis nears `maxclients`, as it has no login deadline. They count as the default user's, so this
+ * needs a default user that neither an application nor the agent uses.
+ */
+export async function evictUnauthenticated({ redis, memory }: Database, info: Info): Promise<void> {
+  if (Number(info.get("connected_clients")) < CROWDED * Number(info.get("maxclients") ?? Infinity)) return;
+  const { password, ownUser } = await memory.read();
+  if (password === null || ownUser === null) return;
+  const { rules = [] } = (await redis.users()).find(({ name }) => name === DEFAULT_USER) ?? {};
+  const credentials = rules.filter((rule) => rule === "nopass" || rule.startsWith("#"));
+  if (credentials.every((rule) => rule === passwordRule(password))) await redis.disconnect(DEFAULT_USER);
 }
 
 /** As whom this database replicates from another one. */
