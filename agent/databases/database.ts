@@ -96,7 +96,9 @@ type Parts = readonly [
 export class Database implements AsyncDisposable {
   readonly name: string;
   readonly kind: EngineKind;
+  readonly managed: boolean;
   readonly workDir: string;
+  readonly agentDir: string;
   readonly locate: Locate;
   readonly #clock: Clock;
   readonly #memory: DatabaseMemory;
@@ -125,6 +127,7 @@ export class Database implements AsyncDisposable {
     { clock, memory, registry }: Deps,
     {
       setting,
+      folder,
       locate,
       data,
       installed,
@@ -133,6 +136,7 @@ export class Database implements AsyncDisposable {
       consent,
     }: {
       readonly setting: EngineSetting;
+      readonly folder: string;
       readonly locate: Locate;
       readonly data: () => Promise<DataFiles>;
       readonly installed: () => Promise<string | null>;
@@ -146,7 +150,9 @@ export class Database implements AsyncDisposable {
     this.#memory = memory;
     this.name = setting.name;
     this.kind = setting.engine;
+    this.managed = setting.managed;
     this.workDir = setting.workDir;
+    this.agentDir = folder;
     this.locate = locate;
     this.#registry = registry;
     this.#data = data;
@@ -257,16 +263,11 @@ export class Database implements AsyncDisposable {
     const isOwn = managed && setting.command === null;
     const installed = async () => (isOwn ? deps.installedVersion(setting.engine) : null);
     const { data, completeUpgrade } = hosted;
-    return new Database(deps, { setting, locate, data, installed, completeUpgrade, lastWords, consent }, [
-      engine,
-      follower,
-      keeper,
-      hangs,
-      heirs,
-      renewal,
-      moving,
-      sharder,
-    ]);
+    return new Database(
+      deps,
+      { setting, folder, locate, data, installed, completeUpgrade, lastWords, consent },
+      [engine, follower, keeper, hangs, heirs, renewal, moving, sharder],
+    );
   }
 
   get engine(): Engine {

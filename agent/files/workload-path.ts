@@ -1,4 +1,4 @@
-import type { PathLike, Stats } from "node:fs";
+import { closeSync, fstatSync, openSync, type PathLike, type Stats } from "node:fs";
 import {
   chmod,
   constants,
@@ -13,6 +13,7 @@ import {
   unlink,
   type FileHandle,
 } from "node:fs/promises";
+import { connect, type Socket } from "node:net";
 import { basename, dirname, join } from "node:path";
 
 import { errorCode } from "#shared/lib/error-code.ts";
@@ -93,6 +94,20 @@ export class WorkloadPath {
     if ((await socket.stat()).isSocket()) return socket;
     await socket.close();
     throw new UnsafePath(`${this.text} is no socket`);
+  }
+
+  /** Connects to a unix socket without Node's thread pool, which a hung share can fill. */
+  connectSync(): Socket {
+    using opened = new DisposableStack();
+    let [path, isSocket] = [this.#root, false];
+    for (const [index, name] of this.#names.entries()) {
+      const flags = O_PATH | O_NOFOLLOW | (index < this.#names.length - 1 ? O_DIRECTORY : 0);
+      const fd = opened.adopt(openSync(`${path}/${name}`, flags), closeSync);
+      [path, isSocket] = [pathOf({ fd }), fstatSync(fd).isSocket()];
+    }
+    if (!isSocket) throw new UnsafePath(`${this.text} is no socket`);
+    // Node calls connect(2) before it returns.
+    return connect(path);
   }
 
   async readText(): Promise<string> {
@@ -209,7 +224,7 @@ export class WorkloadPath {
 }
 
 /** A path that leads to an open file, whatever gets its name later. */
-export function pathOf({ fd }: FileHandle): string {
+export function pathOf({ fd }: Pick<FileHandle, "fd">): string {
   return `/proc/self/fd/${fd}`;
 }
 
@@ -230,7 +245,7 @@ async function removeEntry(path: PathLike, depth: number): Promise<void> {
   // Names need not be UTF-8.
   const prefix = Buffer.from(`${pathOf(directory)}/`);
   for (const name of await readdir(prefix, "buffer"))
-    await removeEntry(Buffer.concat([prefix, name]), depth + 1);
+    await removeEntry(Buffer.concat([prefix, name]), depth + 1).catch(ifMissing(undefined));
   await rmdir(path);
 }
 

@@ -3,7 +3,7 @@ import { setTimeout as pause } from "node:timers/promises";
 
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
-import { runThere } from "#agent/databases/engines/tarantool/console.ts";
+import { AdminConsole } from "#agent/databases/engines/tarantool/console.ts";
 import { RedisClient, TarantoolClient, type TestClient } from "#test/engines/clients.ts";
 import { AUTH, formCluster, TestFleet, type AgentProcess } from "#test/support/agents.ts";
 import { APPLICATION } from "#test/support/application.ts";
@@ -115,7 +115,7 @@ test("a version with what an engine refuses changes nothing; an older version is
   const node = async () => (await api(`/api/v1/registry/node/${uuid}`, undefined, "GET"))[uuid];
   const stage = (cfg: object) => api(`/api/v1/registry/node/${uuid}`, { cfg }, "PUT");
   const program = `return require('digest').base64_encode(require('json').encode({box.cfg.readahead}), {nowrap = true})`;
-  const readahead = () => runThere(join(workDir, "admin.sock"), program, ["", {}], 10_000);
+  const readahead = () => new AdminConsole(join(workDir, "admin.sock")).run(program, ["", {}], 10_000);
   expect(await readahead()).toEqual([32_640]);
   // The example of the reference, which would end the process.
   await stage({ memtx_memory: 100_000 });

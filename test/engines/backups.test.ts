@@ -7,7 +7,7 @@ import { join } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 
-import { runThere } from "#agent/databases/engines/tarantool/console.ts";
+import { AdminConsole } from "#agent/databases/engines/tarantool/console.ts";
 import { fetchBackup } from "#agent/databases/backups/fetching.ts";
 import { FolderStore } from "#agent/databases/backups/folder-store.ts";
 import { openDump } from "#agent/databases/backups/opening.ts";
@@ -91,7 +91,7 @@ describe.each([
         require('fio').symlink('../note', 'note')
         box.backup.start = function() box.backup.start = start return {name, unpack(start())} end
         return require('digest').base64_encode('true')`;
-        await runThere(join(workDir, "admin.sock"), program, [name, {}], 10_000);
+        await new AdminConsole(join(workDir, "admin.sock")).run(program, [name, {}], 10_000);
         await expect(b.carryOut(BACK_UP, 20)).rejects.toThrow("outside");
       },
       60_000,

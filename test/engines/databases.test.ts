@@ -4,7 +4,7 @@ import { setTimeout as pause } from "node:timers/promises";
 
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 
-import { runThere } from "#agent/databases/engines/tarantool/console.ts";
+import { AdminConsole } from "#agent/databases/engines/tarantool/console.ts";
 import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import { APPLICATION } from "#test/support/application.ts";
 import { writeEverywhere } from "#test/support/write-everywhere.ts";
@@ -98,7 +98,7 @@ describe.each([
     async () => {
       const run = (code: string) => {
         const program = `local result = loadstring(...)() return require('digest').base64_encode(require('json').encode({result}), {nowrap = true})`;
-        return runThere(join(a.setting.workDir, "admin.sock"), program, [code, {}], 10_000);
+        return new AdminConsole(join(a.setting.workDir, "admin.sock")).run(program, [code, {}], 10_000);
       };
       await run("function muster_apply(cfg) heard = cfg end return true");
       await all.do({ type: "sharding.set", bucket_count: 30 });

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { expect, test, vi } from "vitest";
 
 import type { WantedEngine } from "#agent/databases/engines/engine.ts";
-import { runThere } from "#agent/databases/engines/tarantool/console.ts";
+import { AdminConsole } from "#agent/databases/engines/tarantool/console.ts";
 import { INIT_FILE } from "#agent/databases/engines/tarantool/driver.ts";
 import { freePort } from "#test/support/free-port.ts";
 import { HostedInstance } from "./hosted-instance.ts";
@@ -35,7 +35,7 @@ test("a Tarantool that somebody else has started in the folder of a database is 
   );
   for (const act of [own.engine.report(), own.engine.configure(WANTED), own.engine.seal()])
     await expect(act).rejects.toThrow(`${own.workDir} is taken by a Tarantool (process ${pid})`);
-  expect(await runThere(join(own.workDir, "admin.sock"), IS_BARE, ["", {}], 5000)).toBe(true);
+  expect(await new AdminConsole(join(own.workDir, "admin.sock")).run(IS_BARE, ["", {}], 5000)).toBe(true);
   process.kill(pid, "SIGKILL");
   await vi.waitFor(() => own.engine.configure(WANTED), LONG);
   expect((await own.engine.report()).configured).toBe(true);

@@ -6,7 +6,7 @@ import { totalmem, tmpdir } from "node:os";
 import { join } from "node:path";
 
 import type { Login, Peer } from "#agent/databases/engines/engine.ts";
-import { runThere } from "#agent/databases/engines/tarantool/console.ts";
+import { AdminConsole } from "#agent/databases/engines/tarantool/console.ts";
 import { INIT_FILE, TarantoolEngine } from "#agent/databases/engines/tarantool/driver.ts";
 import type { EngineHarness, TestInstance } from "#test/suites/engines.ts";
 import { APPLICATION } from "#test/support/application.ts";
@@ -191,7 +191,7 @@ export class TarantoolProcess {
   }
 
   async #ask(call: string, request: object): Promise<unknown> {
-    const { result } = (await runThere(this.adminSocket, CLIENT, [call, request], LONG_MS)) as {
+    const { result } = (await new AdminConsole(this.adminSocket).run(CLIENT, [call, request], LONG_MS)) as {
       result: unknown;
     };
     return result;

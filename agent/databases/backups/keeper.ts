@@ -1,9 +1,6 @@
-import { dirname, join, normalize } from "node:path";
+import { join, normalize } from "node:path";
 
 import { WorkloadPath } from "#agent/files/workload-path.ts";
-import { makeFolder } from "#agent/files/make-folder.ts";
-import { spaceUnder } from "#agent/files/space.ts";
-import type { Locate } from "#agent/databases/engines/locate.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
@@ -21,6 +18,7 @@ import { backupDelayMs, backupsToRemove, isBackupLate, type BackupSeat } from "#
 import { hasAll } from "#shared/databases/heirs.ts";
 import { encrypt, readKeys } from "./encryption.ts";
 import { openDump } from "./opening.ts";
+import { stageFor, stageIn, type StagingSource } from "./staging.ts";
 import type { BackupStore } from "./store.ts";
 
 // A backup is made at a replica where there is one: first at nodes with `replica-priority` 0, last at the master. When that host fails,
@@ -48,18 +46,12 @@ const CATCH_UP_MS_MAX = 60_000;
 const SWEEP_MS_MAX = 60_000;
 /** How long an agent that stops waits for a backup to be given up. Milliseconds. */
 const STOP_MS_MAX = 500;
-/** Beside the data, so that links to its files can be made there. */
-const STAGE = "muster-backup";
-/** What is to be left free on the disk of a database when it has written its data there once more. */
-const SPARE_BYTES = 64 * 2 ** 20;
 
 /** A database of this host. */
-export interface BackupSource {
+export interface BackupSource extends StagingSource {
   readonly uuid: string;
   readonly name: string;
   readonly kind: EngineKind;
-  readonly workDir: string;
-  readonly locate: Locate;
   readonly engine: Pick<Engine, "dump" | "releaseDump" | "report">;
 }
 
@@ -247,14 +239,13 @@ export class BackupKeeper implements AsyncDisposable {
     const { registry, self, clock, log, store } = this.#deps;
     const { encryptionKeyFile } = this.#options;
     const keys = encryptionKeyFile === undefined ? null : await readKeys(encryptionKeyFile);
-    await demandSpace(source, keys === null ? 1 : 2);
+    const { dataBytes = 0 } = await engine.report();
+    const stage = await stageFor(source, (keys === null ? 1 : 2) * dataBytes);
     const host = nameOf(registry.state, self);
     const fromMs = clock.monotonicMs();
     await this.#catchUp(source, of.replicaset, signal);
     const dump = await this.#dump(engine, signal);
-    let stage: WorkloadPath | undefined;
     try {
-      stage = (await source.locate(dump.folder)).below(STAGE);
       const at = clock.now();
       const files = dump.files.map((file) => normalize(file));
       const folder = await stageIn(stage, dump, source.locate);
@@ -289,7 +280,7 @@ export class BackupKeeper implements AsyncDisposable {
       return backup;
     } finally {
       await engine.releaseDump().catch(() => {});
-      await stage?.remove().catch(() => {});
+      await stage.remove().catch(() => {});
     }
   }
 
@@ -367,23 +358,4 @@ function newestOf(backups: readonly { readonly at: number | null }[]): number | 
 async function bytesOf(folder: string, files: readonly string[]): Promise<number> {
   const found = await Promise.all(files.map((name) => new WorkloadPath(folder).below(name).stat()));
   return found.reduce((sum, file) => sum + (file?.size ?? 0), 0);
-}
-
-/** Puts hard links or copies of a dump's files into a private directory, where the engine can neither delete nor replace them. */
-async function stageIn(stage: WorkloadPath, { folder, files }: EngineDump, locate: Locate): Promise<string> {
-  await stage.makePrivate();
-  for (const name of files) {
-    const to = stage.below(name).text;
-    await makeFolder(dirname(to), 0o700);
-    await (await locate(join(folder, name))).linkTo(to);
-  }
-  return stage.text;
-}
-
-/** Rejects where the disk of a database may be too small: one that could not write its data refuses all writes from then on. */
-async function demandSpace({ engine, workDir }: BackupSource, copies: number): Promise<void> {
-  const { dataBytes = 0 } = await engine.report();
-  const { freeBytes } = await spaceUnder(workDir);
-  const lacks = copies * dataBytes + SPARE_BYTES - freeBytes;
-  if (lacks > 0) throw new Error(`${workDir} lacks ${Math.ceil(lacks / 2 ** 20)} MiB of free space`);
 }

@@ -62,7 +62,7 @@ type Option = readonly [name: string, value: string];
 /** What a configuration file says, and what those that it includes say, in the order in which Redis reads them. */
 async function optionsOf(file: string, base: ConfigBase, includesMax = INCLUDES_MAX): Promise<Option[]> {
   const options: Option[] = [];
-  for (const option of optionsIn(await (await base.locate(file)).readText())) {
+  for (const option of optionsIn(await (await base.locate(file, "include")).readText())) {
     const [name, value] = option;
     if (name !== "include") options.push(option);
     else if (includesMax > 0)

@@ -61,7 +61,8 @@ async function hostRedis(
   const { bind, reachable } = isOwn ? withLoopback(address) : { bind: [], reachable: address };
   // Not beside the data: a database that has lost it has to start sealed, too.
   const file = join(folder, "redis.conf");
-  const locate = async (path: string) => (path === file ? WorkloadPath.entry(file) : hosting.locate(path));
+  const locate: typeof hosting.locate = async (path, purpose) =>
+    path === file ? WorkloadPath.entry(file) : hosting.locate(path, purpose);
   const base = { workDir, locate };
   const memoryPath = join(folder, "redis.json");
   const memory = redisMemory(memoryPath);

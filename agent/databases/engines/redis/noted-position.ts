@@ -46,6 +46,8 @@ interface Sample {
 export class NotedPosition {
   readonly #clock: Clock;
   readonly #locate: Locate;
+  /** Cached, so that a report does not wait for Node's thread pool. */
+  #directory: { readonly dir: string; readonly path: WorkloadPath } | null = null;
   /** Undefined: not read yet. */
   #note: PositionNote | null | undefined;
   #samples: readonly Sample[] = [];
@@ -63,7 +65,7 @@ export class NotedPosition {
    * @param sealed whether no client can write
    */
   async look(info: Info, options: Options, sealed: boolean): Promise<Start | null> {
-    const folder = await this.#locate(options["dir"] ?? "");
+    const folder = await this.#directoryOf(options);
     const note = await this.#known(folder);
     const run = runOf(info);
     const isUntouched = isFresh(info, sealed);
@@ -81,7 +83,7 @@ export class NotedPosition {
 
   /** It is about to take writes: from now on it goes further than what it has begun with. */
   async begins(options: Options): Promise<void> {
-    const folder = await this.#locate(options["dir"] ?? "");
+    const folder = await this.#directoryOf(options);
     const note = await this.#known(folder);
     if (note !== null && note.start !== null)
       await this.#write(folder, { ...note, bytes: null, start: null });
@@ -92,6 +94,11 @@ export class NotedPosition {
     this.#note = undefined;
     this.#samples = [];
     this.#whole = null;
+  }
+
+  async #directoryOf({ dir = "" }: Options): Promise<WorkloadPath> {
+    if (this.#directory?.dir !== dir) this.#directory = { dir, path: await this.#locate(dir) };
+    return this.#directory.path;
   }
 
   async #known(folder: WorkloadPath): Promise<PositionNote | null> {

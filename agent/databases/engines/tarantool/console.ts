@@ -1,7 +1,9 @@
-import { connect } from "node:net";
+import { once } from "node:events";
+import type { Socket } from "node:net";
 
-import { pathOf, WorkloadPath } from "#agent/files/workload-path.ts";
+import { WorkloadPath } from "#agent/files/workload-path.ts";
 import { EngineUnreachable } from "#agent/databases/engines/engine.ts";
+import type { Locate } from "#agent/databases/engines/locate.ts";
 import { ENGINE_ANSWER_BYTES_MAX } from "#shared/lib/limits.ts";
 
 const GREETING_LINES = 2;
@@ -10,37 +12,67 @@ const END = "\n...\n";
 /** A text in base64: YAML writes it as it is, with or without quotes. */
 const ANSWER = /^- '?([\w+/=]+)'?$/m;
 
-/**
- * Has a database run a program, on a connection of its own to the admin console. Program and request travel in base64: nothing in them can be
- * taken for Lua, or end the line. The program runs to its end there even when nobody waits for it any more.
- *
- * @param socket path of the unix socket that init.lua opened
- * @param program Lua. It gets `call` and the request as JSON, and returns JSON in base64.
- */
-export async function runThere(
-  socket: string | WorkloadPath,
-  program: string,
-  [call, request]: readonly [call: string, request: object],
-  timeoutMs: number,
-): Promise<unknown> {
-  const [code, ...values] = [program, call, JSON.stringify(request)].map(
-    (text) => `decode('${Buffer.from(text).toString("base64")}')`,
-  );
-  const line = `local decode = require('digest').base64_decode return loadstring(${code}, '=muster')(${values.join()})`;
-  // A link here could lead to the console of another database.
-  const path = typeof socket === "string" ? WorkloadPath.entry(socket) : socket;
-  await using pinned = await path.openSocket().catch((error: unknown) => {
-    throw new EngineUnreachable((error as Error).message);
-  });
-  const document = await ask(pathOf(pinned), line, timeoutMs);
-  const [, answer] = ANSWER.exec(document) ?? [];
-  if (answer === undefined) throw new Error(`the database could not do "${call}": ${document}`);
-  return JSON.parse(Buffer.from(answer, "base64").toString());
+/** The unix socket that init.lua opens. */
+export class AdminConsole {
+  readonly #path: string;
+  readonly #locate: Locate | undefined;
+  /** Where the path led last, so that a lease renewal waits for no file operation. */
+  #socket: WorkloadPath;
+
+  /** @param locate lets the path be a link. Absent: no link is followed, as it could lead to another database. */
+  constructor(path: string, locate?: Locate) {
+    this.#path = path;
+    this.#locate = locate;
+    this.#socket = WorkloadPath.entry(path);
+  }
+
+  /**
+   * Runs a program on a new connection. Program and request are sent in base64, so nothing in them is read as Lua or ends the line. The
+   * program runs to its end even after the timeout.
+   *
+   * @param program Lua. It gets `call` and the request as JSON, and returns JSON in base64.
+   */
+  async run(
+    program: string,
+    [call, request]: readonly [call: string, request: object],
+    timeoutMs: number,
+  ): Promise<unknown> {
+    const [code, ...values] = [program, call, JSON.stringify(request)].map(
+      (text) => `decode('${Buffer.from(text).toString("base64")}')`,
+    );
+    const line = `local decode = require('digest').base64_decode return loadstring(${code}, '=muster')(${values.join()})`;
+    const document = await ask(await this.#connect(), line, timeoutMs);
+    const [, answer] = ANSWER.exec(document) ?? [];
+    if (answer === undefined) throw new Error(`the database could not do "${call}": ${document}`);
+    return JSON.parse(Buffer.from(answer, "base64").toString());
+  }
+
+  async #connect(): Promise<Socket> {
+    try {
+      return await connected(this.#socket);
+    } catch {
+      const located = await this.#locate?.(this.#path).catch(() => undefined);
+      this.#socket = located ?? WorkloadPath.entry(this.#path);
+      return connected(this.#socket);
+    }
+  }
 }
 
-function ask(socket: string, line: string, timeoutMs: number): Promise<string> {
+/** Needs no deadline: a unix socket accepts or refuses at once. */
+async function connected(path: WorkloadPath): Promise<Socket> {
+  try {
+    const socket = path.connectSync();
+    await once(socket, "connect");
+    return socket;
+  } catch (error) {
+    throw new EngineUnreachable(
+      (error as Error).message.replace(/\/proc\/self\/fd\/\d+$/, "at its admin console"),
+    );
+  }
+}
+
+function ask(connection: Socket, line: string, timeoutMs: number): Promise<string> {
   return new Promise((resolve, reject) => {
-    const connection = connect(socket);
     let heard = "";
     const fail = (why: string): void => {
       connection.destroy();
@@ -48,7 +80,7 @@ function ask(socket: string, line: string, timeoutMs: number): Promise<string> {
     };
     const deadline = setTimeout(() => fail(`no answer within ${timeoutMs} ms`), timeoutMs);
     connection.setEncoding("utf8");
-    connection.on("error", (error) => fail(error.message.replace(socket, "at its admin console")));
+    connection.on("error", (error) => fail(error.message));
     connection.on("close", () => {
       clearTimeout(deadline);
       fail("it ended the connection without an answer");

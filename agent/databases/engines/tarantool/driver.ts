@@ -6,7 +6,7 @@ import { fileURLToPath } from "node:url";
 import type { Locate } from "#agent/databases/engines/locate.ts";
 import { noteLease } from "./lease-file.ts";
 import { isRunning, looks, outcomes, type Look, type Outcome } from "./answers.ts";
-import { runThere } from "./console.ts";
+import { AdminConsole } from "./console.ts";
 import { checkOptions } from "./options.ts";
 import { planChange, planStart, type Database } from "./plan.ts";
 import { readPosition, writePosition } from "./position.ts";
@@ -60,6 +60,7 @@ interface Options extends Omit<Database, "version"> {
 /** A Tarantool that was started with INIT_FILE. */
 export class TarantoolEngine implements Engine {
   readonly #options: Options;
+  readonly #console: AdminConsole;
   /** What every call sends along: what is to be done is decided here, and done there. */
   #program: Promise<string> | null = null;
   #turn: Promise<unknown> = Promise.resolve();
@@ -68,6 +69,7 @@ export class TarantoolEngine implements Engine {
 
   constructor(options: Options) {
     this.#options = options;
+    this.#console = new AdminConsole(options.adminSocket, options.locate);
   }
 
   report(): Promise<EngineReport> {
@@ -200,9 +202,7 @@ export class TarantoolEngine implements Engine {
   async #ask(call: string, request: object, timeoutMs: number): Promise<unknown> {
     this.#program ??= readProgram();
     await this.#options.isOwn?.();
-    const { adminSocket, locate } = this.#options;
-    const socket = (await locate?.(adminSocket).catch(() => null)) ?? adminSocket;
-    return runThere(socket, await this.#program, [call, request], timeoutMs);
+    return this.#console.run(await this.#program, [call, request], timeoutMs);
   }
 
   #inTurn<T>(work: () => Promise<T>): Promise<T> {
@@ -212,7 +212,6 @@ export class TarantoolEngine implements Engine {
   }
 }
 
-/** What `runThere` has a database run. */
 async function readProgram(): Promise<string> {
   const parts = PROGRAM_PARTS.map((name) => readFile(new URL(`./${name}`, import.meta.url), "utf8"));
   return (await Promise.all(parts)).join("");

@@ -31,6 +31,8 @@ test("an agent that stops does not wait for a place that hangs", async () => {
     name: "a",
     kind: "redis",
     locate: anywhere,
+    managed: true,
+    agentDir: "/srv",
     workDir: "/srv",
     engine: {} as never,
   } as const;
@@ -65,7 +67,16 @@ test("a backup at a replica has all that its master had when it was asked for", 
   const statusOf = async () => ({ report: at(5) }) as EngineStatus;
   const store = { place: "/mnt", list: async () => [] } as unknown as BackupStore;
   const deps = { registry, self: "peer-2", clock, log: new RecordingLog(), store, statusOf };
-  const source = { uuid: "b", name: "b", kind: "tarantool", locate: anywhere, workDir: "/", engine } as const;
+  const source = {
+    uuid: "b",
+    name: "b",
+    kind: "tarantool",
+    locate: anywhere,
+    managed: true,
+    agentDir: "/",
+    workDir: "/",
+    engine,
+  } as const;
   await using keeper = new BackupKeeper(deps, [source], { intervalMs: 0, keepMs: 1 });
   /** What it says in the end. Virtual time does not wait for the disk. */
   const told = async (looks: (n: number) => void = () => {}): Promise<string> => {

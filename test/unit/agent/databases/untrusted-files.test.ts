@@ -1,22 +1,37 @@
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";
-import { mkdir, mkdtemp, readdir, readFile, rename, rm, symlink, writeFile } from "node:fs/promises";
+import { closeSync, openSync } from "node:fs";
+import {
+  chmod,
+  open,
+  mkdir,
+  mkdtemp,
+  readdir,
+  readFile,
+  rename,
+  rm,
+  symlink,
+  writeFile,
+} from "node:fs/promises";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
+import { stageFor } from "#agent/databases/backups/staging.ts";
 import { locatorOf } from "#agent/databases/engines/locate.ts";
+import { redisFiles } from "#agent/databases/engines/redis/data-files.ts";
 import { includeAll } from "#agent/databases/engines/redis/included.ts";
 import { mendAppendOnlyFile } from "#agent/databases/engines/redis/torn-append-only.ts";
-import { runThere } from "#agent/databases/engines/tarantool/console.ts";
+import { AdminConsole } from "#agent/databases/engines/tarantool/console.ts";
 import { tarantoolFiles } from "#agent/databases/engines/tarantool/data-files.ts";
 import { noteLease } from "#agent/databases/engines/tarantool/lease-file.ts";
 import { mendJournal } from "#agent/databases/engines/tarantool/torn-journal.ts";
 import { KeptCopies } from "#agent/databases/kept-copies.ts";
 import { StagedBackup } from "#agent/databases/staged-backup.ts";
 import { UnsafePath, WorkloadPath } from "#agent/files/workload-path.ts";
+import { readHistory } from "#agent/instances/replicas/history.ts";
 import { boundOutput, endOfOutput } from "#agent/supervision/output.ts";
 import { readOwnPidFile } from "#agent/supervision/pid-file.ts";
 
@@ -62,6 +77,7 @@ describe.each([
     ],
     ["muster-copies", "a removal", () => new KeptCopies({ data }).remove("about.json")],
     ["muster-restore", "a removal", () => new StagedBackup({ data }).remove()],
+    ["history.json", "a read", () => readHistory(workDir, "uuid")],
     ["512/0", "a removal", () => below("512").remove()],
     ["512", "a backup", () => linked("512")],
     ["512", "a backup below it", () => linked("512/about.json")],
@@ -78,7 +94,43 @@ test("a link named admin.sock does not lead to another console", async () => {
   await using server = createServer((socket) => socket.destroy()).listen(join(store, "admin.sock"));
   await once(server, "listening");
   await symlink(join(store, "admin.sock"), join(workDir, "admin.sock"));
-  await expect(runThere(join(workDir, "admin.sock"), "", ["", {}], 5000)).rejects.toThrow("is no socket");
+  await expect(new AdminConsole(join(workDir, "admin.sock")).run("", ["", {}], 5000)).rejects.toThrow(
+    "is no socket",
+  );
+});
+
+test("the console answers while Node's thread pool is blocked, also through the operator's link", async () => {
+  const reply = `greeting\n\n---\n- ${btoa("true")}\n...\n`;
+  await using server = createServer((socket) => socket.once("data", () => socket.end(reply)));
+  await once(server.listen(join(workDir, "real.sock")), "listening");
+  await symlink("real.sock", join(workDir, "admin.sock"));
+  const locate = locatorOf({ workDir, managed: true, command: null }, dataDir);
+  const console = new AdminConsole(join(workDir, "admin.sock"), locate);
+  await console.run("", ["", {}], 5000);
+
+  const pipe = join(dataDir, "pipe");
+  execFileSync("mkfifo", [pipe]);
+  const blocked = Array.from({ length: 128 }, () => open(pipe));
+  try {
+    const timeout = once(AbortSignal.timeout(5000), "abort");
+    expect(await Promise.race([console.run("", ["", {}], 5000), timeout])).toBe(true);
+  } finally {
+    const writer = openSync(pipe, "r+");
+    for (const file of await Promise.all(blocked)) await file.close();
+    closeSync(writer);
+  }
+});
+
+test.each([
+  [true, "770", "databases/shop"],
+  [false, "755", "databases/shop"],
+  [false, "1770", "databases/shop"],
+  [false, "770", "store"],
+])("with managed %s and a work_dir of mode %s, a backup is staged in %s", async (managed, mode, root) => {
+  await chmod(workDir, mode);
+  const locate = locatorOf({ workDir, managed, command: null }, dataDir);
+  const stage = await stageFor({ managed, workDir, agentDir: store, locate }, 0);
+  expect(dirname(stage.text)).toBe(join(dataDir, root));
 });
 
 describe("a path that a database names", () => {
@@ -99,6 +151,17 @@ describe("a path that a database names", () => {
     await writeFile(path, "hz 20");
     expect(await (await declared(path)).readText()).toBe("hz 20");
     await expect(own(path)).rejects.toThrow(UnsafePath);
+  });
+
+  test("may be the operator's include with muster's command too, but not a file of the agent", async () => {
+    const locate = locatorOf({ workDir, managed: true, command: null }, dataDir);
+    const filesWith = async (included: string) => {
+      await writeFile(join(workDir, "redis.conf"), `include ${included}\n`);
+      return redisFiles({ workDir, locate }, ["redis-server", "redis.conf"], true);
+    };
+    await writeFile(join(dataDir, "extra.conf"), "dbfilename 1.snap");
+    expect((await filesWith(join(dataDir, "extra.conf"))).names).toEqual(["1.snap"]);
+    await expect(filesWith(join(store, "about.json"))).rejects.toThrow(UnsafePath);
   });
 
   test("cannot be swapped for a link after the check", async () => {

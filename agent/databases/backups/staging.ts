@@ -1,0 +1,57 @@
+import { dirname, join } from "node:path";
+
+import type { EngineDump } from "#agent/databases/engines/engine.ts";
+import type { Locate } from "#agent/databases/engines/locate.ts";
+import { makeFolder } from "#agent/files/make-folder.ts";
+import { spaceUnder } from "#agent/files/space.ts";
+import { WorkloadPath } from "#agent/files/workload-path.ts";
+
+const STAGE = "muster-backup";
+/** Stays free after a backup has been staged. */
+const SPARE_BYTES = 64 * 2 ** 20;
+const [STICKY, WRITABLE_BY_OTHERS] = [0o1000, 0o022];
+
+export interface StagingSource {
+  readonly managed: boolean;
+  readonly workDir: string;
+  /** The agent's own directory for this database. */
+  readonly agentDir: string;
+  readonly locate: Locate;
+}
+
+/**
+ * Chooses a staging directory that the database cannot replace: beside its data if possible, because hard links work there. Rejects if a disk may be
+ * too small, as an engine that fails to write its dump refuses all writes.
+ */
+export async function stageFor(
+  { managed, workDir, agentDir }: StagingSource,
+  bytes: number,
+): Promise<WorkloadPath> {
+  const root = managed || (await protectsAgentEntries(workDir)) ? workDir : agentDir;
+  for (const directory of new Set([workDir, root])) {
+    const missing = bytes + SPARE_BYTES - (await spaceUnder(directory)).freeBytes;
+    if (missing > 0) throw new Error(`${directory} lacks ${Math.ceil(missing / 2 ** 20)} MiB of free space`);
+  }
+  return new WorkloadPath(root).below(STAGE);
+}
+
+async function protectsAgentEntries(directory: string): Promise<boolean> {
+  const found = await new WorkloadPath(directory).stat().catch(() => null);
+  if (found === null || found.uid !== process.getuid?.()) return false;
+  return (found.mode & STICKY) !== 0 || (found.mode & WRITABLE_BY_OTHERS) === 0;
+}
+
+/** Puts hard links or copies of a dump's files into a private directory, where the engine can neither delete nor replace them. */
+export async function stageIn(
+  stage: WorkloadPath,
+  { folder, files }: EngineDump,
+  locate: Locate,
+): Promise<string> {
+  await stage.makePrivate();
+  for (const name of files) {
+    const to = stage.below(name).text;
+    await makeFolder(dirname(to), 0o700);
+    await (await locate(join(folder, name))).linkTo(to);
+  }
+  return stage.text;
+}
