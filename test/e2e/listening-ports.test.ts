@@ -1,17 +1,23 @@
 import { execFileSync } from "node:child_process";
+import { randomUUID } from "node:crypto";
 import { once } from "node:events";
-import { globSync, readFileSync } from "node:fs";
+import { globSync, readFileSync, writeFileSync } from "node:fs";
 import { connect, type Socket } from "node:net";
-import { connect as connectTls } from "node:tls";
+import { join } from "node:path";
+import { connect as connectTls, type ConnectionOptions } from "node:tls";
 import { gzipSync } from "node:zlib";
 
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 
+import { DomainSecret } from "#agent/instances/remote/domain-secret.ts";
+import { DISKS_HEADER } from "#agent/instances/remote/door.ts";
+import type { Identity } from "#agent/instances/remote/identity.ts";
 import {
   HEALTH_CONNECTIONS_MAX,
   HTTP_CONNECTIONS_MAX,
   MESH_HANDSHAKES_MAX,
   SENTINEL_CONNECTIONS_MAX,
+  STRANGERS_MAX,
 } from "#shared/lib/limits.ts";
 import { LEVEL_KNOWN } from "#shared/registry/level.ts";
 import { formCluster, TestFleet, untilDone, type AgentProcess } from "#test/support/agents.ts";
@@ -33,6 +39,8 @@ interface Port {
   readonly file: string;
   readonly numbers: () => readonly number[];
   readonly isTls?: true;
+  /** The client certificate of an ordinary request. Strangers have none. */
+  readonly identity?: () => Identity;
   readonly connectionsMax: number;
   /** An ordinary request, and part of its response. Texts hold one byte per character. */
   readonly probe: readonly [request: string, response: string];
@@ -117,6 +125,17 @@ const PORTS: readonly Port[] = [
     unfinished: ["AUTH ", "*1\r\n$9000\r\n", TLS_START],
     costly: [JUNK, `*1\r\n$${100 * MIB}\r\n${JUNK}`],
   },
+  {
+    name: "instance import",
+    file: "agent/instances/remote/door.ts",
+    numbers: () => [importPort],
+    isTls: true,
+    identity: () => sourceCluster,
+    connectionsMax: STRANGERS_MAX,
+    probe: [get("/"), "HTTP/1.1 409"],
+    unfinished: [TLS_START],
+    costly: [JUNK],
+  },
 ];
 
 /** Source files that make a server which the table cannot drive, and why. */
@@ -127,18 +146,26 @@ const EXEMPT: Readonly<Record<string, string>> = {
   "agent/credentials/client-chain.ts": "a handshake in memory",
   "agent/masters/health.ts": "gets its connections from door.ts",
   "agent/forwarding/forwarder-child.ts": "a unix socket",
-  "agent/instances/remote/door.ts":
-    "open during an import only, for one client certificate; see strangers.ts",
   "agent/mesh/beacon.ts": "multicast datagrams of 512 bytes, without a response",
 };
 
 let fleet: TestFleet;
 let agent: AgentProcess;
 let databasePorts: number[];
+let secret: DomainSecret;
+let sourceCluster: Identity;
+let importPort: number;
 
 beforeAll(async () => {
   fleet = await TestFleet.create({ elsewhere: ["prlimit", `--nofile=${FILES_MAX}`] });
-  agent = await fleet.add();
+  const secretPath = join(fleet.root, "domain-secret");
+  writeFileSync(secretPath, randomUUID(), { mode: 0o600 });
+  secret = await DomainSecret.read(secretPath);
+  sourceCluster = secret.identityOf(secret.drawName(Date.now()));
+  agent = await fleet.add({
+    MUSTER_GANETI_DOMAIN_SECRET: secretPath,
+    MUSTER_SYSTEMS: JSON.stringify([{ name: "idle", command: ["/bin/sleep", "1000"] }]),
+  });
   await agent.start();
   await formCluster([agent]);
   await agent.until(
@@ -148,9 +175,37 @@ beforeAll(async () => {
   await untilDone(agent, await agent.post("/muster/v1/databases", { name: "shop", copies: 1 }));
   const { port, read_port } = (await agent.get("/muster/v1/databases/sets/shop")).json;
   databasePorts = [port, read_port].filter((one) => one !== null);
+  importPort = await startImport();
   for (const one of PORTS) await vi.waitFor(() => expectServed(one), LONG);
 });
 afterAll(() => fleet[Symbol.asyncDispose]());
+
+/** Starts an import and a transfer that sends no data, which keeps the returned port open for ten minutes. */
+async function startImport(): Promise<number> {
+  const { json: job } = await agent.post("/2/instances", {
+    __version__: 1,
+    name: "web",
+    os: "idle",
+    mode: "remote-import",
+    disk_template: "file",
+    disks: [{ size: 1024 }],
+    nics: [{}],
+    source_handshake: secret.handshake(),
+    source_x509_ca: secret.signCertificate(sourceCluster.cert),
+  });
+  const { host, port, magic } = await vi.waitFor(async () => {
+    const { oplog, opresult } = (await agent.get(`/2/jobs/${job}`)).json;
+    const entry = oplog.flat().find((fields: unknown[]) => fields[2] === "remote-import");
+    expect(entry, JSON.stringify(opresult)).toBeDefined();
+    return secret.placeIn(entry[3].disks);
+  }, LONG);
+  connectTls({ host, port, ...sourceCluster, rejectUnauthorized: false })
+    .on("error", () => undefined)
+    .write(
+      `PUT /${magic} HTTP/1.1\r\nHost: a\r\n${DISKS_HEADER}: ${randomUUID()}\r\nContent-Length: 1\r\n\r\n`,
+    );
+  return port;
+}
 
 /** The TCP sockets that listen on this machine. */
 function listening(): { readonly host: string; readonly port: number; readonly pid: number }[] {
@@ -170,14 +225,14 @@ function usageOf(pid: number | undefined): { readonly cpuMs: number; readonly pe
 }
 
 /** `from`: a host of the fleet's network. By default the system chooses the address, which is much faster. */
-function dial({ numbers }: Port, { from = 0, isTls = false } = {}): Socket {
+function dial({ numbers }: Port, { from = 0, isTls = false } = {}, tls?: ConnectionOptions): Socket {
   const to = {
     host: agent.address,
     port: numbers()[0] ?? 0,
     ...(from > 0 && { localAddress: fleet.net.address(from) }),
     allowHalfOpen: true,
   };
-  return (isTls ? connectTls({ ...to, rejectUnauthorized: false }) : connect(to)).on(
+  return (isTls ? connectTls({ ...to, ...tls, rejectUnauthorized: false }) : connect(to)).on(
     "error",
     () => undefined,
   );
@@ -187,7 +242,7 @@ const closed = (socket: Socket) => new Promise((resolve) => socket.resume().once
 
 /** From an address that sends nothing else. */
 async function expectServed(port: Port): Promise<void> {
-  const socket = dial(port, { ...port, from: 101 });
+  const socket = dial(port, { ...port, from: 101 }, port.identity?.());
   socket.write(port.probe[0], "latin1");
   const [response] = await Promise.race([once(socket, "data"), once(socket, "end")]);
   socket.destroy();
