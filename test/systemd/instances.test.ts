@@ -131,6 +131,23 @@ describe.skipIf(deb === "")("an instance of the package", () => {
     );
   });
 
+  test("shares the start of the fencing unit with instances that start at the same time", async () => {
+    const order = JSON.stringify({ do: "fence", unit: "fence-instances", folder: "/srv/fenced" });
+    const replies = await hosts.run(
+      "h1",
+      `mkdir /srv/fenced
+       python3 - <<'END'
+import socket
+clients = [socket.socket(socket.AF_UNIX) for _ in range(8)]
+for client in clients: client.connect("/run/muster-privileged.sock")
+for client in clients: client.sendall(b'${order}\\n')
+for client in clients: print(client.makefile().read().strip())
+END
+       systemctl is-active muster-fence-instances; systemctl stop muster-fence-instances`,
+    );
+    expect(replies).toBe(`${"{}\n".repeat(8)}active\n`);
+  });
+
   test("gets no directory that was replaced after its check, and staging leaves mounts below a directory alone", async () => {
     const said = await hosts.run(
       "h1",
