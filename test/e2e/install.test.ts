@@ -8,7 +8,7 @@ import { promisify } from "node:util";
 
 import { expect, test } from "vitest";
 
-import { freePort } from "#test/support/free-port.ts";
+import { freePorts } from "#test/support/free-port.ts";
 
 const ROOT = new URL("../..", import.meta.url).pathname;
 const run = promisify(execFile);
@@ -47,7 +47,7 @@ test.each([
   const spec = await source(dir.path);
   await run("npm", ["install", "--no-audit", "--no-fund", "--prefix", dir.path, spec, NODE], { env });
 
-  const port = await freePort();
+  const port = await freePorts("127.0.0.1", 2);
   const muster = join(dir.path, "node_modules/.bin/muster");
   const cluster = join(dir.path, "cluster");
   const child = spawn(muster, ["dev", "--dir", cluster, "--base-port", String(port)], {

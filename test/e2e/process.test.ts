@@ -14,6 +14,7 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { identify } from "#agent/supervision/identity.ts";
 import { AgentProcess, formCluster, TestFleet } from "#test/support/agents.ts";
 import { issue } from "#test/support/certificates.ts";
+import { freePorts } from "#test/support/free-port.ts";
 import { ServiceManager } from "#test/support/service-manager.ts";
 
 // An agent as the system sees it that has started it: what it tells systemd, how it takes signals, how it ends, what it leaves on the disk.
@@ -85,7 +86,7 @@ test("systemd hears why it cannot start", async () => {
 
 test("the agents of muster dev end with it, however it ends", async () => {
   await using dir = await mkdtempDisposable(join(tmpdir(), "muster-dev-"));
-  const port = String(stays.apiPort + 1000);
+  const port = String(await freePorts("127.0.0.1", 2));
   const args = [MUSTER, "dev", "--dir", dir.path, "--agents", "2", "--base-port", port];
   const child = spawn(process.execPath, args, {
     env: { PATH: process.env["PATH"] }, // Without what the tests are told.

@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 
 import { Beacon } from "#agent/mesh/beacon.ts";
+import { freePorts } from "#test/support/free-port.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { createSocket } from "node:dgram";
 import { Bed, CLUSTER, until, untilMeshed, type Node } from "./bed.ts";
@@ -39,7 +40,7 @@ test("a stranger at a seed, an agent's own address and a place where nobody is l
   await using bed = new Bed();
   const stranger = await bed.add();
   const b = await bed.add();
-  const own = { host: "127.0.0.3", port: 45_871 };
+  const own = { host: "127.0.0.3", port: await freePorts("127.0.0.3", 1) };
   const looking = await bed.add({
     listen: { address: own.host, port: own.port },
     seeds: [

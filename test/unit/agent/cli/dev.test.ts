@@ -1,7 +1,7 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { chmodSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
-import { createServer, type AddressInfo } from "node:net";
+import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
@@ -17,6 +17,7 @@ import {
   type DevAgent,
 } from "#agent/cli/dev/layout.ts";
 import { readConfig } from "#agent/config/read.ts";
+import { freePorts } from "#test/support/free-port.ts";
 
 const root = mkdtempSync(join(tmpdir(), "muster-dev-"));
 afterAll(() => rmSync(root, { recursive: true }));
@@ -50,13 +51,11 @@ describe("layout", () => {
   });
 
   test("a port in use is named", async () => {
-    const server = createServer();
-    server.listen(0, "127.0.0.2");
+    const port = await freePorts("127.0.0.1", 2);
+    await using server = createServer().listen(port, "127.0.0.2");
     await once(server, "listening");
-    const { port } = server.address() as AddressInfo;
     const agents = layOut({ dir: folder("c"), agents: 2, basePort: port });
     await expect(checkPorts(agents)).rejects.toThrow(`127.0.0.2:${port} is in use by another process`);
-    server.close();
   });
 });
 
