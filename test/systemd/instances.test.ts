@@ -136,11 +136,15 @@ describe.skipIf(deb === "")("an instance of the package", () => {
     const replies = await hosts.run(
       "h1",
       `mkdir /srv/fenced
+       systemctl stop 'muster-fence-*'
        python3 - <<'END'
-import socket
+import fcntl, socket, termios, time
 clients = [socket.socket(socket.AF_UNIX) for _ in range(8)]
 for client in clients: client.connect("/run/muster-privileged.sock")
-for client in clients: client.sendall(b'${order}\\n')
+for client in clients: client.sendall(b'${order}')
+# End the lines only once every helper has started and read its order.
+while any(any(fcntl.ioctl(client, termios.TIOCOUTQ, bytes(4))) for client in clients): time.sleep(0.01)
+for client in clients: client.sendall(b'\\n')
 for client in clients: print(client.makefile().read().strip())
 END
        systemctl is-active muster-fence-instances; systemctl stop muster-fence-instances`,
