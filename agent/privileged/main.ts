@@ -106,10 +106,11 @@ async function carryOut(order: PrivilegedOrder): Promise<PrivilegedAnswer> {
       return {};
     case "fence":
       if (runs) return {};
-      await run("systemd-run", fenceArguments(order.folder)).catch(async (error: unknown) => {
-        // Instances that start together all order this one unit.
-        if (!isActive(await stateOf(service))) throw error;
-      });
+      // Instances that start together all order this one unit. If another helper has just created it, the unit is still
+      // "inactive" while its start job is queued; `systemctl start` waits for that job.
+      await run("systemd-run", fenceArguments(order.folder)).catch((error: unknown) =>
+        run("systemctl", ["start", service]).catch(() => Promise.reject(error)),
+      );
       return {};
     case "signal": {
       const who = order.signal === "SIGTERM" && state["KillMode"] === "mixed" ? "main" : "all";

@@ -137,19 +137,22 @@ describe.skipIf(deb === "")("an instance of the package", () => {
       "h1",
       `mkdir /srv/fenced
        systemctl stop 'muster-fence-*'
+       # Keeps the fencing unit's start job queued, as a busy systemd does.
+       systemd-run --quiet --no-block --collect --unit=blocker -p Type=oneshot -p Before=muster-fence-instances.service sleep infinity
        python3 - <<'END'
-import fcntl, socket, termios, time
+import fcntl, select, socket, subprocess, termios, time
 clients = [socket.socket(socket.AF_UNIX) for _ in range(8)]
 for client in clients: client.connect("/run/muster-privileged.sock")
-for client in clients: client.sendall(b'${order}')
-# End the lines only once every helper has started and read its order.
+for client in clients: client.sendall(b'${order}\\n')
+# Wait until every helper has read its order.
 while any(any(fcntl.ioctl(client, termios.TIOCOUTQ, bytes(4))) for client in clients): time.sleep(0.01)
-for client in clients: client.sendall(b'\\n')
+print("replies before the start:", len(select.select(clients, [], [], 2)[0]))
+subprocess.run(["systemctl", "stop", "blocker"], check=True)
 for client in clients: print(client.makefile().read().strip())
 END
        systemctl is-active muster-fence-instances; systemctl stop muster-fence-instances`,
     );
-    expect(replies).toBe(`${"{}\n".repeat(8)}active\n`);
+    expect(replies).toBe(`replies before the start: 0\n${"{}\n".repeat(8)}active\n`);
   });
 
   test("gets no directory that was replaced after its check, and staging leaves mounts below a directory alone", async () => {
