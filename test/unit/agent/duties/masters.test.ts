@@ -154,6 +154,27 @@ test("a lease that this leader may not have heard of is waited for", async () =>
   expect(master()?.node).toBe("b");
 });
 
+test("after a failover, a release that this leader did not submit waits for a whole lease", async () => {
+  await begin();
+  alive.delete("peer-1");
+  await run(5000);
+  expect(master()?.node).toBe("b");
+  log.must({ type: "master.release", replicaset: SET, term: master()?.term ?? 0, next: "c", version: 1 });
+  await run(2600);
+  expect(master()?.node).toBeNull();
+  await run(1000);
+  expect(master()?.node).toBe("c");
+});
+
+test("the successor is the replica that is furthest ahead when the lease ends", async () => {
+  await begin();
+  alive.delete("peer-1");
+  await run(2400);
+  report = (node) => ({ position: node === "c" ? '{"1":10}' : '{"1":9}' });
+  await run(1500);
+  expect(master()).toMatchObject({ node: "c", position: '{"1":10}' });
+});
+
 test("a cluster without failover waits for the host of its master", async () => {
   log.must({ type: "cluster.configure", automatic_failover: false });
   await run(2 * RUN_MS);

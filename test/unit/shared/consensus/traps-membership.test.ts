@@ -70,6 +70,7 @@ describe("growing", () => {
     drain(core);
     ticks(core, ELECTION_TICKS - 1);
     expect(core.changeConfig({ voters: ["a", "b"], learners: [] }).ok).toBe(true);
+    expect(core.status().progress.get("b")?.active).toBe(true);
     ticks(core, ELECTION_TICKS - 1);
     expect(core.status().role).toBe("leader");
     ticks(core, 1);

@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import type { EngineReport } from "#shared/model/engines.ts";
 import type { Master } from "#shared/registry/records/master.ts";
 import { isFormer } from "#shared/databases/generations.ts";
-import { IDLE_MS_MAX, nextStep, RELIEVED_AFTER_MS } from "#shared/databases/masters.ts";
+import { IDLE_MS_MAX, nextStep, releaseMsOf, RELIEVED_AFTER_MS } from "#shared/databases/masters.ts";
 import type { MasterStep, Seat, SetView } from "#shared/databases/set-view.ts";
 import { RETURN_MS_MAX, REPORTS_MS_MAX, WHOLE_MS_MAX } from "#shared/databases/succession.ts";
 
@@ -250,6 +250,37 @@ describe("a set with a master on a host that is drained", () => {
 
 const has = (history: string[]) =>
   ({ position: '{"1":9}', ...(history.length > 0 ? { history } : {}) }) as EngineReport;
+
+describe("a former primary that may still write", () => {
+  test.each([
+    [{}, 2600],
+    [{ leaseMs: 1000 }, 2600],
+    [{ leaseMs: 10_000 }, 10_100],
+  ])("is given its lease and a margin for clock drift: %j, %i ms", (lease, waitMs) => {
+    expect(releaseMsOf({ ...SERVING, ...lease })).toBe(waitMs);
+  });
+
+  /** The former primary a is unreachable, and its own lease ended an hour ago. */
+  const withFailsafeLease = (grantedBy: readonly string[], released: boolean) =>
+    decide({
+      master: { ...FREE, released },
+      freeMs: 3_600_000,
+      reportOf: (node) =>
+        node === "a" ? null : { ...reportWith(LINK), ...(grantedBy.includes(node) && { agreed: true }) },
+    });
+
+  test.each([[["b"]], [["c"]], [["b", "c"]]])("gets no successor under a failsafe lease from %j", (nodes) => {
+    expect(withFailsafeLease(nodes, false)).toEqual(ask("a", "b", "c"));
+  });
+
+  test("gets a successor once the failsafe lease has ended", () => {
+    expect(withFailsafeLease([], false)).toEqual(grant("b"));
+  });
+
+  test("gets a successor once it has confirmed that it stopped writing", () => {
+    expect(withFailsafeLease(["b", "c"], true)).toEqual(grant("b"));
+  });
+});
 
 describe("a set without a master", () => {
   test.each<[string, Case, object | null]>([

@@ -57,6 +57,24 @@ test("answers of Redis are held back where its set promises that, until a majori
   expect(atPorts(sets, log.state)[0]?.master).toMatchObject({ host: "a", port: "10000" });
 });
 
+test.each([
+  [2, 0, 1],
+  [3, 0, 1],
+  [4, 0, 2],
+  [5, 0, 2],
+  [7, 0, 3],
+  [5, 1, 2],
+  [5, 2, 1],
+])("a safe set of %i nodes, %i of them disabled, waits for %i replicas", (size, disabled, replicas) => {
+  const uuids = Array.from({ length: size }, (_, i) => `n${i}`);
+  const log = withReplicaSet(uuids, { hosts: size, level: 4, engine: "redis" });
+  const nodes = uuids.map((uuid, i) => ({ uuid, master: i === 0, off: i >= size - disabled }));
+  log.must({ type: "replicaset.update", uuid: SET, nodes, port: 10_000, promise: "safe" });
+  log.must({ type: "config.apply" });
+  const [route] = routesOf(log.state, { self: "peer-1", isAlive: () => true, userOf: () => undefined });
+  expect(route?.safe?.replicas).toBe(replicas);
+});
+
 test("Tarantool keeps that promise itself", () => {
   const { grant, routes } = served({ engine: "tarantool", promise: "safe" });
   grant("a");
