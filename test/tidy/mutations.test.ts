@@ -1,11 +1,26 @@
-import { expect, test } from "vitest";
+import { existsSync } from "node:fs";
+import { join } from "node:path";
 
-import { CONSENSUS_MUTATIONS } from "#test/sim/consensus-mutations.ts";
-import { read } from "#test/tidy/files.ts";
+import { describe, expect, test } from "vitest";
 
-// `npm run test:mutations` takes hours, and breaks off where the code that it is to change has changed itself.
+import { MUTATION_GROUPS } from "#test/faults/mutations/groups.ts";
+import { read, ROOT } from "#test/tidy/files.ts";
 
-test.each(CONSENSUS_MUTATIONS)('the text of the mutation "$name" stands once in the code', ({ edits }) => {
-  const places = edits.map(({ file, find }) => [find, read(file).split(find).length - 1]);
-  expect(places).toEqual(edits.map(({ find }) => [find, 1]));
+// `npm run test:mutations` is too slow to run on every change. These tests detect mutations that no longer apply to the code.
+
+describe.each(MUTATION_GROUPS)("mutations of $area", ({ tests, mutations }) => {
+  test("the listed tests exist and are part of `npm test`", () => {
+    expect(tests).not.toEqual([]);
+    for (const path of tests) {
+      expect(path).toMatch(/^test\/(?:unit|tidy|contract|sim)\//);
+      expect(existsSync(join(ROOT, path)), path).toBe(true);
+    }
+  });
+
+  test.each(mutations)("$name: each text to replace is on one line and occurs once", ({ edits }) => {
+    for (const { file, find } of edits) {
+      expect(find).not.toContain("\n");
+      expect(read(file).split(find).length - 1, `"${find}" in ${file}`).toBe(1);
+    }
+  });
 });

@@ -1,15 +1,11 @@
-/** One deliberate mistake: replacements of text that occurs exactly once in its file. */
-export interface Mutation {
-  readonly name: string;
-  readonly edits: readonly { readonly file: string; readonly find: string; readonly put: string }[];
-}
+import type { Mutation, MutationGroup } from "./mutation.ts";
 
 function edit(file: string, find: string, put: string): Mutation["edits"][number] {
   return { file: `shared/consensus/${file}`, find, put };
 }
 
-/** Mistakes that people have made in Raft, each of which some test must notice. */
-export const CONSENSUS_MUTATIONS: readonly Mutation[] = [
+/** Known mistakes of Raft implementations. */
+const MUTATIONS: readonly Mutation[] = [
   {
     name: "votes twice in a term",
     edits: [
@@ -68,7 +64,7 @@ export const CONSENSUS_MUTATIONS: readonly Mutation[] = [
       ),
       edit(
         "leader.ts",
-        '  assert(state.durable.term === state.term, "a leader\'s term is on its disk before it sends anything");\n',
+        'assert(state.durable.term === state.term, "a leader\'s term is on its disk before it sends anything");',
         "",
       ),
     ],
@@ -76,13 +72,13 @@ export const CONSENSUS_MUTATIONS: readonly Mutation[] = [
   {
     name: "truncates what is committed",
     edits: [
-      edit("follower.ts", "  if (first.index <= log.commit) return false;\n", ""),
-      edit("log.ts", '    assert(from > this.#commit, "a committed entry is never removed");\n', ""),
+      edit("follower.ts", "if (first.index <= log.commit) return false;", ""),
+      edit("log.ts", 'assert(from > this.#commit, "a committed entry is never removed");', ""),
     ],
   },
   {
     name: "a truncation forgets that older entries are still being saved",
-    edits: [edit("log.ts", "    this.#saving = Math.min(this.#saving, from - 1);\n", "")],
+    edits: [edit("log.ts", "this.#saving = Math.min(this.#saving, from - 1);", "")],
   },
   {
     name: "a truncation does not reach the disk",
@@ -96,13 +92,7 @@ export const CONSENSUS_MUTATIONS: readonly Mutation[] = [
   },
   {
     name: "acknowledges its whole log instead of what was compared",
-    edits: [
-      edit(
-        "follower.ts",
-        "  acknowledge(state, message.from, index);\n}",
-        "  acknowledge(state, message.from, log.last);\n}",
-      ),
-    ],
+    edits: [edit("follower.ts", "message.from, index);", "message.from, log.last);")],
   },
   {
     name: "commits entries that were not compared with the leader's",
@@ -144,13 +134,13 @@ export const CONSENSUS_MUTATIONS: readonly Mutation[] = [
     ],
   },
   {
-    name: "answers reads without a heartbeat round",
+    name: "serves reads without a heartbeat round",
     edits: [
       edit("leader.ts", "lead.reads.settle(proved)", "lead.reads.settle(Math.max(proved, lead.reads.round))"),
     ],
   },
   {
-    name: "answers reads before an entry of its own term is committed",
+    name: "serves reads before an entry of its own term is committed",
     edits: [
       edit(
         "leader.ts",
@@ -205,11 +195,11 @@ export const CONSENSUS_MUTATIONS: readonly Mutation[] = [
   },
   {
     name: "leaves the joint configuration before it is committed",
-    edits: [edit("leader.ts", "  if (state.configs.currentIndex > log.commit) return;\n", "")],
+    edits: [edit("leader.ts", "if (state.configs.currentIndex > log.commit) return;", "")],
   },
   {
     name: "keeps a configuration whose entry was truncated",
-    edits: [edit("core-state.ts", "    this.configs.truncated(from);\n", "")],
+    edits: [edit("core-state.ts", "this.configs.truncated(from);", "")],
   },
   {
     name: "a leaving voter does not campaign though it is still needed",
@@ -234,11 +224,7 @@ export const CONSENSUS_MUTATIONS: readonly Mutation[] = [
   {
     name: "votes against a live leader",
     edits: [
-      edit(
-        "core.ts",
-        '      if (message.type === "vote" && !message.transfer && state.hasLiveLeader) return;\n',
-        "",
-      ),
+      edit("core.ts", 'if (message.type === "vote" && !message.transfer && state.hasLiveLeader) return;', ""),
       edit("follower.ts", "asked > term && !state.hasLiveLeader &&", "asked > term &&"),
     ],
   },
@@ -248,25 +234,23 @@ export const CONSENSUS_MUTATIONS: readonly Mutation[] = [
   },
   {
     name: "lost appends are not sent again",
-    edits: [edit("progress.ts", "    if (this.match < last) this.nudge = true;\n", "")],
+    edits: [edit("progress.ts", "if (this.match < last) this.nudge = true;", "")],
   },
   {
     name: "a lost snapshot message is not sent again",
-    edits: [
-      edit("leader.ts", '    if (progress.state === "snapshot") progress.probe(progress.match + 1);\n', ""),
-    ],
+    edits: [edit("leader.ts", 'if (progress.state === "snapshot") progress.probe(progress.match + 1);', "")],
   },
   {
-    name: "hands over before the heir has the whole log",
-    edits: [edit("leader.ts", "  if (lead.progress.get(to)?.match !== state.log.last) return;\n", "")],
+    name: "hands over before the transfer target has the whole log",
+    edits: [edit("leader.ts", "if (lead.progress.get(to)?.match !== state.log.last) return;", "")],
   },
   {
     name: "a lost request to campaign is not repeated",
     edits: [
       edit(
         "leader.ts",
-        "    // The request to campaign may have been lost; one that comes twice finds a later term and is ignored.\n    if (lead.transfer?.to === message.from) sendTimeoutNow(state, lead);\n",
-        "",
+        "(message.round, state.log.last);",
+        "(message.round, state.log.last); return settleReads(state, lead);",
       ),
     ],
   },
@@ -275,7 +259,7 @@ export const CONSENSUS_MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         "leader.ts",
-        '  if (lead.transfer !== null) return { ok: false, reason: "transferring", leader: state.id };\n',
+        'if (lead.transfer !== null) return { ok: false, reason: "transferring", leader: state.id };',
         "",
       ),
     ],
@@ -283,23 +267,23 @@ export const CONSENSUS_MUTATIONS: readonly Mutation[] = [
   {
     name: "changes members while it hands over",
     edits: [
-      edit("leader.ts", '  if (lead.transfer !== null) return { ok: false, reason: "transferring" };\n', ""),
+      edit("leader.ts", 'if (lead.transfer !== null) return { ok: false, reason: "transferring" };', ""),
     ],
   },
   {
     name: "a transfer is never given up",
-    edits: [edit("leader.ts", "    if (lead.transfer.ticks >= electionTicks) lead.transfer = null;\n", "")],
+    edits: [edit("leader.ts", "if (lead.transfer.ticks >= electionTicks) lead.transfer = null;", "")],
   },
   {
     name: "asking again prolongs a transfer",
-    edits: [edit("leader.ts", "  if (lead.transfer?.to === member) return true;\n", "")],
+    edits: [edit("leader.ts", "if (lead.transfer?.to === member) return true;", "")],
   },
   {
     name: "hands over to a learner",
     edits: [edit("leader.ts", "!state.config.voters.includes(member) ||", "state.id === member ||")],
   },
   {
-    name: "whoever is told to campaigns, voter or not",
+    name: "a non-voter campaigns on request",
     edits: [
       edit(
         "core.ts",
@@ -323,8 +307,8 @@ export const CONSENSUS_MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         "leader.ts",
-        "  if (isJoint(state.config)) {\n",
-        "  if (isJoint(state.config) && log.termAt(state.configs.currentIndex) === state.term) {\n",
+        "if (isJoint(state.config)) {",
+        "if (isJoint(state.config) && log.termAt(state.configs.currentIndex) === state.term) {",
       ),
     ],
   },
@@ -345,11 +329,7 @@ export const CONSENSUS_MUTATIONS: readonly Mutation[] = [
   {
     name: "applies what is committed but not on its own disk",
     edits: [
-      edit(
-        "log.ts",
-        "const to = Math.min(this.#commit, this.#durable);\n    if (to",
-        "const to = this.#commit;\n    if (to",
-      ),
+      edit("log.ts", "const to = Math.min(this.#commit, this.#durable);", "const to = this.#commit;"),
       edit(
         "log.ts",
         "return Math.min(this.#commit, this.#durable) > this.#handed;",
@@ -359,23 +339,19 @@ export const CONSENSUS_MUTATIONS: readonly Mutation[] = [
   },
   {
     name: "acknowledges to a new leader what an earlier one offered",
-    edits: [
-      edit("core-state.ts", "    if (leader !== this.leader || leader === null) this.offered = 0;\n", ""),
-    ],
+    edits: [edit("core-state.ts", "if (leader !== this.leader || leader === null) this.offered = 0;", "")],
   },
   {
     name: "a full window never gives way",
-    edits: [
-      edit("progress.ts", '    if (this.#state === "replicate" && this.paused) this.#arrived(1);\n', ""),
-    ],
+    edits: [edit("progress.ts", 'if (this.#state === "replicate" && this.paused) this.#arrived(1);', "")],
   },
   {
     name: "one that cannot be reached is sent more at once",
     edits: [
       edit(
         "progress.ts",
-        "    this.probe(this.match + 1);\n    this.#probeSent = true;\n",
-        "    this.probe(this.match + 1);\n",
+        "unreachable(): void {",
+        'unreachable(): void { if (this.#state !== "probe") this.probe(this.match + 1);',
       ),
     ],
   },
@@ -388,10 +364,16 @@ export const CONSENSUS_MUTATIONS: readonly Mutation[] = [
   },
   {
     name: "what is committed counts as uncommitted for ever",
-    edits: [edit("log.ts", "    this.#uncommittedBytes -= this.#bytes(this.#commit + 1, next);\n", "")],
+    edits: [edit("log.ts", "this.#uncommittedBytes -= this.#bytes(this.#commit + 1, next);", "")],
   },
   {
     name: "what was replaced counts as uncommitted for ever",
-    edits: [edit("log.ts", "    this.#uncommittedBytes -= this.#bytes(from, this.last);\n", "")],
+    edits: [edit("log.ts", "this.#uncommittedBytes -= this.#bytes(from, this.last);", "")],
   },
 ];
+
+export const CONSENSUS: MutationGroup = {
+  area: "consensus",
+  tests: ["test/unit/shared/consensus", "test/sim/consensus.test.ts"],
+  mutations: MUTATIONS,
+};

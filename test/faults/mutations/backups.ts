@@ -1,0 +1,94 @@
+import type { MutationGroup } from "./mutation.ts";
+
+export const BACKUPS: MutationGroup = {
+  area: "backups",
+  tests: [
+    "test/unit/agent/config/read.test.ts",
+    "test/unit/agent/databases/backup-schedule.test.ts",
+    "test/unit/shared/databases/backups.test.ts",
+  ],
+  mutations: [
+    {
+      name: "retention runs over all databases together",
+      edits: [
+        {
+          file: "agent/databases/backups/keeper.ts",
+          find: "this.#own(await this.list(), replicaset)",
+          put: "(await this.list()).filter((one) => isOwnBackup(this.#deps.registry.state, one))",
+        },
+      ],
+    },
+    {
+      name: "retention deletes the backups of another cluster",
+      edits: [
+        {
+          file: "agent/databases/backups/keeper.ts",
+          find: "isOwnBackup(this.#deps.registry.state, one)",
+          put: "true",
+        },
+      ],
+    },
+    {
+      name: "retention keeps backups for one interval only",
+      edits: [
+        {
+          file: "agent/databases/backups/keeper.ts",
+          find: "this.#options.keepMs",
+          put: "this.#options.intervalMs",
+        },
+      ],
+    },
+    {
+      name: "retention deletes the newest backup",
+      edits: [{ file: "shared/databases/backups.ts", find: ".slice(0, -1)", put: "" }],
+    },
+    {
+      name: "daily backups come weekly",
+      edits: [
+        {
+          file: "agent/databases/backups/keeper.ts",
+          find: "newestMs + intervalMs",
+          put: "newestMs + 7 * intervalMs",
+        },
+      ],
+    },
+    {
+      name: "the configured interval is seven times too long",
+      edits: [
+        {
+          file: "agent/config/decide.ts",
+          find: 'whole("database.backup_interval_h")',
+          put: '7 * whole("database.backup_interval_h")',
+        },
+      ],
+    },
+    {
+      name: "the backup of one database postpones that of another",
+      edits: [
+        {
+          file: "agent/databases/backups/keeper.ts",
+          find: "this.#own(this.#known, set.uuid)",
+          put: "this.#known",
+        },
+      ],
+    },
+    {
+      name: "a failed backup is retried only after a whole interval",
+      edits: [
+        {
+          file: "agent/databases/backups/keeper.ts",
+          find: "failedMs < RETRY_MS",
+          put: "failedMs < intervalMs",
+        },
+      ],
+    },
+    {
+      name: "the primary takes a backup without waiting for its replicas",
+      edits: [{ file: "agent/databases/backups/keeper.ts", find: "backupDelayMs(seats, uuid)", put: "0" }],
+    },
+    {
+      name: "a missing backup is reported only after a week",
+      edits: [{ file: "shared/databases/backups.ts", find: "LATE = 2", put: "LATE = 7" }],
+    },
+  ],
+};

@@ -1,0 +1,164 @@
+import type { MutationGroup } from "./mutation.ts";
+
+export const DURABILITY: MutationGroup = {
+  area: "durability",
+  tests: [
+    "test/unit/agent/duties/masters.test.ts",
+    "test/unit/agent/forwarding/confirmer.test.ts",
+    "test/unit/agent/instances/replica-primary.test.ts",
+    "test/unit/shared/databases/masters.test.ts",
+    "test/unit/shared/forwarding",
+  ],
+  mutations: [
+    {
+      name: "EXEC is acknowledged without confirmation",
+      edits: [
+        { file: "shared/forwarding/writing-commands.ts", find: "known.set(CARRIES_OUT, true);", put: "" },
+      ],
+    },
+    {
+      name: "a script is acknowledged without confirmation",
+      edits: [{ file: "shared/forwarding/writing-commands.ts", find: 'has("movablekeys")', put: "false" }],
+    },
+    {
+      name: "an unknown command is acknowledged without confirmation",
+      edits: [{ file: "shared/forwarding/writing-commands.ts", find: "?? true", put: "?? false" }],
+    },
+    {
+      name: "a safe set of five waits for one replica",
+      edits: [
+        {
+          file: "shared/forwarding/routes.ts",
+          find: "const replicas = majorityOf(",
+          put: "const replicas = 1 || majorityOf(",
+        },
+      ],
+    },
+    {
+      name: "disabled nodes count towards the write quorum",
+      edits: [{ file: "shared/forwarding/routes.ts", find: ".filter(({ off }) => !off)", put: "" }],
+    },
+    {
+      name: "one replica confirms a write that needs two",
+      edits: [
+        {
+          file: "agent/forwarding/confirmer.ts",
+          find: "Number(replicas) >= this.#replicas",
+          put: "Number(replicas) >= 1",
+        },
+      ],
+    },
+    {
+      name: "a WAIT confirms writes that came after it",
+      edits: [{ file: "agent/forwarding/confirmer.ts", find: "asked.has(write)", put: "true" }],
+    },
+    {
+      name: "a write is acknowledged when its confirmation times out",
+      edits: [
+        {
+          file: "agent/forwarding/confirmer.ts",
+          find: 'else this.#settle("lost"',
+          put: 'else this.#settle("open"',
+        },
+      ],
+    },
+    {
+      name: "WAIT is sent without a write on its own connection",
+      edits: [{ file: "agent/forwarding/confirmer.ts", find: '["PUBLISH", CHANNEL, ""]', put: '["PING"]' }],
+    },
+    {
+      name: "a replica without an append-only file counts as durable",
+      edits: [{ file: "shared/forwarding/durability.ts", find: "follows && hasAof", put: "follows" }],
+    },
+    {
+      name: "a replica stays durable across another sync",
+      edits: [
+        {
+          file: "shared/forwarding/durability.ts",
+          find: "before?.syncs === primary.syncs",
+          put: "before !== null",
+        },
+      ],
+    },
+    {
+      name: "a primary without an append-only file counts as durable",
+      edits: [{ file: "agent/forwarding/confirmer.ts", find: "? 0 : 1", put: "? 0 : 0" }],
+    },
+    {
+      name: "a lagging replica confirms a write",
+      edits: [{ file: "agent/forwarding/replica-probes.ts", find: "durable.offset >= offset", put: "true" }],
+    },
+    {
+      name: "a guest writes alone before instance.behind is committed",
+      edits: [
+        {
+          file: "agent/instances/replicas/primary.ts",
+          find: 'await this.#say({ type: "instance.behind"',
+          put: 'void this.#say({ type: "instance.behind"',
+        },
+      ],
+    },
+    {
+      name: "a guest writes alone although instance.behind was refused",
+      edits: [{ file: "agent/instances/replicas/primary.ts", find: "if (!result.ok)", put: "if (false)" }],
+    },
+    {
+      name: "a guest that a migration has paused is resumed",
+      edits: [
+        {
+          file: "agent/instances/replicas/primary.ts",
+          find: "instance.migration !== undefined",
+          put: "false",
+        },
+      ],
+    },
+    {
+      name: "a successor is chosen while the former primary holds its lease",
+      edits: [
+        {
+          file: "shared/databases/masters.ts",
+          find: "view.freeMs < 0 ? null : successor(view)",
+          put: "successor(view)",
+        },
+      ],
+    },
+    {
+      name: "a successor is chosen while the former primary holds a failsafe lease",
+      edits: [{ file: "shared/databases/succession.ts", find: "if (mayGoOn(view))", put: "if (false)" }],
+    },
+    {
+      name: "the wait for a lease has no margin for clock drift",
+      edits: [{ file: "shared/databases/masters.ts", find: "ENGINE_LEASE_MS + 100", put: "ENGINE_LEASE_MS" }],
+    },
+    {
+      name: "a primary counts as stopped before it has confirmed that",
+      edits: [{ file: "agent/duties/masters.ts", find: "isNew : master.released", put: "isNew : true" }],
+    },
+    {
+      name: "the leader ignores an extended lease",
+      edits: [{ file: "agent/duties/masters.ts", find: "releaseMsOf(master)", put: "releaseMsOf(null)" }],
+    },
+    {
+      name: "the leader takes the last lease request for the end of the lease",
+      edits: [{ file: "agent/duties/watched-set.ts", find: "askedMs(host) + leaseMs", put: "askedMs(host)" }],
+    },
+    {
+      name: "the leader overlooks leases granted in another term",
+      edits: [{ file: "agent/duties/watched-set.ts", find: "release.term === term", put: "true" }],
+    },
+    {
+      name: "the leader reuses the lease end of an earlier failover",
+      edits: [{ file: "agent/duties/watched-set.ts", find: "release.mark !== this.#mark", put: "false" }],
+    },
+    {
+      name: "a successor is chosen by positions from before the lease ended",
+      edits: [
+        {
+          file: "agent/duties/masters.ts",
+          find: "isFree ? freeFromMs : Math.max(",
+          put: "isFree ? -Infinity : Math.max(",
+        },
+      ],
+    },
+  ],
+};
