@@ -1,6 +1,5 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { OPERATOR_ROUTES } from "#agent/api/operators.ts";
 import type { Route } from "#agent/api/routes.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import { loginOf } from "#shared/registry/rights.ts";
@@ -8,6 +7,86 @@ import { ADMIN, basic, FakeApi, SELF_PEER, VIEWER } from "#test/support/fake-api
 
 const OPERATOR = basic("otto", "operates");
 const UUID = "00000000-0000-4000-8000-000000000001";
+
+// These lists are the specification. Do not derive them from the source: a changed permission must fail a test.
+
+/** Routes that admit operators and refuse viewers. */
+const OPERATOR_ROUTES = [
+  "GET /muster/v1/audit",
+  "GET /muster/v1/doctor",
+  "POST /muster/v1/leader",
+  "DELETE /muster/v1/jobs/:id",
+  "PATCH /muster/v1/service-clusters/:id",
+  "POST /muster/v1/databases/:node/backup",
+  "POST /muster/v1/databases/:node/renew",
+  "POST /muster/v1/databases/sets/:set/scale",
+  "POST /muster/v1/databases/sets/:set/switch",
+  "POST /muster/v1/databases/sets/:set/upgrade",
+  "POST /api/v1/replicaset/:replicaset/master",
+  "PUT /2/instances/:instance/startup",
+  "PUT /2/instances/:instance/shutdown",
+  "POST /2/instances/:instance/reboot",
+  "GET /2/instances/:instance/info",
+  "PUT /2/instances/:instance/migrate",
+  "PUT /2/instances/:instance/failover",
+  "POST /2/instances/:instance/recreate-disks",
+  "POST /2/instances/:instance/replace-disks",
+  "PUT /2/nodes/:node/role",
+  "POST /2/nodes/:node/modify",
+  "POST /2/nodes/:node/evacuate",
+  "POST /2/nodes/:node/migrate",
+  "GET /2/nodes/:node/storage",
+  "PUT /2/nodes/:node/storage/modify",
+  "PUT /2/nodes/:node/storage/repair",
+  "PUT /2/redistribute-config",
+  "DELETE /2/jobs/:job",
+  "GET /2/jobs/:job/wait",
+  "POST /clustering/v1/clusters/:id/actions",
+  "POST /clustering/v1/clusters/:id/ops",
+  "POST /clustering/v1/nodes/:id/actions",
+  "POST /clustering/v1/nodes/:id/ops",
+  "PATCH /clustering/v1/actions/:id",
+  "PUT /v3/clusters/disable",
+  "PUT /v3/clusters/enable",
+  "PUT /v3/:project/clusters/disable",
+  "PUT /v3/:project/clusters/enable",
+  "PUT /volume/v3/clusters/disable",
+  "PUT /volume/v3/clusters/enable",
+  "PUT /volume/v3/:project/clusters/disable",
+  "PUT /volume/v3/:project/clusters/enable",
+];
+
+/** GET routes that refuse operators. */
+const ADMIN_READS = [
+  "GET /clustering/v1/receivers",
+  "GET /clustering/v1/receivers/:id",
+  "GET /clustering/v1/services",
+  "GET /muster/v1/backup",
+  "GET /muster/v1/local/services",
+  "GET /muster/v1/logs/:name",
+  "GET /muster/v1/tokens",
+  "GET /muster/v1/users/:name/made",
+];
+
+/** Routes with a method other than GET that admit viewers. */
+const VIEWER_NON_GETS = [
+  // The caller's own sessions and tokens.
+  "POST /muster/v1/session",
+  "DELETE /muster/v1/session",
+  "POST /muster/v1/login-tokens",
+  "DELETE /muster/v1/login-tokens/:id",
+  // Reads that take a body.
+  "PUT /2/query/:resource",
+  "PUT /muster/v1/live/:id",
+  // A webhook's URL is its credential.
+  "POST /clustering/v1/webhooks/:id/trigger",
+  "POST /v1/webhooks/:id/trigger",
+  // Unknown actions, which always return 404.
+  "PUT /v3/clusters/:name",
+  "PUT /v3/:project/clusters/:name",
+  "PUT /volume/v3/clusters/:name",
+  "PUT /volume/v3/:project/clusters/:name",
+];
 
 let api: FakeApi;
 let routes: Route[][];
@@ -46,20 +125,36 @@ test("there are no operators while a host may not know what they are", async () 
   expect([refused.statusCode, refused.json().error_code]).toEqual([503, "upgrade_required"]);
 });
 
-test("of all routes that viewers may not call, an operator is let in to the listed ones and no other", async () => {
-  await atLevel3();
+/** Calls each selected route and returns the routes' names, sorted and split by whether the status was 403. */
+async function probe(headers: Record<string, string>, isSelected: (route: Route) => boolean) {
   await api.app.ready();
-  const open: string[] = [];
-  for (const { method, url, config } of routes.flat()) {
-    if (!["write", "operate"].includes(config.gate.auth) && config.gate.callers === undefined) continue;
-    const path = url.replaceAll(/:\w+/g, "9");
-    expect((await call(VIEWER, method, path)).statusCode, `${method} ${url}`).toBe(403);
-    if ((await call(OPERATOR, method, path)).statusCode !== 403) open.push(`${method} ${url}`);
+  const admitted: string[] = [];
+  const refused: string[] = [];
+  for (const { method, url } of routes.flat().filter(isSelected)) {
+    const { statusCode } = await call(headers, method, url.replaceAll(/:\w+/g, "9"));
+    (statusCode === 403 ? refused : admitted).push(`${method} ${url}`);
   }
-  expect(open.toSorted()).toEqual([...OPERATOR_ROUTES].toSorted());
-  expect(
-    open.filter((route) => /user|token|member|bootstrap|receiver|console|v1\/backup/.test(route)),
-  ).toEqual([]);
+  return { admitted: admitted.toSorted(), refused: refused.toSorted() };
+}
+
+const isRestricted = ({ config: { gate } }: Route): boolean =>
+  ["write", "operate"].includes(gate.auth) || gate.callers !== undefined;
+
+test("of the routes that refuse viewers, operators may call exactly the listed ones", async () => {
+  await atLevel3();
+  expect((await probe(VIEWER, isRestricted)).admitted).toEqual([]);
+  const { admitted, refused } = await probe(OPERATOR, isRestricted);
+  expect(admitted).toEqual(OPERATOR_ROUTES.toSorted());
+  expect(refused.filter((route) => route.startsWith("GET "))).toEqual(ADMIN_READS.toSorted());
+});
+
+test("viewers may use methods other than GET only on the listed routes", async () => {
+  await atLevel3();
+  const { admitted } = await probe(
+    VIEWER,
+    ({ method, config }) => method !== "GET" && config.explains !== true,
+  );
+  expect(admitted).toEqual(VIEWER_NON_GETS.toSorted());
 });
 
 test("an operator's job is carried out", async () => {

@@ -1,13 +1,16 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 
+import type { Command } from "#shared/registry/commands.ts";
 import { GanetiCluster } from "#test/contract/ganeti/recorded.ts";
-import { ADMIN, VIEWER } from "#test/support/fake-api.ts";
+import { ADMIN, basic, VIEWER } from "#test/support/fake-api.ts";
 
 const SECRET = "hunter2";
+const OPERATOR = basic("otto", "operates");
 let cluster: GanetiCluster;
 beforeEach(async () => {
   cluster = await GanetiCluster.start();
   await cluster.api.addViewer();
+  await call("POST", "/v1/users", { email: "otto", password: "operates", role: "operator" });
 });
 afterEach(() => cluster[Symbol.asyncDispose]());
 
@@ -22,6 +25,7 @@ const asViewer = (url: string) => call("GET", url, undefined, VIEWER);
 async function expectForAdminsOnly(...urls: readonly string[]): Promise<void> {
   for (const url of urls) {
     expect((await call("GET", url)).body, url).toContain(SECRET);
+    expect((await call("GET", url, undefined, OPERATOR)).body, url).not.toContain(SECRET);
     expect((await asViewer(url)).body, url).not.toContain(SECRET);
   }
 }
@@ -67,4 +71,30 @@ test("the URL of a policy's webhook is masked", async () => {
   const spec = { type: "senlin.policy.deletion", version: "1.1", properties: { hooks } };
   await call("POST", "/v1/policies", { policy: { name: "drain", spec } });
   await expectForAdminsOnly("/v1/policies", "/v1/policies/drain");
+});
+
+test("only administrators see the password of a database", async () => {
+  const { registry } = cluster.api;
+  const [peer = ""] = registry.state.members.keys();
+  const commands: Command[] = [
+    { type: "zone.create", name: "hall" },
+    { type: "member.update", peer, engines: [{ uuid: "db", name: "shop", engine: "redis" }] },
+    { type: "node.register", uuid: "db", zone_id: 1, uri: "db:6379", cfg: {}, user: `app:${SECRET}` },
+    {
+      type: "replicaset.create",
+      uuid: "set",
+      name: "shop",
+      port: 10_000,
+      nodes: [{ uuid: "db", master: true }],
+    },
+    { type: "config.apply_set", uuid: "set" },
+  ];
+  for (const command of commands)
+    expect((await registry.submit(command, { by: "agent" })).result).toMatchObject({ ok: true });
+  const path = "/muster/v1/databases/sets/shop";
+  await expectForAdminsOnly(path, "/api/v1/registry/node", "/api/v1/registry/node/db");
+  expect((await call("GET", path, undefined, OPERATOR)).json()).toMatchObject({
+    user: "app",
+    password: null,
+  });
 });

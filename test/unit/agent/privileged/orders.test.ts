@@ -64,6 +64,20 @@ test.each([
   expect(() => readOrder(JSON.stringify({ ...order, ...change }))).toThrow("not understood");
 });
 
+test.each(["/srv/cache/data", "/var/lib/muster/engines/cache"])(
+  "the working directory may be %s",
+  (workDir) => {
+    expect(readOrder(JSON.stringify({ ...START, workDir }))).toMatchObject({ workDir });
+  },
+);
+
+test.each(["/srv/cache2", "/srv/cach", "/srv", "/mnt/srv/cache", "/srv/cache/../other"])(
+  "the working directory %s is outside /srv/cache",
+  (workDir) => {
+    expect(() => readOrder(JSON.stringify({ ...START, workDir }))).toThrow("it starts in none of");
+  },
+);
+
 test("systemd changes the user, and binds directories from the stage", () => {
   expect(startArguments(START, { stage })).toEqual(
     expect.arrayContaining([
@@ -198,6 +212,9 @@ test.each([
   ["another program as its runtime", { runtime: "/srv/cache/runc" }],
   ["a disk of the host", { disks: ["/dev/sda"] }],
   ["a disk above its folder", { disks: ["/srv/cache/.."] }],
+  ["a disk in a sibling directory with the same prefix", { disks: ["/srv/cache2/disk-1"] }],
+  ["a disk in a subdirectory", { disks: ["/srv/cache/link/disk-1"] }],
+  ["a foreign disk next to its own", { disks: ["/srv/cache/disk-1", "/srv/other/disk-1"] }],
   ["no disk", { disks: [] }],
   ["a line more in its hosts", { hostname: "a\nb" }],
   ["a time that is a sum", { untilS: "a[$(id)]" }],

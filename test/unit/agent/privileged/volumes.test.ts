@@ -49,7 +49,7 @@ test("root has to name the group", () => {
   expect(() => demandAllowedGroup("guests", "/nowhere/list")).toThrow("echo guests >>/nowhere/list");
 });
 
-const start = (volume: string) => {
+const start = (...volumes: string[]) => {
   const place = { workDir: "/srv/a", folders: [{ path: "/srv/a" }], variables: {} };
   return {
     do: "start",
@@ -57,7 +57,7 @@ const start = (volume: string) => {
     command: ["qemu"],
     ...place,
     isMachine: true,
-    volumes: [volume],
+    volumes,
   } as const;
 };
 
@@ -73,9 +73,24 @@ test.each([
   "/dev/sda",
   "block-device-mapper",
   "/dev/muster-volumes/guests/i-2.d-1",
+  "/dev/muster-volumes/guests/i-10.d-1",
+  "/dev/muster-volumes/guests/i-.d-1",
+  "/dev/muster-volumes/guests/i-1.d-1.old",
+  "/dev/muster-volumes2guests/i-1.d-1",
   "/dev/muster-volumes/../i-1.d-1",
   "/dev/muster-volumes/guests/i-1.d-1/../../../sda",
   "/dev/others-volumes/guests/i-1.d-1",
 ])("and not %s", (path) => {
   expect(() => readOrder(JSON.stringify(start(path)))).toThrow("no volumes of its own");
+});
+
+test("a foreign volume is refused in any position among the instance's own", () => {
+  const [own, foreign] = ["/dev/muster-volumes/guests/i-1.d-1", "/dev/muster-volumes/guests/i-2.d-1"];
+  for (const order of [start(own, foreign), start(foreign, own)])
+    expect(() => readOrder(JSON.stringify(order))).toThrow("no volumes of its own");
+});
+
+test("a database cannot open the volumes of an instance with the same name", () => {
+  const order = { ...start("/dev/muster-volumes/guests/i-1.d-1"), unit: "database-i-1" };
+  expect(() => readOrder(JSON.stringify(order))).toThrow("no volumes of its own");
 });

@@ -1,0 +1,122 @@
+import type { MutationGroup } from "./mutation.ts";
+
+export const PERMISSIONS: MutationGroup = {
+  area: "permissions",
+  tests: [
+    "test/unit/agent/privileged",
+    "test/contract/server/operators.test.ts",
+    "test/contract/server/secrets.test.ts",
+  ],
+  mutations: [
+    {
+      name: "operators see database passwords",
+      edits: [
+        { file: "agent/api/native/database-view.ts", find: '?.role === "admin"', put: '?.role !== "viewer"' },
+      ],
+    },
+    {
+      name: "operators see secret options and parameters",
+      edits: [{ file: "agent/api/wire.ts", find: '?.role === "admin"', put: '?.role !== "viewer"' }],
+    },
+    {
+      name: "operators may restore a database",
+      edits: [
+        { file: "agent/api/operators.ts", find: '"POST /backup"', put: '"POST /backup", "POST /restore"' },
+      ],
+    },
+    {
+      name: "operators may reinstall an instance",
+      edits: [
+        { file: "agent/api/operators.ts", find: '"POST /reboot"', put: '"POST /reboot", "POST /reinstall"' },
+      ],
+    },
+    {
+      name: "viewers may delete a database",
+      edits: [
+        {
+          file: "agent/api/native/database-sets.ts",
+          find: '"/databases/sets/:set", drop',
+          put: '"/databases/sets/:set", { ...drop, config: READ_SET }',
+        },
+      ],
+    },
+    {
+      name: "the log accepts an operator's change of a user",
+      edits: [{ file: "shared/registry/rights.ts", find: "user|token|", put: "token|" }],
+    },
+    {
+      name: "workload units lose NoNewPrivileges",
+      edits: [
+        {
+          file: "agent/privileged/units.ts",
+          find: "...PROPERTIES,",
+          put: '...PROPERTIES.filter((one) => one !== "NoNewPrivileges=yes"),',
+        },
+      ],
+    },
+    {
+      name: "the unit that pins directories loses NoNewPrivileges",
+      edits: [{ file: "agent/privileged/units.ts", find: '["NoNewPrivileges=yes", ', put: "[" }],
+    },
+    {
+      name: "container processes may gain privileges",
+      edits: [
+        {
+          file: "agent/privileged/containers.ts",
+          find: "noNewPrivileges: true",
+          put: "noNewPrivileges: false",
+        },
+      ],
+    },
+    {
+      name: "workloads can read the agent's settings",
+      edits: [{ file: "agent/privileged/units.ts", find: '"InaccessiblePaths=-/etc/muster",', put: "" }],
+    },
+    {
+      name: "sandboxes have network access",
+      edits: [
+        {
+          file: "agent/privileged/units.ts",
+          find: "? OF_SANDBOXES :",
+          put: '? OF_SANDBOXES.filter((one) => one !== "PrivateNetwork=yes") :',
+        },
+      ],
+    },
+    {
+      name: "the root helper accepts another instance's volume",
+      edits: [{ file: "agent/privileged/volumes.ts", find: " && unit === `instance-${instance}`", put: "" }],
+    },
+    {
+      name: "the root helper accepts a foreign volume next to the instance's own",
+      edits: [
+        { file: "agent/privileged/orders.ts", find: "volumes.every(", put: "volumes.slice(0, 1).every(" },
+      ],
+    },
+    {
+      name: "the root helper matches a volume's instance by prefix",
+      edits: [
+        {
+          file: "agent/privileged/volumes.ts",
+          find: "unit === `instance-${instance}`",
+          put: "unit.startsWith(`instance-${instance}`)",
+        },
+      ],
+    },
+    {
+      name: "the root helper takes /srv/cache2 to be inside /srv/cache",
+      edits: [
+        { file: "agent/privileged/orders.ts", find: ".startsWith(`${path}/`)", put: ".startsWith(path)" },
+      ],
+    },
+    {
+      name: "the root helper matches a container disk's directory by prefix",
+      edits: [
+        { file: "agent/privileged/orders.ts", find: "path === dirname(disk)", put: "disk.startsWith(path)" },
+      ],
+    },
+    {
+      name: "the root helper checks only one of a container's disks",
+      edits: [{ file: "agent/privileged/orders.ts", find: "disks.every(isOwn)", put: "disks.some(isOwn)" }],
+    },
+  ],
+};
