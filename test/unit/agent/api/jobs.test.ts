@@ -1,9 +1,10 @@
-import { afterEach, beforeEach, describe, expect, test } from "vitest";
+import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
 import { ApiJobs } from "#agent/api/jobs.ts";
 import type { StepWish } from "#shared/jobs/wish.ts";
 import { JOB_WAIT_MS_MAX } from "#shared/lib/limits.ts";
 import type { Job } from "#shared/registry/records/job.ts";
+import { CREATE_CLUSTERS, renameJob, resize } from "#test/support/elastic-jobs.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { FakeMembership } from "#test/support/fake-membership.ts";
 import { commandsOver, LocalRegistry } from "#test/support/local-registry.ts";
@@ -90,4 +91,16 @@ test("a job is canceled, and a refused one is an error of the job, not of the ca
   await expect(jobs.cancel(99, { by })).rejects.toMatchObject({ kind: "not_found" });
   const bad = await submit({ do: "commands", commands: [{ type: "zone.delete", id: 1 }] });
   expect(await wait(bad)).toMatchObject({ status: "error" });
+});
+
+test("a job planned on submission is refused if its elastic cluster changes before the commit", async () => {
+  registry.leap(...CREATE_CLUSTERS);
+  const commit = registry.submit.bind(registry);
+  vi.spyOn(registry, "submit").mockImplementationOnce((command, options) => {
+    registry.leap(resize("a"));
+    return commit(command, options);
+  });
+  const outcome = await jobs.submit(renameJob("a"), { by }).catch((error: unknown) => error);
+  expect(outcome).toMatchObject({ kind: "precondition_failed" });
+  expect(await jobs.submit(renameJob("a"), { by })).toBe(1);
 });

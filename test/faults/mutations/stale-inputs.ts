@@ -1,0 +1,118 @@
+import type { MutationGroup } from "./mutation.ts";
+
+export const STALE_INPUTS: MutationGroup = {
+  area: "stale inputs",
+  tests: [
+    "test/unit/shared/instances/stale-commands.test.ts",
+    "test/unit/shared/orders/planner.test.ts",
+    "test/unit/agent/instances/migrations.test.ts",
+    "test/unit/agent/duties/planner.test.ts",
+    "test/unit/agent/api/jobs.test.ts",
+  ],
+  mutations: [
+    {
+      name: "an old abort ends a newer migration",
+      edits: [
+        {
+          file: "shared/registry/reducers/instance-migration.ts",
+          find: "?.index !== index)",
+          put: " === undefined)",
+        },
+      ],
+    },
+    {
+      name: "an old completion ends a newer migration",
+      edits: [
+        {
+          file: "shared/registry/reducers/instance-migration.ts",
+          find: "?.index !== index ||",
+          put: " === undefined ||",
+        },
+      ],
+    },
+    {
+      name: "the destination accepts a request of an earlier migration",
+      edits: [{ file: "agent/instances/migrations.ts", find: "migration.index === index", put: "true" }],
+    },
+    {
+      name: "the destination accepts a request from a host that is not the source",
+      edits: [{ file: "agent/instances/migrations.ts", find: "host === from", put: "true" }],
+    },
+    {
+      name: "a host takes a newer migration for the one it recorded",
+      edits: [
+        {
+          file: "shared/instances/migration.ts",
+          find: "?.migration?.index === index",
+          put: "?.migration !== undefined",
+        },
+      ],
+    },
+    {
+      name: "an old arrival ends a newer disk transfer",
+      edits: [
+        {
+          file: "shared/registry/reducers/instance.ts",
+          find: "?.term !== term || known.host === null",
+          put: " === undefined || known.host === null",
+        },
+      ],
+    },
+    {
+      name: "an old release ends a newer move",
+      edits: [
+        {
+          file: "shared/registry/reducers/instance.ts",
+          find: "?.term !== term || known.released",
+          put: " === undefined || known.released",
+        },
+      ],
+    },
+    {
+      name: "a plan ignores its elastic cluster's version",
+      edits: [{ file: "shared/orders/planner.ts", find: 'rely("elasticClusters", cluster)', put: "void 0" }],
+    },
+    {
+      name: "a plan ignores changes of instances",
+      edits: [{ file: "shared/orders/planner.ts", find: 'rely("instances", "");', put: "" }],
+    },
+    {
+      name: "the log checks only the first precondition of a plan",
+      edits: [
+        { file: "shared/registry/reducers/job.ts", find: "expect.find(", put: "expect.slice(0, 1).find(" },
+      ],
+    },
+    {
+      name: "a repeated plan replaces the job's next order",
+      edits: [
+        {
+          file: "shared/registry/reducers/job.ts",
+          find: "job?.turn !== turn || awaitedStep",
+          put: "job === undefined || awaitedStep",
+        },
+      ],
+    },
+    {
+      name: "the leader submits plans without preconditions",
+      edits: [{ file: "agent/duties/planner.ts", find: "? found.expect :", put: "? [] :" }],
+    },
+    {
+      name: "the leader submits a single plan without its precondition",
+      edits: [{ file: "agent/duties/planner.ts", find: ", unchanged)", put: ")" }],
+    },
+    {
+      name: "a plan made by the API ignores its elastic cluster's version",
+      edits: [{ file: "agent/api/jobs.ts", find: "...expect, ", put: "" }],
+    },
+    {
+      name: "the end of an old action unlocks an elastic cluster",
+      edits: [
+        {
+          file: "shared/registry/reducers/elastic-cluster.ts",
+          find: "known?.action !== action) return done",
+          put: "known === undefined) return done",
+        },
+      ],
+    },
+  ],
+};

@@ -1,0 +1,41 @@
+import { clusterSubject, orderWish } from "#shared/elastic/orders.ts";
+import type { JobWish } from "#shared/jobs/wish.ts";
+import type { Command } from "#shared/registry/commands.ts";
+
+/** Creates the empty elastic clusters `a` and `b`. */
+export const CREATE_CLUSTERS: readonly Command[] = [
+  {
+    type: "profile.create",
+    id: "p",
+    name: "p",
+    kind: "muster.instance-1.0",
+    spec: { type: "muster.instance", version: "1.0", properties: { system: "web", memory: 16 } },
+    metadata: {},
+    by: "admin",
+  },
+  ...["a", "b"].map((id): Command => ({
+    type: "elasticcluster.create",
+    id,
+    name: id,
+    profile: "p",
+    min_size: 0,
+    max_size: 9,
+    desired_capacity: 0,
+    timeout_s: 60,
+    metadata: {},
+    config: {},
+    by: "admin",
+  })),
+];
+
+/** Changes the cluster's version without touching any instance. */
+export const resize = (id: string): Command => ({ type: "elasticcluster.set", id, max_size: 5 });
+
+/** A job that needs a plan, and then changes the cluster's name. */
+export function renameJob(id: string, name = "renamed"): JobWish {
+  return orderWish(
+    { action: `${id}-${name}`, cause: "RPC Request", inputs: {} },
+    clusterSubject({ id, name: id, timeoutS: 60 }),
+    { what: "update", changes: { name }, profileOnly: false },
+  );
+}

@@ -1,0 +1,41 @@
+import { expect, test, vi } from "vitest";
+
+import { Planner } from "#agent/duties/planner.ts";
+import { jobCommand } from "#shared/jobs/wish.ts";
+import { CREATE_CLUSTERS, renameJob, resize } from "#test/support/elastic-jobs.ts";
+import { FakeClock } from "#test/support/fake-clock.ts";
+import { FakeMembership } from "#test/support/fake-membership.ts";
+import { withHosts } from "#test/support/instances.ts";
+import { LocalRegistry } from "#test/support/local-registry.ts";
+import { RecordingLog } from "#test/support/recording-log.ts";
+
+test.each([2, 3] as const)(
+  "at level %i, the leader plans again if the elastic cluster changes before the commit",
+  async (level) => {
+    const clock = new FakeClock();
+    const registry = new LocalRegistry({ clock });
+    registry.replace(withHosts(1, { level }).state);
+    registry.leap(...CREATE_CLUSTERS, jobCommand(renameJob("a"), { name: "admin" }));
+    const planner = new Planner({
+      registry,
+      clock,
+      membership: new FakeMembership("peer-1"),
+      log: new RecordingLog(),
+    });
+    const runOnce = () =>
+      new Promise((resolve) => {
+        planner.run({ state: registry.state, runAgain: resolve });
+      });
+    const commit = registry.submit.bind(registry);
+    vi.spyOn(registry, "submit").mockImplementationOnce((command, options) => {
+      registry.leap(resize("a"));
+      return commit(command, options);
+    });
+
+    await runOnce();
+    expect(registry.state.elasticClusters.get("a")?.name).toBe("a");
+    expect(registry.state.jobs.get(1)?.status).toBe("running");
+    await runOnce();
+    expect(registry.state.elasticClusters.get("a")?.name).toBe("renamed");
+  },
+);
