@@ -2,5 +2,13 @@ import { BACKUPS } from "./backups.ts";
 import { CONSENSUS } from "./consensus.ts";
 import { DURABILITY } from "./durability.ts";
 import type { MutationGroup } from "./mutation.ts";
+import { PERMISSIONS } from "./permissions.ts";
+import { STALE_INPUTS } from "./stale-inputs.ts";
 
-export const MUTATION_GROUPS: readonly MutationGroup[] = [BACKUPS, DURABILITY, CONSENSUS];
+export const MUTATION_GROUPS: readonly MutationGroup[] = [
+  BACKUPS,
+  DURABILITY,
+  PERMISSIONS,
+  STALE_INPUTS,
+  CONSENSUS,
+];

@@ -50,8 +50,12 @@ function classify({ testResults: files, numPassedTests }: JsonTestResults, exitC
   if (unloaded !== undefined)
     return { status: "error", detail: `${unloaded.name} did not load: ${firstLine(unloaded.message)}` };
   const failed = files.flatMap((file) => file.assertionResults).find(({ status }) => status === "failed");
-  if (failed !== undefined)
-    return { status: "failed", detail: `${failed.fullName}: ${firstLine(failed.failureMessages?.[0])}` };
+  if (failed !== undefined) {
+    const message = firstLine(failed.failureMessages?.[0]);
+    // A mutation that uses an outdated identifier fails any test that reaches it.
+    const isOutdated = /is not (?:defined|a function)/.test(message);
+    return { status: isOutdated ? "error" : "failed", detail: `${failed.fullName}: ${message}` };
+  }
   if (exitCode !== 0) return { status: "error", detail: "vitest failed outside any test" };
   return { status: numPassedTests > 0 ? "passed" : "error", detail: `${numPassedTests} tests passed` };
 }
