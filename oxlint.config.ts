@@ -1,7 +1,7 @@
 import { defineConfig } from "oxlint";
 import type { OxlintOverride } from "oxlint";
 
-/** The row's own folder; files beside each other need only `./x.ts`, which is always open. `..` never is. */
+/** Placeholder for an import rule's own directory. Sibling imports (`./x.ts`) are always allowed, `..` never. */
 const OWN = "own";
 const NODE = ["node:*", "node:*/**"];
 const TYPEBOX = ["typebox", "typebox/**"];
@@ -13,7 +13,7 @@ const ADMISSION = "#agent/admission/**";
 const OUTBOUND = "#agent/outbound/**";
 const AUDIT = "#agent/audit/**";
 const GATHERING = "#agent/clock/gathering.ts";
-/** What a part of the agent may know beside its library. Only agent/agent.ts knows other parts. */
+/** Imports allowed to an agent component in addition to its libraries. Only agent/agent.ts imports other components. */
 const PART = [OWN, ...PORTS, FILES, PROGRAMS, GATHERING, ...NODE];
 const TRANSLATOR = [
   "#shared/**",
@@ -28,7 +28,7 @@ const TRANSLATOR = [
 
 type Walls = Readonly<Record<string, readonly string[]>>;
 
-/** Who may import what, by folder or file: docs/ARCHITECTURE.md. Where several rows fit, the last one counts. */
+/** Allowed imports by directory or file: see docs/ARCHITECTURE.md. If several rules match, the last one wins. */
 export const WALLS: Walls = {
   ...inOrder(
     "shared",
@@ -78,7 +78,7 @@ export const WALLS: Walls = {
   "agent/log": [...PART, "pino", "pino-pretty"],
   "agent/metrics": [...PART, "prom-client"],
   "agent/systemd": PART,
-  // Read as a whole by whoever has to trust it.
+  // The root helper has minimal imports, so that it can be audited in full.
   "agent/privileged": [OWN, "#agent/ports/privileged.ts", ...NODE],
   "agent/credentials": PART,
   "agent/backup": PART,
@@ -93,7 +93,7 @@ export const WALLS: Walls = {
   ...inOrder(
     "agent/instances",
     ["definitions", "machines", "containers", "guests", "drivers"],
-    // An agent that is root makes these itself, in the same way.
+    // An agent that runs as root calls the root helper's modules directly.
     [
       ...PART,
       ...TYPEBOX,
@@ -167,7 +167,7 @@ export const WALLS: Walls = {
   "agent/api/dialects/cinder": [...TRANSLATOR, "#agent/api/openstack/**"],
   "agent/api/dialects/identity": [...TRANSLATOR, "#agent/api/openstack/**"],
   "agent/api/dialects/senlin": [...TRANSLATOR, "#agent/api/openstack/**", "#agent/api/kept-answers.ts"],
-  // Types only: the schemas themselves would bring TypeBox into the page.
+  // The dashboard imports only types: the schemas would pull TypeBox into its bundle.
   web: [OWN, "#shared/contract/**", "preact", "preact/*", "uplot", "uplot/**"],
   "agent/cli": [
     OWN,
@@ -186,10 +186,10 @@ export const WALLS: Walls = {
 };
 
 /**
- * Rows for a folder whose sub-folders stand in an order: each imports only itself and those after it. Files of the
- * folder itself import all of them, and none of them imports these files back.
+ * Builds import rules for layered subdirectories: each may import only itself and those listed after it. Files in the
+ * parent directory may import all of them, but not the reverse.
  *
- * @param outside what all of them may import from elsewhere
+ * @param outside External imports allowed to all of them.
  */
 export function inOrder(folder: string, subfolders: readonly string[], outside: readonly string[]): Walls {
   const rows = subfolders.map((name, at) => {
@@ -199,9 +199,12 @@ export function inOrder(folder: string, subfolders: readonly string[], outside: 
   return { [folder]: outside, ...Object.fromEntries(rows) };
 }
 
-/** Code that handles a workload's files. A direct use of `node:fs` there has to say why it is safe. */
+/** Code that handles a workload's files. Any direct use of `node:fs` there must explain why it is safe. */
 const WORKLOAD_CODE = /^agent\/databases|\/(?:output|haproxy)\.ts$/;
-/** The same for instances. `drivers` and `guests` open only the agent's own files. */
+/**
+ * Code that handles an instance's files, where `node:fs` is restricted. `drivers` and `guests` open only the agent's
+ * own files.
+ */
 const INSTANCE_CODE = /^agent\/instances(?!\/drivers|\/guests)/;
 /** An instance cannot replace its directory, so calls that open no file in it are safe. */
 const DIRECTORY_CALLS = ["lstat", "mkdir", "mkdtemp", "mkdtempDisposable", "readdir", "rename", "stat"];
@@ -262,7 +265,7 @@ export default defineConfig({
   ignorePatterns: ["node_modules", ".muster-dev"],
   overrides: [
     {
-      // shared/ is pure: what it knows of the world comes in as arguments.
+      // shared/ is pure: time, randomness and I/O results are passed in as arguments.
       files: ["shared/**"],
       rules: {
         "no-restricted-globals": [
@@ -284,7 +287,7 @@ export default defineConfig({
     },
     ...overridesOf(WALLS),
     {
-      // Whoever wants to know what an agent is made of reads this file first.
+      // Keep agent/agent.ts short: it is the first file to read for an overview of the agent's components.
       files: ["agent/agent.ts"],
       rules: { "max-lines": ["error", 399], "max-lines-per-function": ["error", 59] },
     },

@@ -36,53 +36,61 @@ import { isRestarting } from "#agent/systemd/restarting.ts";
 import type { BootstrapState } from "#shared/bootstrap/machine.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-// An idle agent costs what its wake-ups cost. So timers that can wait fire together, at whole seconds; a member that another protocol has
-// just heard is not probed; slow facts are read, and certificates made, by processes of their own, as the memory of a thread or a module
-// stays; and a full collection is made only when there is little to do, for a busy agent would lose compiled code.
+// Wake-ups dominate the cost of an idle agent. To keep that cost low:
+// - Non-urgent timers fire together, on whole seconds.
+// - A member that another protocol has just received a message from is not probed.
+// - Child processes read slow facts and create certificates, because a thread's or module's memory is never released.
+// - Full garbage collection runs only under low load, because a busy agent would lose compiled code.
 
-/** Longest a leader may take to hand over before it stops all the same. Milliseconds. */
+/** Maximum time that shutdown waits for a leadership transfer. */
 const HAND_OVER_MS_MAX = 1500;
-/** Longest running requests may take once the agent stops. Milliseconds. */
+/** Maximum time that shutdown waits for in-flight requests. */
 const REQUESTS_MS_MAX = 2000;
 
-/** The parts of the agent that carry out steps of jobs, made of what they may see. */
+/** Builds the handlers that run job tasks on this host. */
 export type BuildWorks = (deps: {
   readonly registry: Registry;
   readonly clock: Clock;
   readonly log: Log;
 }) => readonly HostWork[];
 
-/** An agent at work. */
 export interface RunningAgent {
-  /** Where its REST API answers. */
+  /** URLs of the agent's REST API. */
   readonly urls: readonly string[];
-  /** Resolves when this host has to start anew, as it is out of its cluster for good or has got back its databases. Whoever calls its API from then on waits for that. */
+  /**
+   * Resolves when the agent must restart because the host left its cluster permanently or regained its databases. API
+   * requests are then held until the restart.
+   */
   readonly outgrown: Promise<void>;
-  /** Reads anew what an operator may replace while the agent runs: the certificate of its API. Never rejects. */
+  /** Reloads the API certificate, which an operator may replace at runtime. Never rejects. */
   reload(): Promise<void>;
-  /** False when it ought to be restarted: what the watchdog asks. */
+  /** Health check for the watchdog. Returns false if the agent should be restarted. */
   healthy(): boolean;
-  /** How it is, in one line. */
+  /** Returns a one-line status summary. */
   summary(): string;
-  /** Stops in order: leadership handed over, requests finished, mesh left, store closed. Called once. */
+  /** Transfers leadership, drains requests, leaves the mesh, then closes the store. Call once. */
   stop(): Promise<void>;
-  /** Stops and starts again, with another identity when it is outgrown; its API stays open. Called once, instead of `stop`. */
+  /**
+   * Restarts the agent while its API stays open, with a new identity if `restartRequired` calls for one. Call once,
+   * instead of `stop`.
+   */
   startAnew(): Promise<RunningAgent>;
 }
 
 interface StartOptions {
   readonly log: Log;
-  /** The end of that log, for operators at other hosts. */
+  /** Recent log lines, served to operators on other hosts. */
   readonly keptLog?: KeptLog;
   readonly former?: Listeners | null;
   readonly works?: BuildWorks;
 }
 
 /**
- * Builds one agent and everything in it, in order; the only place that knows all parts. Whatever was started is stopped
- * again, in reverse order, when a later step fails or when the agent stops. `former`: the listeners of the life before, to be taken over.
- * `works`: what carries out steps of jobs on this host.
- * Rejects with AppError or StoreDamaged for what an operator can mend.
+ * Composition root: builds and starts all components of the agent. They are stopped in reverse order on shutdown or if
+ * a later step fails.
+ *
+ * `previousListeners` are taken over from the previous run. `works` builds this host's job task handlers. Rejects with
+ * `AppError` or `StoreDamaged` for errors that an operator can fix.
  */
 export async function startAgent(config: Config, options: StartOptions): Promise<RunningAgent> {
   const { log, keptLog = null, former = null, works = () => [] } = options;
@@ -101,9 +109,9 @@ export async function startAgent(config: Config, options: StartOptions): Promise
   const forwarder = openForwarder(base, group);
   const api = await buildApi(base, host, group, { services, certificate, instances, databases });
 
-  // What a former life agreed to goes on before anybody can ask.
+  // Resume what the previous run committed to before accepting any request.
   await comeBack(host, group, api.bootstrap);
-  // Only now it can say to which cluster it belongs: members that call before are sent away, and call again.
+  // Start the mesh only once the cluster identity is known. Members that connect earlier are rejected and retry.
   await group.mesh.start();
   const { self, listeners } = api;
   await listeners.start(former);
@@ -141,7 +149,7 @@ export async function startAgent(config: Config, options: StartOptions): Promise
   };
 }
 
-/** What this host is and runs is known to all from now on. */
+/** Starts publishing this host's facts and workloads to the cluster. */
 function tellOthers(
   { config, stack }: Base,
   group: Group,
@@ -166,7 +174,7 @@ function tellOthers(
   );
 }
 
-/** What runs on this host for the cluster, and what jobs ask of it. */
+/** Starts this host's workloads and its job task runner. */
 async function startWork(
   { config, clock, stack, part }: Base,
   { replica, mesh, logins, engines }: Group,
@@ -194,7 +202,7 @@ async function startWork(
   stack.use(new HostTasks(parts, { self: mesh.self, works: [...own, ...works(parts)] })).start();
 }
 
-/** The databases of this host. None is started or touched yet. */
+/** Opens this host's database subsystem without starting or touching any database. */
 function openDatabases(
   { config, clock, part, work: timings }: Base,
   { office, consents, databaseBackups, engines, logins, replica, mesh }: Group,
@@ -217,7 +225,7 @@ function openDatabases(
   return Databases.open(deps, { dataDir, engines: settings, ...database });
 }
 
-/** The services of this host. None is looked at yet. */
+/** Opens this host's service monitoring without starting any checks. */
 async function openServices(
   { config, clock, stack, part }: Base,
   { uuid }: Host,
@@ -229,7 +237,7 @@ async function openServices(
   return stack.use(await Services.open(deps, { dataDir, uuid, configured, engines: declared, silentMs }));
 }
 
-/** What balances the load of elastic clusters on this host. Nothing is started yet. */
+/** Opens this host's load balancers for elastic clusters without starting them. */
 function openBalancers(
   { config, clock, part }: Base,
   { replica, membership, mesh }: Group,
@@ -238,7 +246,7 @@ function openBalancers(
   return Balancers.open(deps, { listen: config.balancer, folder: join(config.dataDir, "balancers") });
 }
 
-/** The instances that the cluster runs on this host. None is started or touched yet. */
+/** Opens this host's instance subsystem without starting or touching any instance. */
 async function openInstances(
   { config, clock, part, work: timings }: Base,
   { replica, office, mesh }: Group,
@@ -257,7 +265,7 @@ async function openInstances(
   return opened;
 }
 
-/** What tells clients of Redis who takes writes. Nothing listens yet. */
+/** Creates the Sentinel server, through which Redis clients find the primary. Does not listen yet. */
 function openSentinel(
   { config, clock, part }: Base,
   { replica, membership, mesh, engines }: Group,
@@ -271,7 +279,7 @@ function openSentinel(
   return sentinel;
 }
 
-/** Tells load balancers how the databases of this host are, from the moment at which it has any. */
+/** Serves database health checks for load balancers as soon as this host has a database. */
 function serveHealth(
   { config, clock, stack, part }: Base,
   { replica, membership, mesh, engines }: Group,
@@ -291,7 +299,7 @@ function serveHealth(
   stack.use(databases.whenAny(() => health.start()));
 }
 
-/** Has the ports of replica sets on this host. None is open yet. */
+/** Creates the proxy for replica set ports on this host. Opens no port yet. */
 function openForwarder(
   { config, clock, part, work }: Base,
   { replica, membership, mesh, logins }: Group,
@@ -325,7 +333,7 @@ function keepBackups(
   stack.use(keeper).start();
 }
 
-/** Resolves when the bootstrap is `idle` because this peer was taken out of its cluster for good. */
+/** Resolves when bootstrap is `idle` because this peer was permanently removed from its cluster. */
 function untilRetired(bootstrap: BootstrapDriver, self: MemberId): Promise<void> {
   return new Promise((resolve) => {
     const look = (state: BootstrapState): void => {

@@ -8,7 +8,7 @@ import type { Registry, SubmitOptions, Voting } from "#agent/ports/registry.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** The parts of the agent that carry out what the REST API may change. */
+/** Agent components that execute the REST API's write operations. */
 export interface ApiCommandsDeps {
   readonly registry: Registry;
   readonly logins: Pick<Logins, "submit">;
@@ -20,7 +20,7 @@ export interface ApiCommandsDeps {
   readonly self: MemberId;
 }
 
-/** What the REST API may change, by the parts of this agent. */
+/** Implements the REST API's write operations with this agent's components. */
 export function apiCommands(deps: ApiCommandsDeps): Commands {
   const { logins, voting, bootstrap, departure, passwords } = deps;
   return {
@@ -38,7 +38,7 @@ export function apiCommands(deps: ApiCommandsDeps): Commands {
       if (login === undefined) throw new AppError("unauthenticated", {});
       const drawn = deps.tokens.draw();
       const { id, keys } = drawn;
-      // Viewers log in, too: the command itself says which login has to be good.
+      // Viewers can log in too, so the command itself names the login that must be valid.
       const { result } = await deps.registry.submit(
         { type: "login_token.create", id, keys, user: name, login, ttl_ms: ttlMs, ...made },
         { by: name, ...(signal === undefined ? {} : { signal }) },
@@ -62,7 +62,7 @@ export function apiCommands(deps: ApiCommandsDeps): Commands {
   };
 }
 
-/** The registry knows users by name. */
+/** Converts a write context to submit options. The registry identifies users by name. */
 function optionsOf({ by, ...options }: WriteContext): SubmitOptions {
   return { ...options, by: by.name, ...(by.login === undefined ? {} : { login: by.login }) };
 }

@@ -1,4 +1,4 @@
-// Evaluated before the agent, by any Node there is: see own-node.js.
+// Runs before the agent loads and must work on any Node version. See own-node.js.
 import { nodeComplaint } from "./own-node.js";
 
 const complaint = nodeComplaint(process.versions.node);

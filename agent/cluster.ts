@@ -7,7 +7,7 @@ import type { PeerAddresses, Transport } from "#agent/ports/transport.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** The registry's driver as its owner sees it: see agent/registry/replica.ts. */
+/** The registry plus its lifecycle methods. Implemented in agent/registry/replica.ts. */
 interface OwnedRegistry extends Registry {
   found(cluster: ClusterIdentity): Promise<void>;
   follow(cluster: ClusterIdentity): Promise<void>;
@@ -20,13 +20,13 @@ interface OwnedRegistry extends Registry {
 }
 
 /**
- * How long a member that was removed is still talked to, so that it can hear of it. One that is removed because nobody
- * trusts it any more is cut off no later than this. Milliseconds.
+ * How long a removed member stays connected so that it learns of its removal. Also the maximum delay before a member
+ * removed as untrusted is cut off.
  */
 const LINGER_MS = 2000;
 /**
- * How often it is told at most who belongs to the cluster. An agent that starts applies its whole log: the members come one by one, and with each
- * of them it would have other neighbours to call. Milliseconds.
+ * Minimum interval between member list updates. At startup the log replay adds members one by one, and each would
+ * change which neighbours the agent dials.
  */
 const TELL_EVERY_MS = 250;
 
@@ -40,10 +40,10 @@ interface Deps {
 }
 
 /**
- * This agent's part in a cluster: keeps the mesh, the membership and the registry of one mind about which cluster it is and
- * who belongs to it. Members come from the registry; until that is here, from the contacts that were given on joining.
+ * Keeps the mesh, membership and registry consistent about the cluster's identity and members. Members come from the
+ * registry or, until it is replicated, from the contacts given at join.
  *
- * Where members are is told by two: the registry, and each host's own report. A report spreads without a majority, so whoever
+ * Addresses come from both the registry and each host's own report. Reports spread without quorum, so an agent that
  * reaches one member finds all others, even if every address has changed and nothing can be committed yet.
  */
 export class Cluster implements ClusterRuntime, Disposable {
@@ -51,10 +51,10 @@ export class Cluster implements ClusterRuntime, Disposable {
   readonly #watches: readonly Disposable[];
   #identity: ClusterIdentity | null = null;
   #voters: readonly MemberId[] = [];
-  /** What the mesh was told last. */
+  /** Peer addresses last passed to the mesh. */
   #known: ReadonlyMap<MemberId, PeerAddresses> = new Map();
   readonly #changes: Gathering;
-  /** Who was removed a moment ago. */
+  /** Recently removed members. */
   readonly #lingering = new Map<MemberId, PeerAddresses>();
 
   constructor(deps: Deps) {
@@ -83,7 +83,7 @@ export class Cluster implements ClusterRuntime, Disposable {
     return this.#deps.registry;
   }
 
-  /** Which cluster this agent is in; null before it is in one. */
+  /** The identity of this agent's cluster, or null if it is not in one. */
   get identity(): ClusterIdentity | null {
     return this.#identity;
   }
@@ -98,7 +98,7 @@ export class Cluster implements ClusterRuntime, Disposable {
     await this.#deps.registry.follow(cluster);
   }
 
-  /** Goes on with what the disk holds, after a restart. Rejects with StoreDamaged. */
+  /** Resumes from the state on disk after a restart. Rejects with `StoreDamaged`. */
   async resume(cluster: ClusterIdentity): Promise<void> {
     this.#enter(cluster);
     await this.#deps.registry.resume(cluster);
@@ -109,12 +109,15 @@ export class Cluster implements ClusterRuntime, Disposable {
     return this.#deps.registry.copy();
   }
 
-  /** The new incarnation is spoken for only when it is on the disk: who hears of it leaves the old one for good. */
+  /**
+   * Announces the new cluster incarnation only once it is durable, because peers that see it abandon the old one
+   * permanently.
+   */
   async recover(cluster: ClusterIdentity, state: RegistryState): Promise<void> {
     await this.#deps.registry.recover(cluster, state, () => this.#enter(cluster));
   }
 
-  /** Takes no further part; what the disk holds stays. */
+  /** Stops participating in the cluster but keeps the data on disk. */
   async stop(): Promise<void> {
     await this.#deps.registry.stop();
   }
@@ -162,7 +165,8 @@ export class Cluster implements ClusterRuntime, Disposable {
       if (!known.has(peer) && registry.state.tombstones.has(peer)) void this.#linger(peer, addresses);
     }
     this.#known = known;
-    // It decides to whom links are kept: nobody else is to be called. A registry without this host is one of which the rest is still to come.
+    // Membership decides which peers are dialed. A registry that lacks this host is still incomplete, so the join
+    // contacts are used instead.
     const { state } = registry;
     if (state.members.has(transport.self) || state.tombstones.has(transport.self)) {
       membership.setMembers(
@@ -186,7 +190,7 @@ export class Cluster implements ClusterRuntime, Disposable {
     this.#deps.transport.setMembers([...this.#known.values(), ...this.#lingering.values()]);
   }
 
-  /** Where a host says that it is, as far as that was heard here. */
+  /** Returns the mesh addresses in the peer's latest received report. */
   #reported(peer: MemberId): readonly string[] {
     return this.#deps.membership.view(peer).report?.meshAddrs ?? [];
   }

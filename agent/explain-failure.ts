@@ -3,12 +3,13 @@ import { AppError, isKind } from "#shared/errors/app-error.ts";
 
 const NOT_PERMITTED =
   "permission denied; run as the user muster or as root, or give other --data-dir, --api-listen and --mesh-listen";
-/** A unit of systemd forbids more than the user's rights do. */
+/** A systemd unit can forbid more than the user's permissions do. */
 const SERVICE_MAY_NOT = "muster config check tells what the service has to be allowed";
 
 /**
- * One sentence for a failure that an operator can do something about; null for a defect, which deserves a stack trace.
- * Libraries wrap what the system said, so the causes are looked through too. `asService`: a service manager has started the agent.
+ * Returns a one-sentence explanation of an error that an operator can fix, or null for a bug, which needs a stack
+ * trace. Follows the cause chain, since libraries wrap system errors. `asService` means that a service manager started
+ * the agent.
  */
 export function explainFailure(error: unknown, { asService = false } = {}): string | null {
   const told = explain(error);

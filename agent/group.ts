@@ -10,7 +10,7 @@ import { uptimeMs } from "#agent/supervision/uptime.ts";
 import { RaftCore } from "#shared/consensus/core.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 
-/** The host among others: mesh, membership, and the registry they share. In no cluster until something enters one; nothing listens yet. */
+/** Builds the mesh, membership and registry. Does not listen or enter a cluster yet. */
 export async function startGroup({ config, clock, stack, part, work }: Base, { key, stores, starts }: Host) {
   const mesh = new Mesh(
     { log: part("mesh"), clock, identity: key },

@@ -2,34 +2,30 @@ import v8 from "node:v8";
 import vm from "node:vm";
 
 /**
- * How often it is looked whether there is memory to give back. By the first time an agent that was there before has read its log
- * and found its peers. Milliseconds.
+ * Interval between checks for reclaimable memory. By the first check, a restarted agent has replayed its log and found
+ * its peers.
  */
 const LOOK_MS = 30_000;
-/** The part of its time that an agent with little to do is busy for at most. */
+/** Event loop utilization up to which the agent counts as idle. */
 const IDLE_UTILIZATION_MAX = 0.05;
-/** What the heap must have grown by since memory was last given back, for another time to be worth its while. Bytes. */
+/** Heap growth since the last forced collection that justifies another one. */
 const GROWN_BYTES_MIN = 8 * 1024 * 1024;
-/**
- * Of a larger heap V8 itself has to take care: to collect it all takes a millisecond for each megabyte of what lives, and a leader
- * must not stand still. Bytes.
- */
+/** Larger heaps are left to V8: a full collection pauses for 1 ms per live MB, and a leader must not stall. */
 const HEAP_BYTES_MAX = 100 * 1024 * 1024;
 
 /**
- * Whether the heap's young generation may grow. Reading the registry makes much that stays and little that dies, for which a larger one is of no use, yet it
- * would grow, and an idle agent would keep it. Under load it pays, so it grows then. While it may not, V8 takes no code that was compiled before, not even
- * Node's own: so the code is loaded first.
+ * Allows or forbids growth of V8's young generation. Loading the registry creates mostly long-lived objects, so growth
+ * would not help, and an idle agent would keep the memory. Growth pays off under load. While it is forbidden, V8
+ * rejects all cached compiled code, even Node's own, so load the code first.
  */
 export function growYoungHeap(grow: boolean): void {
   v8.setFlagsFromString(`--semi-space-growth-factor=${grow ? 2 : 1}`);
 }
 
 /**
- * Gives back, whenever there is little to do, what is not needed any more: the compiled form of code that ran once, and what the heap
- * grew by at the start or under load. An agent with little to do would otherwise keep it for hours, for it collects its garbage when
- * it makes some. It takes some hundredths of a second, and some seconds until what runs often is compiled again; a busy agent
- * is left alone, and so is one with a large heap.
+ * Forces a full collection when the agent is idle, freeing run-once compiled code and heap grown at startup or under
+ * load. An idle agent allocates so little that it would otherwise keep this memory for hours. Collecting takes tens of
+ * milliseconds and recompiling hot code takes seconds, so busy agents and large heaps are skipped.
  */
 export function giveBackWhenIdle(): void {
   let since = performance.eventLoopUtilization();
@@ -45,7 +41,7 @@ export function giveBackWhenIdle(): void {
   }, LOOK_MS).unref();
 }
 
-/** The flag is set for a moment only: see growYoungHeap. */
+/** Returns V8's `gc` function. The flag is reset at once to keep the code cache valid: see `growYoungHeap`. */
 function collector(): (options: { type: "major"; flavor: "last-resort" }) => void {
   v8.setFlagsFromString("--expose-gc");
   const collect = vm.runInNewContext("gc") as ReturnType<typeof collector>;
@@ -53,7 +49,7 @@ function collector(): (options: { type: "major"; flavor: "last-resort" }) => voi
   return collect;
 }
 
-/** What the heap takes of the machine's memory. */
+/** Returns the heap's physical memory size. */
 function heapBytes(): number {
   return v8.getHeapStatistics().total_physical_size;
 }

@@ -18,25 +18,29 @@ import type { BootstrapState } from "#shared/bootstrap/machine.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-// In the data folder, which only the agent's user may read:
-// - store/, store.journal: the registry, its log, and who this host is. store.canary and store.proof test the disk.
-// - peer-key.json: the host's key. login-keys/: what logins of databases are encrypted with. api-certificate.pem, api-cross-certificate.pem, api-key.pem.
-// - hardware.json: processor and hypervisor, read once after each boot.
-// - engines/: what the agent remembers of each database. balancers/: each HAProxy's output and `admin` socket. persist/backups/.
+// Layout of the data directory, which only the agent's user may read:
+// - store/, store.journal: the registry, its log and the host's identity.
+// - store.canary, store.proof: disk checks.
+// - peer-key.json: the host's key. login-keys/: encryption keys for database logins.
+// - api-certificate.pem, api-cross-certificate.pem, api-key.pem.
+// - hardware.json: processor and hypervisor, read once per boot.
+// - engines/: each database's local state.
+// - balancers/: each HAProxy's output and `admin` socket.
+// - persist/backups/.
 
-/** What every part is built with. Whatever is put on the stack is closed in reverse order. */
+/** Dependencies shared by all components. Resources on `stack` are disposed in reverse order. */
 export interface Base {
   readonly config: Config;
   readonly clock: SystemClock;
   readonly stack: AsyncDisposableStack;
-  /** The log of one part of the agent. */
+  /** Returns the logger for a named component. */
   readonly part: (name: string) => Log;
-  /** Null: nothing of the log is kept. */
+  /** Null if log lines are not retained in memory. */
   readonly keptLog: KeptLog | null;
   readonly work: WorkMetrics;
 }
 
-/** This host by itself: its folders, what it stores, who it is, what it has. */
+/** Opens the host's local resources: directories, stores, identity and inventory. */
 export async function openHost({ config, clock, stack, part }: Base) {
   await ensureFolder(config.dataDir, 0o700);
   await demandOwn(config.dataDir);
@@ -58,7 +62,7 @@ export async function openHost({ config, clock, stack, part }: Base) {
   const retired = retiredPeer(state);
   const key = await loadIdentity(config.dataDir, { owner, retired });
   if (owner !== key.peerId) {
-    // Before that is noted: killed in between, the agent does it at its next start.
+    // Delete the keys before saving the new peer id, so that a crash in between repeats the deletion.
     if (state.name === "idle" && state.clusterGoesOn === true)
       await forgetLoginKeys(loginKeysIn(config), { log: part("credentials") });
     await stores.identity.savePeer(key.peerId, retired);
@@ -77,15 +81,15 @@ export function loginKeysIn({ dataDir }: Config): string {
   return join(dataDir, "login-keys");
 }
 
-/** Made here, it would hide that its disk is not mounted. */
+/** The agent does not create a missing storage directory, since that would hide an unmounted disk. */
 const MISSING_STORAGE = "a storage folder is missing; mount its disk, or make the folder";
 
 const CLOSED_STORAGE =
   "a storage folder cannot be written; muster config check tells what the service has to be allowed";
 
-/** What lies there and is somebody else's would fail later, in words that name no owner. */
+/** Fails early if another user owns the agent's files. Later errors would not mention the owner. */
 async function demandOwn(dataDir: string): Promise<void> {
-  // By name, for other things may lie there, such as `lost+found`.
+  // Check known names only, since the directory may hold other entries such as `lost+found`.
   const own = ["", "store", "store.journal", "peer-key.json", "api-key.pem", "persist", "persist/backups"];
   const stored = await readdir(join(dataDir, "store")).catch(() => []);
   const foreign = await foreignAmong([

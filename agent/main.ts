@@ -11,18 +11,18 @@ import { printsToJournal } from "#agent/log/journal.ts";
 import { createLog, type RootLog } from "#agent/log/logger.ts";
 import { Notifier, NOTIFY_VARIABLES, notifySettings, tellFailure } from "#agent/systemd/notify.ts";
 
-/** Longest an orderly stop may take; then the process ends as it is. */
+/** Graceful shutdown timeout, after which the process exits immediately. */
 const STOP_MS_MAX = 5000;
-/** Told to a service manager, of settings that cannot be used: sysexits(3). The unit does not start the agent again after it. */
+/** Exit code for invalid configuration (sysexits(3)). The systemd unit does not restart on it. */
 const EX_CONFIG = 78;
-/** A terminal and npm both pass on one Ctrl-C: signals this close together count as one. */
+/** Signals this close together count as one, since the terminal and npm both deliver a Ctrl-C. */
 const SAME_KEY_MS = 500;
 
-/** A terminal that is closed says SIGHUP to what runs in it. To an agent without one it means to read its files anew. */
+/** With a terminal, SIGHUP means that it was closed. Without one, SIGHUP requests a reload. */
 const HAS_TERMINAL = isatty(0);
 const STOP_SIGNALS = ["SIGTERM", "SIGINT", ...(HAS_TERMINAL ? (["SIGHUP"] as const) : [])] as const;
 
-// Whatever is written from here on is for this user alone; what others may use (the unix socket) is opened to them by name.
+// Make new files private by default. The Unix socket's permissions are widened explicitly.
 process.umask(0o077);
 nameProcess();
 
@@ -40,7 +40,7 @@ switch (outcome.type) {
     process.exit(await run(outcome.config));
 }
 
-/** The life of one agent. Answers with the exit code of the process. */
+/** Runs the agent until it stops. Returns the process exit code. */
 async function run(config: Config): Promise<number> {
   const log = await createLog({ ...config.log, host: config.name });
   const notify = notifySettings(process.env, process.pid);
@@ -50,14 +50,14 @@ async function run(config: Config): Promise<number> {
   const started = Promise.withResolvers<() => Promise<void>>();
   if (!HAS_TERMINAL) {
     process.on("SIGHUP", () => {
-      log.info({}, "reading the api's certificate anew");
+      log.info({}, "reloading the api certificate");
       void started.promise.then((reload) => reload());
     });
   }
   const notifier = new Notifier({ log: log.child({ part: "systemd" }), clock: new SystemClock() }, notify);
 
   try {
-    // Loaded only now: --help and a wrong configuration answer at once, and an old Node never sees libp2p.
+    // Imported late, so that --help and configuration errors are fast and an old Node never loads libp2p.
     const { startAgent } = await import("#agent/agent.ts");
     growYoungHeap(false);
     let agent = await startAgent(config, { log, keptLog: log.kept });
@@ -69,11 +69,11 @@ async function run(config: Config): Promise<number> {
       () => agent.summary(),
       () => agent.healthy(),
     );
-    // For the next start, where NODE_COMPILE_CACHE names a folder. Node would wait until the process ends, which a power cut does not.
+    // Flush the compile cache (NODE_COMPILE_CACHE) now. Node would wait until exit, which a power cut skips.
     setTimeout(flushCompileCache, 0);
     while (await Promise.race([stopAsked.then(() => false), agent.outgrown.then(() => true)])) {
-      // Out of its cluster for good, the same host comes back as somebody else, so that it can join anew.
-      log.info({}, "starting anew");
+      // A host that has permanently left its cluster restarts with a new identity, so it can join again.
+      log.info({}, "restarting the agent");
       agent = await agent.startAnew();
       log.info({ urls: agent.urls }, "agent is ready");
     }
@@ -84,31 +84,31 @@ async function run(config: Config): Promise<number> {
     return 0;
   } catch (error) {
     const expected = explainFailure(error, { asService: notify !== null });
-    if (expected === null) log.fatal({ err: error }, "the agent cannot go on");
+    if (expected === null) log.fatal({ err: error }, "agent failed with a fatal error");
     else complain(expected);
     await tellFailure(notify, expected ?? String(error));
     return 1;
   }
 }
 
-/** For an operator, who may look for it with `journalctl -p err`. */
+/** Prints to stderr, with a priority that `journalctl -p err` matches. */
 function complain(problem: string): void {
   const priority = printsToJournal(process.env["JOURNAL_STREAM"], 2) ? "<3>" : "";
   process.stderr.write(`${priority}muster: ${problem}\n`);
 }
 
-/** As `top` and `pgrep` know it; Node would call it MainThread. Its arguments stay as they are. */
+/** Sets the name shown by `top` and `pgrep` (otherwise MainThread), leaving the arguments unchanged. */
 function nameProcess(): void {
   try {
     writeFileSync("/proc/self/comm", "muster");
   } catch {
-    // Without /proc it has no name to be found by.
+    // Without /proc, the name is not visible anyway.
   }
 }
 
 /**
- * Resolves at the first signal to stop, or when the program has ended that holds the other end of this one's channel, as `muster dev` does. From then on the clock
- * runs, and a second signal ends the process at once.
+ * Resolves on the first stop signal, or when a parent such as `muster dev` closes the IPC channel. The shutdown timeout
+ * then starts, and a second signal exits immediately.
  */
 function untilSignal(log: RootLog): Promise<void> {
   return new Promise((resolve) => {
@@ -120,12 +120,12 @@ function untilSignal(log: RootLog): Promise<void> {
           first = now;
           log.info({ signal }, "stopping");
           setTimeout(() => {
-            log.fatal({ limit_ms: STOP_MS_MAX }, "could not stop in order within the limit, ending as it is");
+            log.fatal({ limit_ms: STOP_MS_MAX }, "graceful shutdown timed out, exiting");
             process.exit(1);
           }, STOP_MS_MAX).unref();
           resolve();
         } else if (now - first > SAME_KEY_MS) {
-          log.fatal({ signal }, "second signal, ending at once");
+          log.fatal({ signal }, "received a second signal, exiting immediately");
           process.exit(1);
         }
       });
@@ -133,14 +133,14 @@ function untilSignal(log: RootLog): Promise<void> {
   });
 }
 
-/** What nobody caught is a defect: the state is unknown, so the process ends and whoever started it starts it anew. */
+/** Exits on an uncaught error, since the state is then unknown. The supervisor restarts the agent. */
 function dieLoudly(log: RootLog): void {
   process.on("uncaughtException", (error, origin) => {
-    log.fatal({ err: error, origin }, "uncaught, the agent ends");
+    log.fatal({ err: error, origin }, "uncaught exception, exiting");
     process.exit(1);
   });
   process.on("unhandledRejection", (reason) => {
-    log.fatal({ err: reason }, "unhandled rejection, the agent ends");
+    log.fatal({ err: reason }, "unhandled rejection, exiting");
     process.exit(1);
   });
 }

@@ -45,24 +45,24 @@ import { sizesOf, type OwnFacts } from "#shared/bootstrap/announcement.ts";
 import { isMember, isUnderWay } from "#shared/bootstrap/machine.ts";
 import type { DeclaredEngine } from "#shared/registry/records/member.ts";
 
-/** What a host is a member over: ports only, so that a simulation builds the same member as the agent does. */
+/** Dependencies of a cluster member. Interfaces only, so simulations build the same member as the agent. */
 export interface MemberDeps extends Pick<ReplicaDeps, "createCore" | "packing"> {
   readonly transport: Transport & StrangerTransport;
   readonly stores: Stores;
   readonly clock: Clock;
-  /** Without them nobody is made the master of a replica set. */
+  /** If omitted, no replica set is assigned a primary. */
   readonly engines?: EngineReports;
-  /** Without them the logins of nodes are not encrypted. */
+  /** If omitted, node logins are not encrypted. */
   readonly loginKeys?: LoginKeys;
   /** A number in [0, 1). */
   readonly random: () => number;
-  /** Left out: nobody wants to know how long duties take. */
+  /** If omitted, controller durations are not measured. */
   readonly timings?: Timings;
-  /** The log of one part of the agent. */
+  /** Returns the logger for a named component. */
   readonly part: (name: string) => Log;
 }
 
-/** Membership and registry, and what keeps both in agreement with the mesh. */
+/** Membership, the registry, and the components that keep both consistent with the mesh. */
 export interface Group {
   readonly membership: MembershipDriver;
   readonly replica: Replica;
@@ -70,19 +70,19 @@ export interface Group {
   readonly split: KnownSplit;
 }
 
-/** Who this host says it is, now. */
+/** This host's current identity, as announced to the cluster. */
 export interface MemberSelf extends OwnFacts {
   readonly uuid: string;
   readonly name: string;
 }
 
-/** The host among others, in no cluster until something enters one. Nothing is started yet. */
+/** Builds membership, the registry and the controllers, without starting them or entering a cluster. */
 export function buildGroup(
   deps: MemberDeps,
   options: {
     readonly starts: number;
     readonly raft: Partial<ReplicaOptions>;
-    /** How long a member may stay `joining`; the default when left out. Milliseconds. */
+    /** Overrides how long a member may stay `joining`. */
     readonly joiningMs?: number;
   },
 ): Group {
@@ -106,7 +106,7 @@ export function buildGroup(
       duty("substitutes", (registry) => new Substitutes({ registry, membership, log })),
       duty("service_clusters", (registry) => new ServiceClusters({ registry, membership, log })),
       duty("elastic_clusters", (registry) => new ElasticClusters({ registry, membership, clock, log })),
-      // Lost instances go first.
+      // Runs before the planner, so that instances from lost hosts are placed first.
       duty("instance_hosts", (registry) => new InstanceHosts({ registry, membership, log, placing })),
       duty("copies", (registry) => new Copies({ registry, membership, clock, log })),
       duty("planner", (registry) => new Planner({ registry, membership, clock, log, placing })),
@@ -130,7 +130,7 @@ export function buildGroup(
   return { membership, replica, cluster, split };
 }
 
-/** A duty of which it is measured how long it takes, and noted what it changes and when. */
+/** Wraps a controller to measure its runs and log its registry changes. */
 function timedDuty(
   { registry, clock, log, timings }: Pick<MemberDeps, "clock" | "timings"> & { registry: Registry; log: Log },
   duty: string,
@@ -141,23 +141,23 @@ function timedDuty(
     if (call !== "submit") return;
     timings.changed(duty, seconds);
     const [{ type }] = args as Parameters<Registry["submit"]>;
-    // Jobs keep what becomes of them themselves.
+    // Job commands are not logged, because jobs record their own history.
     if (ok && !type.startsWith("job."))
-      log.info({ duty, change: type, ms: Math.round(seconds * 1000) }, "a duty has changed the registry");
+      log.info({ duty, change: type, ms: Math.round(seconds * 1000) }, "controller changed the registry");
   });
   return timedCalls(make(changing), clock, ({ call, seconds }) => {
     if (call === "run") timings.ran(duty, seconds);
   });
 }
 
-/** The way into a cluster: this host's own bootstrap, and the door for other hosts. The door is open when this returns. */
+/** Builds this host's bootstrap driver and starts serving join requests from other hosts. */
 export function buildBootstrap(
   deps: MemberDeps & {
     readonly inventory: Inventory;
     readonly passwords: Passwords;
     readonly scram: Scram;
     readonly proofs: JoinProofs;
-    /** Of secrets at the door for other hosts. */
+    /** Throttles failed authentication attempts by joining hosts. */
     readonly guesses: GuessLimit;
     readonly onDenied?: (source: string) => void;
     readonly self: MemberSelf;
@@ -214,7 +214,7 @@ export function buildBootstrap(
   return bootstrap;
 }
 
-/** What a former life agreed to goes on. Rejects with StoreDamaged. */
+/** Resumes the bootstrap and cluster membership of the previous run. Rejects with `StoreDamaged`. */
 export async function comeBack(
   { stores }: Pick<MemberDeps, "stores">,
   { cluster }: Group,
@@ -225,7 +225,7 @@ export async function comeBack(
   if (state.name === "completed" && joined !== null) await cluster.resume(joined);
 }
 
-/** The ways out of the cluster. Nothing is watched before speakForItself starts it. */
+/** Builds the component that handles leaving the cluster. `publishHostState` starts it. */
 export function buildDeparture(
   { transport, stores, clock, part, backups }: MemberDeps & Pick<BootstrapDeps, "backups">,
   { membership, replica, cluster, split }: Group,
@@ -247,7 +247,7 @@ export function buildDeparture(
   });
 }
 
-/** Keeps others informed of this host: its facts by gossip, its record by the registry, and hears of its own removal. */
+/** Gossips this host's facts, keeps its registry record current, and watches for its own removal. */
 export function speakForItself(
   deps: MemberDeps & {
     readonly inventory: Inventory;
@@ -260,7 +260,7 @@ export function speakForItself(
     readonly sentinel?: LocalSentinel;
     readonly forwarder?: LocalPorts;
     readonly troubles?: LocalTroubles;
-    /** Database engines that are installed here, and news of them or of the databases. */
+    /** Database engines installed on this host. `onChange` also fires when its databases change. */
     readonly installed?: {
       readonly found: readonly string[];
       readonly takenPorts: readonly number[];

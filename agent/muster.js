@@ -1,8 +1,8 @@
 #!/usr/bin/env node
-// The `muster` command. Old Nodes must get as far as looking for the right one: plain JavaScript, no top-level await.
+// The `muster` launcher. Plain JavaScript without top-level await, so an old Node can find a newer one.
 import { nodeBesideMuster, nodeComplaint, runBy } from "./own-node.js";
 
-// A join token in the arguments is not to be read in the list of processes.
+// Hide the join token from the process list.
 if (process.argv[2] === "join") process.title = "muster join";
 
 const complaint = nodeComplaint(process.versions.node);
@@ -16,7 +16,7 @@ if (other !== null) {
 } else {
   const isAgent = process.argv[2] === "agent";
   if (isAgent) process.argv.splice(2, 1);
-  // Two imports, each with its path: the bundler has to find them.
+  // Both import paths are literals so that the bundler can find them.
   const main = isAgent ? import("./main.ts") : import("./cli/main.ts");
   main.catch(function (error) {
     process.stderr.write((error && error.stack) + "\n");

@@ -16,13 +16,12 @@ import type { BackupHealth } from "#agent/ports/backup.ts";
 import type { LocalInstances } from "#agent/ports/instances.ts";
 import type { LogWish } from "#agent/ports/issues.ts";
 
-/** What runs on this host. */
 export interface Running {
   readonly databases: Pick<Databases, "settingOf">;
   readonly instances: LocalInstances;
 }
 
-/** What tells an operator what is wrong. It looks at nothing before this host is at work. */
+/** Builds issue detection and diagnostics for operators. Nothing is checked until this host is running. */
 export function openIssues(
   { config, clock, stack, part, keptLog, work }: Base,
   { inventory }: Host,

@@ -1,6 +1,6 @@
-/** The sentence for a Node that cannot run the agent; null for one that can. `version` without the leading `v`. */
+/** Returns an error message if this Node version (without the `v`) is unsupported, otherwise null. */
 export function nodeComplaint(version: string): string | null;
-/** The Node 24 that npm installed with muster, beside it or above; null when there is none. */
+/** Returns the path of the Node 24 that npm installed with muster, or null if there is none. */
 export function nodeBesideMuster(): string | null;
-/** Runs the same command by another Node, and ends as it ends. */
+/** Reruns the current command with another Node binary and exits with its status. */
 export function runBy(node: string): void;

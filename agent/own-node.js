@@ -1,11 +1,11 @@
-// By which Node the command runs. Read by any Node there is: no syntax or library newer than Node 12 in this file.
+// Selects the Node binary that runs muster. This file must use no syntax or API newer than Node 12.
 import { spawn } from "node:child_process";
 import { existsSync } from "node:fs";
 import { constants } from "node:os";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 
-/** The sentence for a Node that cannot run the agent; null for one that can. `version` without the leading `v`. */
+/** Returns an error message if this Node version (without the `v`) is unsupported, otherwise null. */
 export function nodeComplaint(version) {
   const numbers = version.split(".").map(Number);
   const enough = numbers[0] > 24 || (numbers[0] === 24 && numbers[1] >= 12);
@@ -17,7 +17,7 @@ export function nodeComplaint(version) {
   );
 }
 
-/** The Node 24 that npm installed with muster, beside it or above; null when there is none. */
+/** Searches upwards for the Node 24 that npm installed with muster. Returns its path or null. */
 export function nodeBesideMuster() {
   let folder = dirname(fileURLToPath(import.meta.url));
   for (;;) {
@@ -29,7 +29,7 @@ export function nodeBesideMuster() {
   }
 }
 
-/** Runs the same command by another Node, and ends as it ends. */
+/** Reruns the current command with another Node binary and exits with its status. */
 export function runBy(node) {
   const child = spawn(node, process.argv.slice(1), { stdio: "inherit" });
   const passOn = function (signal) {
@@ -37,7 +37,7 @@ export function runBy(node) {
   };
   process.on("SIGTERM", passOn);
   process.on("SIGHUP", passOn);
-  // The terminal sends it to both.
+  // The terminal already delivers SIGINT to the child.
   process.on("SIGINT", function () {});
   child.on("error", function (error) {
     process.stderr.write("muster: " + node + ": " + error.message + "\n");

@@ -25,7 +25,7 @@ import type { Services } from "#agent/services/services.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 
-/** What callers reach. */
+/** The REST API's listeners and the components behind them. */
 export interface Reached {
   readonly self: AgentInfo;
   readonly bootstrap: BootstrapDriver;
@@ -33,22 +33,22 @@ export interface Reached {
   readonly backups: BackupFolder;
   readonly listeners: Listeners;
   readonly troubles: LocalTroubles;
-  /** Calls back with the certificate of the API, and with each that takes its place; never where the API does without TLS. */
+  /** Calls back with the current API certificate and each replacement. Never fires without TLS. */
   readonly onCertificate: (listener: (tls: TlsIdentity) => void) => void;
-  /** Reads the certificate of the API anew. */
+  /** Reloads the API certificate. */
   readonly reload: () => Promise<void>;
 }
 
 /** The certificate of the API. */
 export interface OwnCertificate {
   readonly keeper: CertificateKeeper;
-  /** Null: the API does without TLS. */
+  /** The initial certificate, or null if the API does not use TLS. */
   readonly first: Promise<TlsIdentity> | null;
-  /** Is called with each that takes its place. */
+  /** Called with each replacement certificate. */
   readonly listeners: ((tls: TlsIdentity) => void)[];
 }
 
-/** A new host's certificate takes a process some time, in which the rest of the agent is built. */
+/** Starts loading the API certificate early, since generating one on a new host takes a while. */
 export function beginCertificate(
   { config, clock, stack, part }: Base,
   { inventory }: Pick<Host, "inventory">,
@@ -67,7 +67,7 @@ export function beginCertificate(
   );
   const needsTls = api.listen.some((listen) => listen.type === "tcp" && listen.scheme === "https");
   const first = needsTls ? keeper.start() : null;
-  // Whoever waits for it hears why there is none.
+  // Avoid an unhandled rejection. The error surfaces where the certificate is awaited.
   first?.catch(() => undefined);
   return { keeper, first, listeners };
 }
@@ -76,7 +76,7 @@ function addressesOf(inventory: Host["inventory"]): string[] {
   return inventory.current().static.addresses.map(({ address }) => address);
 }
 
-/** Bootstrap, the door for joiners, and the REST API. Nothing listens yet. */
+/** Builds bootstrap, the join handler and the REST API, without listening yet. */
 export async function buildApi(
   base: Base,
   host: Host,
@@ -152,7 +152,7 @@ interface Entry {
   readonly backups: BackupFolder;
 }
 
-/** How this host gets into a cluster and out of it, and lets others in. */
+/** Builds the components for joining and leaving a cluster, and for admitting other hosts. */
 function buildEntry({ config, clock, stack, part }: Base, host: Host, group: Group, self: AgentInfo): Entry {
   const { inventory } = host;
   const { scryptN } = config.password;
@@ -263,7 +263,7 @@ function queriesOf(
   };
 }
 
-/** What the cluster is told of this agent's unix socket. */
+/** Returns the directory of this agent's Unix socket, as announced to the cluster. */
 export function socketsOf(config: Config): { readonly socketDirectory?: string } {
   const folder = socketDirectory(config);
   return folder === undefined ? {} : { socketDirectory: folder };

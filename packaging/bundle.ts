@@ -7,13 +7,13 @@ import { rolldown, type Plugin } from "rolldown";
 import { licencesOf, packagesOf, type BundledPackage } from "./bundled-packages.ts";
 import { buildDashboard } from "./dashboard.ts";
 
-// `npm run bundle [-- --out DIR]`: the agent and its command as plain JavaScript, with every library inside, and the LevelDB addon
-// beside it. It starts faster and keeps less memory than the sources, which Node has to strip of their types first
-// (docs/results/bench.md). `node build/muster.js` is then what `npm run muster` is.
+// `npm run bundle [-- --out DIR]` bundles the agent, the CLI and all libraries as plain JavaScript, next to the LevelDB
+// addon. The bundle starts faster and uses less memory than the sources, which need type stripping
+// (docs/results/bench.md). `node build/muster.js` is equivalent to `npm run muster`.
 
 const ROOT = join(import.meta.dirname, "..");
 
-/** Files that are started by their path, as processes or threads. All others are reached from these. */
+/** Bundle entry points: the files that are started by path, as processes or threads. */
 const ENTRIES = {
   muster: "agent/muster.js",
   main: "agent/main.ts",
@@ -24,24 +24,24 @@ const ENTRIES = {
   privileged: "agent/privileged/main.ts",
 };
 
-/** Started and sent as they are. */
+/** Location of the database engine scripts, which are copied into the bundle unchanged. */
 const ENGINES = "agent/databases/engines";
 
 const ADDON = "classic-level.node";
-/** As the addon's package calls it for each processor and C library. */
+/** File name of the prebuilt LevelDB addon for each CPU architecture and C library. */
 const PREBUILT: Readonly<Record<string, string>> = {
   "x64 glibc": ADDON,
   "x64 musl": "classic-level.musl.node",
   "arm64 glibc": "classic-level.armv8.node",
 };
 
-/** What this machine has; the addon is there for both. */
+/** Returns whether this machine uses glibc rather than musl. The LevelDB addon has builds for both. */
 function isGlibc(): boolean {
   const { header } = process.report.getReport() as { header: { glibcVersionRuntime?: string } };
   return header.glibcVersionRuntime !== undefined;
 }
 
-/** The sources name such files where they lie; here all are in one folder. */
+/** Rewrites URLs of entry point source files, because the bundle puts all entry points in one directory. */
 const besideEachOther: Plugin = {
   name: "beside each other",
   transform: {
@@ -55,7 +55,7 @@ const besideEachOther: Plugin = {
           return `new URL("./${name}.js", import.meta.url)`;
         },
       ),
-      // Lines stay what they were, which is all that a stack trace is read for.
+      // No source map is needed: the rewrite preserves line numbers, which is enough for stack traces.
       map: null,
     }),
   },
@@ -63,7 +63,7 @@ const besideEachOther: Plugin = {
 
 const DASHBOARD = "dashboard.json";
 
-/** From its sources an agent makes the dashboard when it is first asked for. */
+/** Loads the dashboard from a prebuilt file. An agent running from source builds it on the first request instead. */
 const dashboardBesideIt: Plugin = {
   name: "the dashboard beside it",
   load: {
@@ -74,7 +74,7 @@ const dashboardBesideIt: Plugin = {
   },
 };
 
-/** Its own loader looks for a folder of builds for every machine. */
+/** Replaces the LevelDB addon's loader, which expects a directory of builds for all platforms. */
 const addonBesideIt: Plugin = {
   name: "the addon beside it",
   load: {
@@ -88,8 +88,8 @@ const addonBesideIt: Plugin = {
 };
 
 /**
- * To import them evaluates all that they export, and with it Node's whole fetch, of which nothing is used here: a megabyte or two.
- * Asked for in this way they give what is taken.
+ * Loads `node:http` and `node:https` through `getBuiltinModule`. An ESM import evaluates all their exports, including
+ * Node's unused fetch implementation, which costs 1 to 2 MB.
  */
 const noMoreThanUsed: Plugin = {
   name: "no more than used",
@@ -104,8 +104,8 @@ const noMoreThanUsed: Plugin = {
 };
 
 /**
- * libp2p sorts what it stores of a peer as dictionaries do, for which 2 MB of their tables are read and kept. It needs the same order
- * each time, no more.
+ * Replaces `localeCompare` in libp2p with a plain comparison. Locale collation loads 2 MB of tables, and libp2p only
+ * needs a consistent order for its peer data.
  */
 const noDictionary: Plugin = {
   name: "no dictionary",
@@ -123,8 +123,8 @@ const noDictionary: Plugin = {
 };
 
 /**
- * libp2p's noise brings a cipher and a hash as WebAssembly, and to compile them costs an agent four megabytes. Among agents OpenSSL does
- * that work (agent/mesh/cipher.ts).
+ * Stubs out the WebAssembly cipher and hash of libp2p's Noise, which cost 4 MB to compile. Agents use OpenSSL instead
+ * (agent/mesh/cipher.ts).
  */
 const noWebAssembly: Plugin = {
   name: "no WebAssembly",
@@ -144,7 +144,10 @@ const noWebAssembly: Plugin = {
   },
 };
 
-/** One character beyond Latin-1 makes the engine keep the whole text with two bytes for each. */
+/**
+ * Escapes non-ASCII characters: one character outside Latin-1 makes V8 store the whole source at two bytes per
+ * character.
+ */
 const plainText: Plugin = {
   name: "plain text",
   generateBundle: (_options, files) => {
@@ -158,7 +161,7 @@ const plainText: Plugin = {
   },
 };
 
-/** Makes it, and tells which packages are in it. */
+/** Builds the bundle and returns the npm packages that it includes. */
 export async function bundle(
   out: string,
   {
@@ -188,8 +191,8 @@ export async function bundle(
   const { output } = await build.write({
     dir: out,
     format: "esm",
-    // What the text of the code takes, it takes in memory, too; but functions and classes keep their names, for stack traces. Private
-    // ones do not: the maps, which nobody loads who does not ask for it (NODE_OPTIONS=--enable-source-maps), tell those.
+    // Minify, because source text stays in memory, but keep function and class names for stack traces. Private names
+    // need the source maps, which load only with NODE_OPTIONS=--enable-source-maps.
     sourcemap: true,
     minify: {
       compress: true,
@@ -223,7 +226,7 @@ export async function bundle(
     await copyFile(join(ROOT, "agent/instances", name), join(out, basename(name)));
   for (const name of ["fence-units.sh", "container.sh", "definition.sh", "volume.sh", "pin.sh", "idmap.pl"])
     await copyFile(join(ROOT, "agent/privileged", name), join(out, name));
-  // Else Node reads each file twice, to find that out.
+  // Declare the module type, or Node parses each file twice to detect it.
   await writeFile(join(out, "package.json"), '{"type": "module"}\n');
   await cp(join(ROOT, "LICENSE"), join(out, "LICENSE"));
   const modules = output.flatMap((file) => (file.type === "chunk" ? file.moduleIds : []));

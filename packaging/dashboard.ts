@@ -2,9 +2,9 @@ import { join } from "node:path";
 
 import { build, type Rolldown } from "vite";
 
-// Makes the dashboard of `web/`. Run by itself it prints the files as JSON, for an agent that runs from its sources.
+// Builds the dashboard in `web/`. When run directly, prints the files as JSON for an agent that runs from source.
 
-/** The text of each file by its name, and the modules that went into them. */
+/** Builds the dashboard and returns its file contents by name, plus the ids of the bundled modules. */
 export async function buildDashboard(): Promise<{ files: Record<string, string>; modules: string[] }> {
   const { output } = (await build({
     root: join(import.meta.dirname, "../web"),
@@ -14,7 +14,7 @@ export async function buildDashboard(): Promise<{ files: Record<string, string>;
     publicDir: false,
     logLevel: "error",
     oxc: { jsx: { runtime: "automatic", importSource: "preact", development: false } },
-    // Nothing inline: the page's Content-Security-Policy would refuse it.
+    // Do not inline assets: the page's Content-Security-Policy would block them.
     build: { write: false, assetsDir: "", assetsInlineLimit: 0, modulePreload: false },
   })) as Rolldown.RolldownOutput;
   const textOf = (file: (typeof output)[number]): string =>

@@ -1,11 +1,11 @@
 import type { BundledPackage } from "./bundled-packages.ts";
 
-/** The Debian word for each processor that Node calls so. */
+/** Maps Node's architecture names to Debian's. */
 export const ARCHITECTURES: Readonly<Record<string, string>> = { x64: "amd64", arm64: "arm64" };
 
 const MAINTAINER = "muster maintainers <maintainers@muster.invalid>";
 
-/** `DEBIAN/control`. */
+/** Generates the package's `DEBIAN/control` file. */
 export function control(version: string, architecture: string, kib: number): string {
   return `Package: muster
 Version: ${version}
@@ -27,7 +27,7 @@ Description: one cluster of Linux hosts, with nothing but a package
 `;
 }
 
-/** `/usr/share/doc/muster/copyright`, in Debian's machine-readable form. */
+/** Generates `/usr/share/doc/muster/copyright` in Debian's machine-readable format. */
 export function copyright(own: string, packages: readonly BundledPackage[]): string {
   const others = packages.map(({ name, version, licence, texts }) => {
     const text =
@@ -40,7 +40,7 @@ export function copyright(own: string, packages: readonly BundledPackage[]): str
   return `${[head, ours, ...others].join("\n\n")}\n`;
 }
 
-/** Debian has the long licences once for all packages. */
+/** Matches the Apache licence text, which is replaced by a reference to Debian's shared copy. */
 const APACHE =
   /^ *Apache License\s+Version 2\.0, January 2004[^]*?(?:limitations under the License\.|END OF TERMS AND CONDITIONS)$/gm;
 
@@ -53,13 +53,13 @@ function indented(text: string): string {
     .join("\n");
 }
 
-/** `/usr/share/doc/muster/changelog.gz`, which Debian wants in its own form. `time`: seconds since the epoch. */
+/** Generates the Debian-format changelog (`/usr/share/doc/muster/changelog.gz`). `time` is in epoch seconds. */
 export function debianChangelog(version: string, time: number): string {
   const date = new Date(time * 1000).toUTCString().replace("GMT", "+0000");
   return `muster (${version}) stable; urgency=medium\n\n  * CHANGELOG.md beside this file tells what is new.\n\n -- ${MAINTAINER}  ${date}\n`;
 }
 
-/** What is in the package, for those who look for known faults in it: CycloneDX 1.6. */
+/** Generates a CycloneDX 1.6 software bill of materials, for vulnerability scanners. */
 export function billOfMaterials(version: string, packages: readonly BundledPackage[]): string {
   const component = ({ name, version: of, licence }: BundledPackage): object => {
     const reference =

@@ -2,9 +2,9 @@ import type { Command } from "commander";
 
 import { EXIT_CODES_HELP } from "#agent/cli/exit-codes.ts";
 
-// The manual page, made of the command line itself, so that it cannot lag behind.
+// Generates the man page from the command definitions, so that it cannot go stale.
 
-/** `muster(1)` in the language of man. */
+/** Returns the `muster(1)` man page as roff source. */
 export function manualPage(muster: Command, version: string): string {
   const commands = leavesOf(muster).flatMap(({ path, command }) => [
     ".TP",
@@ -82,7 +82,7 @@ function sentence(text: string): string {
   return `${text.charAt(0).toUpperCase()}${text.slice(1)}.`;
 }
 
-/** Text that man takes for nothing else. */
+/** Escapes text for roff. */
 function roff(text: string): string {
   return text
     .replaceAll("\\", "\\e")

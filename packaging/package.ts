@@ -27,12 +27,13 @@ import { ARCHITECTURES, billOfMaterials, control, copyright, debianChangelog } f
 import { manualPage } from "./manual.ts";
 import { startTime } from "./start-time.ts";
 
-// `npm run package [-- --arch arm64]`: dist/muster_VERSION_ARCH.deb and a list of what is in it. The same commit gives the same bytes.
+// `npm run package [-- --arch arm64]` builds dist/muster_VERSION_ARCH.deb and its bill of materials. The build is
+// reproducible.
 
 const ROOT = join(import.meta.dirname, "..");
 const DIST = join(ROOT, "dist");
 
-/** Puts files into the tree of the package. */
+/** The staging directory for the Debian package's files. */
 class Tree {
   readonly root: string;
 
@@ -41,7 +42,7 @@ class Tree {
     rmSync(root, { recursive: true, force: true });
   }
 
-  /** Where `path` of the installed system is; its folder is there. */
+  /** Maps an installed path to its staging path, creating the parent directory. */
   at(path: string): string {
     const full = join(this.root, path);
     mkdirSync(dirname(full), { recursive: true, mode: 0o755 });
@@ -56,12 +57,12 @@ class Tree {
     this.write(path, readFileSync(join(ROOT, from)), mode);
   }
 
-  /** Compressed, as Debian wants manuals and changelogs. */
+  /** Writes a gzipped file, as Debian requires for man pages and changelogs. */
   zip(path: string, text: string): void {
     this.write(`${path}.gz`, gzipSync(text, { level: 9 }));
   }
 
-  /** All files, in order. */
+  /** Returns the relative paths of all staged files, sorted. */
   files(): readonly string[] {
     return readdirSync(this.root, { recursive: true, withFileTypes: true })
       .filter((entry) => entry.isFile())
@@ -69,7 +70,7 @@ class Tree {
       .toSorted();
   }
 
-  /** Gives all of it one time (seconds since the epoch), and modes that do not depend on who has checked the sources out. */
+  /** Gives all staged files the same timestamp (epoch seconds) and modes that do not depend on the checkout. */
   settle(time: number): void {
     for (const name of ["", ...readdirSync(this.root, { recursive: true, encoding: "utf8" })]) {
       const path = join(this.root, name);
@@ -84,7 +85,7 @@ function modeOf(name: string, mode: number): number {
   return name.startsWith("etc/") ? 0o640 : 0o644;
 }
 
-/** The folder with the Node for this processor: npm has installed this machine's own, and fetches the other one. */
+/** Returns the directory of the Node build for an architecture, downloading it with npm when cross-building. */
 function nodeFor(arch: string): string {
   const name = `node-linux-${arch}`;
   const installed = join(ROOT, "node_modules", name);
@@ -102,7 +103,7 @@ function nodeFor(arch: string): string {
   return folder;
 }
 
-/** Takes out what only debuggers read: a seventh of it. */
+/** Strips a binary's debug symbols, about a seventh of its size. */
 function strip(file: string, arch: string): void {
   const machine = arch === "arm64" ? "aarch64" : "x86-64";
   const [tool, from] =
@@ -112,7 +113,7 @@ function strip(file: string, arch: string): void {
   run(tool, from, ["--strip-unneeded", "--remove-section=.comment", "--remove-section=.note", file]);
 }
 
-/** Runs a program that a package of Debian's brings. */
+/** Runs a program. If it is missing, the error names `from` as the Debian package to install. */
 function run(program: string, from: string, argv: readonly string[], time = 0): void {
   const env = { ...process.env, SOURCE_DATE_EPOCH: String(time) };
   try {
@@ -123,10 +124,10 @@ function run(program: string, from: string, argv: readonly string[], time = 0): 
   }
 }
 
-/** The message tells what to do. */
+/** An expected build failure, whose message explains the fix. */
 class Refused extends Error {}
 
-/** Answers where the package is, and how long its agent takes to start where this machine can tell. */
+/** Builds the Debian package. Returns its path and the agent's startup time, which is null when cross-building. */
 async function build(arch: string): Promise<{ readonly deb: string; readonly startMs: number | null }> {
   const architecture = ARCHITECTURES[arch];
   if (architecture === undefined)
@@ -141,7 +142,7 @@ async function build(arch: string): Promise<{ readonly deb: string; readonly sta
     if (file.endsWith(".map") || file.startsWith("LICENSE")) rmSync(join(dirname(lib), file));
   }
   const command = tree.at("usr/lib/muster/muster.js");
-  writeFileSync(command, readFileSync(command, "utf8").replace(/^#!.*\n/, "")); // Started by its Node, not by itself.
+  writeFileSync(command, readFileSync(command, "utf8").replace(/^#!.*\n/, "")); // No shebang: the packaged Node runs this file.
   copyFileSync(join(node, "bin/node"), tree.at("usr/lib/muster/node"));
   strip(tree.at("usr/lib/muster/node"), arch);
   strip(tree.at("usr/lib/muster/classic-level.node"), arch);
@@ -190,7 +191,7 @@ async function build(arch: string): Promise<{ readonly deb: string; readonly sta
   return { deb, startMs };
 }
 
-/** Seconds since the epoch. */
+/** Returns the last commit's time in epoch seconds. */
 function commitTime(): string {
   return execFileSync("git", ["log", "-1", "--format=%ct"], { cwd: ROOT, encoding: "utf8" }).trim();
 }

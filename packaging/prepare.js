@@ -1,5 +1,5 @@
-// npm runs this when it makes a package of the project (`npm pack`), when it installs it from a git URL, and after `npm install` here: what is
-// installed is the bundle. A fresh checkout (`npm ci`) runs its sources and does not wait for one.
+// npm's `prepare` hook: builds the bundle on `npm pack`, on installation from a git URL and after a local
+// `npm install`. Skipped for `npm ci`, because a fresh checkout runs from source.
 import { execFileSync } from "node:child_process";
 import { existsSync } from "node:fs";
 import { fileURLToPath } from "node:url";

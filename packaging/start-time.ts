@@ -5,7 +5,9 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 
-/** How long the first start of the agent in this folder (`usr/lib/muster` of a package) takes until it is ready. Milliseconds. */
+/**
+ * Measures how long a packaged agent's first start takes until it is ready. `lib` is the package's `usr/lib/muster`.
+ */
 export async function startTime(lib: string): Promise<number> {
   await using dir = await mkdtempDisposable(join(tmpdir(), "muster-start-"));
   const settings = {
@@ -19,7 +21,7 @@ export async function startTime(lib: string): Promise<number> {
   const began = performance.now();
   const agent = spawn(join(lib, "node"), [join(lib, "muster.js"), "agent", ...flags], {
     stdio: ["ignore", "pipe", "inherit"],
-    env: { PATH: process.env["PATH"] }, // No settings of this machine's agent.
+    env: { PATH: process.env["PATH"] }, // Do not inherit agent settings from the environment.
   });
   const ended = once(agent, "exit");
   let ready: number | null = null;

@@ -6,7 +6,7 @@ import { OTHER_REDISES } from "./support/other-redises.ts";
 
 const SECONDS = 1000;
 
-/** Needs root, the machine's network tools and minutes of time, so it runs only where it is asked for: `npm run test:netns`. */
+/** Network namespace tests need root, network tools and several minutes, so they run only with `npm run test:netns`. */
 const netns = {
   test: {
     name: "netns",
@@ -18,7 +18,7 @@ const netns = {
   },
 };
 
-/** The Debian package on hosts with a systemd of their own: `npm run test:systemd`. Needs root and minutes of time, too. */
+/** Tests the Debian package on hosts with their own systemd: `npm run test:systemd`. Needs root and several minutes. */
 const systemd = {
   test: {
     name: "systemd",
@@ -30,27 +30,39 @@ const systemd = {
   },
 };
 
-/** Tests with whole agents as processes. Generous: many start a dozen, one after the other, on a machine that may be busy. */
+/**
+ * Options for tests that run agent processes. Timeouts are generous because many start a dozen agents in sequence,
+ * possibly on a busy machine.
+ */
 const agents = {
   globalSetup: "test/support/installed.ts",
   testTimeout: 300 * SECONDS,
   hookTimeout: 300 * SECONDS,
 };
-/** Whole agents and databases mostly wait, so three files share the machine, after all that need its cores. */
+/** Agent and database tests mostly wait, so three files run in parallel, after the CPU-bound tests. */
 const together = { maxWorkers: 3, sequence: { groupOrder: 1 } };
-/** These need it for themselves: file systems that are unmounted, databases whose leases run out when agents start slowly, and nineteen agents. */
+/**
+ * Test files that must run alone: they unmount file systems, use database leases that expire if agents start slowly, or
+ * start nineteen agents.
+ */
 const ALONE = ["disk", "engines", "neighbours"].map((name) => `test/e2e/${name}.test.ts`);
-/** Files one after the other in a process, which loads the source once: half the time. What a test changes of the process, it puts back. */
+/**
+ * Reusing a process across test files loads the source once and halves the run time. Tests must restore any global
+ * state they change.
+ */
 const shared = { isolate: false, hookTimeout: 60 * SECONDS };
-/** Emulated guests take a core each: they keep each other company. */
+/** VM tests run in their own group, because each emulated guest uses a full core. */
 const MACHINES = ["engines/machines", "e2e/machines", "e2e/replicas"].map((name) => `test/${name}.test.ts`);
 const CLUSTER = "test/e2e/cluster.test.ts";
 
-/** `npm run test:all` runs all of these; `npm test`, a newcomer's, needs nothing but Node: it leaves out programs, mesh, engines and e2e, and simulates fewer seeds. */
+/**
+ * `npm run test:all` runs all projects. `npm test` needs only Node: it skips programs, mesh, engines and e2e, and
+ * simulates fewer seeds.
+ */
 export default defineConfig({
   root: new URL("..", import.meta.url).pathname,
   test: {
-    // Left to itself, it would leave one core idle.
+    // By default, Vitest leaves one core idle.
     maxWorkers: availableParallelism(),
     projects: [
       { test: { ...shared, name: "unit", include: ["test/unit/**/*.test.ts"], testTimeout: 90 * SECONDS } },
@@ -98,7 +110,7 @@ export default defineConfig({
           hookTimeout: 60 * SECONDS,
         },
       },
-      // The driver of Redis once more, with each other version that is there.
+      // Repeats the Redis driver tests for each additional installed version.
       ...OTHER_REDISES.map(({ name, folder }) => ({
         test: {
           ...together,

@@ -30,7 +30,7 @@ import { Icon, type IconName } from "./parts/icon.tsx";
 interface Section {
   readonly name: string;
   readonly icon: IconName;
-  /** Its pages by the first step of their place, its own first. Each is given the second step. */
+  /** The section's pages by first route segment, main page first. Each receives the second segment. */
   readonly pages: Readonly<Record<string, (name: string) => ComponentChildren>>;
 }
 
@@ -88,7 +88,7 @@ function Inside() {
   useEffect(followLive, []);
   useEffect(() => {
     main.current?.focus({ preventScroll: true });
-    // On a narrow screen the list of pages scrolls.
+    // On narrow screens the navigation bar scrolls, so bring the current item into view.
     document.querySelector("[aria-current=page]")?.scrollIntoView({ block: "nearest", inline: "center" });
     scrollTo(0, 0);
   }, [steps]);
@@ -158,7 +158,7 @@ function Inside() {
   );
 }
 
-/** A defect in one page leaves the others within reach. */
+/** Catches a page's rendering errors, so that the other pages stay reachable. */
 function Guarded({ children }: { readonly children: ComponentChildren }) {
   const [error] = useErrorBoundary((caught) => reportError(caught)) as [unknown, unknown];
   return error === undefined ? (

@@ -1,6 +1,6 @@
 /**
- * The page is live, so what has the focus may vanish: the button of an issue that is mended, the form of the login. A browser drops the
- * focus then, and a screen reader falls silent. This gives it to the page's first field, or to the page.
+ * Moves the focus to the autofocus field or the main element when a live update removes the focused element, such as a
+ * resolved issue's button or the login form. Otherwise the browser drops the focus and screen readers go silent.
  */
 export function keepFocus(): void {
   let last: Element | null = null;

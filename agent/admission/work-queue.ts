@@ -12,7 +12,7 @@ type Step = () => boolean | void;
  */
 export class WorkQueue {
   readonly #clock: Pick<Clock, "monotonicMs">;
-  /** By address, in round-robin order. */
+  /** Pending steps by client address, in round-robin order. */
   readonly #queues = new Map<string, Step[]>();
   #spentMs = 0;
   #isScheduled = false;
@@ -43,7 +43,7 @@ export class WorkQueue {
   #nextSlice(): void {
     this.#isScheduled = false;
     this.#spentMs = 0;
-    // The iterator also visits an address that was moved to the end.
+    // A Map iterator also visits entries re-inserted during the loop, so an address can get several turns.
     for (const [source, steps] of this.#queues) {
       if (this.#spentMs >= CLIENT_WORK_SLICE_MS) return this.#schedule();
       const step = steps.shift();

@@ -13,15 +13,15 @@ declare module "fastify" {
     accessAudit: AccessAudit;
   }
   interface FastifyRequest {
-    /** The user name of a login in the body; empty for a token. Null: neither was checked. */
+    /** User name from credentials in the request body; empty for a token, null if neither was checked. */
     claimedUser: string | null;
   }
 }
 
-/** Reads that are remembered in order to skip their repeats. */
+/** Maximum number of secret reads tracked to deduplicate audit entries. */
 const READS_MAX = 4096;
 
-/** Audits the requests that change no record. */
+/** Writes audit entries for requests that do not modify the registry. */
 export class AccessAudit implements Disposable {
   readonly #deps: AuditDeps;
   readonly #refusedLogins: RefusedLogins;
@@ -43,7 +43,7 @@ export class AccessAudit implements Disposable {
     });
   }
 
-  /** Monitoring and the dashboard poll, so one caller's reads of one path make one entry per window. */
+  /** Audits a read of a secret, once per caller, path and window, since monitoring and the dashboard poll. */
   secretRead(request: FastifyRequest): void {
     const key = JSON.stringify([
       request.principal?.name,
@@ -59,7 +59,7 @@ export class AccessAudit implements Disposable {
     this.record(request, "secret.read");
   }
 
-  /** A request without credentials is no login: many clients wait for the challenge before they send theirs. */
+  /** Audits a failed login. Ignores requests without credentials: many clients wait for the challenge first. */
   loginRefused(request: FastifyRequest): void {
     const name = request.claimedUser ?? parseBasic(request.headers.authorization ?? "")?.username;
     if (name === undefined) return;

@@ -12,13 +12,12 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { authorityValidityFrom } from "#shared/model/api-certificate.ts";
 import type { Authority } from "#shared/registry/records/cluster.ts";
 
-/** What its key is sealed as. */
+/** Context under which the CA's private key is encrypted. */
 const SECRET = "authority";
-/** The leader makes it; so long others wait before they do, as the leader's API may do without TLS. Milliseconds. */
+/** How long followers wait for the leader to create the CA. It may never, if its API does not use TLS. */
 const OTHERS_WAIT_MS = 5000;
-/** Until what has failed is tried again. Milliseconds. */
 const RETRY_MS = 2000;
-/** The extended key usages under which clients take the certificates of servers (RFC 5280, section 4.2.1.12). */
+/** Extended key usages that clients accept for server certificates (RFC 5280, section 4.2.1.12). */
 const FOR_SERVERS = new Set(["1.3.6.1.5.5.7.3.1", "2.5.29.37.0"]);
 const PEM = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
 
@@ -31,14 +30,14 @@ interface Deps {
 }
 
 /**
- * The cluster's certificate authority. The registry has its key, encrypted as logins are: so each agent issues its own certificate, also while there
- * is no majority.
+ * The cluster's certificate authority. Its key is in the registry, encrypted like database logins, so each agent can
+ * issue its own certificate even without quorum.
  */
 export class ClusterAuthority implements Authorities, AsyncDisposable {
   readonly #deps: Deps;
   readonly #stack = new DisposableStack();
   #turn: Promise<void> = Promise.resolve();
-  /** What was seen to last. */
+  /** Identifies the CA last passed to the certificate renewer. */
   #seen = "";
   #mayMakeMs: number | null = null;
   #waits = false;
@@ -48,7 +47,7 @@ export class ClusterAuthority implements Authorities, AsyncDisposable {
     this.#deps = deps;
   }
 
-  /** Where the API speaks TLS. */
+  /** Starts reconciling the CA. Call only if the API uses TLS. */
   start(): void {
     const { registry, secrets } = this.#deps;
     this.#stack.use(registry.watch(["cluster", "loginKeys"], () => this.#wake()));
@@ -67,7 +66,7 @@ export class ClusterAuthority implements Authorities, AsyncDisposable {
     return { certificate, key: await secrets.seal(key, SECRET) };
   }
 
-  /** Whether the cluster has one whose key this host cannot decrypt. */
+  /** Whether the cluster has a CA whose key this host cannot decrypt. */
   get isUnreadable(): boolean {
     return this.#isUnreadable;
   }
@@ -84,8 +83,7 @@ export class ClusterAuthority implements Authorities, AsyncDisposable {
   #wake(): void {
     this.#turn = this.#turn.then(() =>
       this.#look().catch((err: unknown) => {
-        if (!this.#stack.disposed)
-          this.#deps.log.warn({ err }, "the cluster's authority is not as it is to be yet");
+        if (!this.#stack.disposed) this.#deps.log.warn({ err }, "failed to reconcile the cluster CA");
         void this.#later(RETRY_MS);
       }),
     );
@@ -116,7 +114,7 @@ export class ClusterAuthority implements Authorities, AsyncDisposable {
     const made = issuer ?? (await this.#make());
     if (this.#stack.disposed) return;
     const sealed = { ...made, key: await secrets.seal(made.key, SECRET) };
-    // Refused: another agent was first.
+    // A rejection means that another agent set the CA first.
     await registry.submit(
       { type: "authority.set", ...sealed, instead_of: authority?.key ?? null },
       { by: "agent" },
@@ -146,7 +144,7 @@ export class ClusterAuthority implements Authorities, AsyncDisposable {
   }
 }
 
-/** The same in the form that agents read: the certificate of that key comes first. Throws bad_request. */
+/** Validates a user-supplied CA and puts the key's certificate first in the chain. Throws `bad_request`. */
 function usable(given: TlsIdentity, now: number): TlsIdentity {
   const wrong = (field: string, rule: string) => new AppError("bad_request", { field, rule });
   const key = orNull(() => createPrivateKey(given.key));

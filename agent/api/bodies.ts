@@ -24,13 +24,13 @@ export interface BodyBudget {
   readonly largeBodies: Shares;
 }
 
-/** Reads every body as JSON, whatever its Content-Type says: scripts call with `curl -d`, which says it is a form. */
+/** Parses every body as JSON regardless of Content-Type, because `curl -d` declares a form. */
 export function registerJsonBodies(app: FastifyInstance, { parsing, largeBodies }: BodyBudget): void {
   const parse = app.getDefaultJsonParser("error", "error");
   app.removeAllContentTypeParsers();
-  // By its own name it is found at once; the star is for bodies of which nothing is said.
+  // Naming the JSON type speeds up the parser lookup; `*` covers bodies without a Content-Type.
   app.addContentTypeParser(["application/json", "*"], { parseAs: "buffer" }, (request, body, done) => {
-    // No gate guards an unknown path, and no handler needs its body.
+    // Unknown paths are unauthenticated and have no handler, so their bodies are not parsed.
     if (request.is404) return done(null, undefined);
     parsing.run(sourceOf(callerOf(request)), () => {
       if (request.answer?.closed === true) return done(badBody("was abandoned by the caller"));
@@ -40,7 +40,7 @@ export function registerJsonBodies(app: FastifyInstance, { parsing, largeBodies 
       } catch (error) {
         return done(error as Error);
       }
-      // A DELETE with a Content-Type and nothing in it is no mistake worth refusing.
+      // Tolerate an empty body with a Content-Type, as on a DELETE.
       if (text.trim() === "") return done(null, undefined);
       if (textNestsDeeperThan(text, JSON_DEPTH_MAX))
         return done(badBody(`must not nest deeper than ${JSON_DEPTH_MAX} levels`));
@@ -50,7 +50,7 @@ export function registerJsonBodies(app: FastifyInstance, { parsing, largeBodies 
     });
   });
   app.addHook("preParsing", (request, reply, _payload, done) => {
-    // A Content-Type that cannot even be read would otherwise be refused before a parser is asked.
+    // Fastify would reject a malformed Content-Type before calling any parser.
     if (request.raw.headers["content-type"] !== undefined)
       request.raw.headers["content-type"] = "application/json";
     if (!needsSlot(request) || reply.raw.closed) return done();
@@ -61,7 +61,10 @@ export function registerJsonBodies(app: FastifyInstance, { parsing, largeBodies 
   });
 }
 
-/** Operators and administrators are exempt: they can stop the cluster anyway. */
+/**
+ * Returns whether the body counts against the large-body limit. Operators and administrators are exempt: they can stop
+ * the cluster anyway.
+ */
 function needsSlot({ principal, headers }: FastifyRequest): boolean {
   if (principal !== null && principal.role !== "viewer") return false;
   const hasUnknownSize = "transfer-encoding" in headers || "content-encoding" in headers;
@@ -84,7 +87,7 @@ function numberError(text: string): AppError | null {
   return badBody(`the number ${lost} cannot be kept as it is; write it as a text, or shorter`);
 }
 
-/** RFC 9110, section 8.4.1. */
+/** Content codings of RFC 9110, section 8.4.1. */
 const UNPACK: Readonly<Record<string, (packed: Buffer, options: ZlibOptions) => Buffer>> = {
   gzip: gunzipSync,
   "x-gzip": gunzipSync,
@@ -92,7 +95,7 @@ const UNPACK: Readonly<Record<string, (packed: Buffer, options: ZlibOptions) => 
   br: brotliDecompressSync,
 };
 
-/** A body as text, unpacked. Throws bad_request or too_large. */
+/** Decompresses a body and decodes it as text. Throws `bad_request` or `too_large`. */
 function textIn(body: Buffer, request: FastifyRequest): string {
   const encoding = request.headers["content-encoding"]?.trim().toLowerCase();
   const bytes = encoding === undefined ? body : unpacked(body, encoding, request.routeOptions.bodyLimit);
@@ -117,7 +120,7 @@ function unpacked(body: Buffer, encoding: string, bytesMax: number): Buffer {
   }
 }
 
-/** Fastify's parser tells a forbidden key and broken JSON by one error. */
+/** Distinguishes a forbidden key from invalid JSON; Fastify's parser raises one error for both. */
 function isJson(text: string): boolean {
   try {
     JSON.parse(text);

@@ -4,13 +4,13 @@ import { isLocal, isWithin, toBlock, type Caller, type Network } from "#agent/ap
 import { isBrowser, isForeignHost } from "#agent/api/web-pages.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
-/** Who may bootstrap this host before it is in a cluster, when nobody can log in yet. */
+/** Decides who may bootstrap this host before it is in a cluster, when no users exist yet. */
 export class BootstrapDoor {
   readonly #ownNames: () => readonly string[];
   readonly #allowed: ReadonlyArray<ReturnType<typeof toBlock>>;
   readonly #socketOnly: boolean;
 
-  /** `ownNames`: by which this host may be called. */
+  /** @param deps.ownNames Returns the host names that clients may use for this host. */
   constructor(
     deps: { readonly ownNames: () => readonly string[] },
     options: { readonly allowFrom: readonly Network[]; readonly socketOnly: boolean },
@@ -20,7 +20,7 @@ export class BootstrapDoor {
     this.#socketOnly = options.socketOnly;
   }
 
-  /** Throws forbidden, and why. Not for callers on the unix socket, who may always. */
+  /** Throws `forbidden` unless the caller may bootstrap. Not for unix socket callers, who always may. */
   refuse(caller: Caller, headers: IncomingHttpHeaders): void {
     if (this.#socketOnly) {
       throw new AppError(
@@ -37,7 +37,7 @@ export class BootstrapDoor {
         "before there is a cluster, a bootstrap is started on this host itself or from an address in bootstrap.allow_from",
       );
     }
-    // Scripts elsewhere may know this host by a name that it has never heard of.
+    // Remote scripts are exempt from the Host check: they may use a name that is not configured here.
     if ((local || isBrowser(headers)) && isForeignHost(headers, this.#ownNames())) {
       throw new AppError(
         "forbidden",

@@ -13,8 +13,9 @@ import { Shares } from "#shared/lib/shares.ts";
 declare module "fastify" {
   interface FastifyContextConfig {
     /**
-     * The state of the bootstrap in this route's own words: with `wait=30s` it answers once the word is another one, or the time is
-     * over; with `state=WORD` at once unless the word is that one, so that no change between two calls is missed.
+     * Maps the bootstrap state to this route's name for it. With `wait=30s` the route responds when the name changes or
+     * on timeout. With `state=NAME` it responds at once if the name already differs, so no change between calls is
+     * missed.
      */
     waitsFor?: (state: BootstrapState) => string;
   }
@@ -26,8 +27,8 @@ interface Deps {
 }
 
 /**
- * Makes routes that tell the bootstrap's state wait for the next one. To be called before the hooks that say how fresh an answer is.
- * Beside `min_index`, `wait` is about that.
+ * Adds long polling to the bootstrap status routes. Call before registering the freshness hooks. If `min_index` is
+ * given, `wait` applies to the index.
  */
 export function registerBootstrapWaits(
   app: FastifyInstance,
@@ -46,7 +47,7 @@ export function registerBootstrapWaits(
   });
 }
 
-/** Callers that wait for another state of the bootstrap. */
+/** Long-poll requests waiting for the bootstrap state to change. */
 export class BootstrapWaits implements Disposable {
   readonly #deps: Deps;
   readonly #releases = new Set<() => void>();
@@ -58,8 +59,8 @@ export class BootstrapWaits implements Disposable {
   }
 
   /**
-   * Resolves once the state's word is not `known`, at the end of the time, or when the server closes: the caller then answers with what
-   * is there. Rejects with overloaded, or with the signal's reason.
+   * Resolves when the state's name differs from `known`, on timeout, or when the server closes. Rejects with
+   * `overloaded` or the signal's reason.
    */
   async untilNot(
     known: string,

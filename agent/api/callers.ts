@@ -22,14 +22,14 @@ export type Caller =
   | {
       readonly kind: "tcp";
       readonly address: Address;
-      /** See sourceOf. */
+      /** Client address key; see `sourceOf`. */
       readonly source: string;
     }
   | { readonly kind: "unknown" };
 
 /**
- * Who is at the other end of a connection, found out at its first request. The unix socket's are marked by their listener:
- * a missing remote address is no proof, for a closed TCP socket has none either.
+ * The caller of each connection, cached on its first request. Unix connections are marked by their listener: a missing
+ * remote address proves nothing, since closed TCP sockets lack one too.
  */
 const callers = new WeakMap<Socket, Caller>();
 const UNIX: Caller = { kind: "unix" };
@@ -40,10 +40,10 @@ export function markUnixConnection(socket: Socket): void {
   callers.set(socket, UNIX);
 }
 
-/** Stand-ins for connections, of requests that this agent makes to itself. */
+/** Fake sockets of the requests that this agent makes to itself. */
 const inner = new WeakSet<Socket>();
 
-/** A request on this stand-in is judged as one from where `request` came, and is neither logged nor counted. */
+/** Marks a fake socket so that its request inherits the caller of `request` and skips logs and metrics. */
 export function markInnerConnection(socket: Socket, request: FastifyRequest): void {
   callers.set(socket, callerOf(request));
   inner.add(socket);
@@ -70,12 +70,12 @@ export function isLocal(caller: Caller): boolean {
   return caller.kind === "unix" || (caller.kind === "tcp" && caller.address.range() === "loopback");
 }
 
-/** Throws when the text is no address. */
+/** Throws if `address` is not an IP address. */
 export function isLoopback(address: string): boolean {
   return ipaddr.process(address).range() === "loopback";
 }
 
-/** Throws when the network's address is none. */
+/** Parses a network. Throws if its address is invalid. */
 export function toBlock({ address, prefixLength }: Network): Block {
   const base = ipaddr.parse(address);
   if (base instanceof ipaddr.IPv6 && base.isIPv4MappedAddress() && prefixLength >= 96) {
@@ -94,12 +94,12 @@ export function isWithin(caller: Caller, blocks: readonly Block[]): boolean {
   });
 }
 
-/** The name under which what one caller does is counted: see sourceOfAddress. */
+/** Returns the key for per-client limits; see `sourceOfAddress`. */
 export function sourceOf(caller: Caller): string {
   return caller.kind === "tcp" ? caller.source : caller.kind;
 }
 
-/** The name under which the places are counted that a request takes (see Shares): one user at one address. */
+/** Returns the key, user plus address, to which a request's slots in `Shares` are charged. */
 export function holderOf(request: FastifyRequest): string {
   return JSON.stringify([request.principal?.name ?? null, sourceOf(callerOf(request))]);
 }

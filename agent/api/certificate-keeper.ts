@@ -20,13 +20,13 @@ import { type Maker, makerOf, validityAt } from "#shared/model/api-certificate.t
 import type { Authority } from "#shared/registry/records/cluster.ts";
 
 const DAY_MS = 86_400_000;
-/** Until one that could not be made or saved is tried again. Milliseconds. */
+/** Retry delay after failing to generate or save a certificate. */
 const RETRY_MS = 60_000;
 
 interface Deps {
   readonly log: Log;
   readonly clock: Clock;
-  /** Serves another certificate from now on. */
+  /** Switches the listeners to a new certificate. */
   readonly serve: (tls: TlsIdentity) => void;
 }
 
@@ -34,10 +34,7 @@ interface Options extends Pick<CertificateOptions, "directory" | "hostname" | "c
   readonly addresses: () => readonly string[];
 }
 
-/**
- * Keeps the certificate of the REST API up to date: reads it anew when it is told to, and once a day, so that one that has expired
- * is reported, and one that the agent made itself is renewed.
- */
+/** Reloads the API certificate on request and daily, to report expiry and renew agent-generated certificates. */
 export class CertificateKeeper implements ServedCertificate, Disposable {
   readonly #deps: Deps;
   readonly #options: Options;
@@ -57,12 +54,12 @@ export class CertificateKeeper implements ServedCertificate, Disposable {
     return this.#served?.notAfter ?? null;
   }
 
-  /** Null while none is served. */
+  /** Who issued the served certificate; null if none is served. */
   get maker(): Maker | null {
     return this.#served?.maker ?? null;
   }
 
-  /** The names that clients are configured to call, and that the cluster's CA may not sign. */
+  /** Configured API host names that the cluster CA's name constraints forbid. */
   get forbidden(): readonly string[] {
     return this.#forbidden;
   }
@@ -71,20 +68,20 @@ export class CertificateKeeper implements ServedCertificate, Disposable {
     return namesUnder(chain, { ...this.#options, addresses: this.#options.addresses() });
   }
 
-  /** Rejects as ensureCertificate does. */
+  /** Loads the certificate and schedules the daily reload. Rejects like `ensureCertificate`. */
   async start(): Promise<TlsIdentity> {
     const tls = await this.#read();
     this.#daily = this.#deps.clock.every(DAY_MS, () => void this.reload());
     return tls;
   }
 
-  /** Never rejects: files that cannot be used are reported, and the former certificate is served on. */
+  /** Reloads the certificate. Never rejects: unusable files are logged and the previous one stays in use. */
   reload(): Promise<void> {
     this.#turn = this.#turn.then(() => this.#refresh());
     return this.#turn;
   }
 
-  /** Has the certificate issued by this authority from now on; null: by none. Its key is in clear text. Never rejects. */
+  /** Sets the CA, with its plaintext key, that issues the certificate; null for none. Never rejects. */
   useIssuer(issuer: Authority | null): Promise<void> {
     this.#issuer = issuer;
     return this.reload();
@@ -104,10 +101,10 @@ export class CertificateKeeper implements ServedCertificate, Disposable {
       const tls = await this.#read();
       if (tls.certificate === former) return;
       serve(tls);
-      log.info({}, "the api serves another certificate");
+      log.info({}, "api certificate replaced");
     } catch (err) {
-      log.error({ err }, "the api's certificate cannot be read anew; the former one is served on");
-      // Whoever mends an operator's files says so by a reload.
+      log.error({ err }, "failed to reload the api certificate; keeping the previous one");
+      // Bad operator-supplied files are not retried: the operator reloads after fixing them.
       if (this.#daily !== null && !isKind(err, "path_error"))
         this.#retry = clock.every(RETRY_MS, () => void this.reload());
     }
@@ -130,9 +127,9 @@ export class CertificateKeeper implements ServedCertificate, Disposable {
     if (validity !== "valid") {
       const [not_before, not_after] = [isoSeconds(facts.notBefore), isoSeconds(facts.notAfter)];
       const path = join(directory, CERTIFICATE_FILE);
-      log.warn({ path, not_before, not_after }, `the api's certificate is ${validity}`);
+      log.warn({ path, not_before, not_after }, `api certificate is ${validity}`);
     }
-    // It is of no use once its authority has expired.
+    // A certificate effectively expires no later than its CA.
     const issuer =
       this.#issuer !== null && tls.certificate.endsWith(this.#issuer.certificate) ? this.#issuer : null;
     const notAfter = epochMs(
@@ -147,7 +144,7 @@ export class CertificateKeeper implements ServedCertificate, Disposable {
   }
 }
 
-/** Names and IP addresses under which the API can be called by its configuration. */
+/** Returns the API's configured host names and IP addresses. */
 export function calledBy(api: {
   readonly listen: readonly ApiListener[];
   readonly advertise: readonly string[];
@@ -157,7 +154,7 @@ export function calledBy(api: {
   );
   const advertised = api.advertise.map((url) => new URL(url).hostname.replace(/^\[|\]$|\.$/g, ""));
   const isSomewhere = (host: string): boolean => host !== "0.0.0.0" && !/^[0:]+$/.test(host);
-  // Interfaces (`%eth0`) mean something on this host only.
+  // Scoped addresses (`%eth0`) are only meaningful on this host.
   return [...new Set([...listened, ...advertised])].filter(
     (host) => isSomewhere(host) && !host.includes("%"),
   );

@@ -1,6 +1,6 @@
 import type { CertificateSubject } from "./x509.ts";
 
-// What the agent asks of the process that makes its certificate.
+// Serializes the agent's request to the child process that generates certificates.
 
 export function toWire(subject: CertificateSubject): string {
   return JSON.stringify(subject);

@@ -26,22 +26,22 @@ import {
 } from "#shared/model/api-certificate.ts";
 import type { Authority } from "#shared/registry/records/cluster.ts";
 
-/** What a TLS listener shows and proves. PEM texts. */
+/** A TLS certificate and its private key, in PEM. */
 export interface TlsIdentity {
   readonly certificate: string;
   readonly key: string;
 }
 
 export interface CertificateOptions {
-  /** Folder that holds the two files; it exists. */
+  /** Existing directory for the certificate and key files. */
   readonly directory: string;
   readonly hostname: string;
-  /** Names and IP addresses under which the configuration lets the API be called. A certificate that this agent made is renewed for them. */
+  /** Configured API host names and addresses. An agent-generated certificate is renewed to cover them. */
   readonly calledBy: readonly string[];
-  /** This host's IP addresses as they are when the certificate is made. */
+  /** This host's current IP addresses. */
   readonly addresses: readonly string[];
   readonly now: EpochMs;
-  /** The cluster's authority, with its key in clear text. Left out: there is none, or its key is not here. */
+  /** The cluster CA with its plaintext key. Absent if there is no CA or its key is unavailable. */
   readonly issuer?: Authority | null;
 }
 
@@ -49,17 +49,16 @@ export const CERTIFICATE_FILE = "api-certificate.pem";
 const KEY_FILE = "api-key.pem";
 const MARK = "OU=muster agent";
 
-/** The one place that knows where the child's code is. */
 const CHILD = fileURLToPath(new URL("./certificate-child.ts", import.meta.url));
-/** Longest it may take on a loaded machine. Milliseconds. */
+/** Time allowed for generating a certificate on a loaded host. */
 const CHILD_MS_MAX = 30_000;
-/** What is told of its complaints: their end. */
+/** How much of the end of the child's stderr is included in errors. */
 const STDERR_CHARS_MAX = 2000;
 
 /**
- * This agent's certificate for its REST API. The first start makes a self-signed one (ECDSA P-256), which is renewed for the same key when
- * it must be (see isToRenew), and by the cluster's authority once there is one. Files that an operator has put there are used as they are and never changed. Throws path_error when
- * one of the two is missing, or they do not fit.
+ * Returns the API certificate. The first start generates a self-signed one (ECDSA P-256). It is renewed with the same
+ * key when due (see `isToRenew`), by the cluster CA once one exists. Operator-supplied files are never changed. Throws
+ * `path_error` if only one file exists or the key does not match.
  */
 export async function ensureCertificate(options: CertificateOptions): Promise<TlsIdentity> {
   const paths = {
@@ -83,10 +82,10 @@ export async function ensureCertificate(options: CertificateOptions): Promise<Tl
 
   const made = await makeCertificate(options, signing, key === null ? null : createPrivateKey(key));
   const now = await readFiles(paths);
-  // An operator has put other files there meanwhile.
+  // An operator replaced the files while the certificate was being generated.
   if (now.certificate !== certificate || now.key !== key) return ensureCertificate(options);
   if (made.cross !== undefined) await writeWhole(join(options.directory, CROSS_FILE), made.cross, 0o644);
-  // In this order: if this is cut short, what is there alone can be told to be of this agent's making.
+  // Write the certificate first: after a crash, a lone certificate is recognizable as agent-generated.
   await writeWhole(paths.certificate, made.certificate, 0o644);
   if (key === null) await writeWhole(paths.key, made.key, 0o600);
   return { certificate: made.certificate, key: key ?? made.key };
@@ -110,7 +109,7 @@ export async function namesUnder(
   };
 }
 
-/** How the one is made that takes its place; null: it stays. */
+/** Returns how to sign the replacement certificate, or null to keep the current one. */
 async function signingFor(
   certificate: string,
   stored: ApiCertificate,
@@ -128,10 +127,10 @@ async function signingFor(
   return isToIssue(facts, { forAll, hasIssued }, now) ? { as: "agent", issuer } : null;
 }
 
-/** Interfaces (`%eth0`) mean something on this host only. */
+/** Scoped addresses (`%eth0`) are only meaningful on this host. */
 const isEverywhere = (address: string): boolean => !address.includes("%");
 
-/** Throws path_error when it cannot be read. */
+/** Throws if the certificate cannot be parsed. */
 export function factsOf(certificate: string, calledBy: readonly string[]): ApiCertificate {
   const x509 = new X509Certificate(certificate);
   return {
@@ -199,13 +198,13 @@ async function makeCertificate(
   });
 }
 
-/** The subject goes in and the pair comes out by pipes: the key is never in a file of the child's, nor in a process list. */
+/** Generates a certificate in a child process. Pipes keep the key out of files and the process list. */
 export async function askChild(subject: CertificateSubject): Promise<MadeCertificate> {
   const working = runTool([process.execPath, CHILD], { timeout: CHILD_MS_MAX, killSignal: "SIGKILL" });
-  working.child.stdin?.on("error", () => undefined).end(toWire(subject)); // A child that is gone says so below.
+  working.child.stdin?.on("error", () => undefined).end(toWire(subject)); // An early exit of the child is reported below.
   const { stdout } = await working.catch(
     ({ killed, stderr }: { readonly killed: boolean; readonly stderr: string }) => {
-      // Not its output, where the key may be.
+      // Leave stdout out of the error: it may contain the key.
       const late = killed ? `not within ${CHILD_MS_MAX} ms; ` : "";
       throw new Error(`the certificate could not be made: ${late}${stderr.slice(-STDERR_CHARS_MAX)}`);
     },
@@ -217,7 +216,7 @@ async function readFiles(paths: TlsIdentity): Promise<{ [file in keyof TlsIdenti
   return { certificate: await readIfThere(paths.certificate), key: await readIfThere(paths.key) };
 }
 
-/** Throws path_error for a link that leads nowhere: what it is to lead to may be there in a moment. */
+/** Returns null for a missing file. Throws `path_error` for a dangling symlink, whose target may appear soon. */
 async function readIfThere(path: string): Promise<string | null> {
   try {
     return textOf(await readFile(path));

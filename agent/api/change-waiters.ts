@@ -3,9 +3,8 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { versionKey, type Change } from "#shared/registry/state.ts";
 
-/** How often deadlines are looked at while anybody waits. Milliseconds. */
 const LOOK_MS = 100;
-/** Callers that go on in one turn of the event loop: an answer costs far more than a wake-up, and consensus must not wait for 5000. */
+/** Waiters resumed per event loop turn. Responses are costly, and 5000 at once would stall consensus. */
 const WAKE_AT_ONCE = 8;
 
 interface Waiter {
@@ -17,8 +16,8 @@ interface Waiter {
 }
 
 /**
- * Callers that wait until something of the registry has changed: blocking reads. They stand under the names of what they
- * wait for, so a change costs nothing for those it does not concern; and there is one timer for all, none for nobody.
+ * Blocking reads that wait for a registry change. Waiters are indexed by what they watch, so unrelated changes cost
+ * nothing. They share one timer, which runs only while there are waiters.
  */
 export class ChangeWaiters implements Disposable {
   readonly #registry: Registry;
@@ -38,14 +37,14 @@ export class ChangeWaiters implements Disposable {
   start(): void {
     this.#subscriptions = [
       this.#registry.onChange((changes) => this.#onChange(changes)),
-      // What a snapshot or another history has changed is not known one by one: everybody looks anew.
+      // A registry reset, such as a snapshot, does not list individual changes, so wake every waiter.
       this.#registry.onReset(() => this.#wakeAll()),
     ];
   }
 
   /**
-   * Resolves once the subject has changed after that index, at a reset, at the end of the time, or when the server closes: the
-   * caller then answers with what is there. Rejects with the signal's reason only.
+   * Resolves when `subject` changes past index `after`, or on registry reset, timeout or server close. Rejects only
+   * with the signal's reason.
    */
   wait(
     subject: Subject,

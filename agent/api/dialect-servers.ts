@@ -10,9 +10,9 @@ import { nativeApi, type NativeDeps } from "#agent/api/native/index.ts";
 import type { Jobs } from "#agent/api/ports.ts";
 
 export interface DialectOptions {
-  /** Whether elastic clusters with policies or receivers are deleted as others are. Default: no. */
+  /** Whether elastic clusters that still have policies or receivers can be deleted. Default: false. */
   readonly deletesInUse?: boolean;
-  /** Whether tokens are given below `/v3` as OpenStack's Identity service does. Default: no. */
+  /** Whether to issue OpenStack Identity tokens under `/v3`. Default: false. */
   readonly identity?: boolean;
 }
 
@@ -22,14 +22,14 @@ type Register = (
   options: DialectOptions,
 ) => unknown;
 
-/** The routes of each server. */
+/** Registers the routes of each API's server. */
 export const DIALECT_SERVERS = {
   native: (app, deps) => app.register(nativeApi, deps),
   redis: (app, deps) => app.register(redisDialect, deps),
   orchestrator: (app, deps) => app.register(orchestratorDialect, deps),
   ganeti: (app, deps) => app.register(ganetiDialect, deps),
   senlin: (app, deps, { deletesInUse = false }) => app.register(senlinDialect, { ...deps, deletesInUse }),
-  // Identity has its paths among those of the volume service.
+  // OpenStack Identity shares its path prefix with the volume service.
   cinder: (app, deps, { identity = false }) => {
     void app.register(cinderDialect, { ...deps, identity });
     if (identity) void app.register(identityDialect, deps);
@@ -38,7 +38,7 @@ export const DIALECT_SERVERS = {
 
 export type ServerName = keyof typeof DIALECT_SERVERS;
 
-/** By the first step of a path. A route that its server would never be asked for keeps that server from starting. */
+/** Maps the first path segment to its server. A server with a route outside its prefixes fails to start. */
 const OWNERS: ReadonlyMap<string, ServerName> = new Map([
   ["v1", "redis"],
   ["bootstrap", "redis"],
@@ -52,10 +52,10 @@ const OWNERS: ReadonlyMap<string, ServerName> = new Map([
   ["volume", "cinder"],
 ]);
 
-/** Those who call a receiver need not know what serves it. */
+/** Senlin webhook paths, served without a service prefix so that callers need not know the API. */
 const WEBHOOKS = /^\/v1\/webhooks(?:\/|$)/;
 
-/** Who has the routes of a path, as it is routed (service-header.ts). The native API answers for paths that are nobody's. */
+/** Returns the server for a routed path (see service-header.ts). Unclaimed paths go to the native API. */
 export function serverOf(path: string): ServerName {
   const plain = decoded(path);
   const end = plain.indexOf("/", 1);
@@ -63,7 +63,7 @@ export function serverOf(path: string): ServerName {
   return owner === "redis" && WEBHOOKS.test(plain) ? "senlin" : owner;
 }
 
-/** As the router reads it, which refuses what cannot be read. */
+/** Decodes a path as the router does. A malformed path is left for the router to reject. */
 function decoded(path: string): string {
   try {
     return path.includes("%") ? decodeURI(path) : path;

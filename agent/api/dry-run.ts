@@ -5,8 +5,8 @@ import { RISKS, type Risk } from "#agent/api/risks.ts";
 import { DRY_RUN_PATH } from "#shared/contract/losses.ts";
 import type { Loss } from "#shared/model/losses.ts";
 
-// A dry run is routed like the request that it stands for, and passes the same gate. Only the handlers of risky routes run, and
-// loss-review.ts ends them at their first write. A recovery and a yield write no command, so their handlers end themselves.
+// A dry run is routed and authorized like the real request. Only the handlers of risky routes run, and loss-review.ts
+// stops them at their first write. Recovery and yield write no command, so their handlers stop themselves.
 
 /** Slashes may be doubled, as everywhere in a path. */
 const PREFIX = new RegExp(`^${DRY_RUN_PATH.replaceAll("/", "/+")}(?=/)`);
@@ -21,7 +21,7 @@ export class DryRunEnded extends Error {
   }
 }
 
-/** The URL of the request that a dry run stands for; any other URL unchanged. */
+/** Strips the dry-run prefix from a URL, if present. */
 export function withoutDryRun(url: string): string {
   return url.replace(PREFIX, "");
 }

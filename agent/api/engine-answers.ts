@@ -3,7 +3,7 @@ import type { EngineCfg, EngineFault, EngineJudges, EngineReports } from "#agent
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineStatus } from "#shared/model/engines.ts";
 
-/** Longest a reader waits for hosts; a little more than a host waits for a database that hangs. Milliseconds. */
+/** Slightly longer than a host's own timeout for a hung database. */
 const ANSWER_MS_MAX = 2500;
 
 interface Deps {
@@ -11,7 +11,7 @@ interface Deps {
   readonly clock: Clock;
 }
 
-/** Asks hosts for their databases, all at once. Readers that ask for the same host at the same time share its answer. */
+/** Queries hosts for their database status in parallel. Concurrent queries of one host share a request. */
 export class EngineAnswers {
   readonly #deps: Deps;
   readonly #underWay = new Map<MemberId, Promise<readonly EngineStatus[]>>();
@@ -20,15 +20,15 @@ export class EngineAnswers {
     this.#deps = deps;
   }
 
-  /** What each host has answered in time; the others have none. Never rejects. */
+  /** Returns the statuses of the hosts that respond in time. Never rejects. */
   async of(peers: Iterable<MemberId>): Promise<ReadonlyMap<MemberId, readonly EngineStatus[]>> {
     const answers = new Map<MemberId, readonly EngineStatus[]>();
     await this.#inTime([...new Set(peers)].map(async (peer) => answers.set(peer, await this.#ask(peer))));
-    // What comes later is not for this reader.
+    // Copy the map so that late responses do not change the result.
     return new Map(answers);
   }
 
-  /** The databases that would not take these options, as far as their hosts say so in time. Never rejects. */
+  /** Returns the databases that would reject these options, among hosts that respond in time. Never rejects. */
   async faultsOf(cfgs: ReadonlyMap<MemberId, readonly EngineCfg[]>): Promise<readonly EngineFault[]> {
     const faults: EngineFault[] = [];
     const { reports } = this.#deps;

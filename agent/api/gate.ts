@@ -17,69 +17,70 @@ import type { Topic } from "#shared/registry/tables.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 
 /**
- * What a route declares about who may call it and when, as data; one hook enforces it and no handler checks readiness.
- * A route without a gate is a defect and stops the server from starting.
+ * A route's declarative access requirements. One hook enforces them, so handlers do not check readiness. A route
+ * without a gate stops the server from starting.
  */
 export interface Gate {
-  /**
-   * `any`: served always. `member`: only once this agent is in a cluster, else 503.
-   */
+  /** `any`: always served. `member`: 503 until this agent is in a cluster. */
   readonly before: "any" | "member";
   /**
-   * `open`: no credentials, ever. `once_member`: no credentials before this agent is in a cluster (a header that is sent all the
-   * same is ignored), valid ones afterwards. `read`: any user. `ask`: any but those who may only look. `write`: a user with the role
-   * admin; it becomes `operate`, which admits operators too, on the routes of operators.ts. Before there is a cluster there are no users: these
-   * four then admit callers on this host only.
+   * - `open`: never needs credentials.
+   * - `once_member`: ignores credentials until this agent is in a cluster, then requires them.
+   * - `read`: any user.
+   * - `ask`: any user except restricted ones from a users file.
+   * - `write`: administrators. Becomes `operate`, which adds operators, on the routes in operators.ts.
+   *
+   * Without a cluster there are no users, so `read`, `ask`, `operate` and `write` admit only local callers.
    */
   readonly auth: "open" | "once_member" | "read" | "ask" | "operate" | "write";
-  /** `quorum`: a write; refused at once with 503 when this agent knows that it cannot succeed. */
+  /** `quorum` marks a write, which fails fast with 503 if it cannot succeed. */
   readonly needs: "quorum" | "nothing";
   /**
-   * `bootstrap`: before this agent is in a cluster, only those whom BootstrapDoor lets in; afterwards, as a member
-   * can be told to recover its cluster, only administrators. `socket`: only whoever can open the unix socket, at any time: it is about this host alone.
+   * `bootstrap`: callers that `BootstrapDoor` admits until this agent is in a cluster; then only administrators, since
+   * a member can start a recovery. `socket`: unix socket callers only, for host-local routes.
    */
   readonly callers?: "bootstrap" | "socket";
   /**
-   * What this allows is not judged again when it is committed. So a caller with a login needs a majority, which says whether they are
-   * still who they were: this agent alone may not know yet.
+   * Confirms the login with a quorum first, because the action is not authorized again at commit time and this agent's
+   * user records may be stale.
    */
   readonly certain?: true;
-  /** What this gives lasts longer than the caller's right to ask for it: not for those whom only a file on this host names. */
+  /** The route grants access that outlives the caller's, so users from a host-local file are rejected. */
   readonly lasting?: true;
   /**
-   * With `bootstrap.open_status` a caller on this host that sends no credentials is let in as nobody, once this agent is in a cluster,
-   * too: the handler then tells the bare state and nothing else.
+   * With `bootstrap.open_status`, admits local callers anonymously even after joining a cluster. The handler then
+   * returns only the state.
    */
   readonly bare?: true;
 }
 
-/** Reads of the registry: any user, answered from this agent's own copy, with a majority or without. */
+/** Registry reads: any user. Served from the local replica, even without quorum. */
 export const READS_REGISTRY: Gate = { before: "member", auth: "read", needs: "nothing" };
 
-/** Changes of the registry, through the log: an administrator, and a majority of the voters. */
+/** Registry writes: need an administrator and quorum. */
 export const CHANGES_REGISTRY: Gate = { before: "member", auth: "write", needs: "quorum" };
 
-/** Changes that are more than one command. */
+/** For changes that consist of more than one registry command. */
 export const CHANGES_CLUSTER: Gate = { ...CHANGES_REGISTRY, certain: true };
 
 /**
- * What of the registry a route's answer is made of, as data beside its gate: a blocking read waits for the next change of
- * that, and the index of its last change is the answer's ETag.
+ * The registry data behind a route's response. A blocking read waits for it to change, and the index of its last change
+ * is the ETag.
  */
 export type Shown =
   | {
       /** All records of these topics. */
       readonly topics: readonly [Topic, ...Topic[]];
       /**
-       * The answer also tells what the registry does not version: liveness, hardware, who leads. It has no ETag then, and a
-       * blocking read waits for the registry's part alone.
+       * The response also has unversioned data (liveness, hardware, leadership). It then has no ETag, and blocking
+       * reads wait only for registry changes.
        */
       readonly partly?: true;
     }
   /** One record, whose id is this path parameter. */
   | { readonly record: { readonly topic: Topic; readonly param: string } };
 
-/** Longest wait for the newest state of the users. Milliseconds. */
+/** Maximum wait for up-to-date user records. */
 const CERTAIN_MS_MAX = 5000;
 
 /** RFC 6750, section 2.1. */
@@ -87,7 +88,7 @@ const BEARER = /^Bearer +(\S+)$/i;
 
 type Dialect = "redis" | "orchestrator" | "ganeti" | "cinder" | "senlin" | "identity" | "native";
 
-/** Where a token may stand for a password, as OpenStack's clients send it. */
+/** Returns whether the API accepts OpenStack's `X-Auth-Token` instead of a password. */
 export function takesTokens(dialect: Dialect | undefined): boolean {
   return dialect === "cinder" || dialect === "senlin" || dialect === "identity";
 }
@@ -101,17 +102,17 @@ declare module "fastify" {
     shows?: Shown;
     /** Name of the dialect, for error bodies: set by the plugin that registers the route. */
     dialect?: Dialect;
-    /** There is nothing at these paths; the route only says so in better words. */
+    /** Marks a stub route that exists only to return a more helpful error. */
     explains?: true;
   }
 }
 
-/** Callers on the unix socket: the file's permissions (0660) have let them in, so they are administrators. */
+/** Unix socket callers are administrators; the socket's file mode (0660) controls access. */
 const LOCAL_ADMIN: Principal = { name: "local", role: "admin" };
 /** Callers on a loopback address before there are any users. */
 const LOCAL_VIEWER: Principal = { name: "local", role: "viewer" };
 
-/** Enforces gates. Everything it refuses, it refuses before a body is read. */
+/** Enforces each route's access requirements before the request body is read. */
 export class GateKeeper {
   readonly sessions: Sessions;
   readonly #queries: Queries;
@@ -129,7 +130,7 @@ export class GateKeeper {
       readonly verifier: Verifier;
       readonly tokens: LoginTokens;
       readonly sessions: Sessions;
-      /** Users who are let in beside those of the registry, to one dialect only. */
+      /** Additional users from host-local files, each valid for one API only. */
       readonly fileUsers?: Readonly<Partial<Record<Dialect, FileUsers>>>;
     },
     options: {
@@ -151,15 +152,15 @@ export class GateKeeper {
     this.#fileUsers = deps.fileUsers ?? {};
   }
 
-  /** Whether a caller who needs a login sends none. */
+  /** Returns whether the request needs credentials and has none. */
   lacksLogin(request: FastifyRequest): boolean {
     const isNeeded = isMember(this.#queries.bootstrap.state) && callerOf(request).kind !== "unix";
     return isNeeded && request.headers.authorization === undefined && !(SESSION_HEADER in request.headers);
   }
 
   /**
-   * Lets a request through and says in `request.principal` who it is; throws or rejects with the AppError that tells why
-   * not. Answers at once (no promise) where no password has to be hashed.
+   * Authenticates and authorizes a request, and sets `request.principal`. Throws or rejects with an `AppError`.
+   * Synchronous unless a password must be hashed.
    */
   admit(request: FastifyRequest, gate: Gate): void | Promise<void> {
     const member = isMember(this.#queries.bootstrap.state);
@@ -173,8 +174,8 @@ export class GateKeeper {
   }
 
   /**
-   * For a request that has waited since it was let in: throws what `admit` would say now, when the user was deleted or changed, the token has ended, or this
-   * host has left its cluster.
+   * Rechecks a long-running request. Throws like `admit` if the user was changed or deleted, the token is no longer
+   * valid, or this host left its cluster.
    */
   admitStill(request: FastifyRequest): void {
     const { gate } = request.routeOptions.config;
@@ -192,11 +193,11 @@ export class GateKeeper {
     );
   }
 
-  /** Who has this name and password, which came in a body. Throws or rejects as `admit` does. */
+  /** Authenticates credentials from a request body. Throws or rejects like `admit`. */
   logIn(request: FastifyRequest, credentials: Credentials): Principal | Promise<Principal> {
     this.#demandUsers();
     request.claimedUser = credentials.username;
-    // The connection is not logged in by that.
+    // Pass a dummy connection so that the login is not cached on the real one.
     return this.#verifier.check(credentials, {
       source: sourceOf(callerOf(request)),
       connection: {},
@@ -204,14 +205,14 @@ export class GateKeeper {
     });
   }
 
-  /** What a token stands for that came with this request. Throws or rejects as `admit` does. */
+  /** Validates a token from this request. Throws or rejects like `admit`. */
   tokenOf(request: FastifyRequest, text: string): GoodToken | Promise<GoodToken> {
     this.#demandUsers();
     request.claimedUser ??= "";
     return this.#tokens.check(text, sourceOf(callerOf(request)));
   }
 
-  /** After a restart the users are known once the log has been read; "wrong password" would be a lie until then. */
+  /** After a restart, users are unknown until the log is replayed; "wrong password" would be misleading. */
   #demandUsers(): void {
     if (this.#queries.registry.cluster === null) throw this.#quorumLost();
   }
@@ -283,7 +284,7 @@ export class GateKeeper {
       : this.#verifier.checkBeside(users, credentials, origin);
   }
 
-  /** A token of OpenStack's clients counts in those APIs alone, so it is no bearer token. */
+  /** OpenStack tokens are valid only in the OpenStack APIs, so they are rejected as bearer tokens. */
   #holderOf(
     request: FastifyRequest,
     text: string,
@@ -312,7 +313,7 @@ export class GateKeeper {
       throw new AppError("forbidden", { needs: "ask" });
     const status = this.#queries.status();
     const { quarantined, halted, diskFull } = status;
-    // Damaged facts are no answer, not even as old ones.
+    // A quarantined registry may be corrupt, so it serves nothing, not even stale reads.
     if (gate.before === "member" && quarantined) throw this.#quorumLost(halted ?? undefined);
     if (gate.needs === "quorum" && diskFull !== undefined) throw new AppError("disk_full", diskFull);
     if (gate.needs === "quorum" && isHopeless(status)) throw this.#quorumLost(halted ?? undefined);
@@ -326,21 +327,18 @@ export class GateKeeper {
   }
 }
 
-/** Whether no write can succeed soon. One that comes during an election waits for the new leader instead. */
+/** Returns whether writes should fail fast. During an election they wait for the new leader instead. */
 function isHopeless({ quorum, electing }: RegistryStatus): boolean {
   return !quorum && !electing;
 }
 
-/** The names by which this host may be called. */
+/** Returns the host names that clients may use for this host. */
 function namesOf({ agent, inventory }: Queries): readonly string[] {
   const { hostname } = inventory.current().static.os;
   return [agent.name, hostname, ...agent.apiUrls.map((url) => new URL(url).hostname)];
 }
 
-/**
- * Refuses changes that a browser makes on behalf of another site (it sends along what the user typed before, and on this host needs
- * nothing at all).
- */
+/** CSRF protection: browsers attach cached credentials to cross-site requests, and local ones may need none. */
 function refuseForeignPages({ method, headers }: FastifyRequest): void {
   if (method === "GET" || method === "HEAD" || !isForeignPage(headers)) return;
   throw new AppError("forbidden", { needs: "write" }, "pages of other sites may not change anything here");

@@ -4,12 +4,12 @@ import type { FastifyInstance, FastifyRequest } from "fastify";
 
 declare module "fastify" {
   interface FastifyRequest {
-    /** Where this request's answer goes; null only outside a server that called registerHangUps. */
+    /** The raw response; null only on a server without `registerDisconnectTracking`. */
     answer: ServerResponse | null;
   }
 }
 
-/** To be called once, before any hook or route that waits on behalf of a caller. */
+/** Call once, before any hook or route that blocks on a client's behalf. */
 export function registerHangUps(app: FastifyInstance): void {
   app.decorateRequest("answer", null);
   app.addHook("onRequest", (request, reply, done) => {
@@ -19,8 +19,8 @@ export function registerHangUps(app: FastifyInstance): void {
 }
 
 /**
- * Fires when the caller hangs up before it has its answer. Fastify's own `request.signal` will not do: it fires as soon as
- * the body has been read, because Node then closes the incoming half.
+ * Aborts when the client disconnects before the response is complete. Fastify's `request.signal` fires too early: as
+ * soon as the body is read and Node closes the incoming stream.
  */
 export function hangUpSignal({ answer }: Pick<FastifyRequest, "answer">): AbortSignal {
   const controller = new AbortController();

@@ -2,13 +2,12 @@ import type { Queries } from "#agent/api/ports.ts";
 import type { Expectation } from "#shared/registry/envelope.ts";
 import { versionOf } from "#shared/registry/versions.ts";
 
-/** Characters of the cluster's id that tell one cluster from another. */
+/** Length of the cluster id prefix in a stamp. */
 const ID_CHARS = 8;
 
 /**
- * Indexes mean something within one history only: a new cluster begins a new one, and so does a recovery, which may have lost
- * the newest entries. So what callers keep (ETags, ids of events) is an index stamped with its history:
- * `CLUSTER-INCARNATION-INDEX`, the same on all agents.
+ * Qualifies log indexes for ETags and event ids as `CLUSTER-INCARNATION-INDEX`, the same on all agents. A bare index is
+ * ambiguous: a new cluster starts a new log history, and so does a recovery, which may lose the latest entries.
  */
 export class History {
   readonly #queries: Pick<Queries, "registry">;
@@ -22,13 +21,13 @@ export class History {
     this.#incarnation = deps.incarnation;
   }
 
-  /** Null while this agent does not know which cluster it is in. Visible ASCII without quotes. */
+  /** Returns printable ASCII without quotes, or null while the cluster is unknown. */
   stamp(index: number): string | null {
     const name = this.#name();
     return name === null ? null : `${name}-${index}`;
   }
 
-  /** The index of a stamp, after which a dot and more may follow; null for one of another history, or no stamp at all. */
+  /** Extracts a stamp's index, ignoring any `.suffix`. Null if malformed or from another cluster or incarnation. */
   indexOf(stamp: string): number | null {
     const name = this.#name();
     if (name === null || !stamp.startsWith(`${name}-`)) return null;
@@ -36,7 +35,7 @@ export class History {
     return digits === undefined ? null : Number(digits);
   }
 
-  /** Whether what is expected is certainly past: this agent may be behind the others, never ahead, and versions only grow. */
+  /** Returns whether the expected version is certainly outdated: this agent can only lag, and versions only grow. */
   isPast({ topic, id, version }: Expectation): boolean {
     return versionOf(this.#queries.registry, topic, id) > version;
   }

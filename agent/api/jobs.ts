@@ -22,7 +22,7 @@ interface Deps {
   readonly clock: Clock;
 }
 
-/** Jobs as dialects see them, on top of the registry's commands and changes. */
+/** Implements the APIs' job port on top of registry commands and change events. */
 export class ApiJobs implements Jobs, Disposable {
   readonly #deps: Deps;
   readonly #waiters: ChangeWaiters;
@@ -44,7 +44,7 @@ export class ApiJobs implements Jobs, Disposable {
     const random = new Prng(randomInt(2 ** 32));
     const planning = { scene: { registry: state, membership }, at: clock.now(), random };
     const told = submitted(planning, wish);
-    // What was planned here holds for the elastic cluster as it is now.
+    // A plan made on this agent is valid only for the elastic cluster's current version.
     const cluster = told === wish ? undefined : wish.ops[0]?.params["cluster"];
     const version = typeof cluster === "string" ? versionOf(state, "elasticClusters", cluster) : null;
     const expect =

@@ -2,45 +2,44 @@ import type { FastifyRequest } from "fastify";
 
 import { tagOf } from "#agent/api/wire.ts";
 
-/** What answers are made of. */
+/** The data that cached responses derive from. */
 export interface Source {
-  /** A text that changes whenever something in it does. */
+  /** Returns a string that changes whenever the data does. */
   readonly version: () => string;
-  /** Counts what may change every moment: an answer that takes long to make need not have the newest of it. Absent: there is no such thing. */
+  /** Counts frequent updates, which expensive responses may lag behind. */
   readonly news?: () => number;
 }
 
 interface Options {
-  /** How a value is written. */
+  /** Serializes a value. */
   readonly toText: (value: unknown) => Buffer;
-  /** Most that is kept. The newest answer is, however long. */
+  /** Cache size limit. The newest entry is retained even if it exceeds the limit. */
   readonly bytesMax: number;
 }
 
 interface Made {
   readonly version: string;
   readonly news: number;
-  /** Until when it does not matter that there are news. Monotonic milliseconds. */
+  /** Monotonic time until which changes of `updateCount` do not invalidate the entry. */
   readonly goodUntilMs: number;
   readonly text: Buffer;
 }
 
-/** What takes longer to make than this is not made anew for all news, but so that it takes a tenth of the time. Milliseconds. */
+/** Responses slower to build than this skip frequent updates, so rebuilding takes about a tenth of the time. */
 const QUICK_MS = 20;
 
-/** Answered to a caller who has what is there now. */
+/** Returned when the client's ETag matches. */
 export const UNCHANGED = Symbol("unchanged");
 
 /**
- * Long answers as text, kept until something in them may have changed: exporters and dashboards ask for the same lists every few seconds, and from many
- * places.
+ * Caches large serialized responses until their data changes, since many exporters and dashboards poll the same lists.
  */
 export class KeptAnswers {
   readonly #source: Source;
   readonly #options: Options;
-  /** By name; the one that was made first comes first. */
+  /** Keyed by name, oldest first. */
   readonly #made = new Map<string, Made>();
-  /** ETags of those that were asked for one. */
+  /** Lazily computed ETags. */
   readonly #tags = new WeakMap<Buffer, string>();
   #bytes = 0;
 
@@ -49,7 +48,7 @@ export class KeptAnswers {
     this.#options = options;
   }
 
-  /** The answer's text. `make` gives a value, or the text itself. */
+  /** Returns the serialized response. `build` returns a value or an already serialized buffer. */
   text(name: string, make: () => unknown): Buffer {
     const version = this.#source.version();
     const known = this.#made.get(name);
@@ -75,7 +74,10 @@ export class KeptAnswers {
     return text;
   }
 
-  /** The same where the registry's own ETag does not say it all: tells one of the text, and nothing else to a caller who has that. */
+  /**
+   * Like `text`, with a content-based ETag for responses that the registry's ETag does not cover. Returns
+   * `NOT_MODIFIED` on a match.
+   */
   tagged(name: string, request: FastifyRequest, make: () => unknown): Buffer | typeof UNCHANGED {
     const text = this.text(name, make);
     const tag = this.#tags.get(text) ?? tagOf(text);
@@ -85,7 +87,7 @@ export class KeptAnswers {
     return has?.includes(tag) === true ? UNCHANGED : text;
   }
 
-  /** Whether that would be answered without making anything. */
+  /** Returns whether a fresh entry is cached. */
   has(name: string): boolean {
     const known = this.#made.get(name);
     return known !== undefined && this.#isGood(known, this.#source.version());

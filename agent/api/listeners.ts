@@ -33,22 +33,21 @@ export interface ListenerOptions {
   readonly listen: readonly ApiListener[];
   /** Needed for https only. */
   readonly tls: TlsIdentity | null;
-  /** Addresses of this host, to tell where a wildcard can be reached. Without any, loopback is told. */
+  /** Returns the host addresses to report for a wildcard listener. If there are none, loopback is reported. */
   readonly hostAddresses: () => readonly string[];
 }
 
-/** Longest a request may take to arrive, its headers included. Milliseconds. */
+/** Time allowed for receiving a request, including its headers. */
 const REQUEST_MS_MAX = 30_000;
 const HEADERS_MS_MAX = 10_000;
-/** How often those limits are enforced: each time wakes up an agent with nothing to do. Milliseconds. */
+/** Interval for enforcing request timeouts. Each check wakes an idle agent. */
 const CHECK_MS = 10_000;
-/** A connection without a request is closed after this long. Milliseconds. */
 const KEEP_ALIVE_MS = 75_000;
 const READABLE =
   "plain HTTP beyond this host: passwords can be read on the way; listen with https:// or on a loopback address";
-/** A connection on which nothing moves is closed after this long, whatever it waits for: longer than any read may wait. Milliseconds. */
+/** Socket inactivity timeout; longer than any blocking read. */
 const IDLE_MS_MAX = 15 * 60_000;
-/** Longest a caller waits for the agent's next life. Milliseconds. */
+/** How long held requests wait for the agent to restart. */
 const NEXT_MS_MAX = 20_000;
 
 interface Listening {
@@ -58,19 +57,22 @@ interface Listening {
 }
 
 /**
- * Every port and socket of the REST API; all of them serve the same app. When the agent starts anew they stay open (`hold`, `handOn`, and
- * `start` of the next life's listeners), so that callers notice a pause and nothing else.
+ * All ports and sockets of the REST API, serving one app. They stay open across an in-process agent restart (`hold`,
+ * `handOver`, then the next run's `start`), so clients see only a pause.
  */
 export class Listeners {
   readonly #deps: Deps;
   readonly #options: ListenerOptions;
   readonly #servers: Listening[] = [];
   readonly #files: AsyncDisposable[] = [];
-  /** In places that are emptied: V8 would keep what was ever in the Set until a full collection (agent/registry/writes/pending-commands.ts). */
+  /**
+   * Open responses, in wrappers that are cleared on close, because V8 retains deleted Set entries until a full GC
+   * (agent/registry/writes/pending-commands.ts).
+   */
   readonly #open = new Set<{ response: ServerResponse | null }>();
   readonly #onRequest: RequestListener;
   #closing = false;
-  /** Those of the next life, once callers wait for them. */
+  /** Resolves to the restarted agent's listeners; set while requests are held. */
   #next: PromiseWithResolvers<Listeners> | null = null;
 
   constructor(deps: Deps, options: ListenerOptions) {
@@ -80,8 +82,8 @@ export class Listeners {
   }
 
   /**
-   * Opens all or none, or takes over what a former life with the same options has handed on. Throws an Error that names the listener
-   * that could not be opened.
+   * Opens all listeners or none, or takes them over from a previous run with the same options. Throws an error naming
+   * the listener that failed.
    */
   async start(former: Listeners | null = null): Promise<void> {
     await this.#deps.app.ready();
@@ -97,12 +99,12 @@ export class Listeners {
         throw new Error(`cannot listen on ${describe(listen)}: ${messageOf(error)}`, { cause: error });
       }
     }
-    this.#deps.log.info({ urls: this.urls, sockets: this.sockets }, "api listens");
+    this.#deps.log.info({ urls: this.urls, sockets: this.sockets }, "api listening");
     const readable = this.#options.listen.filter(isReadable).map(describe);
     if (readable.length > 0) this.#deps.log.warn({ listen: readable }, READABLE);
   }
 
-  /** Where the API answers, real ports and addresses filled in: `https://10.0.0.1:9443`. Unix sockets are not URLs. */
+  /** The API's TCP URLs with actual ports and addresses, such as `https://10.0.0.1:9443`. */
   get urls(): readonly string[] {
     const outside = this.#urls((family) => {
       return this.#options.hostAddresses().filter((address) => isIP(address) === family);
@@ -110,7 +112,7 @@ export class Listeners {
     return outside.length > 0 ? outside : this.#urls((family) => [family === 4 ? "127.0.0.1" : "::1"]);
   }
 
-  /** `addressesOf`: what a wildcard of that family stands for. */
+  /** `addressesOf` expands the wildcard address of an IP family. */
   #urls(addressesOf: (family: 4 | 6) => readonly string[]): readonly string[] {
     return this.#servers.flatMap(({ server, listen }) => {
       if (listen.type === "unix") return [];
@@ -126,7 +128,7 @@ export class Listeners {
     return this.#servers.flatMap(({ listen }) => (listen.type === "unix" ? [listen.path] : []));
   }
 
-  /** Whoever calls from now on waits for the agent's next life. Those who called before are answered by this one. */
+  /** Holds new requests until the agent has restarted. Requests in flight finish normally. */
   hold(): void {
     if (this.#next !== null) return;
     const next = Promise.withResolvers<Listeners>();
@@ -135,7 +137,7 @@ export class Listeners {
     void this.#deps.clock.sleep(NEXT_MS_MAX).then(() => next.reject(new Error("no next life in time")));
   }
 
-  /** Ends the app as `close` does, and leaves ports and sockets open for the next life, which callers wait for. */
+  /** Shuts the app down like `close`, but leaves ports and sockets open for the restarted agent. */
   async handOn(deadlineMs: number): Promise<void> {
     this.hold();
     const running = this.#running;
@@ -146,12 +148,12 @@ export class Listeners {
   }
 
   /**
-   * Takes no new connections, lets running requests finish for at most that long, then cuts the rest. Event streams are
-   * ended at once. Milliseconds.
+   * Stops accepting connections, drains requests for up to `deadlineMs`, then drops the rest. Event streams end
+   * immediately.
    */
   async close(deadlineMs: number): Promise<void> {
     this.#closing = true;
-    // There is no next life: its callers are this one's.
+    // No restart follows, so this run handles the held requests.
     this.#next?.resolve(this);
     this.#next = null;
     for (const response of this.#running) closeAfter(response);
@@ -167,7 +169,7 @@ export class Listeners {
     return [...this.#open].flatMap(({ response }) => (response === null ? [] : [response]));
   }
 
-  /** Shows this certificate to all who connect from now on. */
+  /** Uses this certificate for new connections. */
   secure(tls: TlsIdentity): void {
     for (const { server } of this.#servers)
       if (server instanceof TlsServer) server.setSecureContext(tlsOptions(tls));
@@ -185,15 +187,15 @@ export class Listeners {
   }
 
   /**
-   * The system lets callers in before this process knows of them, and closing the door hangs up on those. Without its file
-   * nobody can come to a unix socket any more; one turn of the loop then takes in all who did.
+   * Closing a listener drops connections in the kernel's backlog. Unlinking the unix socket first blocks new ones; one
+   * event loop turn then accepts those queued.
    */
   async #takeInWaiting(): Promise<void> {
     for (const file of this.#files) await file[Symbol.asyncDispose]();
     await nextTurn();
   }
 
-  /** Waits for what ends by itself, and cuts it off after that long. */
+  /** Waits for `ended`, calling `cut` if the deadline passes first. */
   async #within(deadlineMs: number, ended: Promise<unknown>, cut: () => void): Promise<void> {
     const finished = new AbortController();
     const late = this.#deps.clock.sleep(deadlineMs, finished.signal).then(cut, () => undefined);
@@ -214,16 +216,16 @@ export class Listeners {
         await listenOnPort(server, listen.address, listen.port);
       } catch (error) {
         if (!this.#isSpare(listen, error)) throw error;
-        log.info({ listen: describe(listen) }, "this host has no IPv6; the api listens without it");
+        log.info({ listen: describe(listen) }, "IPv6 unavailable on this host; skipping the api listener");
         return;
       }
     }
-    // An error of a listening socket (out of file descriptors) passes; the server goes on, and may outlive all else that is here.
-    server.on("error", (err) => log.error({ err, listen }, "api listener"));
+    // Listener errors, such as running out of file descriptors, are transient. The server may outlive this object.
+    server.on("error", (err) => log.error({ err, listen }, "api listener error"));
     this.#servers.push({ server, sockets, listen });
   }
 
-  /** Whether it failed because this host has no IPv6, and IPv4 is listened on at the same port. */
+  /** Returns whether binding failed for lack of IPv6 while an IPv4 listener covers the same port. */
   #isSpare(listen: ApiListener & { readonly type: "tcp" }, error: unknown): boolean {
     const code = errorCode(error);
     if (listen.address !== "::" || (code !== "EAFNOSUPPORT" && code !== "EADDRNOTAVAIL")) return false;
@@ -254,7 +256,7 @@ export class Listeners {
   readonly #answer = (request: IncomingMessage, response: ServerResponse): void => {
     if (this.#next !== null) {
       this.#next.promise.then(
-        // Who has hung up may have asked elsewhere since.
+        // Skip a disconnected client's request: it may have been retried elsewhere.
         (next) => (response.closed ? undefined : next.#answer(request, response)),
         () => response.destroy(),
       );
@@ -281,12 +283,12 @@ export class Listeners {
 
 function tlsOptions(tls: TlsIdentity | null) {
   if (tls === null) throw new Error("no certificate was given");
-  // Old probes speak HTTP/1.0, say so, and are cut off where it is not offered.
+  // Old health probes request HTTP/1.0 in ALPN and fail unless it is offered.
   const ALPNProtocols = ["http/1.1", "http/1.0"];
   return { cert: tls.certificate, key: tls.key, minVersion: "TLSv1.2", ALPNProtocols } as const;
 }
 
-/** The caller learns with its answer that this connection takes no other request; one who has the head of it already, by its end. */
+/** Closes the connection after this response: by header, or by ending the socket if headers are already sent. */
 function closeAfter(response: ServerResponse): void {
   if (response.headersSent) response.once("finish", () => response.req.socket.end());
   else response.setHeader("connection", "close");
@@ -307,7 +309,7 @@ function stop(server: Server): Promise<void> {
   });
 }
 
-/** Whether others on the network can read what is said there. */
+/** Returns whether the listener serves plain HTTP beyond loopback. */
 function isReadable(listen: ApiListener): boolean {
   return listen.type === "tcp" && listen.scheme === "http" && !isLoopback(listen.address);
 }

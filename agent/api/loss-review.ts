@@ -6,12 +6,12 @@ import { Prng } from "#shared/lib/prng.ts";
 import type { EngineStatus } from "#shared/model/engines.ts";
 import { forecast, type Forecast, type Intent } from "#shared/orders/losses.ts";
 
-/** Longest wait for the cluster's newest state. Milliseconds. */
+/** Maximum wait for the cluster's latest state. */
 const BARRIER_MS_MAX = 10_000;
 
 type Deps = Pick<ApiDeps, "commands" | "queries" | "registry" | "clock">;
 
-/** The write ports of the dialects, with the review that a write's context asks for: see WriteContext. */
+/** Wraps the APIs' write ports with the dry run or data loss check that a `WriteContext` requests. */
 export function withLossReview(deps: Deps, jobs: Jobs): { readonly commands: Commands; readonly jobs: Jobs } {
   const { commands, queries } = deps;
   const reviewed = <T>(intent: Intent, context: WriteContext, write: () => Promise<T>): Promise<T> =>

@@ -3,10 +3,10 @@ import type { FastifyInstance } from "fastify";
 import { isInner } from "#agent/api/callers.ts";
 import type { Metrics } from "#agent/ports/metrics.ts";
 
-/** Methods that a caller may make up are one, so that nobody can make the numbers grow without bound. */
+/** All other HTTP methods share one label, so clients cannot inflate metric cardinality. */
 const METHODS = new Set(["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"]);
 
-/** Counts every answered request. How long a stream lasted, or a read that was asked to wait, says nothing and is left out. */
+/** Records metrics for completed requests, except streams and blocking reads, whose duration is meaningless. */
 export function registerMeasure(app: FastifyInstance, metrics: Metrics): void {
   app.addHook("onResponse", (request, reply, done) => {
     const { url: route, config } = request.routeOptions;

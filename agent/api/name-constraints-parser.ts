@@ -1,7 +1,7 @@
 import { AsnConvert } from "@peculiar/asn1-schema";
 import { Certificate, id_ce_nameConstraints, NameConstraints } from "@peculiar/asn1-x509";
 
-/** The name constraints of a certificate in DER. */
+/** Parses the name constraints of a DER-encoded certificate. */
 export function parseNameConstraints(der: Uint8Array): NameConstraints[] {
   const { extensions = [] } = AsnConvert.parse(der, Certificate).tbsCertificate;
   return [...extensions]

@@ -20,7 +20,7 @@ type Contains = (subtree: GeneralName) => boolean | null;
 export async function permittedBy(chain: string): Promise<(name: string) => boolean> {
   const constrained = certificatesIn(chain).filter(({ raw }) => raw.includes(EXTENSION_ID));
   if (constrained.length === 0) return () => true;
-  // Few clusters need the parser, and it would stay in memory.
+  // Imported lazily: few clusters need the ASN.1 parser, and it stays in memory once loaded.
   const { parseNameConstraints } = await import("./name-constraints-parser.ts");
   const constraints = constrained.flatMap(({ raw }) => parseNameConstraints(raw));
   const permits = (contains: Contains): boolean =>

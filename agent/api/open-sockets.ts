@@ -4,20 +4,23 @@ import { Shares } from "#shared/lib/shares.ts";
 import { sourceOfAddress } from "#shared/lib/source.ts";
 
 /**
- * Every connection of one server until it is closed. Node's own list (`closeAllConnections`) has only those that speak HTTP by now: not
- * who is still in the TLS handshake, nor who was refused and does not hang up.
+ * Tracks all of a server's connections. Node's `closeAllConnections` misses those in the TLS handshake, and rejected
+ * clients that stay connected.
  *
- * Each address has a share of the places; whoever wants more is hung up on.
+ * Each address gets a share of the connection limit; excess connections are dropped.
  */
 export class OpenSockets {
-  /** In places that are emptied: V8 would keep what was ever in the Set until a full collection (agent/registry/writes/pending-commands.ts). */
+  /**
+   * Open sockets, in wrappers that are cleared on close, because V8 retains deleted Set entries until a full GC
+   * (agent/registry/writes/pending-commands.ts).
+   */
   readonly #open = new Set<{ socket: Socket | null }>();
 
   constructor(server: Server, max: number) {
     server.maxConnections = max;
     const places = new Shares(max);
     server.on("connection", (socket: Socket) => {
-      // A unix socket has no address, and who may open it is trusted.
+      // Unix socket clients have no address and are trusted.
       const { remoteAddress } = socket;
       if (remoteAddress !== undefined) {
         const release = places.take(sourceOfAddress(remoteAddress));
@@ -36,7 +39,7 @@ export class OpenSockets {
     });
   }
 
-  /** Closes all, whatever they are doing. */
+  /** Destroys all connections, including active ones. */
   destroy(): void {
     for (const { socket } of this.#open) socket?.destroy();
   }

@@ -2,9 +2,9 @@ const under = (base: string, ...routes: readonly string[]): string[] =>
   routes.map((route) => route.replace(" ", ` ${base}`));
 
 /**
- * All that an operator may do beyond reading: run and repair what exists. It is one list so that it can be reviewed as a whole, and a new route
- * is for administrators until it stands here. Nothing in it shows a secret, says which program runs, or lets a host or a user in.
- * Of Senlin's actions they get only some: see dialects/senlin/operators.ts.
+ * Routes that the operator role may call beyond reads: running and repairing existing resources. One list, for easy
+ * review; unlisted routes need an administrator. None exposes a secret, chooses the program to run, or admits a host or
+ * user. Senlin actions are further limited in dialects/senlin/operators.ts.
  */
 export const OPERATOR_ROUTES: ReadonlySet<string> = new Set([
   ...under(

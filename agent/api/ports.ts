@@ -23,93 +23,93 @@ import type { LoginToken } from "#shared/registry/records/login-token.ts";
 import type { Login, PasswordVerifier } from "#shared/registry/records/user.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** Who is asking, as the gate found out. */
+/** The authenticated caller. */
 export interface Principal {
   readonly name: string;
   readonly role: "admin" | "operator" | "viewer";
-  /** May only look at what there is, and ask for no more than that. Absent: may ask anything. */
+  /** Restricts a user to basic reads, excluding routes with `auth: "ask"`. */
   readonly looksOnly?: true;
-  /** Named by a file on this host, and no user of the cluster. */
+  /** The user comes from a file on this host, not from the registry. */
   readonly hostOnly?: true;
-  /** Absent for callers who need none. */
+  /** Absent for callers that need no credentials. */
   readonly login?: Login;
-  /** Id of the token that they sent in place of a password. */
+  /** Id of the login token used instead of a password. */
   readonly token?: string;
-  /** Id of the browser's session that they sent in place of a password. */
+  /** Id of the browser session used instead of a password. */
   readonly session?: string;
 }
 
-/** A token that stands for a login and is good, and who has it. */
+/** A validated login token and its owner. */
 export interface GoodToken {
   readonly token: LoginToken;
   readonly principal: Principal;
 }
 
-/** What the If-Match of a write is about: one record; with an empty id the whole topic. */
+/** The record that a write's If-Match applies to. An empty id means the whole topic. */
 export type Target = Pick<Expectation, "topic" | "id">;
 
 /** Options that every write takes from its request: see Registry.submit. */
 export interface WriteContext {
   readonly by: Principal;
-  /** For the audit. */
+  /** Request details for the audit log. */
   readonly via?: Via;
   /** The caller's Idempotency-Key header. */
   readonly key?: string;
-  /** What the caller's If-Match says of the record that it changes. */
+  /** The record version that the If-Match header requires. */
   readonly expect?: Expectation;
   readonly signal?: AbortSignal;
-  /** `dry_run`: the write is not made, and the request ends with its losses. `guard`: it is refused if it loses data as a side effect. */
+  /** `dry_run`: skip the write and return what it would lose. `guard`: reject it if it loses data as a side effect. */
   readonly review?: "dry_run" | "guard";
 }
 
-/** What a command was answered that took effect. */
+/** The log index and result of a successful command. */
 interface Committed<C extends Command = Command> {
   readonly index: number;
   readonly result: { readonly ok: true; readonly value: AnswerOf<C["type"]> };
 }
 
-/** All that a dialect may change. */
+/** The write operations available to API routes. */
 export interface Commands {
   /**
-   * Commits one command and answers with what the reducer said, once it is applied on this agent. A refusal is THROWN here as
-   * AppError, so that a route is: read, call, translate.
+   * Commits a command and returns its result once it is applied locally. A rejection is thrown as an `AppError`, so
+   * routes need not check the result.
    */
   submit<C extends Command>(command: C, context: WriteContext): Promise<Committed<C>>;
   startBootstrap(action: BootstrapAction, request: BootstrapRequest): Promise<void>;
-  /** The rehearsal: see Bootstrap.validate. */
+  /** Dry run of a bootstrap; see `Bootstrap.validate`. */
   validateBootstrap(
     action: BootstrapAction,
     request: BootstrapRequest,
     signal: AbortSignal,
   ): Promise<Validation>;
-  /** How a password is kept; it costs a slow hash. Rejects with overloaded when too many wait. */
+  /** Derives a password's stored verifier with a slow hash. Rejects with `overloaded` if the queue is full. */
   verifierOf(password: string, context: WriteContext): Promise<PasswordVerifier>;
-  /** Makes a join token, whose text is told this once. Rejects as `submit` does. */
+  /** Creates a join token; its secret is returned only here. Rejects like `submit`. */
   createToken(
     wish: { readonly ttlMs: number; readonly note: string },
     context: WriteContext,
   ): Promise<{ readonly id: string; readonly token: string; readonly expiresAt: EpochMs }>;
-  /** Makes a token that stands for the login of `context.by`, whose text is told this once. Rejects as `submit` does. */
+  /** Creates a login token for `context.by`; its secret is returned only here. Rejects like `submit`. */
   createLoginToken(
     wish: { readonly ttlMs: number; readonly parent?: string },
     context: WriteContext,
   ): Promise<string>;
-  /** The same for a script, of any login. */
+  /** Creates a login token for scripts, on behalf of any user. */
   issueLoginToken(
     wish: { readonly user: string; readonly login: Login; readonly note: string; readonly ttlMs: number },
     context: WriteContext,
   ): Promise<{ readonly id: string; readonly token: string; readonly expiresAt: number }>;
-  /** Hands leadership over and answers who leads now: see Voting.lead. */
+  /** Transfers leadership and returns the new leader; see `Voting.lead`. */
   lead(to: MemberId | null): Promise<MemberId>;
-  /** Takes this host out of its cluster: see Departure.leave. */
+  /** Removes this host from its cluster; see `Departure.leave`. */
   leave(context: WriteContext & { readonly force: boolean }): Promise<void>;
-  /** Takes all hosts of this incarnation out of the cluster: see Departure.giveWay. */
+  /** Ends a split brain by removing all hosts of this cluster incarnation; see `Departure.giveWay`. */
   giveWay(): Promise<Yielded>;
-  /** Takes a member out for good: see Departure.remove. */
+  /** Removes a member permanently; see `Departure.remove`. */
   removeMember(peer: MemberId, context: WriteContext & { readonly force: boolean }): Promise<void>;
 }
 
-/** This agent, as far as the API tells it. */
+/** This agent's identity and addresses, as exposed by the API. */
 export interface AgentInfo {
   readonly peer: MemberId;
   readonly uuid: string;
@@ -119,15 +119,18 @@ export interface AgentInfo {
   readonly meshAddrs: readonly string[];
 }
 
-/** What hosts say of the databases on them. */
+/** Live queries to hosts about their databases. */
 interface EngineQueries {
-  /** Asks all at once and for a short time; who has not answered then is left out. Never rejects. */
+  /** Queries hosts in parallel with a short timeout, omitting unresponsive ones. Never rejects. */
   of(peers: Iterable<MemberId>): Promise<ReadonlyMap<MemberId, readonly EngineStatus[]>>;
-  /** Whether databases would take these options: which ones would not, and why. The same way; nothing is changed. */
+  /** Returns the databases that would reject these options, and why. Changes nothing; times out like `of`. */
   faultsOf?(cfgs: ReadonlyMap<MemberId, readonly EngineCfg[]>): Promise<readonly EngineFault[]>;
 }
 
-/** All that a dialect may ask. Everything but `engines` is answered from this agent's own copy, without waiting. */
+/**
+ * The read operations available to API routes. Except for queries to database hosts, they read local state
+ * synchronously.
+ */
 export interface Queries {
   readonly registry: Readonly<RegistryState>;
   readonly bootstrap: Pick<Bootstrap, "state" | "uid" | "steps" | "onChange">;
@@ -136,34 +139,34 @@ export interface Queries {
   readonly agent: AgentInfo;
   readonly logins: Pick<Logins, "open" | "seal" | "status">;
   status(): ReturnType<Registry["status"]>;
-  /** The other incarnation of this cluster, while one is known to live. */
+  /** Returns the cluster's other live incarnation during a split brain, otherwise null. */
   split(): Split | null;
-  /** Absent: nothing is known of any. */
+  /** If absent, no database status is available. */
   readonly engines?: EngineQueries;
-  /** Those of databases. Absent: nothing is known of any. */
+  /** If absent, no database backups are listed. */
   readonly databaseBackups?: DatabaseBackups;
-  /** Of the registry. Absent: none are made. */
+  /** Status of the registry backups; absent if none are taken. */
   readonly backups?: BackupHealth;
 }
 
 /**
- * Work that is answered with a number at once. Reads are pure and need no port: `listedJobs` and `jobOf` (shared/jobs/listed.ts) on
+ * Submits and controls asynchronous jobs. To read jobs, use `listedJobs` and `jobOf` (shared/jobs/listed.ts) on
  * `queries.registry`.
  */
 export interface Jobs {
   /**
-   * Answers with the job's id, once what could be done at once is done. What the work is refused for stands in the job. Rejects as
-   * Commands.submit does, and with overloaded when too many jobs are under way.
+   * Returns the job id after its immediate steps have run. Failures of the work are recorded in the job. Rejects like
+   * `Commands.submit`, or with `overloaded` if too many jobs are active.
    */
   submit(wish: JobWish, context: WriteContext): Promise<number>;
   /**
-   * Answers with the status after it: `canceled`, `canceling` while hosts are still at work on the job, or how it had ended before.
-   * Rejects with not_found.
+   * Returns `canceled`, `canceling` while hosts still run its tasks, or a finished job's final status. Rejects with
+   * `not_found`.
    */
   cancel(id: number, context: WriteContext): Promise<JobStatus>;
   /**
-   * Answers with the job as soon as `isNews` says so of it, or when it has ended, or after `timeoutMs` (JOB_WAIT_MS_MAX at most) as it is then; null when
-   * there is no such job. Nothing is polled. Rejects with overloaded, or with the signal's reason.
+   * Returns the job once `hasChanged` is true, it ends, or `timeoutMs` passes (at most `JOB_WAIT_MS_MAX`); null if it
+   * does not exist. Does not poll. Rejects with `overloaded` or the signal's reason.
    */
   wait(
     id: number,
@@ -172,7 +175,7 @@ export interface Jobs {
   ): Promise<Job | null>;
 }
 
-/** What the API is built of; given by the composition root. */
+/** The API's dependencies, supplied by the composition root. */
 export interface ApiDeps {
   readonly commands: Commands;
   readonly queries: Queries;

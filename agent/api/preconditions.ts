@@ -6,10 +6,10 @@ import { checked } from "#shared/contract/check.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { Expectation } from "#shared/registry/envelope.ts";
 
-// Conditional requests, RFC 9110, section 13. The bodies of one version are the same on all agents, so the tags are strong. A route that
-// shows more than the registry adds a dot and a hash of that to its tag; If-Match is about the part before it.
+// Conditional requests (RFC 9110, section 13). ETags are strong, since a version's body is the same on all agents. A
+// route with non-registry data appends a dot and its hash; If-Match ignores that suffix.
 
-/** One entity tag: section 8.8.3. */
+/** An entity tag (RFC 9110, section 8.8.3). */
 const TAG = /^(W\/)?"([\x21\x23-\x7e]*)"$/;
 
 /** The ETag of an index; null outside a cluster. */
@@ -18,14 +18,14 @@ export function entityTag(history: History, version: number | null): string | nu
   return stamp === null ? null : `"${stamp}"`;
 }
 
-/** Whether a GET's If-None-Match (`*`, or tags compared weakly) says that the caller has what is there now. */
+/** Returns whether If-None-Match is `*` or weakly matches the current ETag. */
 export function isKnown(request: FastifyRequest, tag: string): boolean {
   const header = request.headers["if-none-match"];
   if (header === undefined) return false;
   return header.trim() === "*" || tagsIn("If-None-Match", header).some(({ text }) => text === tag);
 }
 
-/** Throws precondition_failed when a GET's If-Match names other versions than that which is there now. */
+/** Throws `precondition_failed` if a GET's If-Match does not include the current ETag. */
 export function demandMatch(request: FastifyRequest, tag: string): void {
   const header = request.headers["if-match"];
   if (header === undefined || header.trim() === "*") return;
@@ -35,9 +35,9 @@ export function demandMatch(request: FastifyRequest, tag: string): void {
 }
 
 /**
- * What the If-Match of a write demands of its target, for Registry.submit; undefined when it demands nothing. `*` does not: a change
- * of what does not exist is refused as such anyway, which goes before preconditions (section 13.2.1). Throws bad_request for a
- * header that cannot be read or has no meaning here, precondition_failed for a tag that cannot be the present one's.
+ * Converts a write's If-Match to an expected version for `Registry.submit`. Undefined without the header or for `*`,
+ * since a missing target fails first anyway (RFC 9110, section 13.2.1). Throws `bad_request` for a malformed or
+ * inapplicable header, `precondition_failed` for a tag that cannot match.
  */
 export function expectationOf(
   request: FastifyRequest,
@@ -54,7 +54,7 @@ export function expectationOf(
   const [tag, ...others] = tagsIn("If-Match", header);
   if (tag === undefined || others.length > 0) throw bad("If-Match", "must be one entity tag, or *");
   const version = tag.weak ? null : history.indexOf(tag.opaque);
-  // No record has an id that is too long to be expected.
+  // An id too long for the `Expectation` schema cannot belong to any record.
   const expectation = version === null ? null : checked(Expectation, { ...target, version });
   if (expectation === null) throw preconditionFailed(target);
   return expectation;
@@ -63,11 +63,11 @@ export function expectationOf(
 interface Tag {
   readonly weak: boolean;
   readonly opaque: string;
-  /** Without the mark of weakness. */
+  /** The quoted tag without the `W/` prefix. */
   readonly text: string;
 }
 
-/** The tags of a list. An opaque tag may contain a comma, so a list is not simply split at them. */
+/** Parses an ETag list. It cannot be split at commas, which tags may contain. */
 function tagsIn(field: string, header: string): Tag[] {
   const parts = header.match(/(?:W\/)?"[^"]*"|[^\s,]+/g) ?? [];
   return parts.map((part) => {
@@ -78,7 +78,6 @@ function tagsIn(field: string, header: string): Tag[] {
   });
 }
 
-/** What the caller knows of this is out of date. */
 export function preconditionFailed({ topic, id }: Target): AppError {
   return failed(`${topic} ${id}`.trimEnd());
 }

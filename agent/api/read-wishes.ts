@@ -1,13 +1,13 @@
 import { AppError } from "#shared/errors/app-error.ts";
 import { durationMs } from "#shared/lib/duration.ts";
 
-/** What a read may ask beside what its dialect defines. */
+/** Consistency and blocking options that reads accept in every API. */
 export interface Wishes {
-  /** Everything that was committed anywhere before the request is shown. */
+  /** The response must reflect every write committed before the request. */
   readonly linearizable: boolean;
-  /** Entry that must have been applied here. */
+  /** A log index that this agent must have applied first. */
   readonly minIndex: Wait | null;
-  /** A blocking read: what is shown must have changed after this index, or the time is over. Index 0 blocks nobody. */
+  /** Blocks until the data changes after this index, or until timeout. Index 0 never blocks. */
   readonly changedAfter: Wait | null;
 }
 
@@ -18,16 +18,14 @@ interface Wait {
 
 const MIN_INDEX_WAIT_MS = 5000;
 const BLOCK_WAIT_MS = 5 * 60_000;
-/** Longest a caller may wait. Milliseconds. */
 const WAIT_MS_MAX = 10 * 60_000;
 
 /**
- * Reads the wishes and removes them from the query, before a dialect validates its own parameters; null when the read need not
- * wait for anything. Throws bad_request.
+ * Parses the read options and removes them from the query before the route validates it. Returns null if the read need
+ * not wait. Throws `bad_request`.
  *
- * Who takes what, should a dialect have parameters of these names: `consistency` and `min_index` are always ours. `index` is
- * ours where the route blocks, that is, shows something of the registry, and elsewhere the dialect's. `wait` is
- * ours beside one of our indexes and where the route blocks, else the dialect's. No dialect has one of the four so far.
+ * `consistency` and `min_index` are always consumed; `index` only on routes that can block on the registry; `wait` on
+ * those routes or together with an index. No emulated API defines these names so far.
  */
 export function takeWishes(
   query: Record<string, unknown>,
@@ -68,7 +66,7 @@ function take(query: Record<string, unknown>, name: string): string | undefined 
   return value;
 }
 
-/** A duration a caller may wish to wait, in milliseconds. Throws bad_request that names `wait`. */
+/** Parses the `wait` parameter into milliseconds. Throws `bad_request`. */
 export function parseWait(text: string): number {
   const ms = durationMs(text);
   if (ms === null || ms > WAIT_MS_MAX) {

@@ -14,18 +14,18 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { INDEX_WAITERS_MAX } from "#shared/lib/limits.ts";
 import { Shares } from "#shared/lib/shares.ts";
 
-/** Longest a read waits to prove that nothing newer was committed before it. Milliseconds. */
+/** Timeout of a linearizable read's barrier. */
 const BARRIER_MS = 5000;
-/** The longest waits differ by up to this part of themselves, so that those who came together do not come back together. */
+/** Random fraction added to blocking read timeouts, to avoid a thundering herd. */
 const JITTER = 1 / 16;
 
 declare module "fastify" {
   interface FastifyRequest {
-    /** Index of the registry that this read shows at least; null until the gate has let it in, and for writes. */
+    /** The minimum registry index that the response reflects; null before authorization and for writes. */
     readIndex: number | null;
-    /** ETag of what this read shows; null where there is none. */
+    /** The response's ETag, if it has one. */
     etag: string | null;
-    /** It has waited because its caller wished so: that it took long is no news. */
+    /** The client asked the request to block, so it does not count as slow. */
     waited: boolean;
   }
 }
@@ -41,11 +41,10 @@ interface Deps {
 }
 
 /**
- * What every GET and HEAD of every dialect understands: the wishes of read-wishes.ts, If-None-Match and If-Match, and the
- * headers that say how fresh an answer is and which version it shows.
+ * Adds read options (read-wishes.ts), conditional requests, and freshness and ETag headers to every GET and HEAD.
  *
- * Handlers of reads look at the registry at once, before their first `await`: it is then as of `readIndex` and `etag`, which are
- * taken in the same turn just before.
+ * Handlers must read the registry before their first `await`, so that the data matches `readIndex` and `etag`, which
+ * are set in the same event loop turn.
  */
 export function registerReads(app: FastifyInstance, deps: Seen & { readonly reads: Reads }): void {
   const { registry, reads } = deps;
@@ -78,7 +77,7 @@ export function registerReads(app: FastifyInstance, deps: Seen & { readonly read
   app.addHook("onSend", (request, reply, _payload, done) => {
     if (request.readIndex !== null) sayFreshness(request, reply, deps);
     else if (!isRead(request) && request.principal !== null) {
-      // A write is answered once it is applied here: a read with this min_index sees it everywhere.
+      // The write is applied locally by now, so a read with this `min_index` sees it on any agent.
       reply.header("x-muster-index", registry.state.index);
     }
     done();
@@ -86,7 +85,7 @@ export function registerReads(app: FastifyInstance, deps: Seen & { readonly read
 }
 
 function sayFreshness(request: FastifyRequest, reply: FastifyReply, { registry, queries }: Seen): void {
-  // From before the handler looked: the body shows at least this.
+  // Captured before the handler ran, so the body is at least this recent.
   reply.header("x-muster-index", request.readIndex);
   const { leader, ageMs } = registry.status();
   if (leader !== null) reply.header("x-muster-leader", leaderName(queries, leader));
@@ -94,12 +93,12 @@ function sayFreshness(request: FastifyRequest, reply: FastifyReply, { registry, 
   if (request.etag !== null && reply.statusCode < 400) reply.header("etag", request.etag);
 }
 
-/** Makes reads wait for what they wish. */
+/** Delays reads until their consistency and blocking options are satisfied. */
 export class Reads implements Disposable {
   readonly #deps: Deps & { readonly waiters: ChangeWaiters };
-  /** For callers that wait for an index or for a change. */
+  /** Limits the requests waiting for an index or a change. */
   readonly #waiting = new Shares(INDEX_WAITERS_MAX);
-  /** For those that wait for a barrier: they are soon done. */
+  /** A separate limit for read barriers, which finish quickly. */
   readonly #proving = new Shares(INDEX_WAITERS_MAX);
 
   constructor({ registry, clock }: Deps) {
@@ -114,7 +113,7 @@ export class Reads implements Disposable {
     this.#deps.waiters[Symbol.dispose]();
   }
 
-  /** Rejects with quorum_lost, index_not_reached, overloaded, not_in_cluster, or because the caller hung up. */
+  /** Rejects with `quorum_lost`, `index_not_reached`, `overloaded`, `not_in_cluster`, or on client disconnect. */
   async fulfil(wishes: Wishes, subject: Subject | null, request: FastifyRequest): Promise<void> {
     const { registry, waiters, clock } = this.#deps;
     const signal = hangUpSignal(request);
@@ -149,7 +148,7 @@ export class Reads implements Disposable {
   }
 }
 
-/** Throws overloaded. */
+/** Throws `overloaded` if no slot is free. */
 function placeFor(request: FastifyRequest, places: Shares): Disposable {
   const release = places.take(holderOf(request));
   if (release === null) throw new AppError("overloaded", { what: "the number of reads that wait" });
@@ -160,7 +159,7 @@ function isRead({ method }: FastifyRequest): boolean {
   return method === "GET" || method === "HEAD";
 }
 
-/** The leader's host name where it can stand in a header, else its peer id. */
+/** Returns the leader's host name if it is a valid header value, otherwise its peer id. */
 function leaderName(queries: Queries, leader: MemberId): string {
   const name = queries.registry.members.get(leader)?.name;
   return name !== undefined && /^[\x21-\x7e]+$/.test(name) ? name : leader;

@@ -6,10 +6,7 @@ import type { Log } from "#agent/ports/log.ts";
 
 type Level = "trace" | "debug" | "info" | "warn" | "error";
 
-/**
- * The agent's log in the shape Fastify wants. Fastify makes a child for every request; the agent's log makes one only when
- * something is logged through it, and most requests log nothing that way.
- */
+/** Adapts the agent's log to Fastify. Per-request child loggers are created lazily, as most are never used. */
 export class RequestLog implements FastifyBaseLogger {
   readonly level = "info";
   readonly #make: () => Log;
@@ -48,7 +45,7 @@ export class RequestLog implements FastifyBaseLogger {
   }
 
   silent(): void {
-    // Fastify's word for a level at which nothing is logged.
+    // Fastify requires this no-op log level.
   }
 
   #get(): Log {
@@ -65,23 +62,23 @@ export class RequestLog implements FastifyBaseLogger {
 declare module "fastify" {
   interface FastifyContextConfig {
     /**
-     * Requests that are no news whatever comes of them. `probe`: asked every few seconds by a machine, and 503 is an answer like
-     * another. `stream`: meant to last, so that its length says nothing.
+     * Lowers a route's log level. `probe`: polled every few seconds, and 503 is a normal result. `stream`: long-lived,
+     * so never logged as slow.
      */
     routine?: "probe" | "stream";
   }
 }
 
-/** Whoever knows the id of a receiver can scale its cluster. */
+/** Receiver ids are redacted from logs: knowing one is enough to scale its cluster. */
 const RECEIVER = /(\/(?:webhooks|receivers)\/)[^/]+/;
-/** From this on a read that went well is worth a line. Milliseconds. */
+/** Successful reads slower than this are logged at `info`. */
 const SLOW_MS = 1000;
 /** Lines per minute and dialect for anonymous callers and viewers; the rest go to `debug`. In a flood, journald would drop audit lines too. */
 const UNPRIVILEGED_LINES_MAX = 300;
 
 /**
- * One line per answered request. Queries, headers and bodies are left out: they may hold secrets. It goes to the agent's
- * log itself, not to a child of the request: pino's cost of a child is more than that of a line that is not printed.
+ * Logs one line per request, without query, headers or body, which may hold secrets. Uses the root logger, since a pino
+ * child costs more than a suppressed line.
  */
 export function registerRequestLog(
   app: FastifyInstance,
@@ -117,7 +114,7 @@ export function registerRequestLog(
   });
 }
 
-/** Our own failures at warn; what changed, was refused or took long at info; everything else at debug. */
+/** Returns `warn` for server errors; `info` for writes, client errors and slow requests; otherwise `debug`. */
 export function requestLevel(answered: {
   readonly method: string;
   readonly status: number;

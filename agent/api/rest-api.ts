@@ -24,12 +24,12 @@ import type { FileUsers, GuessLimit, Passwords, TokenSecrets } from "#agent/port
 import { LARGE_BODIES_MAX } from "#shared/lib/limits.ts";
 import { Shares } from "#shared/lib/shares.ts";
 
-// A dialect gets its routes, and a schema its check, when it is first needed: most agents never need most of them. The code of all dialects
-// is loaded at the start all the same, because an upgrade replaces the files of an agent that still runs.
+// Routes and validators are built on first use, since most agents need few of them. The code of all APIs is still
+// loaded at startup, because an upgrade replaces the files of a running agent.
 
 declare module "fastify" {
   interface FastifyInstance {
-    /** Takes a request for the whole API, not this server's part of it. */
+    /** Dispatches a request across all APIs, not only this server's routes. */
     anyDialect: RestApi["routing"];
   }
 }
@@ -37,37 +37,36 @@ declare module "fastify" {
 export interface RestApiDeps extends NativeDeps {
   readonly passwords: Passwords;
   readonly tokens: Pick<TokenSecrets, "fits">;
-  /** Of passwords at this API. */
+  /** Throttles failed logins on the REST API. */
   readonly guesses: GuessLimit;
-  /** Users of Ganeti's remote API that this host's configuration names; absent: none. */
+  /** Ganeti API users from this host's configuration, if any. */
   readonly ganetiUsers?: FileUsers;
-  /** Sees each server before it gets its routes. */
+  /** Called with each server before its routes are registered. */
   readonly onServer?: (app: FastifyInstance) => void;
 }
 
 export interface RestApiOptions extends DialectOptions {
   /** Networks, beside this host itself, that may bootstrap this agent before it is in a cluster. */
   readonly bootstrapAllowFrom: readonly Network[];
-  /** Whether only callers on the unix socket may. Default: no. */
+  /** Whether only unix socket callers may bootstrap. Default: false. */
   readonly bootstrapSocketOnly?: boolean;
-  /** Whether callers on this host see the bare state of its bootstrap without a login, also once it is in a cluster. Default: no. */
+  /** Whether local callers can read the bootstrap state anonymously after joining a cluster. Default: false. */
   readonly bootstrapOpenStatus?: boolean;
 }
 
-/** Longest that a login waits for users and passwords that this agent does not know yet; an election takes less. Milliseconds. */
+/** How long a login waits for user changes to replicate to this agent; longer than an election. */
 const CATCH_UP_MS_MAX = 3000;
 
 /**
- * The REST API of one agent: every dialect and the native API behind one gate, with the same limits. It listens nowhere by itself; see
- * listeners.ts. Each dialect has a server of its own, which is made when it is first asked: most agents are never asked in most of them, and
- * their routes take time and memory.
+ * An agent's REST API: the native and emulated APIs with shared access control and limits. listeners.ts owns the
+ * sockets. Each API's server is built on first request, to save time and memory.
  */
 export class RestApi {
   readonly #deps: RestApiDeps;
   readonly #options: RestApiOptions;
   readonly #common: Common;
   readonly #jobs: ApiJobs;
-  /** Those who keep callers waiting. */
+  /** Components that hold blocked requests and release them on close. */
   readonly #waits = new DisposableStack();
   readonly #made = new Map<ServerName, Promise<FastifyInstance>>();
   readonly #ready = new Map<ServerName, FastifyInstance>();
@@ -91,7 +90,7 @@ export class RestApi {
     };
   }
 
-  /** Resolves once these answer at once. Rejects where a route has no gate. */
+  /** Builds the named servers in advance. Rejects if a route declares no `gate`. */
   async ready(names: readonly ServerName[] = ["native"]): Promise<void> {
     for (const name of names) await this.#server(name);
   }
@@ -101,16 +100,16 @@ export class RestApi {
     const server = this.#ready.get(name);
     if (server !== undefined) return server.routing(request, response);
     this.#server(name).then(
-      // Who has hung up may have asked elsewhere since.
+      // Skip a disconnected client's request: it may have been retried elsewhere.
       (made) => (response.closed ? undefined : made.routing(request, response)),
       (err: unknown) => {
-        this.#deps.log.error({ err, dialect: name }, "a dialect cannot be served");
+        this.#deps.log.error({ err, dialect: name }, "failed to build the dialect's server");
         response.destroy();
       },
     );
   };
 
-  /** Whoever waits is answered with what is there, and streams end. */
+  /** Completes blocked requests with the current state and ends streams. */
   async close(): Promise<void> {
     this.#waits.dispose();
     await Promise.allSettled(this.#made.values().map(async (made) => (await made).close()));

@@ -3,7 +3,7 @@ import type { FastifyContextConfig, FastifyInstance, FastifySchema } from "fasti
 import type { Gate } from "#agent/api/gate.ts";
 import { OPERATOR_ROUTES } from "#agent/api/operators.ts";
 
-/** What a route declares of itself. */
+/** A registered route's declaration. */
 export interface Route {
   readonly method: string;
   readonly url: string;
@@ -13,15 +13,12 @@ export interface Route {
 
 declare module "fastify" {
   interface FastifyInstance {
-    /** Those with one method: the others only say that nothing is there. */
+    /** The single-method routes. Multi-method routes are only error stubs. */
     declared: Route[];
   }
 }
 
-/**
- * Every route's method and path, to tell "no such path" from "no such method here". Fastify's router does not say which
- * methods a path would have.
- */
+/** Records each route's methods and path to distinguish 404 from 405, which Fastify's router cannot. */
 export class RouteTable {
   readonly #routes: { readonly methods: readonly string[]; readonly path: RegExp }[] = [];
 
@@ -34,7 +31,7 @@ export class RouteTable {
     this.#routes.push({ methods, path: new RegExp(`^${steps.join("/")}$`) });
   }
 
-  /** The methods that a path has, each once, in alphabetical order; empty when there is no such path. */
+  /** Returns a path's methods, sorted and unique; empty for an unknown path. */
   methodsOf(path: string): readonly string[] {
     const methods = this.#routes
       .filter((route) => route.path.test(trimmed(path)))
@@ -44,8 +41,8 @@ export class RouteTable {
 }
 
 /**
- * Fills a table from the routes that are registered from now on, and refuses those that declare no gate, or for whose paths this server is not asked. Whatever answers GET answers HEAD:
- * Node leaves the body out. Fastify would make a second route for it, with all that belongs to one.
+ * Records routes as they are registered, and rejects any without a `gate` or with another server's path. Adds HEAD to
+ * GET routes (Node omits the body), avoiding the duplicate route that Fastify would create.
  */
 export function collectRoutes(app: FastifyInstance, owns: (path: string) => boolean): RouteTable {
   const table = new RouteTable();

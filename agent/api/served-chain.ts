@@ -22,7 +22,7 @@ export function servedChain(file: string, crossFile: string): string {
   return isCurrent && ca.verify(ca.publicKey) ? [leaf, cross, ca].join("") : file;
 }
 
-/** None where the text is damaged. */
+/** Parses PEM certificates. Returns an empty list if any is malformed. */
 export function certificatesIn(text: string): readonly X509Certificate[] {
   try {
     return (text.match(PEM) ?? []).map((pem) => new X509Certificate(pem));

@@ -23,7 +23,6 @@ import { ErrorForms, sendError, type ToWire } from "#agent/api/wire.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { HTTP_BODY_BYTES_MAX, HTTP_URL_BYTES_MAX } from "#shared/lib/limits.ts";
 
-/** What the servers of all dialects share. */
 export interface Common
   extends BodyBudget, Pick<NativeDeps, "queries" | "registry" | "clock" | "log" | "metrics"> {
   readonly accessAudit: AccessAudit;
@@ -33,10 +32,10 @@ export interface Common
   readonly bootstrapWaits: BootstrapWaits;
 }
 
-/** Longest value of one step of a path. */
+/** Maximum length of a path parameter. */
 const PARAM_CHARS_MAX = 1024;
 
-/** A server without routes, with all that each request passes on its way to one. `owns`: the paths for which it is asked. */
+/** Creates a server with all common hooks and no routes. `owns` selects the paths dispatched to it. */
 export function createServer(common: Common, owns: (path: string) => boolean): FastifyInstance {
   const { keeper, log } = common;
   const forms = new ErrorForms();
@@ -47,12 +46,12 @@ export function createServer(common: Common, owns: (path: string) => boolean): F
     genReqId: requestId,
     bodyLimit: HTTP_BODY_BYTES_MAX,
     return503OnClosing: false,
-    exposeHeadRoutes: false, // agent/api/routes.ts sees to it.
+    exposeHeadRoutes: false, // HEAD is added in agent/api/routes.ts.
     rewriteUrl: urlOf,
     routerOptions: { ignoreTrailingSlash: true, maxParamLength: PARAM_CHARS_MAX },
-    // URLs that cannot be read reach no route and no hook.
+    // Malformed URLs bypass all routes and hooks.
     frameworkErrors: (error, request, reply) => void sendError(request, reply, formOf(request), error),
-  }) as unknown as FastifyInstance; // The exact type of the logger is nobody's business.
+  }) as unknown as FastifyInstance; // The cast hides the concrete logger type.
   app.decorate("errorForms", forms);
   app.decorate("history", common.history);
   app.decorate("keeper", keeper);
@@ -82,18 +81,18 @@ export function createServer(common: Common, owns: (path: string) => boolean): F
 
 const ROOT = /^\/(?:\?|$)/;
 
-/** The URL by which a request is routed. `/` is Ganeti's for all but a person with a browser. */
+/** Returns the URL used for routing. `/` is the dashboard for browsers and Ganeti's root for other clients. */
 export function urlOf({ url = "/", headers }: Pick<IncomingMessage, "url" | "headers">): string {
   if (ROOT.test(url) && wantsPage(headers)) return "/muster/v1/dashboard";
   return routedUrl({ url: withSingleSlashes(withoutDryRun(url)), headers });
 }
 
-/** A base URL that ends with a slash makes `//v1/bootstrap` of a path. */
+/** A client's base URL with a trailing slash produces paths such as `//v1/bootstrap`. */
 function withSingleSlashes(url: string): string {
   return url.includes("//") ? url.replace(/^[^?]*/, (path) => path.replaceAll(/\/{2,}/g, "/")) : url;
 }
 
-/** What a request for something that is not there is told: to log in, 405, the refusal of its dialect's gate, or 404. */
+/** Returns the error for an unmatched request: 401, 405, the API's access error, or 404, in that order. */
 async function missing(
   request: FastifyRequest,
   forms: ErrorForms,
@@ -121,14 +120,14 @@ function registerGate(app: FastifyInstance, keeper: GateKeeper): void {
       return done(new AppError("too_large", { what: "the URL", limit_bytes: HTTP_URL_BYTES_MAX }));
     }
     const { gate } = request.routeOptions.config;
-    if (gate === undefined) return done(); // No route: the not-found handler sees to it.
+    if (gate === undefined) return done(); // Left to the not-found handler.
     const admitted = keeper.admit(request, gate);
     if (admitted === undefined) return done();
     return admitted;
   });
 }
 
-/** Answers are never stored, framed, sniffed or run. The few that are pages say otherwise themselves. */
+/** Forbids caching, framing, MIME sniffing and scripts. HTML routes override these headers. */
 const SECURITY_HEADERS = {
   "cache-control": "no-store",
   "content-security-policy": "default-src 'none'; frame-ancestors 'none'",
@@ -146,7 +145,7 @@ function registerHeaders(app: FastifyInstance): void {
 
 const REQUEST_ID = /^[\x21-\x7e]{1,128}$/;
 
-/** The caller's own X-Request-Id where it can stand in a header and a log line, else a new one. */
+/** Returns the client's X-Request-Id if it is safe for headers and logs, otherwise a new id. */
 function requestId(request: Pick<IncomingMessage, "headers">): string {
   const given = request.headers["x-request-id"];
   return typeof given === "string" && REQUEST_ID.test(given) ? given : randomUUID();

@@ -1,10 +1,9 @@
 import type { IncomingMessage } from "node:http";
 
 /**
- * Some paths belong to several APIs: `/v1/nodes` to Redis Enterprise's and to OpenStack's clustering service (Senlin), `/` to whoever asks.
- * A request for a service of OpenStack says so by `OpenStack-API-Version: clustering 1.5`, maybe beside versions of other services,
- * separated by commas. On a path that is shared it is then routed below a path of that service's own. So whatever goes by the path (routes,
- * error forms, metrics) goes by this choice too.
+ * Paths that several APIs share, such as `/` and `/v1/nodes` (Redis Enterprise and Senlin). If the comma-separated
+ * `OpenStack-API-Version` header names a service (`clustering 1.5`), a shared path gets that service's prefix. Routing,
+ * error formats and metrics all use the rewritten path.
  */
 interface SharedPaths {
   readonly named: RegExp;
@@ -14,7 +13,7 @@ interface SharedPaths {
 
 const VOLUME: SharedPaths = {
   named: /(?:^|,)\s*(?:volume(?:v3)?|block-stor(?:ag)?e)(?:[\s,]|$)/i,
-  // `/clusters` is where clients end up whose endpoint lacks the version.
+  // Clients whose endpoint lacks the version request `/clusters`.
   shared: /^\/(?:clusters(?:[/?]|$)|\?|$)/,
   own: "/volume",
 };
@@ -25,19 +24,19 @@ const CLUSTERING: SharedPaths = {
 };
 
 /**
- * Clients of the clustering service look for its versions before they name it, and some never do. They are made with the library keystoneauth, which
- * says so, and with which nobody calls the other APIs.
+ * Senlin clients omit the version header during discovery, and some always do. Their keystoneauth User-Agent identifies
+ * them; clients of the other APIs do not use it.
  */
 const KEYSTONEAUTH = /\bkeystoneauth/i;
 
 /**
- * What only the clustering service has below `/v1`: the examples of its reference call it without any header. Its actions have uuids; those of Redis
- * Enterprise's API have numbers here.
+ * Senlin-only paths under `/v1`, which its reference calls without a header. Senlin action ids are UUIDs; numeric ones
+ * belong to the Redis Enterprise API.
  */
 const CLUSTERING_ALONE =
   /^\/v1\/(?:actions(?!\/(?:\d{1,16}|bdb\/[^/?]*)(?:[/?]|$))|build-info|clusters|events|policies|policy-types|profile-types|profiles|receivers|services)(?:[/?]|$)/;
 
-/** The URL by which a request is routed: its own, unless another API is meant by its headers, or has the path for itself. */
+/** Prefixes the URL if its headers or path identify an OpenStack service. */
 export function routedUrl({ url = "/", headers }: Pick<IncomingMessage, "url" | "headers">): string {
   const versions = headers["openstack-api-version"];
   if (versions === undefined) {

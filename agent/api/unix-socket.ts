@@ -5,14 +5,13 @@ import { dirname } from "node:path";
 
 import { makeFolder } from "#agent/files/make-folder.ts";
 
-/** Owner and group: who may open the file administers the agent. */
+/** Owner and group only: anyone who can open the socket is an administrator. */
 const SOCKET_MODE = 0o660;
 const PROBE_MS_MAX = 1000;
 
 /**
- * Listens on a unix socket. A socket that a killed agent left behind is replaced; one that is answered, and anything that
- * is no socket, is left alone and refused. Nobody can connect before the file has its mode: it is made under
- * another name, in the same folder, and then renamed. Answers with what removes the file again.
+ * Listens on a unix socket and returns a disposable that removes it. Replaces a stale socket; throws for a live socket
+ * or any other file. Binds under a temporary name and renames, so that the mode is set before clients connect.
  */
 export async function listenOnUnixSocket(server: Server, path: string): Promise<AsyncDisposable> {
   await makeFolder(dirname(path), 0o750);
@@ -31,7 +30,7 @@ export async function listenOnUnixSocket(server: Server, path: string): Promise<
   const { ino } = await lstat(path);
   return {
     [Symbol.asyncDispose]: async () => {
-      // Another agent may have taken the path over meanwhile; its socket stays.
+      // Leave the file if another agent has replaced the socket.
       const found = await lstat(path).catch(() => null);
       if (found?.ino === ino) await rm(path, { force: true });
     },
@@ -48,7 +47,7 @@ async function refuseIfTaken(path: string): Promise<void> {
 function isAnswered(path: string): Promise<boolean> {
   return new Promise((resolve, reject) => {
     const socket = connect({ path });
-    // A process that accepts nothing for that long still holds its socket.
+    // A connect timeout means that a process still holds the socket.
     socket.setTimeout(PROBE_MS_MAX, () => {
       socket.destroy();
       resolve(true);

@@ -2,20 +2,18 @@ import type { Server } from "node:http";
 import { Socket } from "node:net";
 
 const LATE = "ERR_HTTP_REQUEST_TIMEOUT";
-/** Plain HTTP where TLS is spoken. */
 const PLAIN = "ERR_SSL_HTTP_REQUEST";
-/** Longest the caller may take to read its refusal and hang up. Milliseconds. */
+/** Time for the client to read the error and disconnect. */
 const LINGER_MS_MAX = 5000;
 
 /**
- * Answers what cannot even be read as HTTP: too many headers, too slow, or no HTTP at all. It belongs to no dialect.
+ * Responds to requests that fail before routing: oversized headers, timeouts, or invalid HTTP.
  *
- * After this process stood still (SIGSTOP, a paused virtual machine), Node looks for late requests before it reads what waits in the
- * sockets. So a caller of whom nothing was read yet is late only when there is nothing to read. Once its request has begun, Node
- * measures anew.
+ * After a process pause (SIGSTOP, a paused VM), Node checks timeouts before reading sockets. A connection with no bytes
+ * read therefore times out only if no data is pending. Node restarts the timer once a request begins.
  *
- * Every such connection ends here: at once where there is nobody to read an answer (a TLS handshake that failed or took too long), else
- * when the caller hangs up, or after `lingerMs`.
+ * The connection closes at once if no response is possible (failed or slow TLS handshake), otherwise on client
+ * disconnect or after `lingerMs`.
  */
 export function answerUnreadable(server: Server, { lingerMs = LINGER_MS_MAX } = {}): void {
   const refuse = (error: NodeJS.ErrnoException, caller: Socket): void => {
@@ -35,20 +33,20 @@ export function answerUnreadable(server: Server, { lingerMs = LINGER_MS_MAX } = 
       refuse(error, socket);
       return;
     }
-    // Sockets are read between timers and this.
+    // Node reads pending socket data between timers and `setImmediate`.
     setImmediate(() => {
       if (socket.bytesRead === 0) refuse(error, socket);
     });
   });
 }
 
-/** The connection itself: what is written there can be read by who does not speak TLS. */
+/** Returns the TCP socket under a TLS socket, for responding to a plaintext client. */
 function beneathTls(socket: Socket): Socket {
   const { _parent: beneath } = socket as { _parent?: unknown };
   return beneath instanceof Socket ? beneath : socket;
 }
 
-/** Whether HTTP was spoken, or expected: all other errors are of the connection itself. */
+/** Returns whether the error is at the HTTP level and not a transport error. */
 function isAnswered({ code }: NodeJS.ErrnoException): boolean {
   return code === LATE || code === PLAIN || code?.startsWith("HPE_") === true;
 }

@@ -6,17 +6,17 @@ const COMMON = {
   removeAdditional: false,
   useDefaults: true,
   allErrors: false,
-  // Both checks are about the style of schemas; TypeBox's are correct and fail them.
+  // These two Ajv checks concern schema style, and reject valid TypeBox schemas.
   strictTypes: false,
   strictTuples: false,
-  // Checking our own schemas against the schema of schemas takes longer than all else in building the server.
+  // Meta-schema validation would be the slowest part of building the server.
   validateSchema: false,
   meta: false,
 } as const;
 
 /**
- * Validation by TypeBox schemas, which are JSON Schema. Texts become numbers and booleans in parameters, queries and
- * headers only, where everything is text; in a body a wrong type is the caller's error.
+ * Validates requests against TypeBox (JSON Schema) schemas. Coerces strings in path parameters, queries and headers,
+ * but not in bodies.
  */
 export function registerValidation(app: FastifyInstance): void {
   let strict: Ajv | undefined;
@@ -38,7 +38,7 @@ export function registerValidation(app: FastifyInstance): void {
 
 type Check = ((value: unknown) => unknown) & { errors?: ValidateFunction["errors"] };
 
-/** Hundreds of schemas are compiled with the first request that needs each, not before the agent can start. */
+/** Compiles a schema on first use, so that hundreds of them do not delay startup. */
 function onFirstUse(compile: () => Check) {
   let check: Check | null = null;
   const judge = (value: unknown): boolean => {
@@ -51,14 +51,14 @@ function onFirstUse(compile: () => Check) {
   return judge;
 }
 
-/** Where templates fill in null for what is not set. The documents of the other dialects say what null means in them. */
+/** Paths where client templates send null for unset fields. The other APIs define their own meaning of null. */
 const FROM_TEMPLATES = /^\/(v1|bootstrap|muster)\//;
-/** Where they fill in an empty text as well. */
+/** Paths where an empty string also means unset. */
 const BOOTSTRAP = /^(\/v1)?\/boo(t)?strap\//;
-/** More than any body of ours has fields. */
+/** Exceeds the number of fields in any request body. */
 const NOTHINGS_MAX = 256;
 
-/** Takes null, and with `texts` an empty text, for "not given" wherever the schema has no use for it. */
+/** Treats null, and with `texts` the empty string, as omitted wherever the schema rejects it. */
 function withoutNothing(check: ValidateFunction, { texts }: { readonly texts: boolean }) {
   const judge = (body: unknown): boolean => {
     for (let dropped = 0; !check(body); dropped += 1) {
@@ -72,7 +72,7 @@ function withoutNothing(check: ValidateFunction, { texts }: { readonly texts: bo
   return judge;
 }
 
-/** Takes the value at this JSON pointer out of the body if it is nothing. */
+/** Removes the value at a JSON pointer if it counts as unset. Returns whether it did. */
 function dropNothing(body: unknown, pointer: string, texts: boolean): boolean {
   const steps = pointer.split("/").slice(1);
   const last = steps.pop();

@@ -3,12 +3,12 @@ import type { FastifyRequest } from "fastify";
 import { pathOf } from "#agent/api/request-log.ts";
 import { VIA_CHARS_MAX, type Via } from "#shared/registry/records/audit.ts";
 
-/** Routes whose paths may hold a secret: the id of a receiver, or a token in place of its id. Their patterns are noted instead. */
+/** Routes whose paths may hold a secret (a receiver id or a token). The audit log records the route pattern. */
 const WITH_SECRETS = /receivers|webhooks|tokens/;
 
 /**
- * What the audit keeps of a request. Null for a read, though some of Ganeti's make a job; and for viewers, who could otherwise push all out of
- * it by making and revoking their own tokens.
+ * Returns the request details to audit. Null for reads, even Ganeti's that create a job, and for viewers, who could
+ * flush the audit log by creating and revoking their own tokens.
  */
 export function viaOf(request: FastifyRequest): Via | null {
   const { method, principal } = request;

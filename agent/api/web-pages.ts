@@ -1,34 +1,34 @@
 import type { IncomingHttpHeaders } from "node:http";
 import { isIP } from "node:net";
 
-// What browsers tell of the page that makes a request. No page can write these headers itself.
+// Classifies browser requests by headers that a web page cannot forge.
 
-/** Whether the request comes from a page of another site, which gets along what the user once typed here. */
+/** Returns whether another site's page sent the request; browsers attach cached credentials to those. */
 export function isForeignPage({ "sec-fetch-site": site, origin, host = "" }: IncomingHttpHeaders): boolean {
-  // W3C, Fetch Metadata Request Headers: sent over HTTPS, and to this host itself.
+  // W3C Fetch Metadata Request Headers: sent only over HTTPS and to localhost.
   if (site !== undefined) return site !== "same-origin" && site !== "none";
-  // RFC 6454, section 7: sent with every change, over plain HTTP, too.
+  // `Origin` (RFC 6454, section 7) is sent with every write, even over plain HTTP.
   if (origin === undefined) return false;
   if (!URL.canParse(origin)) return true;
   const page = new URL(origin);
-  // Both without the port that goes without saying.
+  // Parse both as URLs to drop default ports.
   const asked = `${page.protocol}//${host}`;
   return page.host === "" || !URL.canParse(asked) || new URL(asked).host !== page.host;
 }
 
-/** Whether a browser is to show the answer as a page. `text/html` alone does not tell: Java's client asks for that by default. */
+/** Returns whether a browser is loading a page. `text/html` is not enough: Java's client sends it by default. */
 export function wantsPage({ "sec-fetch-dest": place, accept = "" }: IncomingHttpHeaders): boolean {
   return place === undefined ? accept.startsWith("text/html,application/xhtml+xml") : place === "document";
 }
 
-/** Whether a browser has made the request; it says so with every change. */
+/** Detects a browser by headers that it sends with every write. */
 export function isBrowser(headers: IncomingHttpHeaders): boolean {
   return headers.origin !== undefined || headers["sec-fetch-site"] !== undefined;
 }
 
 /**
- * Whether a request is for a name that is none of this host's. Whoever owns a name can let it lead here ("DNS rebinding"): to the browser
- * his page is then one of this host's own. An address cannot be made to lead elsewhere. Scripts may use this host's name with any domain.
+ * Returns whether the Host header is not one of this host's names, to block DNS rebinding. IP addresses cannot be
+ * rebound and are allowed. Non-browser clients may use this host's name with any domain.
  */
 export function isForeignHost(headers: IncomingHttpHeaders, ownNames: readonly string[]): boolean {
   const { host } = headers;
@@ -41,7 +41,7 @@ export function isForeignHost(headers: IncomingHttpHeaders, ownNames: readonly s
   return isBrowser(headers) || !own.some((one) => firstLabel(one) === firstLabel(name));
 }
 
-/** Without brackets, the dot at the end, and capitals. */
+/** Lowercases a host name and strips brackets and the trailing dot. */
 function plain(name: string): string {
   return name.toLowerCase().replace(/^\[|\]$|\.$/g, "");
 }

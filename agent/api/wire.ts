@@ -15,24 +15,24 @@ import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { ErrorClass } from "#shared/errors/classes.ts";
 import type { BadField } from "#shared/errors/kinds.ts";
 
-/** An error in the words of one dialect. */
+/** An error response in one API's format. */
 export interface WireError {
   readonly status: number;
   readonly body: unknown;
   readonly headers?: Readonly<Record<string, string>>;
 }
 
-/** What the caller asked for, for dialects that repeat it. */
+/** The request's method and path, for APIs that echo them in errors. */
 export interface Asked {
   readonly method: string;
-  /** As it was sent, without the query. */
+  /** The original path, without the query. */
   readonly path: string;
 }
 
-/** How one dialect says an AppError. */
+/** Converts an `AppError` to one API's error format. */
 export type ToWire = (error: AppError, asked: Asked) => WireError;
 
-/** The status of each class as HTTP has it (RFC 9110, section 15; RFC 6585, section 4). A dialect writes down where it differs. */
+/** Default HTTP status per error class (RFC 9110, section 15; RFC 6585, section 4). APIs may override it. */
 export const HTTP_STATUS = {
   bad_input: 400,
   unauthenticated: 401,
@@ -53,17 +53,17 @@ export const HTTP_STATUS = {
   timeout: 504,
 } as const satisfies Record<ErrorClass, number>;
 
-/** Paths that belong to a dialect, for errors outside its routes. */
+/** Path prefixes that use an API's error format even when no route matches. */
 export interface OwnPaths {
-  /** Without a trailing slash; each one owns itself and everything below it. */
+  /** Prefixes without a trailing slash; each covers itself and all paths below. */
   readonly paths: readonly string[];
-  /** What a caller must pass before a path that does not exist is called so. Default: nothing. */
+  /** Access check that runs before a 404 is returned. Default: none. */
   readonly unknown?: Gate;
-  /** Whoever sends no credentials is first told to, whatever is asked for. Default: no. */
+  /** Whether a request without credentials gets 401 before any other error. Default: false. */
   readonly loginFirst?: boolean;
 }
 
-/** The form of some paths. */
+/** The error format of one path prefix. */
 interface Form {
   readonly path: string;
   readonly toWire: ToWire;
@@ -74,16 +74,16 @@ interface Form {
 declare module "fastify" {
   interface FastifyInstance {
     errorForms?: ErrorForms;
-    /** Which history this agent's indexes belong to. */
+    /** Qualifies log indexes with the cluster id and incarnation. */
     history: History;
   }
   interface FastifyRequest {
-    /** Who is asking; set by the gate, null where no credentials are needed. */
+    /** The authenticated caller; null if the route needs no credentials. */
     principal: Principal | null;
   }
 }
 
-/** Which dialect answers for a path that no route answers. The form of `/` is everybody else's. */
+/** Selects the error format for an unmatched path by longest prefix. */
 export class ErrorForms {
   readonly #forms: Form[] = [];
 
@@ -92,7 +92,7 @@ export class ErrorForms {
     this.#forms.sort((a, b) => b.path.length - a.path.length);
   }
 
-  /** The form that owns a path (query already cut off). */
+  /** `path` must not include the query. */
   of(path: string): Form | undefined {
     return this.#forms.find((form) => path === form.path || path.startsWith(`${form.path}/`));
   }
@@ -103,13 +103,13 @@ export function seesSecrets({ principal }: FastifyRequest): boolean {
   return principal?.role === "admin";
 }
 
-/** Visible ASCII, taken as it is: quotes a caller sends belong to the key. */
+/** Printable ASCII, used verbatim: any quotes are part of the key. */
 const KEY = /^[\x21-\x7e]{1,128}$/;
 
 /**
- * The options of a write: who asks, the Idempotency-Key header, what If-Match demands of the target, and a signal that fires
- * when the caller hangs up. The target is what a GET of the same path shows; without one, If-Match is refused.
- * Throws AppError bad_request for a header that breaks its rules, unauthenticated without a principal, precondition_failed.
+ * Builds a write's context: caller, Idempotency-Key, If-Match condition and disconnect signal. `target` is the record
+ * that a GET of the same path returns; without it, If-Match is rejected. Throws `bad_request`, `unauthenticated` or
+ * `precondition_failed`.
  */
 export function writeContext(request: FastifyRequest, target: Target | null = null): WriteContext {
   const by = request.principal;
@@ -117,7 +117,7 @@ export function writeContext(request: FastifyRequest, target: Target | null = nu
   const key = idempotencyKey(request);
   const { history } = request.server;
   const expect = expectationOf(request, history, target);
-  // Judged before anything is done, where that is safe; a repeated key is answered as the first time.
+  // Fail an outdated If-Match early, except with an idempotency key: a retry must get the original result.
   if (expect !== undefined && key === undefined && history.isPast(expect)) throw preconditionFailed(expect);
   const via = viaOf(request);
   const review = reviewOf(request);
@@ -141,8 +141,8 @@ function idempotencyKey({ headers }: FastifyRequest): string | undefined {
 }
 
 /**
- * Makes everything that goes wrong in the routes of this plugin come out in its dialect's form. Call it once, inside the
- * plugin, before its routes; `own` also claims paths for answers that no route gives (404, 405, unreadable URLs).
+ * Sets the error format for a plugin's routes. Call once, before registering them. `own` also applies it to unmatched
+ * requests (404, 405, malformed URLs) under those paths.
  */
 export function registerErrorForm(app: FastifyInstance, toWire: ToWire, own?: OwnPaths): void {
   if (own !== undefined) app.errorForms?.add(toWire, own);
@@ -150,8 +150,8 @@ export function registerErrorForm(app: FastifyInstance, toWire: ToWire, own?: Ow
 }
 
 /**
- * Cuts off the blanks around these fields of bodies, texts or lists of texts, before they are checked: addresses and names come with them out of tables and
- * scripts. What `whole` names stays as the caller wrote it, with all that is in it.
+ * Trims these string or string list fields before validation, since values from tables and scripts often carry
+ * whitespace. Subtrees named in `whole` are left untouched.
  */
 export function trimBodies(
   app: FastifyInstance,
@@ -176,7 +176,7 @@ export function trimBodies(
   });
 }
 
-/** Answers with an error in a dialect's form. What is not an AppError is a defect: logged with its stack under an incident id. */
+/** Sends an error in an API's format. Unexpected errors are logged with their stack and an incident id. */
 export function sendError(
   request: FastifyRequest,
   reply: FastifyReply,
@@ -186,7 +186,7 @@ export function sendError(
   if (error instanceof DryRunEnded) return sendLosses(reply, error.losses);
   const known = toAppError(error, request);
   const incident = randomUUID();
-  // Nobody reads the answer to a caller that hung up; what its going away broke off is no defect.
+  // An error caused by a client disconnect is not a bug, so it is not logged.
   if (known === null && !request.raw.socket.destroyed)
     request.log.error({ err: error, incident }, "request failed");
   const said = known ?? new AppError("internal_error", { incident });
@@ -194,24 +194,23 @@ export function sendError(
     request.server.accessAudit.loginRefused(request);
   const wire = toWire(said, { method: request.method, path: pathOf(request.originalUrl) });
   reply.code(wire.status).headers({ ...standardHeaders(said, wire.status), ...wire.headers });
-  // A browser would answer a challenge of Basic with a dialog of its own.
+  // A Basic challenge would open the browser's own login dialog.
   if (wire.status === 401 && SESSION_HEADER in request.headers)
     reply.header("www-authenticate", 'Session realm="muster"');
   return reply.send(wire.body);
 }
 
-/** An ETag for an answer that shows more than the registry versions: the same for the same text. */
+/** Returns a content hash ETag, for responses with data that the registry does not version. */
 export function tagOf(text: Buffer): string {
   return `"${hash("sha256", text, "base64url").slice(0, 22)}"`;
 }
 
-/** What is wrong with a body that cannot be read. */
 export const NOT_JSON: BadField = { field: "body", rule: "must be valid JSON" };
 
-/** Seconds a caller is asked to wait when nothing better is known: an election takes about as long. */
+/** Default Retry-After; about the duration of a leader election. */
 const RETRY_AFTER_S = 1;
 
-/** What HTTP itself wants to be said beside the body: RFC 9110, sections 10.2.1 (Allow), 10.2.3, 11.6.1. */
+/** Returns Allow, Retry-After or WWW-Authenticate as needed (RFC 9110, sections 10.2.1, 10.2.3, 11.6.1). */
 function standardHeaders(error: AppError, status: number): Record<string, string> {
   if (status === 401) return { "www-authenticate": 'Basic realm="muster", charset="UTF-8"' };
   if (isKind(error, "method_not_allowed")) return { allow: error.facts.allowed.join(", ") };
@@ -220,7 +219,7 @@ function standardHeaders(error: AppError, status: number): Record<string, string
   return {};
 }
 
-/** An AppError for every error that is the caller's fault; null for ours. */
+/** Converts client errors to `AppError`. Returns null for unexpected server errors. */
 function toAppError(error: unknown, request: FastifyRequest): AppError | null {
   if (error instanceof AppError) return error;
   if (!(error instanceof Error)) return null;
@@ -238,12 +237,12 @@ function toAppError(error: unknown, request: FastifyRequest): AppError | null {
   return null;
 }
 
-/** The first thing a validator found, as a field (`cluster.nodes.0`) and a rule in words. */
+/** Converts a validation failure to a field path (`cluster.nodes.0`) and a readable rule. */
 function badField(
   validation: NonNullable<FastifyError["validation"]>,
   context: FastifyError["validationContext"],
 ): BadField {
-  // A union fails once per alternative; the one that got furthest is the one that was meant.
+  // A union fails once per alternative; the deepest error belongs to the intended one.
   const [first] = validation.toSorted((a, b) => depthOf(b) - depthOf(a));
   if (first === undefined) return { field: context ?? "request", rule: "is not valid" };
   const missing = first.params["missingProperty"] ?? first.params["additionalProperty"];

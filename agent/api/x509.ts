@@ -1,4 +1,4 @@
-// The first module is what the second one builds on.
+// Import order matters: the X.509 library depends on the module imported before it.
 import "reflect-metadata";
 import { createPrivateKey, createPublicKey, webcrypto } from "node:crypto";
 
@@ -8,7 +8,7 @@ import * as x509 from "@peculiar/x509";
 
 import { HOST_CA_UNIT } from "./served-chain.ts";
 
-/** Who a certificate is for, and for how long. */
+/** The subject and validity period of a certificate to generate. */
 export interface CertificateSubject {
   readonly commonName: string;
   readonly dnsNames: readonly string[];
@@ -16,29 +16,29 @@ export interface CertificateSubject {
   readonly addresses: readonly string[];
   readonly notBefore: Date;
   readonly notAfter: Date;
-  /** The key that it is for: ECDSA P-256, PKCS #8 in PEM. Null: a new one. */
+  /** The subject's private key: ECDSA P-256, PKCS #8 PEM. Null generates a new one. */
   readonly key: string | null;
-  /** What it is, as its name says: an authority, or an agent that knows of those. Left out: it says nothing. */
+  /** The role recorded in the subject's OU: a CA, or an agent that supports the cluster CA. Absent: no OU. */
   readonly as?: "authority" | "agent";
-  /** Who signs it, with his chain and his key in PEM. Left out: its own key does. */
+  /** The signing CA's chain and key in PEM. Absent: self-signed. */
   readonly issuer?: { readonly certificate: string; readonly key: string };
 }
 
-/** All in PEM. */
+/** All fields are PEM-encoded. */
 export interface MadeCertificate {
-  /** With the chain of its issuer. An agent's self-signed one is followed by the host CA: see served-chain.ts. */
+  /** Includes the issuer's chain, or the host CA for an agent's self-signed certificate; see served-chain.ts. */
   readonly certificate: string;
   readonly key: string;
-  /** The issuer's name and key, signed by the host CA. Absent: there is no issuer. */
+  /** The issuer's certificate cross-signed by the host CA. Absent without an issuer. */
   readonly cross?: string;
 }
 
 const ALGORITHM = { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" } as const;
 
-/** Longest name that a certificate may have (RFC 5280, appendix A). */
+/** Maximum length of a common name (RFC 5280, appendix A). */
 const NAME_CHARS_MAX = 64;
 
-/** A certificate as in RFC 5280. */
+/** Generates an X.509 certificate (RFC 5280). */
 export async function makeCertificate(subject: CertificateSubject): Promise<MadeCertificate> {
   const keys =
     subject.key === null
@@ -46,7 +46,7 @@ export async function makeCertificate(subject: CertificateSubject): Promise<Made
       : await readKeys(subject.key);
   const { as, issuer, notBefore, notAfter } = subject;
   const unit = as === undefined ? [] : [{ OU: [`muster ${as}`] }];
-  // Its letters are no syntax.
+  // Pass the common name as a raw string, so that it is not parsed as distinguished name syntax.
   const common = { utf8String: Array.from(subject.commonName).slice(0, NAME_CHARS_MAX).join("") };
   const name = new x509.Name([...unit, { CN: [common] }]);
   const own = { issuer: name, signingKey: keys.privateKey, signingAlgorithm: ALGORITHM, extensions: [] };
@@ -94,7 +94,7 @@ async function signedByHostCa(subject: CertificateSubject, keys: webcrypto.Crypt
         ...usesOfCa(cluster === undefined ? 1 : 0),
         new x509.AuthorityKeyIdentifierExtension(id.keyId),
         ...(cluster?.getExtensions(x509.SubjectKeyIdentifierExtension) ?? [id]),
-        // In both certificates, because some clients ignore the constraints of a trust anchor.
+        // Set on both the host CA and the cross-certificate: some clients ignore a trust anchor's constraints.
         nameConstraintsOf(subject),
       ],
     },

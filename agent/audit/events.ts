@@ -10,7 +10,7 @@ import {
   type Via,
 } from "#shared/registry/records/audit.ts";
 
-/** Repeated events make one entry per window. */
+/** Repeated events are merged into one audit entry per window of this length. */
 export const AUDIT_WINDOW_MS = 10 * 60_000;
 const SUBMIT_MS_MAX = 10_000;
 
@@ -27,7 +27,10 @@ interface Event {
   readonly objects: string[];
 }
 
-/** Writes an event to the journal, and to the registry if it can. No caller waits for that: consoles and reads must work without a quorum. */
+/**
+ * Writes an audit event to the journal and, best effort, to the registry. The registry write is not awaited, because
+ * consoles and reads must work without a quorum.
+ */
 export function recordEvent({ registry, log }: AuditDeps, event: Event): void {
   log.info(journalFields(event), "audit");
   if (registry.state.level < AUDIT_EVENTS_SINCE) return;
@@ -37,5 +40,10 @@ export function recordEvent({ registry, log }: AuditDeps, event: Event): void {
     .map((name) => name.slice(0, AUDIT_NAME_CHARS_MAX).toWellFormed());
   registry
     .submit({ type: "audit.record", action, objects }, { by, via, timeoutMs: SUBMIT_MS_MAX })
-    .catch((err: unknown) => log.info({ err, action }, "an audit event may be in this journal only"));
+    .catch((err: unknown) =>
+      log.info(
+        { err, action },
+        "failed to submit an audit event to the registry; it may be in this journal only",
+      ),
+    );
 }

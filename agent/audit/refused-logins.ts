@@ -1,11 +1,14 @@
 import { AUDIT_WINDOW_MS, recordEvent, type AuditDeps } from "./events.ts";
 
-/** Pairs of user and address that one summary names. The journal gets all of them, the registry the most frequent. */
+/**
+ * Maximum user/address pairs in one summary of refused logins. The journal gets all of them, the registry the most
+ * frequent.
+ */
 const CALLERS_MAX = 256;
 
 /**
- * Audits the refused logins of one port. Strangers cause them, so the rate of entries is fixed: the first refusal is recorded at once, and
- * those that follow make one summary per window.
+ * Audits the refused logins of one port. Unauthenticated clients can cause them, so entries are rate-limited: the first
+ * refusal is recorded immediately, later ones as one summary per window.
  */
 export class RefusedLogins implements Disposable {
   readonly #deps: AuditDeps;
@@ -20,7 +23,7 @@ export class RefusedLogins implements Disposable {
     this.#api = api;
   }
 
-  /** @param user only the name of an existing user: any other may be a password in the wrong field */
+  /** @param user Pass only an existing user's name: an unknown name may be a password typed in the wrong field. */
   add(source: string, user?: string): void {
     const caller = user === undefined ? source : `${source}/${user}`;
     const before = this.#callers.get(caller) ?? 0;

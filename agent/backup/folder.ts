@@ -24,10 +24,10 @@ import { BACKUPS_KEPT } from "#shared/lib/limits.ts";
 import { epochMs, type EpochMs } from "#shared/lib/time.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** Below the persistent path: what survives a lost host. */
+/** Backup directory, relative to the persistent storage path, which survives the loss of the host. */
 const FOLDER = "backups";
 const FIELD = "recovery_filename";
-/** What an operator can do about a file or a folder. */
+/** Advice for the operator, appended to path errors. */
 const TO_READ = "name a backup that the agent's user can read";
 const TO_SAVE = "give the agent's user a folder there that it can write, with room";
 const TO_OPEN = "mount it for writing; muster config check tells what the service has to be allowed";
@@ -38,13 +38,12 @@ interface Deps {
   readonly log: Log;
 }
 
-/** Who makes the backups here. */
 interface Maker {
   readonly host: string;
   readonly softwareVersion: string;
 }
 
-/** Backups as files in the persistent storage of this host. */
+/** Stores registry backups as files in this host's persistent storage. */
 export class BackupFolder implements Backups, BackupHealth {
   readonly #deps: Deps;
   readonly #maker: Maker;
@@ -70,19 +69,19 @@ export class BackupFolder implements Backups, BackupHealth {
     return this.#failure;
   }
 
-  /** The newest backup is there, and nothing has changed since. */
+  /** Records a success without writing, for when the newest backup exists and is still current. */
   confirm(): void {
     this.#lastSuccessAt = this.#deps.clock.now();
     this.#failure = null;
   }
 
-  /** What `save` would write now. */
+  /** Builds a backup in memory without writing it. */
   pack(state: Readonly<RegistryState>, identity: ClusterIdentity): Promise<PackedBackup> {
     const { clock } = this.#deps;
     return packBackup(state, identity, { ...this.#maker, at: clock.now() }, clock);
   }
 
-  /** The state is taken at once, before the first await; two saves are written one after the other. */
+  /** Writes a backup. The state is captured before the first await; concurrent saves run in sequence. */
   save(state: Readonly<RegistryState>, identity: ClusterIdentity): Promise<BackupFile> {
     const packed = this.pack(state, identity);
     const turn = this.#turn.then(async () => this.#save(await packed));
@@ -91,8 +90,8 @@ export class BackupFolder implements Backups, BackupHealth {
   }
 
   /**
-   * The newest backup that this host made of that cluster, or of any; null when there is none. Only first lines are read. Never rejects: a folder
-   * that cannot be read has none.
+   * Returns this host's newest backup of the cluster (of any cluster if `clusterId` is null), or null. Reads only
+   * headers. Never rejects: an unreadable directory counts as empty.
    */
   async newest(clusterId: string | null): Promise<BackupFile | null> {
     const [newest = null] = await this.#own(clusterId).catch(() => []);
@@ -119,7 +118,8 @@ export class BackupFolder implements Backups, BackupHealth {
     const path = join(folder, backupName(head));
     try {
       await makeOwnFolder(folder);
-      // One name for each host: what a crash left behind is overwritten by the next backup, and never looks like one.
+      // One temporary name per host: the next backup overwrites a file left by a crash, and the name is never mistaken
+      // for a backup's.
       const draft = join(folder, `.muster-${this.#maker.host}.draft`);
       await rm(draft, { force: true });
       try {
@@ -142,7 +142,7 @@ export class BackupFolder implements Backups, BackupHealth {
     return { path, head };
   }
 
-  /** Read back before it gets its name: what has the name is whole. */
+  /** Reads the temporary file back before the rename, so a file with a backup name is always complete. */
   async #demandSame(path: string, head: BackupHead): Promise<void> {
     const verdict = await verifyBackup(path, head.bytes, this.#deps);
     if ("problem" in verdict) throw new Error(`what was written, read back, ${verdict.problem}`);
@@ -150,8 +150,8 @@ export class BackupFolder implements Backups, BackupHealth {
   }
 
   /**
-   * A backup that cannot be removed is one too many, and no reason to call the new one failed. Those of other incarnations stay: after a
-   * recovery nothing else may hold what the former one knew.
+   * Deletes backups beyond the retention limit. A failed deletion does not fail the new backup. Backups of other
+   * incarnations are retained: after a recovery they may be the only copy of the earlier data.
    */
   async #removeOldest({ cluster_id, incarnation }: BackupHead, keep: string): Promise<void> {
     try {
@@ -159,13 +159,13 @@ export class BackupFolder implements Backups, BackupHealth {
       const others = own.filter(({ path, head }) => path !== keep && head.incarnation === incarnation);
       for (const { path } of againLast(others).slice(BACKUPS_KEPT - 1)) await rm(path, { force: true });
     } catch (error) {
-      this.#deps.log.warn({ err: error, folder: this.#folder }, "old backups could not be removed");
+      this.#deps.log.warn({ err: error, folder: this.#folder }, "failed to remove old backups");
     }
   }
 
   /**
-   * Backups in the folder that this host made of that cluster, or of any, newest first: by what they hold, for clocks are set. Whatever cannot be
-   * read, or was made elsewhere, is none of them.
+   * Lists this host's readable backups of the cluster (of any cluster if `clusterId` is null), newest first. Sorts by
+   * log position because the wall clock can be changed.
    */
   async #own(clusterId: string | null): Promise<BackupFile[]> {
     const folder = this.#folder;
@@ -199,8 +199,8 @@ function newerFirst(a: BackupHead, b: BackupHead): number {
 }
 
 /**
- * Backups of one and the same content, all but the first that was made, go to the end. A recovery from a file that fails again
- * and again backs that content up each time, and must not push out the very file it comes from.
+ * Moves backups that duplicate an earlier backup to the end of the list. A repeatedly failing recovery backs up the
+ * same content each time and must not evict the file it recovers from.
  */
 function againLast(newest: readonly BackupFile[]): readonly BackupFile[] {
   const seen = new Set<string>();
@@ -214,7 +214,7 @@ function againLast(newest: readonly BackupFile[]): readonly BackupFile[] {
   return [...newest.filter((one) => firsts.has(one)), ...newest.filter((one) => !firsts.has(one))];
 }
 
-/** Not the folders above it: persistent storage that is gone (not mounted) must not be made up for on another disk. */
+/** Creates the directory but not its parents, so that unmounted persistent storage is not recreated on another disk. */
 async function makeOwnFolder(path: string): Promise<void> {
   try {
     await mkdir(path, { mode: 0o700 });
@@ -225,7 +225,7 @@ async function makeOwnFolder(path: string): Promise<void> {
   await syncFolder(dirname(path));
 }
 
-/** Null for what is no backup, cannot be read, or is no plain file. */
+/** Returns the backup header, or null if the path is unreadable, not a regular file or not a backup. */
 async function headOf(path: string): Promise<BackupHead | null> {
   try {
     await using file = await openPlain(path);
@@ -243,7 +243,7 @@ async function headOf(path: string): Promise<BackupHead | null> {
   }
 }
 
-/** Rejects with path_error, or config_error when it is no file that could be a backup. */
+/** Reads a backup file. Rejects with `path_error`, or `config_error` if it is too large or not a regular file. */
 async function readWhole(path: string): Promise<Buffer> {
   try {
     await using file = await openPlain(path);
@@ -255,7 +255,7 @@ async function readWhole(path: string): Promise<Buffer> {
   }
 }
 
-/** Never waits for the other end of a pipe. */
+/** Opens a regular file for reading. Does not block if the path is a FIFO. */
 async function openPlain(path: string): Promise<FileHandle> {
   const file = await open(path, constants.O_RDONLY | constants.O_NONBLOCK);
   if ((await file.stat()).isFile()) return file;
@@ -279,7 +279,7 @@ function unusable(path: string, problem: string): AppError {
 
 function pathError(path: string, error: unknown, advice: string): AppError {
   const text = error instanceof Error ? error.message : String(error);
-  // `EACCES: permission denied, open '/x/y'`: the path is told beside it, and the system call helps nobody.
+  // Strip the system call and path from `EACCES: permission denied, open '/x/y'`; the path is reported separately.
   const cause = text.replace(/, \w+ '.*$/s, "");
   const errno = errorCode(error);
   const facts = { path, cause, ...(errno === null ? {} : { errno }) };

@@ -7,20 +7,19 @@ import type { EpochMs } from "#shared/lib/time.ts";
 import { stateToBytes } from "#shared/registry/state-bytes.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** Who makes a backup, and when. */
 export interface Maker {
   readonly host: string;
   readonly softwareVersion: string;
   readonly at: EpochMs;
 }
 
-/** A backup: its head, and the whole file. */
+/** A backup's header and its complete file contents. */
 export interface PackedBackup {
   readonly head: BackupHead;
   readonly bytes: Buffer;
 }
 
-/** The state, as it is at the call, as a backup. */
+/** Serializes the registry state, as of the call, into a backup. */
 export async function packBackup(
   state: Readonly<RegistryState>,
   { clusterId, incarnation }: Pick<ClusterIdentity, "clusterId" | "incarnation">,
@@ -46,7 +45,7 @@ export async function packBackup(
   return { head, bytes: Buffer.concat([Buffer.from(`${headLine(head)}\n`), body]) };
 }
 
-/** What a backup holds. Throws an Error whose message ends a sentence that begins with the file: why it must not be used. */
+/** Parses a backup. If it is unusable, throws an Error whose message is worded to follow the file name. */
 export function unpackBackup(bytes: Uint8Array): {
   readonly head: BackupHead;
   readonly state: RegistryState;
@@ -56,10 +55,9 @@ export function unpackBackup(bytes: Uint8Array): {
   return { head: opened.head, state: stateIn(opened) };
 }
 
-/** What a file turned out to be. `problem` ends a sentence that begins with the file. */
+/** Result of validating a backup file. `problem` is worded to follow the file name. */
 export type Verdict = { readonly head: BackupHead } | { readonly problem: string };
 
-/** Whether a backup can be used. */
 export function judgeBackup(bytes: Uint8Array): Verdict {
   try {
     return { head: unpackBackup(bytes).head };

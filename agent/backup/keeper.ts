@@ -7,41 +7,39 @@ import type { Registry } from "#agent/ports/registry.ts";
 import type { ClusterIdentity } from "#agent/ports/store.ts";
 import type { BackupHead } from "#shared/contract/backup.ts";
 
-/** How often is looked whether a backup is due. Milliseconds. */
 const LOOK_MS = 10_000;
-/** The first one is not made at once: a member that has just come has other things to do. Milliseconds. */
+/** Delay before the first backup, because a member that has just started is busy. */
 const SETTLE_MS = 20_000;
-/** By so much at most a backup is put off, so that the agents of a cluster do not all write at once. Milliseconds. */
+/** Maximum random delay of a backup, so that the cluster's agents do not all write at once. */
 const SPREAD_MS = 300_000;
-/** After a failure. Milliseconds. */
 const AGAIN_MS = 600_000;
-/** After this long the storage is said to give no answer. Milliseconds. */
+/** Time after which a pending storage operation is logged as hung. */
 const HANG_MS = 300_000;
 
 interface Deps {
   readonly backups: Pick<Backups, "save"> & {
     newest(clusterId: string | null): Promise<BackupFile | null>;
-    /** Is told that the newest one is there, and that nothing has changed since. */
+    /** Records that the newest backup exists and is still current. */
     confirm(): void;
   };
   readonly registry: Pick<Registry, "state" | "status">;
-  /** Which cluster this host is a member of; null while it is none. */
+  /** Returns the identity of this host's cluster, or null if the host is not a member. */
   readonly identity: () => ClusterIdentity | null;
   readonly clock: Clock;
-  /** A number in [0, 1). */
+  /** Returns a random number in [0, 1). */
   readonly random: () => number;
   readonly log: Log;
 }
 
-/** The cluster whose backups are kept, and when the next one is due by the monotonic clock. */
+/** The cluster being backed up, and the monotonic time at which the next backup is due. */
 interface Watched extends Pick<ClusterIdentity, "clusterId" | "incarnation"> {
   readonly dueMs: number;
   readonly last: BackupHead | null;
 }
 
 /**
- * Makes a backup of this agent's copy every so often, on every member, for the day on which no store is left. One that would hold
- * nothing new is not made; one of a copy that must not be served, or that stands still, would be worth nothing.
+ * Periodically backs up the local registry on every member, in case all stores are lost. Skips the backup if nothing
+ * has changed, or if the registry is quarantined or halted.
  */
 export class BackupKeeper implements Disposable {
   readonly #deps: Deps;
@@ -51,7 +49,7 @@ export class BackupKeeper implements Disposable {
   #busy = false;
   #looking: Disposable | null = null;
 
-  /** `intervalMs` 0: never. */
+  /** An `intervalMs` of 0 disables scheduled backups. */
   constructor(deps: Deps, options: { readonly intervalMs: number }) {
     this.#deps = deps;
     this.#intervalMs = options.intervalMs;
@@ -65,14 +63,14 @@ export class BackupKeeper implements Disposable {
     this.#looking?.[Symbol.dispose]();
   }
 
-  /** Never rejects. One that hangs on its disk keeps the next one from beginning. */
+  /** Runs a backup if one is due. Never rejects. A backup that hangs on its disk blocks later ones. */
   async #look(): Promise<void> {
     if (this.#busy) return;
     this.#busy = true;
     try {
       await this.#keep();
     } catch (error) {
-      this.#deps.log.warn({ err: error }, "the backup failed");
+      this.#deps.log.warn({ err: error }, "registry backup failed");
       this.#put(AGAIN_MS);
     } finally {
       this.#busy = false;
@@ -103,18 +101,18 @@ export class BackupKeeper implements Disposable {
       return;
     }
     const { path, head } = await this.#complaining(backups.save(registry.state, identity));
-    log.info({ path, index: head.index, bytes: head.bytes }, "made a backup");
+    log.info({ path, index: head.index, bytes: head.bytes }, "created a registry backup");
     this.#watched = { ...watched, last: head };
     this.#put(this.#intervalMs);
   }
 
-  /** Somebody may have removed it, or the disk that it was on. */
+  /** Checks that the last backup still exists; the file or its disk may have been removed. */
   async #isThere({ cluster_id, sha256 }: BackupHead): Promise<boolean> {
     const newest = await this.#complaining(this.#deps.backups.newest(cluster_id));
     return newest?.head.sha256 === sha256;
   }
 
-  /** They are not removed: one of them may be all that is left of the cluster. */
+  /** Warns once about backups of a former cluster. They are not deleted, as they may be its only remaining data. */
   async #tellOfFormer(): Promise<void> {
     if (this.#toldOfFormer) return;
     this.#toldOfFormer = true;
@@ -123,17 +121,17 @@ export class BackupKeeper implements Disposable {
     const folder = dirname(left.path);
     this.#deps.log.warn(
       { folder },
-      "this host is in no cluster, and holds backups of a former one, with its secrets; remove what nobody needs",
+      "this host is not in a cluster but holds backups of a former one, including its secrets; delete those no longer needed",
     );
   }
 
-  /** A cluster that is new here, or was recovered: the next one is due when the newest one of a former life is old enough. */
+  /** Starts the schedule for a newly seen cluster or incarnation, counting from its newest existing backup. */
   async #begin({ clusterId, incarnation }: ClusterIdentity): Promise<void> {
     const newest = (await this.#complaining(this.#deps.backups.newest(clusterId)))?.head ?? null;
     const last = newest?.incarnation === incarnation ? newest : null;
     this.#watched = { clusterId, incarnation, dueMs: 0, last };
     const age = last === null ? this.#intervalMs : this.#deps.clock.now() - last.taken_at_ms;
-    // A stamp of the future says nothing.
+    // Ignore a backup timestamp that is in the future.
     this.#put(age < 0 ? SETTLE_MS : Math.max(SETTLE_MS, this.#intervalMs - age));
   }
 
@@ -141,8 +139,8 @@ export class BackupKeeper implements Disposable {
     const { clock, log } = this.#deps;
     const over = new AbortController();
     clock.sleep(HANG_MS, over.signal).then(
-      () => log.error({ waited_ms: HANG_MS }, "the backups hang; the persistent storage gives no answer"),
-      () => undefined, // Done in time.
+      () => log.error({ waited_ms: HANG_MS }, "backups are hung; the persistent storage is unresponsive"),
+      () => undefined, // The work finished before the timeout.
     );
     try {
       return await work;

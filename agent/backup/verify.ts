@@ -4,18 +4,16 @@ import { Worker } from "node:worker_threads";
 import { judgeBackup, type Verdict } from "./form.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 
-/** The one place that knows where the worker's code is. */
 const WORKER = new URL("./verify-worker.ts", import.meta.url);
 
-/** Longest a file may take to be read back. Milliseconds. */
 const VERIFY_MS_MAX = 120_000;
 
-/** Up to this size it takes less time than starting a thread, and delays nobody. */
+/** Backups up to this size are verified on the main thread, which is faster than starting a worker. */
 const AT_ONCE_BYTES_MAX = 256 * 1024;
 
 /**
- * Reads a backup whole, as a recovery would. A large one in a thread of its own: it takes tenths of a second, which the agent's own
- * must not lose. Rejects when it cannot be read at all.
+ * Verifies a backup by parsing all of it, as a recovery would. Uses a worker thread for large files, which would block
+ * the event loop for tenths of a second. Rejects if the file cannot be read.
  */
 export async function verifyBackup(
   path: string,
@@ -43,7 +41,7 @@ function inThread(path: string, clock: Clock): Promise<Verdict> {
     clock.sleep(VERIFY_MS_MAX, done.signal).then(
       () =>
         end(() => reject(new Error(`reading the backup back took longer than ${VERIFY_MS_MAX / 1000} s`))),
-      () => undefined, // Answered in time.
+      () => undefined, // The worker finished before the timeout.
     );
   });
 }

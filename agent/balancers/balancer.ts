@@ -12,13 +12,11 @@ import { balancerOn } from "#shared/elastic/backends.ts";
 import { haproxyConfig } from "#shared/elastic/haproxy.ts";
 import { Haproxy } from "./haproxy.ts";
 
-/** How often it is looked whether all is as it was left. Milliseconds. */
 const CHECK_EVERY_MS = 10_000;
-/** Until what has failed is tried again; doubles up to CHECK_EVERY_MS. Milliseconds. */
+/** Initial retry delay after a failure; doubles up to `RECONCILE_INTERVAL_MS`. */
 const RETRY_MS = 50;
-/** Failures in a row that are none yet: it takes a moment to begin. */
+/** Consecutive failures before a warning is logged. A few are normal while HAProxy starts. */
 const FAILURES_BEFORE_WORD = 5;
-/** Longest that a majority may take to answer. Milliseconds. */
 const BARRIER_MS = 2500;
 
 export interface BalancerDeps {
@@ -31,12 +29,12 @@ export interface BalancerDeps {
 }
 
 export interface BalancerOptions {
-  /** It has a folder below it for each cluster. */
+  /** Contains one subdirectory per elastic cluster. */
   readonly folder: string;
   readonly listen: string;
 }
 
-/** Balances the load of one elastic cluster on this host, for as long as a policy wants that. */
+/** Runs the load balancer of one elastic cluster on this host for as long as a policy requires it. */
 export class Balancer implements AsyncDisposable {
   readonly #deps: BalancerDeps & { readonly onGone: () => void };
   readonly #listen: string;
@@ -63,14 +61,14 @@ export class Balancer implements AsyncDisposable {
     this.#rounds.wake();
   }
 
-  /** What balances goes on. */
+  /** Stops reconciling and leaves HAProxy running. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#rounds[Symbol.asyncDispose]();
   }
 
   async #round(): Promise<number> {
     try {
-      // What was true before the agent was restarted has sent requests well until now.
+      // After an agent restart, catch up first so that a stale registry does not undo working routing.
       if (!this.#isCurrent) await this.#catchUp().catch(() => undefined);
       this.#isCurrent = true;
       await this.#step();
@@ -80,7 +78,10 @@ export class Balancer implements AsyncDisposable {
       this.#failures += 1;
       if (this.#failures === FAILURES_BEFORE_WORD) {
         const said = await this.#haproxy.lastWords();
-        this.#deps.log.warn({ err: error, said }, "the load of a cluster is not balanced as it is to be yet");
+        this.#deps.log.warn(
+          { err: error, said },
+          "failed to configure the load balancer of an elastic cluster; retrying",
+        );
       }
       return Math.min(RETRY_MS * 2 ** this.#failures, CHECK_EVERY_MS);
     }
@@ -96,7 +97,7 @@ export class Balancer implements AsyncDisposable {
     await this.#catchUp();
     if (this.#wish() !== null) return this.#step();
     await this.#haproxy.end();
-    // It may be wanted again by now.
+    // The balancer may have been requested again while HAProxy was stopping.
     if (this.#wish() !== null) return this.#step();
     this.#deps.onGone();
   }
@@ -107,7 +108,7 @@ export class Balancer implements AsyncDisposable {
     return balancerOn(scene, self, registry.state.elasticClusters.get(this.#cluster));
   }
 
-  /** Rejects without a majority; a host that has left its cluster knows all there is to know. */
+  /** Waits until the local registry is current. Rejects without quorum, unless the host has left its cluster. */
   async #catchUp(): Promise<void> {
     await this.#deps.registry.readBarrier({ timeoutMs: BARRIER_MS }).catch((error: unknown) => {
       if (!isKind(error, "not_in_cluster")) throw error;

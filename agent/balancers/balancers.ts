@@ -11,7 +11,7 @@ import type { Topic } from "#shared/registry/tables.ts";
 import { Balancer, type BalancerDeps, type BalancerOptions } from "./balancer.ts";
 import { PROGRAM } from "./haproxy.ts";
 
-/** What the nodes are known by that requests are sent to. */
+/** Registry topics that determine the balancers' backends. */
 const TOPICS: readonly Topic[] = ["elasticClusters", "elasticNodes", "instances", "members"];
 
 interface Deps extends Omit<BalancerDeps, "supervisor" | "registry" | "membership"> {
@@ -19,7 +19,10 @@ interface Deps extends Omit<BalancerDeps, "supervisor" | "registry" | "membershi
   readonly membership: Membership;
 }
 
-/** The load balancers of this host: one for each elastic cluster that has a policy for it. Each host keeps its own, by what the registry says. */
+/**
+ * Manages this host's load balancers: one per elastic cluster that has a load-balancing policy. Each host reconciles
+ * its own from the registry.
+ */
 export class Balancers implements AsyncDisposable {
   readonly #deps: Deps & Pick<BalancerDeps, "supervisor">;
   readonly #options: BalancerOptions;
@@ -31,7 +34,7 @@ export class Balancers implements AsyncDisposable {
     this.#options = options;
   }
 
-  /** Null: this host balances nothing. */
+  /** Returns null if no listen address is configured or HAProxy is not installed. */
   static async open(
     deps: Deps,
     { listen, folder }: { readonly listen: string | null; readonly folder: string },
@@ -39,11 +42,11 @@ export class Balancers implements AsyncDisposable {
     if (listen === null) return null;
     if (await hasProgram(PROGRAM))
       return new Balancers({ ...deps, privileged: await findPrivileged() }, { listen, folder });
-    deps.log.warn({}, "this host balances no load: install haproxy, and restart the agent");
+    deps.log.warn({}, "load balancing is disabled on this host: install haproxy, and restart the agent");
     return null;
   }
 
-  /** Where they listen. */
+  /** The address that the balancers listen on. */
   get listen(): string {
     return this.#options.listen;
   }
@@ -53,7 +56,7 @@ export class Balancers implements AsyncDisposable {
     const look = (): void => this.#look();
     this.#stack.use(registry.watch(TOPICS, look));
     this.#stack.use(membership.onChange(() => this.#wake()));
-    // Those of a former life, wanted or not.
+    // Adopt the balancers of the previous agent run, including those that are no longer needed.
     for (const cluster of await readdir(this.#options.folder).catch(() => [])) this.#keep(cluster);
     look();
   }
@@ -76,7 +79,7 @@ export class Balancers implements AsyncDisposable {
   }
 
   #keep(cluster: string): void {
-    // It names a folder. A member may have written anything into the registry.
+    // The cluster ID becomes a directory name, and a member could have written anything to the registry.
     if (this.#kept.has(cluster) || !PLAIN_UUID.test(cluster)) return;
     const onGone = (): void => {
       const balancer = this.#kept.get(cluster);

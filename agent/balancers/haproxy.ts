@@ -11,21 +11,19 @@ import { ADMIN_SOCKET, slotChanges, slotsIn } from "#shared/elastic/haproxy.ts";
 
 export const PROGRAM = "haproxy";
 const CONFIG = "haproxy.cfg";
-/** Longest that it may take to end, and to answer. Milliseconds. */
 const END_MS_MAX = 2000;
 const ANSWER_MS_MAX = 2000;
-/** Commands of one line; it reads 16 kB at most. */
+/** HAProxy reads at most 16 kB per command line. */
 const COMMANDS_AT_ONCE = 100;
-/** Of what it printed, as much is told. Characters. */
 const WORDS_MAX = 500;
 
 interface Deps {
   readonly supervisor: Pick<Supervisor, "run" | "end">;
-  /** It begins anew, and knows no nodes. */
+  /** Called when HAProxy starts or restarts, at which point it has no backends. */
   readonly onStart: () => void;
 }
 
-/** One HAProxy, in a folder of its own. It goes on without the agent, whose next life finds it there. */
+/** One HAProxy process in its own directory. It outlives the agent, which adopts it after a restart. */
 export class Haproxy {
   readonly #deps: Deps;
   readonly #folder: string;
@@ -36,7 +34,7 @@ export class Haproxy {
     this.#folder = options.folder;
   }
 
-  /** Resolves once it sends requests to these nodes and no others. Rejects while it cannot. */
+  /** Resolves once HAProxy routes to exactly these backends. Rejects if it cannot be configured yet. */
   async serve(config: string, backends: readonly Backend[]): Promise<void> {
     if (config !== this.#config) await this.#run(config);
     const changes = slotChanges(slotsIn(await this.#ask("show servers state nodes")), backends);
@@ -50,7 +48,6 @@ export class Haproxy {
     await WorkloadPath.entry(this.#folder).remove();
   }
 
-  /** The end of what it has printed. */
   async lastWords(): Promise<string> {
     return (await endOfOutput(this.#folder)).trim().slice(-WORDS_MAX);
   }

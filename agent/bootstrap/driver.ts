@@ -25,19 +25,17 @@ import {
 import { GIVE_UP } from "#shared/bootstrap/ways-out.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
-/** How often the machine is told how long the attempt has taken. Milliseconds. */
+/** Interval at which the attempt's elapsed time is reported to the bootstrap state machine. */
 const TICK_MS = 1000;
 
-/** Wait before another try to save the outcome of an attempt. Milliseconds. */
 const SAVE_AGAIN_MS = 1000;
 
-/** How agents are found at the addresses of a request. Default: by name service and their REST API. */
+/** Finds the agents at a request's addresses. The default uses DNS and their REST API. */
 interface Discovery {
   readonly resolvePeer: ResolvePeer;
   readonly lookUp?: LookUp;
 }
 
-/** The attempt under way. */
 interface Attempt {
   readonly number: number;
   readonly stop: AbortController;
@@ -102,8 +100,8 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
   }
 
   /**
-   * Loads the state and ends an attempt that was cut off by a restart. Call it once, before the replica is started: the cluster identity
-   * on the disk is valid only if the state is `completed` afterwards.
+   * Loads the bootstrap state and ends any attempt interrupted by a restart. Call once, before the registry starts: the
+   * stored cluster identity is valid only if the resulting state is `completed`.
    */
   async resume(): Promise<BootstrapState> {
     this.#state = await this.#deps.store.load();
@@ -128,9 +126,10 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
   }
 
   /**
-   * The cluster has removed this host for good. Forgets the cluster; the host can bootstrap again under another peer id. Waits for a
-   * recovery under way: if it succeeds, the removal belongs to the former incarnation and is ignored. `clusterGoesOn`: the others are still a
-   * cluster, and this host is to forget its secrets.
+   * Handles this host's permanent removal by discarding its cluster data; it can bootstrap again with a new peer id.
+   * Waits for a running recovery: if that succeeds, the removal concerns the old incarnation and is ignored.
+   *
+   * @param clusterGoesOn The cluster still exists, so this host must discard the cluster's secrets.
    */
   async removed(
     reason: string,
@@ -163,7 +162,7 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
     return new AppError(kind, {}, where + out);
   }
 
-  /** Processes one event, after all earlier ones. Rejects with AppError when the machine refuses it. */
+  /** Processes an event after all earlier ones. Rejects with `AppError` if the state machine refuses it. */
   #send(event: BootstrapEvent, request?: BootstrapRequest): Promise<void> {
     const turn = this.#turns.then(() => this.#process(event, request));
     this.#turns = turn.catch(() => undefined);
@@ -176,7 +175,7 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
     if (event.type === "requested" && request !== undefined) this.#check(event.action, request);
     if (step.state !== this.#state) {
       const state = withIncident(step.state, this.#deps.log);
-      await this.#deps.store.save(state); // Before any effect of this step, and before any listener is called.
+      await this.#deps.store.save(state); // Persist the state before running effects or notifying listeners.
       this.#state = state;
       this.#notify();
     }
@@ -223,10 +222,10 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
       const elapsedMs = clock.monotonicMs() - began;
       void this.#send({ type: "ticked", attempt, elapsedMs, limitMs }).catch(() => undefined);
     });
-    log.info({ action, attempt }, "bootstrap begins");
+    log.info({ action, attempt }, "bootstrap started");
     let failure = null;
     try {
-      // Removes what an earlier attempt could not undo. Not on a member: its data is what it recovers from.
+      // Remove leftovers of a failed rollback, except on a member, which needs its data for the recovery.
       if (!isMember(this.#state)) await this.#deps.runtime.forget();
       stop.signal.throwIfAborted();
       await this.#send({ type: "begun", attempt });
@@ -250,11 +249,15 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
     if (failure === null) log.info({ action, attempt, tookMs }, "bootstrap completed");
     else
       log.warn({ action, attempt, tookMs, code: failure.code, details: failure.details }, "bootstrap failed");
-    if (failure === null && doubt !== null) log.warn({ action, doubt }, "the cluster is not proven");
+    if (failure === null && doubt !== null)
+      log.warn({ action, doubt }, "the cluster's identity was not verified");
     await this.#end({ type: "ended", attempt, failure, at: clock.now(), steps: recorder.close(), doubt });
   }
 
-  /** Saves the outcome, however often that fails; no other attempt can begin before. When the agent stops first, the next start ends the attempt. */
+  /**
+   * Saves the attempt's outcome, retrying indefinitely; no new attempt can start until then. If the agent stops first,
+   * the next start ends the attempt.
+   */
   async #end(event: BootstrapEvent): Promise<void> {
     const { clock, log } = this.#deps;
     for (;;) {
@@ -262,7 +265,7 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
         await this.#send(event);
         return;
       } catch (error) {
-        log.error({ event: event.type, err: error }, "the outcome of the bootstrap could not be saved yet");
+        log.error({ event: event.type, err: error }, "failed to save the bootstrap outcome; retrying");
       }
       await clock.sleep(SAVE_AGAIN_MS, this.#closing.signal).catch(() => undefined);
       if (this.#closing.signal.aborted) return;
@@ -282,13 +285,13 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
     return isUnderWay(this.#state) ? (this.#state.member?.incarnation ?? null) : null;
   }
 
-  /** The recovered cluster, when a recovery was stopped after it had saved it; else null. */
+  /** Returns the recovered cluster's identity if an interrupted recovery had already saved it, otherwise null. */
   async #recovered(): Promise<ClusterIdentity | null> {
     const identity = await this.#deps.identity.cluster().catch(() => null);
     return hasRecovered(this.#state, identity?.incarnation ?? null) ? identity : null;
   }
 
-  /** Takes over uid and storage folders from the cluster that this host is in now. */
+  /** Applies the uid and storage paths from this host's cluster identity. */
   #adopt({ uid, paths }: ClusterIdentity): void {
     this.#uid = uid;
     if (paths !== undefined) this.#deps.inventory.setPaths(paths);

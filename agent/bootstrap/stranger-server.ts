@@ -13,7 +13,6 @@ import type { StrangerChannel, StrangerTransport, Wire } from "#agent/ports/tran
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 
-/** Longest wait for the first message. Milliseconds. */
 const OPENING_MS_MAX = 10_000;
 
 const Opening = Type.Union([MembershipQuestion, CopyQuestion, JoinHello, AnyVersion]);
@@ -21,13 +20,13 @@ const Opening = Type.Union([MembershipQuestion, CopyQuestion, JoinHello, AnyVers
 interface Deps extends SponsorDeps, MembershipServerDeps {
   readonly transport: SponsorDeps["transport"] & Pick<StrangerTransport, "onJoin">;
   readonly copies: Pick<CopyServer, "answer">;
-  /** Gets the address of a host whose password, token or certificate was refused. */
+  /** Called with the address of a host whose password, token or certificate was refused. */
   readonly onDenied?: ((source: string) => void) | undefined;
 }
 
 /**
- * Answers hosts that are not members of the cluster. The first message says what a host wants: to join, to know whether it still
- * belongs to the cluster, or a copy of the registry for a recovery.
+ * Serves hosts that are not cluster members. The first message selects a join, a membership query, or a registry
+ * download for recovery.
  */
 export class StrangerServer {
   readonly #deps: Deps;
@@ -40,7 +39,7 @@ export class StrangerServer {
     this.#memberships = new MembershipServer(deps);
   }
 
-  /** Accepts conversations from now on, and refuses them with not_in_cluster while this agent is no member. Call it once. */
+  /** Starts accepting join channels, which get `not_in_cluster` while this agent is not a member. Call once. */
   start(): void {
     this.#deps.transport.onJoin((channel) => this.#answer(channel));
   }
@@ -55,7 +54,7 @@ export class StrangerServer {
       else await this.#sponsor.answer(channel, opening);
     } catch (error) {
       if (isKind(error, "peer_unreachable") || isKind(error, "peer_timeout")) {
-        log.info({ joiner, reason: error.message }, "a joiner went away");
+        log.info({ joiner, reason: error.message }, "joining host disconnected");
         return;
       }
       if (isKind(error, "access_denied")) this.#deps.onDenied?.(channel.source);

@@ -15,7 +15,7 @@ interface Options extends Connection {
   readonly limit?: number;
 }
 
-/** `muster audit`. */
+/** Registers `muster audit`. */
 export function auditCommand(program: Command): void {
   connecting(program.command("audit").description("show who changed what, through which agent and API"))
     .argument("[text]", "only changes with this text in their request, action or objects")

@@ -10,12 +10,12 @@ import { connecting, print, targetOf, type Connection } from "./connection.ts";
 import { readText } from "./text-file.ts";
 
 const FILE_BYTES_MAX = 64 * 1024;
-/** A new cluster has it within a moment; how often it is asked. Milliseconds. */
+/** How long to wait for a new cluster to create its certificate authority. */
 const FIRST_MS_MAX = 10_000;
 const ASK_EVERY_MS = 100;
 const REPLACED = "the cluster has another authority; give all clients what muster authority prints";
 
-/** `muster authority` and what is below it. */
+/** Registers `muster authority` and its subcommands. */
 export function authorityCommands(program: Command): void {
   const authority = program.command("authority").description("who issues the certificates of the agents");
   const change = async (options: Connection, method: Method, body: object, said: string): Promise<void> =>

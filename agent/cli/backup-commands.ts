@@ -5,7 +5,7 @@ import { saveBackup } from "./backup-save.ts";
 import { NoAnswer } from "./client.ts";
 import { connecting, print, targetOf, type Connection } from "./connection.ts";
 
-/** `backup save` and `backup inspect`. */
+/** Registers `muster backup save` and `muster backup inspect`. */
 export function backupCommands(program: Command): void {
   const backup = program
     .command("backup")

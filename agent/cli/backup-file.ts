@@ -2,12 +2,12 @@ import { createHash } from "node:crypto";
 
 import { errorCode } from "#shared/lib/error-code.ts";
 
-/** The hash that openBackup wants. */
+/** Computes the backup checksum that `openBackup` expects. */
 export function sha256(text: string, body: Uint8Array): string {
   return createHash("sha256").update(text).update(body).digest("hex");
 }
 
-/** `ENOENT` and the like, for a sentence about a file. */
+/** Returns an error's code, such as `ENOENT`, for use in a file error message. */
 export function codeOf(error: unknown): string {
   return errorCode(error) ?? String(error);
 }

@@ -7,10 +7,10 @@ import { bytes as size, table } from "#agent/cli/print.ts";
 import { BACKUP_BYTES_MAX, openBackup, stateIn, type BackupHead } from "#shared/contract/backup.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 
-/** What a backup holds, without anything that is secret. */
+/** A backup's contents, excluding secrets. */
 interface Inspected {
   readonly file: string;
-  /** Why it must not be used; null when it is whole. Then, and only then, `content` is there. */
+  /** Why the backup is unusable, or null if it is intact. `content` is set if and only if this is null. */
   readonly problem: string | null;
   readonly head: BackupHead | null;
   readonly content: Content | null;
@@ -35,13 +35,13 @@ interface Content {
   readonly counts: { readonly zones: number; readonly nodes: number; readonly tokens: number };
 }
 
-/** What a backup on this host holds. Rejects with NoAnswer when there is no such file. */
+/** Summarizes a local backup file. Rejects with `NoAnswer` if the file cannot be read. */
 export async function inspectBackup(path: string): Promise<Inspected> {
   const opened = openBackup(await readWhole(path), sha256);
   const { head } = opened;
   if (opened.problem !== null) return { file: path, problem: opened.problem, head, content: null };
   try {
-    // As a recovery reads it.
+    // Decode the backup the same way that cluster recovery does.
     return { file: path, problem: null, head, content: contentOf(stateIn(opened)) };
   } catch (error) {
     return {
@@ -112,7 +112,7 @@ function plain(rows: readonly (readonly [string, string])[]): string {
   return table(["", ""], rows).split("\n").slice(1).join("\n");
 }
 
-/** One field at a time, so that nothing secret can slip through. */
+/** Copies the fields to display one by one, so that no secret can leak into the summary. */
 function contentOf({
   at,
   cluster,

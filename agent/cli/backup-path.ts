@@ -18,7 +18,7 @@ if (process.getuid() !== +uid) {
 }
 try { fs.rmdirSync(fs.mkdtempSync(directory + "/.muster-probe-")); } catch (error) { process.stdout.write(error.code); }`;
 
-/** What keeps the agent, which runs as the owner of its data directory, from storing backups in `path`. */
+/** Returns the reasons why the agent, running as the owner of its data directory, cannot store backups in `path`. */
 export async function backupPathFaults(path: string, dataDir: string): Promise<readonly string[]> {
   const caller = { uid: process.getuid?.() ?? 0, gid: process.getgid?.() ?? 0 };
   const owner = await stat(dataDir).catch(() => null);
@@ -37,7 +37,7 @@ export async function backupPathFaults(path: string, dataDir: string): Promise<r
     const { stdout } = await promisify(execFile)(process.execPath, args, { timeout: PROBE_MS_MAX });
     return stdout === "" ? [] : unwritable(stdout);
   } catch (error) {
-    // The caller may see less than the agent.
+    // The user running this check may have fewer permissions than the agent.
     if (errorCode(error) === "EACCES" && caller.uid !== owner?.uid) return [];
     return unwritable(errorCode(error) ?? "the test write did not finish");
   }

@@ -8,8 +8,9 @@ import { BACKUP_BYTES_MAX, openBackup, type BackupHead } from "#shared/contract/
 const PATH = "/muster/v1/backup";
 
 /**
- * Saves the asked agent's copy to a new file for this user alone; with `newest`, everything that was committed before is in it. What was
- * saved is read back and checked. Rejects with NoAnswer, and leaves no file then; one that exists is never overwritten.
+ * Saves the target agent's copy of the registry to a new owner-only file, then reads it back to verify it. With
+ * `newest`, the backup includes all previously committed writes. Never overwrites a file. On failure, removes the
+ * partial file and rejects with `NoAnswer`.
  */
 export async function saveBackup(
   target: Target,

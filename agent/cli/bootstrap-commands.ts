@@ -26,13 +26,13 @@ import {
 } from "./connection.ts";
 import { say } from "./terminal.ts";
 
-/** Who answers for the request to the cluster: beside --user, who answers for this call to the agent. */
+/** The cluster administrator who authorizes a bootstrap request. `--user` only authenticates the call to the agent. */
 export interface Administrator {
   readonly admin?: string;
   readonly adminPasswordFile?: string;
 }
 
-/** What proves to a cluster that somebody answers for the request. */
+/** Administrator credentials or a join token that authorize a bootstrap request. */
 type Proof = { readonly username: string; readonly password: string } | { readonly token: string };
 
 interface Place {
@@ -43,7 +43,7 @@ interface Place {
 
 const UID_MAX = 2 ** 31 - 1;
 
-/** `create`, `join`, `recover`, and `bootstrap`, which tells how far they are. */
+/** Registers `create`, `join` and `recover`, and `bootstrap`, which shows their progress. */
 export function bootstrapCommands(program: Command): void {
   administered(connecting(program.command("create").description("make a new cluster of this host")))
     .argument("<name>", "the cluster's name, such as my.cluster")
@@ -120,13 +120,13 @@ export function bootstrapCommands(program: Command): void {
 
 async function tokenOf(given: readonly string[], file: string | undefined): Promise<string | null> {
   const tokens = given.filter((text) => text.startsWith(JOIN_TOKEN_PREFIX));
-  // A mail program may have broken its line.
+  // Strip whitespace: a mail client may have wrapped the token.
   if (file !== undefined) tokens.push((await readSecret(file)).replaceAll(/\s+/g, ""));
   if (tokens.length > 1) throw new NoAnswer("give one join token");
   return tokens[0] ?? null;
 }
 
-/** The flags that name the administrator of the cluster in the request itself. */
+/** Adds the flags for the administrator credentials that are sent in the request body. */
 export function administered(command: Command): Command {
   return command
     .option("--admin <name>", "an administrator of the cluster")
@@ -168,7 +168,7 @@ async function run(
   if (failure !== null) throw new NoAnswer(failure);
 }
 
-/** Starts a bootstrap, and shows people its steps until it is over. */
+/** Starts a bootstrap and prints its steps until it finishes. */
 export async function follow(
   options: Connection,
   action: Parameters<typeof runBootstrap>[1],
@@ -182,7 +182,10 @@ export async function follow(
   return runBootstrap(target, action, withProof(body, proof), tell);
 }
 
-/** Once the host is in the cluster it asks for credentials: those of the request are good ones then. Before, it ignores them. */
+/**
+ * Uses the bootstrap request's credentials for polling if the target has none. The agent ignores credentials until it
+ * is in the cluster, and requires them afterwards.
+ */
 export function followable(target: Target, proof: Proof | null): Target {
   if (target.credentials !== null || proof === null || !("username" in proof)) return target;
   return { ...target, credentials: proof };

@@ -11,17 +11,23 @@ import { checked } from "#shared/contract/check.ts";
 import { visible } from "#shared/lib/visible.ts";
 
 const PATH = "/v1/bootstrap";
-/** A bootstrap is looked at this often, and at once when its state changes: steps within a state are seen no later than this. */
+/**
+ * Long-poll timeout for the bootstrap status. State changes return immediately; step changes within a state appear
+ * after at most this delay.
+ */
 const WAIT = "1s";
-/** Longest a recovery may take to find out what copies there are: it asks every agent that it is told of. Milliseconds. */
+/** Timeout of a recovery dry run, which queries every listed agent for its copy of the registry. */
 const SURVEY_MS_MAX = 300_000;
 
 type Action = "create_cluster" | "join_cluster" | "recover_cluster";
 
-/** How a bootstrap stands; null when the host asks for credentials, which it does once it is in a cluster. */
+/** The bootstrap status, or null if the host requires credentials, as it does once it is in a cluster. */
 export type Standing = BootstrapAnswer | null;
 
-/** Starts one, and follows it until it is over; tells each step as it begins and ends. Rejects with NoAnswer when it is refused or fails. */
+/**
+ * Starts a bootstrap and polls until it finishes, calling `onStep` when each step starts and ends. Rejects with
+ * `NoAnswer` if a request is refused or fails.
+ */
 export async function runBootstrap(
   target: Target,
   action: Action,
@@ -47,8 +53,8 @@ export async function runBootstrap(
 }
 
 /**
- * How it stands as soon as it is in another state than `known`. A look that began before the host was in the cluster is told the bare
- * state when it gets there: one more, with a login, tells the steps and the uid. Without a good one, that it is there is enough.
+ * Long-polls for a bootstrap state other than `known`. A poll started before the host joined returns only the state, so
+ * a second, authenticated request fetches the steps and uid. If that fails, the state alone is enough.
  */
 async function lookOn(target: Target, known: string): Promise<Standing> {
   const now = await readBootstrap(target, known);
@@ -57,7 +63,7 @@ async function lookOn(target: Target, known: string): Promise<Standing> {
   return bare ? ((await readBootstrap(target).catch(() => null)) ?? now) : now;
 }
 
-/** How it stands now; with `unlike`, as soon as it is in another state than that, and in any case after a moment. */
+/** Returns the bootstrap status. With `knownState`, waits briefly for the state to change first. */
 export async function readBootstrap(target: Target, unlike?: string): Promise<Standing> {
   const query = unlike === undefined ? "" : `?wait=${WAIT}&state=${encodeURIComponent(unlike)}`;
   const answer = await call(target, "GET", `${PATH}${query}`);
@@ -68,7 +74,7 @@ export async function readBootstrap(target: Target, unlike?: string): Promise<St
   return found;
 }
 
-/** What a recovery would do. Rejects with NoAnswer that says what it would fail for. */
+/** Performs a dry run of cluster recovery. Rejects with `NoAnswer` giving the reason if recovery would fail. */
 export async function outlineRecovery(target: Target, body: object): Promise<RecoveryOutline> {
   const answer = await call(target, "POST", `${PATH}/validate/recover_cluster`, body, {
     timeoutMs: SURVEY_MS_MAX,
@@ -79,7 +85,7 @@ export async function outlineRecovery(target: Target, body: object): Promise<Rec
   return found;
 }
 
-/** Why it failed, in one line that begins with the code; null when it did not. */
+/** Returns the bootstrap error as one line starting with its code, or null if there is none. */
 export function failureOf(standing: Standing): string | null {
   if (standing === null || standing.bootstrap_status.state !== "error") return null;
   const { error_code = "internal_error", error_details } = standing.bootstrap_status;
@@ -88,7 +94,7 @@ export function failureOf(standing: Standing): string | null {
   return visible(`${error_code}: ${message}${flag}`);
 }
 
-/** What became of it, when it did not fail. */
+/** Formats the outcome of a bootstrap that did not fail. */
 export function outcomeText(standing: Standing): string {
   if (standing === null) return "this host is in a cluster: it asks for credentials now";
   const { bootstrap_status: status, local_node_info: node } = standing;
@@ -98,7 +104,7 @@ export function outcomeText(standing: Standing): string {
   return status.reason === undefined ? where : visible(`${where}; ${status.reason}`);
 }
 
-/** How it stands, for people: the state, and the steps of the attempt. */
+/** Formats the bootstrap state and a table of its steps. */
 export function standingText(standing: Standing): string {
   if (standing === null)
     return "this host is in a cluster and tells more to its users: give --user and --password-file";
@@ -123,7 +129,7 @@ export function stepText({ name, state }: BootstrapStep): string {
   return state === "running" ? `${name} …` : `${name} ${state}`;
 }
 
-/** What a recovery would start from, and what may be lost by it. */
+/** Formats which registry copy a recovery would start from and what data may be lost. */
 export function outlineText(outline: RecoveryOutline): string {
   const { candidates, chosen, incarnation, uid, rejoin, unreachable, losses } = outline;
   const rows = candidates.map((copy) =>

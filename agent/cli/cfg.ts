@@ -10,13 +10,13 @@ type Cfg = Readonly<Record<string, unknown>>;
 
 const FILE_BYTES_MAX = 1024 * 1024;
 
-/** How options of a database engine are given on the command line. */
+/** Command-line flags for changing a database engine's options. */
 export interface CfgWishes {
   readonly unset?: readonly string[];
   readonly file?: string;
 }
 
-/** Adds the arguments and flags that `changeOf` reads. */
+/** Adds the arguments and flags that `parseCfgChange` reads. */
 export function changingCfg(command: Command): Command {
   return command
     .argument("[options...]", "NAME=VALUE each; they are only shown when nothing is to change")
@@ -24,7 +24,10 @@ export function changingCfg(command: Command): Command {
     .option("--file <file>", "a JSON object that takes the place of all options; - reads it from the input");
 }
 
-/** What to make of the options that there are; null when nothing is to change. Rejects with NoAnswer. */
+/**
+ * Returns a function that applies the requested changes to the current engine options, or null if none were requested.
+ * Rejects with `NoAnswer` on invalid input.
+ */
 export async function changeOf(
   texts: readonly string[],
   { unset = [], file }: CfgWishes,
@@ -38,7 +41,7 @@ export async function changeOf(
   };
 }
 
-/** Rows of a table: names and values. */
+/** Formats engine options as name/value table rows. */
 export function cfgRows(cfg: Cfg): readonly (readonly [string, string])[] {
   return Object.entries(cfg).map(([name, value]) => [
     name,
@@ -46,17 +49,17 @@ export function cfgRows(cfg: Cfg): readonly (readonly [string, string])[] {
   ]);
 }
 
-/** `NAME=VALUE`. Throws NoAnswer, with what else can be done. */
+/** Parses `NAME=VALUE`. Throws `NoAnswer`, including `hint`, if it is malformed. */
 export function readSetting(text: string, hint: string): readonly [string, unknown] {
   const at = text.indexOf("=");
   if (at < 1) throw new NoAnswer(`${text} is not of the form NAME=VALUE; ${hint}`);
   return [text.slice(0, at), valueOf(text.slice(at + 1))];
 }
 
-/** Numbers, true, false, and what else is JSON, is taken as that; everything else is a text. */
+/** Parses an option value as JSON if possible, otherwise treats it as a string. */
 function valueOf(text: string): unknown {
   const value = parsed(text);
-  // A number that would not come out as it was written is none.
+  // A number that does not round-trip to the same text stays a string.
   return value === undefined || (typeof value === "number" && String(value) !== text) ? text : value;
 }
 

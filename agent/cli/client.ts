@@ -7,19 +7,19 @@ import { NativeError } from "#shared/contract/native.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import { HTTP_ANSWER_BYTES_MAX } from "#shared/lib/limits.ts";
 
-/** Where an agent's REST API answers: `https://HOST:PORT`, `http://HOST:PORT` or `unix:PATH`. */
+/** An agent's REST API endpoint: `https://HOST:PORT`, `http://HOST:PORT` or `unix:PATH`. */
 export interface Target {
   readonly url: string;
   readonly credentials: Credentials | null;
-  /** A login token, in their place. */
+  /** A login token, used instead of `credentials`. */
   readonly token?: string;
-  /** Accept a certificate that nobody vouches for: what a new agent has. */
+  /** Accept an untrusted TLS certificate, such as a new agent's self-signed one. */
   readonly insecure: boolean;
-  /** Certificates of the authorities that are trusted, in place of the system's. */
+  /** CA certificates to trust instead of the system's. */
   readonly ca?: string;
-  /** When the whole command gives up. Milliseconds since the epoch. */
+  /** Deadline of the whole command, in epoch milliseconds. */
   readonly untilMs?: number;
-  /** False: a job is not waited for. */
+  /** If false, the command returns without waiting for its job to finish. */
   readonly waits?: boolean;
 }
 
@@ -33,18 +33,21 @@ export type Method = "GET" | "POST" | "PUT" | "PATCH" | "DELETE";
 export interface Answer {
   readonly status: number;
   readonly text: string;
-  /** The parsed body; null when it is empty or no JSON. */
+  /** The parsed body, or null if it is empty or not JSON. */
   readonly json: unknown;
   readonly etag: string | null;
   readonly location?: string;
 }
 
-/** The agent gave no answer, or one that cannot be understood. The message is one sentence for the operator. */
+/**
+ * An expected CLI failure, such as an unreachable agent or an invalid response. The message is one sentence for the
+ * operator.
+ */
 export class NoAnswer extends Error {
   override readonly name = "NoAnswer";
 }
 
-/** The time that the command was given is over. */
+/** The command's `--timeout` has expired. */
 export class TimedOut extends NoAnswer {}
 
 interface Asking {
@@ -53,14 +56,13 @@ interface Asking {
   readonly headers?: Readonly<Record<string, string>>;
 }
 
-/** Leaving may take as long as catching up another voter takes. */
+/** Default request timeout. Leaving the cluster may have to wait for a replacement voter to catch up. */
 const ANSWER_MS_MAX = 30_000;
-/** A timer may come a moment early by the wall clock. */
+/** Margin added to the deadline, because a timer can fire slightly early by the wall clock. */
 const TIMER_SLACK_MS = 20;
-/** Longest a file may take to come. Milliseconds. */
 const DOWNLOAD_MS_MAX = 600_000;
 
-/** Calls an agent's REST API as any client would. Any status is an answer; rejects with NoAnswer when there is none. */
+/** Calls an agent's REST API. Resolves for any HTTP status; rejects with `CliError` if there is no response. */
 export async function call(
   target: Target,
   method: Method,
@@ -76,8 +78,8 @@ export async function call(
 }
 
 /**
- * Asks for a file, whose bytes `take` gets as they come. Any other status than 200 is an answer, which nobody takes. Rejects with NoAnswer
- * when there is none, or when it breaks off, and with whatever `take` rejects with.
+ * Downloads a file, streaming its bytes to `consume`. A non-200 response is returned without calling `consume`. Rejects
+ * with `CliError` if the connection fails or breaks, and propagates errors from `consume`.
  */
 export async function download(
   target: Target,
@@ -110,7 +112,7 @@ async function* piecesOf(
   }
 }
 
-/** Resolves when the answer begins. */
+/** Sends a request and resolves when the response headers arrive. */
 function request(
   { url, credentials, token, insecure, ca, untilMs = Infinity }: Target,
   method: Method,
@@ -147,7 +149,10 @@ function request(
   });
 }
 
-/** Calls, and demands a 2xx with a body that `read` can read. Rejects with NoAnswer that repeats what the agent said. */
+/**
+ * Calls the API and requires a 2xx response whose body `read` accepts. Otherwise rejects with `CliError` carrying the
+ * agent's message.
+ */
 export async function demand<T>(
   target: Target,
   method: Method,
@@ -160,7 +165,10 @@ export async function demand<T>(
   return found;
 }
 
-/** Calls, and demands a 2xx; its body, null when there is none. Rejects with NoAnswer that repeats what the agent said. */
+/**
+ * Calls the API and returns the body of a 2xx response, or null if it is empty. Otherwise rejects with `CliError`
+ * carrying the agent's message.
+ */
 export async function succeed(
   target: Target,
   method: Method,
@@ -172,7 +180,7 @@ export async function succeed(
   throw refusedBy(target, method, path, answer);
 }
 
-/** What an answer that is no success says, in one sentence. */
+/** Converts an error response into an error with a one-sentence message. */
 export function refusedBy(
   { url, credentials }: Target,
   method: Method,
@@ -235,7 +243,7 @@ function noAnswer({ url, untilMs = Infinity }: Target, error: unknown, timeoutMs
     : new NoAnswer(`${url} gives no answer: ${reason(error, timeoutMs)}${wayOut(url, error)}`);
 }
 
-/** What to do about an agent on this host. */
+/** Suggests a fix for a failed connection to the local agent's Unix socket. */
 function wayOut(url: string, error: unknown): string {
   if (!url.startsWith("unix:")) return "";
   switch (errorCode(error) ?? "") {

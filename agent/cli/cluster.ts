@@ -5,12 +5,12 @@ import { visible } from "#shared/lib/visible.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { Cluster, Leader, Left, YieldedCluster, type ClusterPatch } from "#shared/contract/native.ts";
 
-/** The cluster and its settings, as the asked agent knows them. */
+/** Returns the cluster and its settings from the target agent's copy of the registry. */
 export function readCluster(target: Target): Promise<Cluster> {
   return demand(target, "GET", "/muster/v1/cluster", (body) => checked(Cluster, body));
 }
 
-/** Changes settings; answers with the cluster as it is then. */
+/** Changes cluster settings and returns the updated cluster. */
 export function changeCluster(
   target: Target,
   settings: NonNullable<ClusterPatch["settings"]>,
@@ -18,7 +18,7 @@ export function changeCluster(
   return demand(target, "PATCH", "/muster/v1/cluster", (body) => checked(Cluster, body), { settings });
 }
 
-/** Hands leadership to the named host, or to the best voter; answers who leads then. */
+/** Transfers leadership to the named host, or else to the best voter, and returns the new leader. */
 export function handOver(target: Target, to: string | undefined): Promise<Leader> {
   return demand(
     target,
@@ -29,14 +29,16 @@ export function handOver(target: Target, to: string | undefined): Promise<Leader
   );
 }
 
-/** Takes the asked agent's host out of its cluster. */
+/** Removes the target agent's host from its cluster. */
 export function leaveCluster(target: Target, force: boolean): Promise<Left> {
   return demand(target, "POST", `/muster/v1/leave${force ? "?force=true" : ""}`, (body) =>
     checked(Left, body),
   );
 }
 
-/** Lets the other incarnation of a split cluster go on: all hosts of the asked one give way. */
+/**
+ * Resolves a split cluster: all hosts of the target agent's incarnation abandon it in favour of the other incarnation.
+ */
 export function yieldCluster(target: Target): Promise<YieldedCluster> {
   return demand(target, "POST", "/muster/v1/cluster/yield", (body) => checked(YieldedCluster, body));
 }

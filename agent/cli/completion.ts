@@ -1,8 +1,9 @@
 import { Argument, type Command } from "commander";
 
-// Made of the command line itself, so that they cannot lag behind. Both shells load the files inside a function, so the table has to be global.
+// Completion scripts are generated from the command definitions, so they cannot go stale. Bash and zsh load them inside
+// a function, so the word table must be declared global.
 
-/** `muster completion`, for installations that have not brought the files with them. */
+/** Registers `muster completion`, for installations that lack the packaged completion files. */
 export function completionCommand(program: Command): void {
   program
     .command("completion")
@@ -46,7 +47,10 @@ _muster "$@"
 `;
 }
 
-/** What may follow each command: \`["muster zones"]="list create --json"\`. Both shells read it. */
+/**
+ * Lists each command's subcommands and flags, in a syntax valid in bash and zsh:
+ * `["muster zones"]="list create --json"`.
+ */
 function wordsOf(muster: Command): string {
   const lines: string[] = [];
   const visit = (command: Command, path: readonly string[]): void => {

@@ -20,11 +20,9 @@ import { rightsOf } from "./unit-rights.ts";
 const MAIN = fileURLToPath(new URL("../main.ts", import.meta.url));
 const UNIT = "muster.service";
 const DROP_IN = `/etc/systemd/system/${UNIT}.d/local.conf`;
-/** Where the service finds the secrets that systemd hands over: systemd.exec(5), `LoadCredential=`. */
+/** Directory in which systemd passes secrets to the service: systemd.exec(5), `LoadCredential=`. */
 const CREDENTIALS = `/run/credentials/${UNIT}`;
-/** Of the part with the rights of root. */
 const PRIVILEGED = "/run/muster-privileged.sock";
-/** Settings that name a folder. */
 const FOLDERS = [
   "data_dir",
   "persistent_path",
@@ -34,13 +32,13 @@ const FOLDERS = [
   "exports_path",
   "shared_path",
 ];
-/** Files of the data folder that may be links to there. */
+/** Files in the data directory that may be symlinks to systemd credentials. */
 const API_FILES = ["api-certificate.pem", "api-key.pem"];
 
-/** Where balancers listen unless their policies say otherwise. */
+/** Port that load balancers listen on unless their policy sets another. */
 const BALANCED_PORT = 80;
 
-/** What the check looks at of the settings in force; anything may be missing or of another kind. */
+/** The effective settings that the config check reads. Any field may be missing or have another type. */
 interface Settings {
   readonly [key: string]: unknown;
   readonly api_listen?: readonly string[];
@@ -63,7 +61,10 @@ interface Settings {
   };
 }
 
-/** `muster config check`: whether the agent would take its settings, and whether its service allows what they need. */
+/**
+ * Registers `muster config check`, which validates the agent's settings and checks that its systemd unit grants the
+ * permissions they need.
+ */
 export function configCommands(program: Command): void {
   const config = program.command("config").description("check the settings of this host's agent");
   config
@@ -85,7 +86,10 @@ export function configCommands(program: Command): void {
     });
 }
 
-/** What is left to do, and the lines that are to go into a drop-in. Rejects with NoAnswer that tells what is wrong with the settings. */
+/**
+ * Returns the remaining setup actions and the lines needed in a systemd drop-in. Rejects with `NoAnswer` if the
+ * settings are invalid.
+ */
 export async function checkSettings(file: string | undefined) {
   const settings = await settingsIn(file);
   const rights = await rightsOf(UNIT);
@@ -105,7 +109,7 @@ export async function checkSettings(file: string | undefined) {
   return { settings, advice, dropIn: rights === null ? [] : missingLines(wishes, rights) };
 }
 
-/** Databases that cannot run apart. */
+/** Returns the names of managed engines that cannot be isolated and so run as the agent's user. */
 function besideTheAgent({ engines = [], data_dir }: Settings): readonly string[] {
   const hasSocket = existsSync(PRIVILEGED);
   const agent = ownerOf(String(data_dir));
@@ -119,7 +123,7 @@ function besideTheAgent({ engines = [], data_dir }: Settings): readonly string[]
     .map(({ name = "" }) => name);
 }
 
-/** Null of what is not there, or not to be seen by whoever asks. */
+/** Returns the owner's uid, or null if the path is missing or inaccessible. */
 function ownerOf(path: string): number | null {
   try {
     return statSync(path).uid;
@@ -128,7 +132,7 @@ function ownerOf(path: string): number | null {
   }
 }
 
-/** What is left to do before the service can run with these settings. */
+/** Lists what the operator must do before the service can run with these settings. */
 function adviceFor(wishes: UnitWishes, rights: UnitRights): readonly string[] {
   const advice: string[] = [];
   if (missingLines(wishes, rights).length > 0) {
@@ -145,7 +149,7 @@ function adviceFor(wishes: UnitWishes, rights: UnitRights): readonly string[] {
   return advice;
 }
 
-/** The settings in force, as the agent itself reads them. Rejects with NoAnswer that tells what is wrong with them. */
+/** Returns the effective settings, as parsed by the agent itself. Rejects with `NoAnswer` if they are invalid. */
 export async function settingsIn(file: string | undefined): Promise<Settings> {
   const flags = file === undefined ? [] : ["--config", file];
   try {
@@ -198,7 +202,7 @@ function wishesOf(settings: Settings): UnitWishes {
   };
 }
 
-/** Where a link leads; null for what is none, or is not to be seen by whoever asks. */
+/** Returns a symlink's target, or null if the path is not a symlink or is inaccessible. */
 function linkIn(folder: string, name: string): string | null {
   try {
     return readlinkSync(join(folder, name));
@@ -207,7 +211,7 @@ function linkIn(folder: string, name: string): string | null {
   }
 }
 
-/** Not of what is not to be seen by whoever asks. */
+/** Returns true if the path is known not to exist. An inaccessible path does not count as absent. */
 function isAbsent(path: string): boolean {
   try {
     return statSync(path, { throwIfNoEntry: false }) === undefined;

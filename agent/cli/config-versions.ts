@@ -26,7 +26,10 @@ interface Scope {
   readonly force?: true;
 }
 
-/** `muster version diff`, `show`, `apply`, `rollback` and `clean`: of the configuration, not of the program. */
+/**
+ * Registers `muster version diff`, `show`, `apply`, `rollback` and `clean`, which manage versions of the database
+ * configuration, not of the software.
+ */
 export function versionCommands(program: Command): void {
   const version = program
     .command("version")
@@ -68,7 +71,7 @@ export function versionCommands(program: Command): void {
       const target = await targetOf(options);
       const staged = options.force === true ? 0 : (await readDiff(target)).changes.length;
       if (staged > 0) {
-        await readVersion(target, number); // One that does not exist is told first.
+        await readVersion(target, number); // Report a nonexistent version before warning about staged changes.
         throw new NoAnswer(
           `${staged === 1 ? "a staged change" : `${staged} staged changes`} would be lost; muster version diff shows them, --force rolls back all the same`,
         );
@@ -142,7 +145,7 @@ function asNumber(data: unknown): VersionNumber | null {
   return checked(VersionNumber, data);
 }
 
-/** What people call the records of the configuration, by list and id. */
+/** Returns the display names of configuration records, keyed by collection and id. */
 async function namesIn(target: Target): Promise<ReadonlyMap<string, string>> {
   const [zones, nodes] = [await listZones(target), await listNodes(target)];
   return new Map([

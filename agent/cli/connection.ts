@@ -9,10 +9,10 @@ import { say } from "./terminal.ts";
 import { readText } from "./text-file.ts";
 
 const DEFAULT_SOCKET = "unix:/run/muster/muster.sock";
-/** A password or a token; a larger file is some other one. */
+/** Size limit of a password or token file. A larger file is assumed to be the wrong one. */
 const SECRET_BYTES_MAX = 64 * 1024;
 const CA_BYTES_MAX = 1024 * 1024;
-/** What stands in for a flag that is left out. The agent leaves these alone: see agent/config/read.ts. */
+/** Environment variables that supply defaults for CLI flags. The agent ignores them: see agent/config/read.ts. */
 const VARIABLES: Readonly<Record<string, string>> = {
   url: "MUSTER_URL",
   user: "MUSTER_USER",
@@ -21,7 +21,7 @@ const VARIABLES: Readonly<Record<string, string>> = {
   ca: "MUSTER_CA",
 };
 
-/** What the flags of every command that asks an agent say. */
+/** Flags common to all commands that call an agent. */
 export interface Connection {
   readonly url: string;
   readonly user?: string;
@@ -29,11 +29,11 @@ export interface Connection {
   readonly loginTokenFile?: string;
   readonly ca?: string;
   readonly insecure?: true;
-  /** Milliseconds. */
+  /** Timeout of the whole command, in milliseconds. */
   readonly timeout?: number;
   readonly wait?: boolean;
   readonly json?: true;
-  /** These two: see RISKY_COMMANDS. */
+  /** `dryRun` and `yes` exist only on the commands in `RISKY_COMMANDS`. */
   readonly dryRun?: true;
   readonly yes?: true;
 }
@@ -49,18 +49,18 @@ const flags = (): readonly Option[] => [
   new Option("--json", "print JSON"),
 ];
 
-/** Adds those flags. */
+/** Adds the connection, authentication and output flags to a command. */
 export function connecting(command: Command): Command {
   for (const flag of flags()) {
     const variable = VARIABLES[flag.attributeName()];
-    // An empty one is none.
+    // Treat an empty environment variable as unset.
     if (variable !== undefined && process.env[variable] !== "") flag.env(variable);
     command.addOption(flag.attributeName() === "url" ? flag.default(DEFAULT_SOCKET) : flag);
   }
   return command;
 }
 
-/** For commands that submit one job, and wait for it. */
+/** Adds `--wait` and `--no-wait` to a command that submits one job. */
 export function waiting(command: Command): void {
   command.option("--wait", "until it is done, as without this flag");
   command.option("--no-wait", "end as soon as it is ordered");
@@ -72,7 +72,10 @@ function timeIn(text: string): number {
   return ms;
 }
 
-/** Lets the same flags stand before the command, too. They count for the command that is then run; one that has none refuses them. */
+/**
+ * Accepts connection flags before the subcommand name and forwards them to the subcommand. A subcommand without these
+ * flags rejects them.
+ */
 export function connectingFirst(program: Command): void {
   for (const flag of flags()) program.addOption(flag.hideHelp());
   program.hook("preAction", (_program, command) => {
@@ -86,11 +89,11 @@ export function connectingFirst(program: Command): void {
   });
 }
 
-/** Whom to ask, and as whom. Rejects with NoAnswer. */
+/** Builds the agent endpoint and credentials from the flags. Rejects with `NoAnswer` if they are invalid. */
 export async function targetOf(options: Connection): Promise<Target> {
   const { url, user, passwordFile, loginTokenFile, ca, insecure, timeout, wait } = options;
   const host = /^https?:\/\/([^/:?#]+)/i.exec(url)?.[1] ?? "";
-  // In a URL 010 is 8: another host would be asked.
+  // URL parsing reads an octet such as 010 as octal 8, which would address a different host.
   if (isMistypedAddress(host))
     throw new NoAnswer(`${host} is no IP address; write its four numbers without zeros in front`);
   const credentials = await loginOf(user, passwordFile, "--user and --password-file");
@@ -117,7 +120,11 @@ async function authoritiesIn(file: string): Promise<string> {
   return text;
 }
 
-/** Without a file a terminal asks. @param both the flags, for whoever has given one of them only */
+/**
+ * Reads the password from `file`, or prompts for it on a terminal.
+ *
+ * @param flagNames The two flags, for the error message when only one is given.
+ */
 export async function loginOf(
   username: string | undefined,
   file: string | undefined,
@@ -129,20 +136,23 @@ export async function loginOf(
   return { username, password: await (file === undefined ? askPassword(username) : readSecret(file)) };
 }
 
-/** The one secret in a file, or in the input for `-`; never in a flag, where every user of the host could read it. Rejects with NoAnswer. */
+/**
+ * Reads a secret from a file, or from stdin for `-`. Secrets are never passed as flags, which every user of the host
+ * can see. Rejects with `NoAnswer`.
+ */
 export async function readSecret(file: string): Promise<string> {
-  // A blank may belong to a password; lines with nothing else after it do not.
+  // Strip trailing blank lines but keep spaces, which may be part of a password.
   const secret = (await readText(file, SECRET_BYTES_MAX)).replace(/\n\s*$/, "");
   if (secret === "") throw new NoAnswer(`${file === "-" ? "the input" : file} is empty`);
   return secret;
 }
 
-/** The value as JSON where that was asked for, else as people read it. */
+/** Prints `value` as JSON if `--json` is set, otherwise as human-readable text. */
 export function print({ json }: Pick<Connection, "json">, value: unknown, readable: () => string): void {
   say(json === true ? JSON.stringify(value, null, 2) : readable());
 }
 
-/** An option for several texts: separated by commas, or given again. None holds a comma itself. */
+/** Creates a list option that may be comma-separated or repeated. Values cannot contain commas. */
 export function listOption(flags: string, description: string): Option {
   const read = (text: string, before: readonly string[] = []): readonly string[] => [
     ...before,
@@ -155,7 +165,7 @@ export function splitList(text: string): readonly string[] {
   return text.split(",").flatMap((one) => one.trim() || []);
 }
 
-/** Parses an option that is a whole number within these bounds. */
+/** Returns a parser for an integer option within the inclusive bounds. */
 export function wholeNumber(low: number, high: number): (text: string) => number {
   return (given) => {
     const value = Number(given);

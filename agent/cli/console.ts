@@ -12,10 +12,10 @@ import { demand, NoAnswer, succeed, type Target } from "./client.ts";
 import { connecting, targetOf, wholeNumber, type Connection } from "./connection.ts";
 import { complain } from "./terminal.ts";
 
-/** Ctrl-], as in telnet and virsh. */
+/** Ctrl-] detaches from the console, as in telnet and virsh. */
 const LEAVE = 0x1d;
 
-/** `muster instances console`. */
+/** Registers `muster instances console`. */
 export function consoleCommand(instances: Command): void {
   connecting(
     instances
@@ -34,7 +34,7 @@ export function consoleCommand(instances: Command): void {
     });
 }
 
-/** What the guest prints is for the terminal to read, as with ssh. */
+/** Attaches to an instance's serial console. Guest output reaches the terminal unfiltered, as with ssh. */
 async function serial(target: Target, instance: string): Promise<void> {
   const { path, isReadOnly } = await open(target, instance, "serial");
   const { stdin, stdout } = process;
@@ -54,9 +54,12 @@ async function serial(target: Target, instance: string): Promise<void> {
   }
 }
 
-/** The first who comes is the only one: others on this host are not to find the port open. */
+/**
+ * Proxies an instance's VNC screen to a local port. The port closes after the first connection, so that other local
+ * users cannot connect.
+ */
 async function screen(target: Target, instance: string, port: number): Promise<void> {
-  // So that nobody starts a viewer in vain.
+  // Open and close a session first, to fail before the user starts a VNC viewer.
   await succeed(target, "DELETE", (await open(target, instance, "vnc")).path);
   const server = createServer({ pauseOnConnect: true }).listen(port, "127.0.0.1");
   await once(server, "listening").catch(() => {
@@ -85,11 +88,11 @@ async function open(target: Target, instance: string, kind: "serial" | "vnc") {
 interface Ends {
   readonly input: Readable;
   readonly output: Writable;
-  /** The byte with which whoever types ends it. */
+  /** Input byte that ends the console session, or null for none. */
   readonly leave: number | null;
 }
 
-/** Until the input ends. Rejects with NoAnswer when the console does. */
+/** Relays console I/O until the input ends. Rejects with `NoAnswer` if the console closes first. */
 async function relay(target: Target, path: string, { input, output, leave }: Ends): Promise<void> {
   let hasLeft = false;
   const type = async (): Promise<void> => {

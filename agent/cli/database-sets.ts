@@ -15,7 +15,7 @@ import { orderedJob } from "./jobs.ts";
 import { forcedIf, reviewLosses } from "./losses.ts";
 
 const PATH = "/muster/v1/databases";
-/** How often it is looked whether all is settled after a change, and between two looks. */
+/** Maximum number of polls while waiting for replication to settle after a change. */
 const LOOKS_MAX = 20;
 const LOOK_EVERY_MS = 300;
 
@@ -46,7 +46,7 @@ interface Deletion {
   readonly force?: true;
 }
 
-/** What is done with whole replica sets, by the names that their applications know. */
+/** Registers the `muster databases` subcommands that act on a whole replica set, addressed by database name. */
 export function databaseSetCommands(databases: Command): void {
   connecting(
     databases.command("create").description("make a replicated database, and tell how to connect to it"),
@@ -213,7 +213,7 @@ export function databaseSetCommands(databases: Command): void {
     });
 }
 
-/** The request's own fields; only what is wished. Throws NoAnswer. */
+/** Builds the PATCH body from only the flags that were given. Throws `NoAnswer` on invalid input. */
 function changeIn({
   name,
   memory,
@@ -244,13 +244,13 @@ function gathered(text: string, before: readonly string[] = []): readonly string
   return [...before, text];
 }
 
-/** What was noted on the way comes first. */
+/** Formats the database's status, preceded by notes from the job log. */
 function withNotes(notes: readonly string[], access: DatabaseAccess): string {
   const text = databaseText(access, Date.now());
   return notes.length === 0 ? text : [...notes.map(visible), "", text].join("\n");
 }
 
-/** The same once its copies follow whoever takes the writes, which they do a moment after a change. */
+/** Returns the database's status once its replicas follow the primary after a change, or when the polls run out. */
 async function settled(target: Target, name: string): Promise<DatabaseAccess> {
   for (let asked = 1; ; asked += 1) {
     const access = await accessTo(target, name);
@@ -265,7 +265,7 @@ export function accessTo(target: Target, name: string): Promise<DatabaseAccess> 
   return demand(target, "GET", path, (said) => checked(DatabaseAccess, said));
 }
 
-/** Throws NoAnswer for what is no size. */
+/** Parses a size into MiB. Throws `NoAnswer` if it is invalid. */
 function mebibytes(text: string): number {
   const size = sizeIn(text) ?? 0;
   if (size < 1) throw new NoAnswer(`'${text}' is no size such as 512M or 2G`);

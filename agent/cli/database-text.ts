@@ -14,7 +14,7 @@ const STATES: Readonly<Record<Copy["state"], string>> = {
   silent: "does not answer",
 };
 
-/** All that is to be known of a database at a glance: first how it is, then its copies, then how to reach it. */
+/** Formats a database's status, its nodes and its connection details, in that order. */
 export function databaseText(access: DatabaseAccess, nowMs: number): string {
   const { name, engine, promise, nodes, port, closed, user, password, urls, sentinels } = access;
   const { read_port: reads } = access;
@@ -71,12 +71,12 @@ function copiesTable({ nodes, unit }: DatabaseAccess): string {
   );
 }
 
-/** What would be gone with the host that takes the writes. */
+/** Describes the data that would be lost if the primary's host failed. */
 function riskOf(
   { at_risk: risk, unit, promise, nodes, engine, port }: DatabaseAccess,
   writer: Copy | undefined,
 ): string {
-  // Redis itself answers before it replicates.
+  // Redis itself acknowledges writes before replicating them, so only writes through the proxy port are safe.
   if (risk === 0 && promise === "safe" && engine === "redis")
     return `nothing that was written at port ${port}; applications must write there, not at the address of a copy`;
   if (risk === 0 && promise === "safe") return "nothing: each write is answered once others have it";

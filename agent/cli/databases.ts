@@ -17,7 +17,7 @@ import { findRegistered, listNodes, NODE } from "./nodes.ts";
 const PATH = "/muster/v1/databases";
 const ANY = `what applications call it, or for one of its copies ${NODE}`;
 
-/** `muster databases` and what is below it. Changes wait until they are done. */
+/** Registers `muster databases` and its subcommands. Commands that make changes wait for completion. */
 export function databaseCommands(program: Command): void {
   const databases = program
     .command("databases")
@@ -124,7 +124,7 @@ export function databaseCommands(program: Command): void {
   databaseSetCommands(databases);
 }
 
-/** A database by its name, or one of its copies. Rejects with NoAnswer. */
+/** Resolves a name to a whole database or to one of its nodes. Rejects with `NoAnswer` if neither exists. */
 async function meant(
   target: Target,
   text: string,
@@ -147,7 +147,7 @@ function listBackups(target: Target): Promise<BackupList> {
   return demand(target, "GET", `${PATH}/backups`, (said) => checked(BackupList, said));
 }
 
-/** What is wrong with the backups of a set, and what to do. */
+/** Describes a replica set's overdue backup and how to retry it. */
 export function lateText({ replicaset, name, nodes = [], newest_ms: newest, error }: LateSet): string {
   const [node = replicaset] = name === undefined ? nodes : [name];
   const last = newest === null ? "has no backup" : `was backed up on ${isoSeconds(epochMs(newest))} last`;
@@ -180,7 +180,9 @@ function databasesTable({ databases, late }: DatabaseList): string {
   return [table(head, rows), ...notes, ...missing].join("\n");
 }
 
-/** A backup with this id, or the newest one of that set. Throws NoAnswer when there is none. */
+/**
+ * Returns the backup with this id, or the replica set's newest if no id is given. Throws `NoAnswer` if there is none.
+ */
 function chosenBackup(
   listed: BackupList,
   id: string | undefined,
@@ -198,7 +200,7 @@ function chosenBackup(
   );
 }
 
-/** A sentence, where the list may lack some. */
+/** Returns a warning if the backup list may be incomplete because hosts were unreachable. */
 function unreachedIn({ not_reached: hosts = [] }: BackupList): string[] {
   return hosts.length === 0
     ? []

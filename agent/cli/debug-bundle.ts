@@ -14,7 +14,10 @@ import { call, NoAnswer, refusedBy, TimedOut, type Target } from "./client.ts";
 import { settingsIn } from "./config-check.ts";
 import { connecting, print, targetOf, type Connection } from "./connection.ts";
 
-/** Nothing else is asked for: no logins, no users, no tokens, no parameters of jobs or instances, nothing that programs print. */
+/**
+ * The only endpoints in a debug bundle. Logins, users, tokens, job and instance parameters, and program output are
+ * deliberately excluded.
+ */
 const PARTS = [
   "status",
   "overview",
@@ -26,13 +29,16 @@ const PARTS = [
   "jobs",
   "metrics",
 ];
-/** Settings in which operators write commands, headers and URLs of their own: of these lists only the names are kept. */
+/**
+ * Settings that may contain operator-written commands, headers and URLs. The debug bundle keeps only the names of their
+ * entries.
+ */
 const OWN_WORDS = new Set(["services", "systems", "engines"]);
-/** Fields of answers and of the log that may quote a program or a check. */
+/** Response and log fields that may contain the output of a program or health check. */
 const QUOTING = new Set(["output", "said", "stdout", "stderr"]);
 const JOURNAL_MS_MAX = 20_000;
 
-/** `muster debug bundle`: one file for whoever is to help. */
+/** Registers `muster debug bundle`, which writes diagnostics into one file for support. */
 export function debugCommands(program: Command): void {
   const debug = program.command("debug").description("collect what somebody needs who is to help");
   connecting(
@@ -63,7 +69,7 @@ export function debugCommands(program: Command): void {
             (value) => (parts[name] = value),
             (error: unknown) => {
               if (!(error instanceof NoAnswer) || error instanceof TimedOut) throw error;
-              // What is wrong with settings is told with their values.
+              // Omit the text of settings errors, because it quotes the settings' values.
               missing[name] =
                 name === "settings" ? "they cannot be read; muster config check says why" : error.message;
             },
@@ -92,7 +98,7 @@ async function partOf(target: Target, name: string): Promise<unknown> {
   return answer.json ?? answer.text.split("\n");
 }
 
-/** The agent's own lines only: in older versions its programs have printed there, too. */
+/** Returns only the agent's own journal lines. In older versions, its child processes also logged there. */
 async function journal(): Promise<readonly unknown[]> {
   const asked = ["--unit=muster", "--lines=2000", "--output=cat", "--quiet", "--no-pager"];
   const limits = { timeout: JOURNAL_MS_MAX, maxBuffer: HTTP_ANSWER_BYTES_MAX };
@@ -108,7 +114,7 @@ async function journal(): Promise<readonly unknown[]> {
   });
 }
 
-/** For JSON.stringify. */
+/** A `JSON.stringify` replacer that removes values which may contain secrets. */
 function withoutSecrets(this: Readonly<Record<string, unknown>>, key: string, value: unknown): unknown {
   if (QUOTING.has(key)) return undefined;
   if (OWN_WORDS.has(key) && Array.isArray(value) && "data_dir" in this)

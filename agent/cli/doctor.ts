@@ -11,7 +11,7 @@ import { EXIT } from "./exit-codes.ts";
 
 const INDENT = 20;
 
-/** `muster doctor`: measures what `muster status` cannot know. */
+/** Registers `muster doctor`, which actively tests the host for problems that `muster status` cannot detect. */
 export function doctorCommand(program: Command): void {
   connecting(
     program
@@ -29,7 +29,10 @@ export function doctorCommand(program: Command): void {
     });
 }
 
-/** An agent of this host that does not answer is a finding: its settings may tell why. */
+/**
+ * Fetches the agent's diagnostics. An unresponsive local agent is a finding rather than an error, because the settings
+ * check may show the cause.
+ */
 async function measured(target: Target, isHere: boolean): Promise<readonly Finding[]> {
   try {
     const { host, findings } = await demand(target, "GET", "/muster/v1/doctor", (body) =>

@@ -29,7 +29,7 @@ interface Wish {
   readonly max?: number;
 }
 
-/** `muster elastic` and what is below it. Policies and receivers are left to OpenStack's command line. */
+/** Registers `muster elastic` and its subcommands. Policies and receivers are managed with the OpenStack CLI. */
 export function elasticCommands(program: Command): void {
   const elastic = program.command("elastic").description("run as many equal instances as are wanted");
 
@@ -114,11 +114,11 @@ export function elasticCommands(program: Command): void {
     });
 }
 
-/** Answers with its id. */
+/** Creates a profile and an elastic cluster, and returns the cluster's id. */
 async function create(target: Target, name: string, wish: Wish): Promise<string> {
   const memory = wish.memory === undefined ? undefined : sizeIn(wish.memory);
   if (memory === null) throw new NoAnswer(`'${wish.memory}' is no size such as 512M or 2G`);
-  // Senlin takes a name twice, and then knows neither by it.
+  // The Senlin API accepts duplicate cluster names, after which neither cluster can be addressed by name.
   const { clusters } = await read(target, "/clusters", (body) => checked(Senlin.ElasticClusters, body));
   if (clusters.some((one) => one.name === name))
     throw new NoAnswer(`the elastic cluster ${name} already exists`);
@@ -185,7 +185,7 @@ async function clusterAt(target: Target, text: string) {
   return (await read(target, pathOf(text), (body) => checked(Senlin.OneElasticCluster, body))).cluster;
 }
 
-/** Follows the action that a change was answered with. Rejects with NoAnswer that says why it has failed. */
+/** Polls the Senlin action in the response's `Location` header. Rejects with `NoAnswer` if the action fails. */
 async function untilDone(target: Target, { location }: Answer): Promise<void> {
   const id = location?.split("/").at(-1) ?? "";
   if (target.waits === false)

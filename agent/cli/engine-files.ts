@@ -7,13 +7,13 @@ import { bucketKeyIn } from "#shared/lib/bucket-key.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import { contentOf, REDIS_FILES, type RedisFile } from "#shared/lib/redis-files.ts";
 
-/** A database as the settings have it; anything may be missing. */
+/** The name and credential file paths of an `engines` entry in the settings. */
 export type EngineFiles = { readonly name?: string } & Readonly<Partial<Record<RedisFile, string>>>;
 
 /**
- * What is wrong with the files by which the agent is to get into databases of others.
+ * Returns errors in the credential files that the agent uses to connect to unmanaged databases.
  *
- * @param credentials a folder that only the service has
+ * @param credentialsDir A directory that only the service can access; files in it are skipped.
  */
 export async function brokenEngineFiles(
   engines: readonly EngineFiles[],
@@ -32,7 +32,7 @@ export async function brokenEngineFiles(
   return (await Promise.all(found)).flat();
 }
 
-/** The same of the key of the object store that gets backups. */
+/** Returns errors in the key file for the object store that receives backups. */
 export async function brokenBucketKey(
   path: string | undefined,
   credentials: string,
@@ -41,7 +41,7 @@ export async function brokenBucketKey(
   return (await brokenFile(path, bucketKeyIn)).map((text) => `database.backup_s3_key_file: ${text}`);
 }
 
-/** What keeps backups from being encrypted. */
+/** Returns the problems that would prevent backup encryption. */
 export async function brokenEncryption(
   path: string | undefined,
   credentials: string,
@@ -56,7 +56,7 @@ export async function brokenEncryption(
 async function brokenFile(path: string, read: (bytes: Uint8Array) => unknown): Promise<readonly string[]> {
   const content = await readFile(path).then(
     read,
-    // Whoever asks may see less than the agent.
+    // Ignore EACCES: the user running this check may have fewer permissions than the agent.
     (error: unknown) => (errorCode(error) === "EACCES" ? {} : `cannot be read (${errorCode(error)})`),
   );
   return typeof content === "string" ? [`${path} ${content}`] : [];

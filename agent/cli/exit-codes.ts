@@ -1,4 +1,4 @@
-/** What `muster` ends with, beside 0. */
+/** Non-zero exit codes of the `muster` command. */
 export const EXIT = { failed: 1, unwell: 2, timedOut: 3 } as const;
 
 export const EXIT_CODES_HELP = `

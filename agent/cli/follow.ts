@@ -14,7 +14,7 @@ import { connecting, targetOf, wholeNumber, type Connection } from "./connection
 import { complain, say } from "./terminal.ts";
 
 const ASK_EVERY_MS = 1000;
-/** A piece that is this long may have more behind it. */
+/** A log chunk of at least this length may have more data waiting after it. */
 const FULL_CHARS = 32 * 1024;
 
 interface Following extends Connection {
@@ -22,7 +22,7 @@ interface Following extends Connection {
   readonly follow?: true;
 }
 
-/** `muster events` and `muster logs`: the end of something that goes on. */
+/** Registers `muster events` and `muster logs`, which show and optionally follow the latest entries. */
 export function followCommands(program: Command): void {
   following(
     program.command("events").description("list the newest changes in the cluster"),
@@ -70,7 +70,7 @@ export function followCommands(program: Command): void {
         const isFirst = !query.has("cursor");
         query.set("cursor", piece.cursor);
         query.set("kind", piece.kind);
-        // It stays with that copy through a failover; an instance is followed to its next host.
+        // Keep following the same database node across a failover. An instance's log is followed to its new host.
         if (piece.kind === "database") query.set("host", piece.host);
         if (options.json !== true) process.stdout.write(asText(piece.text));
         else if (isFirst || piece.text !== "") say(JSON.stringify(piece));
@@ -85,7 +85,10 @@ function following(command: Command, most: number): Command {
     .option("-f, --follow", "go on until Ctrl-C, or --timeout");
 }
 
-/** Asks once, or again and again; `ask` says whether more is waiting. Once it has worked, an agent or a host that is away is waited for. */
+/**
+ * Calls `poll` once, or repeatedly with `--follow`. `poll` returns whether more data is waiting. After the first
+ * success, an unreachable agent or host is retried.
+ */
 async function repeat(options: Following, ask: (target: Target) => Promise<boolean>): Promise<void> {
   const target = await targetOf(options);
   const { untilMs = Infinity, ...patient } = target;
@@ -110,7 +113,7 @@ function eventText({ at_ms, topic, op, id, name }: RecentEvents["events"][number
   return visible(`${isoSeconds(epochMs(at_ms))}  ${how}  ${what.padEnd(16)}  ${name ?? id}`).trimEnd();
 }
 
-/** Colours go, and whatever else a terminal would obey is spelled out. */
+/** Strips colour codes and escapes all other terminal control characters. */
 function asText(printed: string): string {
   return stripVTControlCharacters(printed).replaceAll("\r\n", "\n").split("\t").map(visibleLines).join("\t");
 }

@@ -4,7 +4,7 @@ import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { cfgRows } from "./cfg.ts";
 import { table } from "./print.ts";
 
-/** A version as people read it: a row for each node, and what it does. */
+/** Formats a configuration version as a table of nodes and their roles. */
 export function frozenTable(frozen: FrozenVersion): string {
   const { version, created_at_ms: atMs, restores, bucket_count: buckets } = frozen;
   const again = restores === undefined ? "" : `, which is version ${restores} again`;
@@ -17,7 +17,7 @@ export function frozenTable(frozen: FrozenVersion): string {
   return [`version ${version} of ${isoSeconds(epochMs(atMs))}${again}`, ...sharding, nodes].join("\n");
 }
 
-/** Set by set, those in none at the end. */
+/** Returns node rows grouped by replica set, with unassigned nodes last. */
 function rowsOf({ zones, nodes, replicasets, routers }: FrozenVersion): readonly (readonly string[])[] {
   const zoneNames = new Map(zones.map(({ id, name }) => [id, name]));
   const seats = Object.entries(replicasets).flatMap(([set, replicas]) =>

@@ -15,7 +15,7 @@ interface Details {
   readonly allocPolicy?: Group["alloc_policy"];
 }
 
-/** `muster groups` and what is below it. */
+/** Registers `muster groups` and its subcommands. */
 export function groupCommands(program: Command): void {
   const groups = program.command("groups").description("list and change groups of hosts");
 

@@ -3,7 +3,7 @@ import { hasPrivateKey } from "#shared/lib/secrets.ts";
 import { NoAnswer } from "./client.ts";
 import { readText } from "./text-file.ts";
 
-/** The API takes 65,536 characters, which may be three times as many bytes. */
+/** File size limit. The API accepts 65,536 characters, each of up to three bytes. */
 const FILE_BYTES_MAX = 256 * 1024;
 /** A line of authorized_keys: options may precede the key type. */
 const PUBLIC_KEY = /(?:^|[ \t])(?:sk-)?(?:ssh|ecdsa|rsa)-[\w.@-]+[ \t]+AAAA/;
@@ -13,7 +13,10 @@ const USER_DATA =
 
 type Warn = (text: string) => void;
 
-/** The file of `--ssh-key`. No message quotes it, because it may hold a secret. Rejects with NoAnswer. */
+/**
+ * Reads and validates the `--ssh-key` file. Messages never quote its contents, which may be secret. Rejects with
+ * `NoAnswer`.
+ */
 export async function readPublicKeys(file: string, warn: Warn): Promise<string> {
   // Concatenated files from Windows have a byte-order mark before each key.
   const text = (await readText(file, FILE_BYTES_MAX)).replaceAll("\uFEFF", "");
@@ -31,7 +34,10 @@ export async function readPublicKeys(file: string, warn: Warn): Promise<string> 
   return text.trim();
 }
 
-/** The file of `--user-data`. Other formats only get a warning, because a guest need not run cloud-init. Rejects with NoAnswer. */
+/**
+ * Reads the `--user-data` file. An unknown format only causes a warning, because the guest may not use cloud-init.
+ * Rejects with `NoAnswer`.
+ */
 export async function readUserData(file: string, warn: Warn): Promise<string> {
   const text = await readText(file, FILE_BYTES_MAX);
   if (!USER_DATA.test(text))

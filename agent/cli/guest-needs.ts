@@ -9,7 +9,7 @@ import { isUnder } from "#shared/lib/paths.ts";
 
 import { say } from "./terminal.ts";
 
-/** What the check looks at of an entry of `systems`. */
+/** The fields of a `systems` entry that the config check reads. */
 export interface SystemFiles {
   readonly name?: string;
   readonly kind?: string;
@@ -20,11 +20,14 @@ export interface SystemFiles {
   readonly initrd?: string;
 }
 
-/** What the service does not see; and beside that what the unit of a machine does not. */
+/** Directories that systemd's sandbox hides from the agent's service. A VM's unit hides additional ones. */
 const HIDDEN = ["/home", "/root", "/tmp", "/var/tmp"];
 const HIDDEN_FROM_MACHINES = [...HIDDEN, "/etc/muster", "/var/lib/muster", "/run"];
 
-/** What this host lacks for the virtual machines and containers that it offers, each with its remedy. That they would be slow is only said. */
+/**
+ * Returns the missing prerequisites, each with its fix, for the VMs and containers that this host offers. Lack of
+ * hardware acceleration only prints a notice.
+ */
 export async function lackedByGuests(
   systems: readonly SystemFiles[],
   isService: boolean,
@@ -58,7 +61,7 @@ export async function lackedByGuests(
   return lacked;
 }
 
-/** What this host lacks for disks in the volume group that its settings name. Only root can ask LVM. */
+/** Returns the missing prerequisites for disks in the configured LVM volume group. Only root can query LVM. */
 export async function lackedByVolumes(
   group: string | undefined,
   isService: boolean,

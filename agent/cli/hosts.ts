@@ -21,7 +21,7 @@ import { readStatus } from "./status.ts";
 const HOST = "its name, peer id, uuid or uid";
 const ROLES = { candidate: "master-candidate", regular: "regular", offline: "offline" } as const;
 
-/** What is done with one host. */
+/** Registers `muster host`, `drain`, `undrain` and `role`. */
 export function hostCommands(program: Command): void {
   connecting(
     program.command("host").description("show a host: what it is, what it runs, and what is wrong with it"),
@@ -69,7 +69,7 @@ export function hostCommands(program: Command): void {
     .action(async (text: string, options: Connection) => {
       const target = await targetOf(options);
       const { host, row } = await look(target, text);
-      // Of one in service the same request would take the vote.
+      // Skip a host that is already in service: setting its role to `regular` would remove its vote.
       if (row.out_of_service !== null) await assign(target, host, "regular");
       print(options, { in_service: host.name }, () => `${visible(host.name)} is in service`);
     });
@@ -107,7 +107,10 @@ function assign(target: Target, { name }: Host, role: string): Promise<unknown> 
   return finish(target, "PUT", `/2/nodes/${encodeURIComponent(name)}/role?auto-promote=1`, role);
 }
 
-/** What cannot be moved keeps nothing else from moving. Whoever repeats it finishes what is left. */
+/**
+ * Moves leadership, database primaries and instances off a host. One failed move does not block the others, and running
+ * it again completes the rest.
+ */
 async function drain(target: Target, host: Host, row: HostRow, keepsInstances: boolean) {
   const [done, left]: [string[], string[]] = [[], []];
   const attempt = (what: string, work: Promise<string>): Promise<unknown> =>

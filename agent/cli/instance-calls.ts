@@ -7,12 +7,12 @@ import type { Connection } from "./connection.ts";
 import { doneJob } from "./jobs.ts";
 import { reviewLosses } from "./losses.ts";
 
-// How the commands for instances, hosts, networks and tags speak Ganeti's remote API.
+// Client for Ganeti's remote API, used by the instance, host, network and tag commands.
 
 export const PATH = "/2/instances";
 export const INSTANCE = "its name, the first part of it, or its uuid";
 
-/** Submits a job and waits for its end. Rejects with NoAnswer that says why it has failed. */
+/** Submits a job and waits for it to finish. Rejects with `NoAnswer` giving the reason if it fails. */
 export async function finish(target: Target, method: Method, path: string, body?: unknown): Promise<Job> {
   return doneJob(
     target,
@@ -20,7 +20,7 @@ export async function finish(target: Target, method: Method, path: string, body?
   );
 }
 
-/** The same after `reviewLosses`. */
+/** Runs a job after `reviewLosses` has handled `--dry-run` and the confirmation prompt. */
 export async function finishRisky(
   target: Target,
   options: Connection,

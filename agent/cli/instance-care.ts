@@ -5,7 +5,7 @@ import { visible } from "#shared/lib/visible.ts";
 import { connecting, print, targetOf, wholeNumber, type Connection } from "./connection.ts";
 import { finish, finishRisky, INSTANCE, pathOf } from "./instance-calls.ts";
 
-/** More of `muster instances`: what is done with one now and then. */
+/** Registers `muster instances restart`, `grow` and `export`. */
 export function instanceCareCommands(instances: Command): void {
   connecting(
     instances.command("restart").alias("reboot").description("end an instance, and start it anew at once"),

@@ -14,7 +14,7 @@ interface Replacing {
   readonly anew?: true;
 }
 
-/** What is below `muster instances` for where disks are kept. */
+/** Registers `muster instances allow` and `replica`, which manage disk templates and disk replicas. */
 export function diskCommands(instances: Command): void {
   connecting(instances.command("allow").description("let new instances have a disk template"))
     .addArgument(new Argument("<template>").choices(DISK_TEMPLATE_NAMES))
@@ -52,7 +52,7 @@ export function diskCommands(instances: Command): void {
     });
 }
 
-/** Rejects with what to do. */
+/** Rejects, naming the command that fixes it, if the cluster does not allow the disk template. */
 export async function demandAllowed(target: Target, template: string): Promise<void> {
   if (!(await allowed(target)).includes(template))
     throw new NoAnswer(

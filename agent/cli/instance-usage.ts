@@ -4,11 +4,11 @@ import { UsageList, UsageOfInstance, type Usage } from "#shared/contract/instanc
 import { call, type Target } from "./client.ts";
 import { bytes } from "./print.ts";
 
-// What `muster instances` says of what they use. An older agent does not know these paths, and instances are shown without it.
+// Resource usage for `muster instances`. Older agents lack these endpoints; instances are then shown without usage.
 
 const PATH = "/muster/v1/instances";
 
-/** By their uuids. */
+/** Returns the resource usage of all instances, keyed by uuid. */
 export async function usageOfAll(target: Target): Promise<ReadonlyMap<string, Usage | null>> {
   const { instances = [] } = checked(UsageList, (await call(target, "GET", `${PATH}/usage`)).json) ?? {};
   return new Map(instances.map(({ uuid, usage }) => [uuid, usage]));
@@ -25,7 +25,7 @@ export function usageCells(usage: Usage | null): readonly string[] {
   return [bytes(usage?.memory_bytes ?? null), percent(usage?.cpus ?? null) ?? "-"];
 }
 
-/** Without what nobody can tell. */
+/** Formats an instance's resource usage as table rows, omitting unknown values. */
 export function usageRows(told: UsageOfInstance | null): readonly (readonly [string, string])[] {
   if (told === null) return [];
   const { usage, reason } = told;
@@ -50,7 +50,7 @@ export function usageRows(told: UsageOfInstance | null): readonly (readonly [str
     .filter(([, text]) => text !== "");
 }
 
-/** Of one processor, as top(1) has it. */
+/** Formats CPU usage as a percentage of one core, as top(1) does. */
 function percent(cpus: number | null): string | null {
   return cpus === null ? null : `${Math.round(cpus * 100)}%`;
 }

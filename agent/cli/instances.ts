@@ -43,7 +43,7 @@ interface Details {
   readonly stopped?: true;
 }
 
-/** `muster instances` and what is below it. Each change waits until it is done. */
+/** Registers `muster instances` and its subcommands. Commands that make changes wait for completion. */
 export function instanceCommands(program: Command): void {
   const instances = program
     .command("instances")
@@ -148,7 +148,7 @@ export function instanceCommands(program: Command): void {
       const elsewhere = isAway(status) ? { iallocator: "." } : {};
       const body = to === undefined ? elsewhere : { nodes: [to] };
       await reviewLosses(target, options, { method: "POST", path: `${path}/recreate-disks`, body });
-      // That job fails for the missing disks, and has stopped it all the same.
+      // The shutdown job fails because of the missing disks, but still stops the instance.
       if (wanted === "up") await finish(target, "PUT", `${path}/shutdown`).catch(() => undefined);
       const job = await finish(target, "POST", `${path}/recreate-disks`, body);
       if (wanted === "up") await finish(target, "PUT", `${path}/startup`);
@@ -189,7 +189,7 @@ const MOVES = [
   ["migrate", "migrate", "move a virtual machine to another host while it runs"],
 ] as const;
 
-/** With what is in files. */
+/** Returns the OS parameters, including the contents of the `--ssh-key` and `--user-data` files. */
 async function paramsOf({ param, sshKey, userData }: Details): Promise<Record<string, string>> {
   const warn = (text: string): void => complain(`warning: ${text}`);
   return {
@@ -244,7 +244,7 @@ function readParam(text: string, before: Readonly<Record<string, string>> = {}):
   return { ...before, [text.slice(0, at)]: text.slice(at + 1) };
 }
 
-/** What is to be said of one that was started and runs no more; mostly nothing. */
+/** Returns a note if a just-started instance has already exited, otherwise an empty string. */
 async function soFar(target: Target, instance: string): Promise<string> {
   const { status, last_end: end } = await ask(target, "GET", pathOf(instance), asInstance);
   if (status === "running" || end === undefined) return "";
@@ -301,14 +301,13 @@ function instanceTable(one: GanetiInstance, told: UsageOfInstance | null): strin
   return table(["", ""], rows).split("\n").slice(1).join("\n");
 }
 
-/** Its last end that nobody had asked for, with what its program said last. */
+/** Formats the instance's last unexpected exit and its final output as table rows. */
 function endRows({ last_end: end }: GanetiInstance): readonly (readonly [string, string])[] {
   if (end === undefined) return [];
   const at = new Date(end.time * 1000).toISOString();
   return [["last end", `${at} ${end.reason}`], ...end.output.map((line) => ["", line] as const)];
 }
 
-/** Whether its host does not answer. */
 function isAway(status: string): boolean {
   return status === "ERROR_nodedown" || status === "ERROR_nodeoffline";
 }

@@ -4,14 +4,14 @@ import { roughly } from "#shared/lib/wording.ts";
 
 import { bytes, table } from "./print.ts";
 
-/** What fits on a screen: issues of one kind, and hosts. */
+/** Limits on listed issues and hosts, so that the status output fits on one screen. */
 const ALIKE_SHOWN = 3;
 const HOSTS_SHOWN = 12;
 const INDENT = 13;
-/** Scripts look for these words at the start of a line. Other kinds go by their own first word. */
+/** Issue labels that scripts match at the start of a line. Other issue kinds are labelled with their first word. */
 const WORDS: Readonly<Record<string, string>> = { clock: "CLOCKS", backup: "BACKUPS", database: "DATABASES" };
 
-/** Each with its cause first, and last the command, alone on its line so that it can be copied. */
+/** Formats each issue with its cause first and the suggested command last, on its own line for copying. */
 export function issuesText({ issues, more, now_ms }: IssueList, { all = false } = {}): string {
   if (issues.length === 0) return "Nothing is wrong.";
   const critical = issues.filter(({ severity }) => severity === "critical").length;
@@ -40,7 +40,7 @@ function issueText(issue: Issue, nowMs: number): string {
     .join("\n");
 }
 
-/** On a terminal only: a pipe gets each text on one line. */
+/** Wraps text to the terminal width. Piped output is not wrapped. */
 function wrapped(text: string): string[] {
   const width = process.stdout.isTTY ? process.stdout.columns - INDENT - 1 : 0;
   const safe = visible(text);
@@ -48,7 +48,7 @@ function wrapped(text: string): string[] {
   return [...safe.matchAll(new RegExp(`\\S.{0,${width - 1}}(?= |$)|\\S+`, "g"))].map(([line]) => line);
 }
 
-/** Of many hosts those that something is wrong with, and those that decide. */
+/** Formats the host table. If it must be truncated, voters and hosts with issues take priority. */
 export function hostsText(hosts: readonly HostRow[], issues: readonly Issue[], { all = false } = {}): string {
   const named = new Set(issues.flatMap((issue) => issue.hosts));
   const rankOf = ({ name, role }: HostRow): number =>

@@ -22,14 +22,14 @@ Of the nodes of an elastic cluster, the failed and the slowest are shown: eight
 for each step.`;
 
 const PATH = "/muster/v1/jobs";
-/** How long one request waits for news; less than it may take. */
+/** Long-poll duration for job updates. Must be shorter than the request timeout. */
 const WAIT = "20s";
 const ID = "its number, as the list shows it";
 const jobId = wholeNumber(1, Number.MAX_SAFE_INTEGER);
 
-/** Ends a command that was told not to wait, and well. */
+/** Thrown to end a `--no-wait` command successfully once its job is submitted. */
 export class NotAwaited extends Error {
-  /** What is printed as JSON. */
+  /** The output for `--json`. */
   readonly value: object;
 
   constructor(value: object, text: string) {
@@ -38,7 +38,7 @@ export class NotAwaited extends Error {
   }
 }
 
-/** `muster jobs` and what is below it. */
+/** Registers `muster jobs` and its subcommands. */
 export function jobCommands(program: Command): void {
   const jobs = program
     .command("jobs")
@@ -83,7 +83,7 @@ export function jobCommands(program: Command): void {
     });
 }
 
-/** A job as soon as it has succeeded. Rejects with NoAnswer that says why it has not. */
+/** Waits for a job to succeed and returns it. Otherwise rejects with `NoAnswer` giving the reason. */
 export async function doneJob(target: Target, id: number): Promise<Job> {
   if (target.waits === false)
     throw new NotAwaited({ job: id }, `job ${id} is ordered; muster jobs wait ${id} waits for it`);
@@ -93,7 +93,7 @@ export async function doneJob(target: Target, id: number): Promise<Job> {
   throw new NoAnswer(`${reasons.join("; ") || `it was ${job.status}`} (muster jobs show ${id})`);
 }
 
-/** Resolves with the job that a request was answered with, once that has succeeded. Rejects with NoAnswer, as doneJob does. */
+/** Sends a request that starts a job and returns the job once it succeeds. Rejects with `NoAnswer` if it fails. */
 export async function orderedJob(
   target: Target,
   method: "POST" | "PATCH" | "DELETE",
@@ -155,7 +155,7 @@ function jobTable(job: Job): string {
   return parts.filter((part) => part !== "").join("\n\n");
 }
 
-/** Why it has taken so long, or does. */
+/** Formats how long each step of a job waited and ran. */
 function timesTable({ received_at_ms }: Job, times: NonNullable<Job["times"]>): string {
   return table(
     ["AFTER", "WAITED", "RAN", "HOST", "STEP"],

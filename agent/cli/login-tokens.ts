@@ -11,7 +11,7 @@ import { table } from "./print.ts";
 
 const PATH = "/muster/v1/login-tokens";
 
-/** `muster users tokens` and what is below it. */
+/** Registers `muster users tokens` and its subcommands. */
 export function loginTokenCommands(users: Command): void {
   const tokens = users
     .command("tokens")
@@ -39,7 +39,7 @@ export function loginTokenCommands(users: Command): void {
         (body) => checked(NewLoginToken, body),
         wish,
       );
-      // Nothing but the token on the output, so that it can go straight into a file.
+      // Print only the token, so that the output can be redirected to a file.
       print(options, made, () => made.token);
     });
 

@@ -28,15 +28,15 @@ interface Review {
   readonly headers?: Readonly<Record<string, string>>;
   /** The command's --force, where that means "accept the loss". */
   readonly force?: true | undefined;
-  /** What the user should also know before answering. */
+  /** Additional warnings to print before the confirmation prompt. */
   readonly notes?: readonly string[];
-  /** Scripts get the losses as warnings, because the command's name suggests none. */
+  /** Print the losses as warnings even without a prompt, because the command's name does not suggest data loss. */
   readonly warns?: true;
 }
 
-/** Ends a command with --dry-run, successfully. */
+/** Thrown to end a `--dry-run` command successfully. */
 export class DryRun extends Error {
-  /** What is printed as JSON. */
+  /** The output for `--json`. */
   readonly value: Losses;
 
   constructor(value: Losses) {
@@ -47,8 +47,9 @@ export class DryRun extends Error {
 }
 
 /**
- * Shows what a request would lose: with --dry-run, or as a question when the command is typed by hand. Resolves with whether the user has accepted
- * the loss, by --force or at the prompt. Rejects with DryRun, or with NoAnswer when the user declines.
+ * Shows what a request would lose, for `--dry-run` or as a confirmation prompt in interactive use. Returns whether the
+ * user accepted the loss, by `--force` or at the prompt. Rejects with `DryRunExit`, or with `NoAnswer` if the user
+ * declines.
  */
 export async function reviewLosses(target: Target, options: Connection, review: Review): Promise<boolean> {
   const { method, path, body, headers = {}, force = false, notes = [], warns = false } = review;
@@ -56,7 +57,7 @@ export async function reviewLosses(target: Target, options: Connection, review: 
   if (!options.dryRun && !asks && !warns) return force;
   const answer = await call(target, method, `${DRY_RUN_PATH}${path}`, body, { headers });
   const found = answer.status === 200 ? checked(Losses, answer.json) : null;
-  // The request itself reports a refusal better, and works with an agent that knows no dry runs.
+  // If the dry run fails, send the real request: it gives a better error, and works on agents without dry-run support.
   if (found === null && !options.dryRun && (answer.status < 500 || !asks)) return force;
   if (found === null) throw new NoAnswer(refusalIn(answer, target));
   for (const note of notes) complain(`warning: ${note}`);
@@ -67,7 +68,7 @@ export async function reviewLosses(target: Target, options: Connection, review: 
   throw new NoAnswer("canceled; nothing was changed");
 }
 
-/** The path with `force=true` in its query, if the loss is accepted. */
+/** Adds `force=true` to the path's query if the user accepted the loss. */
 export function forcedIf(isAccepted: boolean, path: string): string {
   return isAccepted ? `${path}${path.includes("?") ? "&" : "?"}force=true` : path;
 }
@@ -76,7 +77,7 @@ function linesOf({ losses }: Losses): string {
   return losses.map(({ text }) => visible(text)).join("\n");
 }
 
-/** The message of a refusal in any dialect. */
+/** Extracts the message from an error response of any API dialect. */
 function refusalIn({ status, json, text }: Answer, { url }: Target): string {
   if (status === 404 && text.includes(DRY_RUN_PATH)) return `--dry-run needs muster 0.4.0 or newer at ${url}`;
   const { error, message } = (json ?? {}) as {

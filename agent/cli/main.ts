@@ -9,7 +9,7 @@ import { DryRun } from "./losses.ts";
 import { musterCommand } from "./program.ts";
 import { complain } from "./terminal.ts";
 
-// Whoever reads has had enough, as `head` does.
+// EPIPE is not a failure: the reader, such as `head`, has closed the pipe.
 process.stdout.on("error", (error) => {
   if (errorCode(error) !== "EPIPE") throw error;
   if (process.argv[2] !== "dev") process.exit();

@@ -5,12 +5,12 @@ import { MemberList, type Member } from "#shared/contract/native.ts";
 
 const PATH = "/muster/v1/members";
 
-/** All members, as the asked agent sees them. */
+/** Returns the target agent's view of all cluster members. */
 export async function listMembers(target: Target): Promise<readonly Member[]> {
   return (await demand(target, "GET", PATH, (body) => checked(MemberList, body))).members;
 }
 
-/** Takes a member out for good; one that is alive only when forced. */
+/** Removes a member permanently. Removing a live member requires `force`. */
 export async function removeMember(target: Target, name: string, force: boolean): Promise<void> {
   await succeed(target, "DELETE", `${PATH}/${encodeURIComponent(name)}${force ? "?force=true" : ""}`);
 }

@@ -17,7 +17,7 @@ interface Link {
   readonly vlan?: number;
 }
 
-/** `muster networks` and what is below it. */
+/** Registers `muster networks` and its subcommands. */
 export function networkCommands(program: Command): void {
   const networks = program
     .command("networks")

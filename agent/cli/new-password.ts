@@ -15,7 +15,7 @@ export function withPassword(command: Command): Command {
   );
 }
 
-/** `shown`: the password, if nobody but this command knows it. */
+/** Reads or generates a password. `shown` contains it only if it was generated and so must be printed. */
 export async function passwordOf({ newPasswordFile }: NewPassword): Promise<{
   readonly password: string;
   readonly shown: { readonly password?: string };

@@ -11,20 +11,20 @@ import { amend, ask, NEXT_APPLY, order } from "./orchestrator.ts";
 import { table } from "./print.ts";
 import { findZone, listZones } from "./zones.ts";
 
-/** A database node: detected as soon as its host is a member, and registered by somebody. */
+/** A database node. It is detected when its host joins the cluster, and then registered by an operator. */
 export interface Node {
   readonly uuid: string;
   readonly hostname: string;
   readonly name: string;
   readonly state: "registered" | "detected";
-  /** Name of the zone; null until it is registered. */
+  /** Zone name, or null until the node is registered. */
   readonly zone: string | null;
   readonly uri: string | null;
-  /** What to know of it although it serves. */
+  /** A problem that does not stop the node from serving. */
   readonly warning: string | null;
 }
 
-/** What is said of a node when it is registered, and can be changed afterwards. */
+/** Node properties that are set at registration and can be changed later. */
 interface Registration {
   readonly zone?: string;
   readonly uri?: string;
@@ -34,7 +34,7 @@ interface Registration {
 
 export const NODE = "its name, HOSTNAME:NAME or uuid";
 
-/** `muster nodes` and what is below it. */
+/** Registers `muster nodes` and its subcommands. */
 export function nodeCommands(program: Command): void {
   const nodes = program.command("nodes").description("list, register and change the database nodes");
 
@@ -106,7 +106,7 @@ export function nodeCommands(program: Command): void {
   });
 }
 
-/** Changes the options of a registered node, if there is anything to change; answers with them. */
+/** Applies `change`, if any, to a registered node's engine options and returns the resulting options. */
 export async function changeCfg(
   target: Target,
   uuid: string,
@@ -120,7 +120,7 @@ export async function changeCfg(
   return cfg;
 }
 
-/** The request's own fields, and the name of the zone; only what is wished. */
+/** Builds the request fields from only the flags that were given, plus the zone's name for display. */
 async function wishesOf(
   target: Target,
   { zone, uri, loginFile, replLoginFile }: Registration,
@@ -135,7 +135,7 @@ async function wishesOf(
   };
 }
 
-/** Those that are registered first, each in the order of the API. */
+/** Lists registered nodes, then detected ones, each in API order. */
 export async function listNodes(target: Target): Promise<readonly Node[]> {
   const [zones, detected, registered] = [
     await listZones(target),
@@ -156,7 +156,10 @@ export async function listNodes(target: Target): Promise<readonly Node[]> {
   ];
 }
 
-/** The node with this uuid, HOSTNAME:NAME, name or hostname; the first of these that fits, in this case of letters or else in any. Throws NoAnswer when that is none, or several. */
+/**
+ * Finds a node by uuid, HOSTNAME:NAME, name or hostname, in that order, first case-sensitively and then ignoring case.
+ * Throws `NoAnswer` if none or several match.
+ */
 export function findNode(nodes: readonly Node[], text: string): Node {
   const called = [
     ({ uuid }: Node) => uuid,
@@ -177,7 +180,7 @@ export function findNode(nodes: readonly Node[], text: string): Node {
   throw new NoAnswer(`no node is called ${text}; muster nodes lists them`);
 }
 
-/** The same of those that are registered. */
+/** Like `findNode`, but also throws if the node is not registered. */
 export function findRegistered(nodes: readonly Node[], text: string): Node {
   const node = findNode(nodes, text);
   if (node.state === "registered") return node;
@@ -187,7 +190,7 @@ export function findRegistered(nodes: readonly Node[], text: string): Node {
   );
 }
 
-/** Undefined without a file: the node then has no such login. */
+/** Reads `LOGIN:PASSWORD` from a file. Returns undefined, meaning no login, if no file is given. */
 async function readLogin(file: string | undefined): Promise<string | undefined> {
   if (file === undefined) return undefined;
   const login = await readSecret(file);

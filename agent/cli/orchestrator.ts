@@ -3,7 +3,7 @@ import { Envelope } from "#shared/contract/orchestrator.ts";
 
 import { call, NoAnswer, refusedBy, type Answer, type Method, type Target } from "./client.ts";
 
-/** What to do about a refusal, by its name in docs/api/COMMON.md. Others say it themselves. */
+/** Suggested next steps, keyed by the error names in docs/api/COMMON.md. Other errors include their own advice. */
 const NEXT: Readonly<Record<string, string>> = {
   zone_exists: "muster zones shows it",
   zone_not_found: "muster zones lists those there are",
@@ -16,15 +16,15 @@ const NEXT: Readonly<Record<string, string>> = {
     "nothing was applied; muster nodes change, muster replicasets and muster sharding change what is staged",
 };
 
-/** What is said after a change that only a version carries out. */
+/** Hint printed after a staged change, which takes effect only when a version is applied. */
 export const NEXT_APPLY = "muster version apply applies it";
 
-/** How often a change is tried anew because somebody else was faster. */
+/** Maximum attempts of an update that conflicts with concurrent writes. */
 const TRIES_MAX = 5;
 
 /**
- * Calls the orchestrator's API, whose paths are below /api/v1, and answers with the `data` that `read` can read. Rejects with NoAnswer that
- * repeats what the agent said and tells what to do next.
+ * Calls the orchestrator API under /api/v1 and returns the response's `data`, parsed by `read`. Rejects with `NoAnswer`
+ * carrying the agent's message and a suggested next step.
  */
 export async function ask<T>(
   target: Target,
@@ -42,12 +42,12 @@ export async function ask<T>(
   );
 }
 
-/** The same for a write whose answer says no more than that it is done. */
+/** Sends a write to the orchestrator API and ignores the response data. */
 export async function order(target: Target, method: Method, path: string, body?: unknown): Promise<void> {
   await ask(target, method, path, () => true, body);
 }
 
-/** Reads a record, and writes what is made of it; anew when somebody else has changed it in between. */
+/** Reads a record and writes back the result of `make`, retrying if the record changed concurrently. */
 export async function amend<T>(
   target: Target,
   path: string,
@@ -73,7 +73,10 @@ export async function amend<T>(
   }
 }
 
-/** What asks for no form of its own has no use for logins, and is answered also where they cannot be read. */
+/**
+ * Requests masked logins for a GET without a query. Such callers do not need the logins, and the request then succeeds
+ * even if they are unreadable.
+ */
 function withoutLogins(method: Method, path: string): string {
   return method === "GET" && !path.includes("?") ? `${path}?logins=masked` : path;
 }

@@ -3,7 +3,7 @@ import Table from "cli-table3";
 import { visible } from "#shared/lib/visible.ts";
 import { inBytes } from "#shared/lib/wording.ts";
 
-/** A plain table: one row per line, columns aligned, no lines drawn, so that it can also be cut and grepped. */
+/** Formats an aligned, borderless table with one row per line, suitable for `cut` and `grep`. */
 export function table(head: readonly string[], rows: readonly (readonly string[])[]): string {
   const none = { top: "", "top-mid": "", "top-left": "", "top-right": "", bottom: "", "bottom-mid": "" };
   const drawn = new Table({
@@ -30,12 +30,11 @@ export function table(head: readonly string[], rows: readonly (readonly string[]
     .join("\n");
 }
 
-/** A word and what is said of it, line by line. */
 export function pairs(rows: readonly (readonly [string, string])[]): string {
   return table(["", ""], rows).split("\n").slice(1).join("\n");
 }
 
-/** `25169526784` → `23.4 GiB`; a dash when it is not known. */
+/** Formats a byte count (`25169526784` → `23.4 GiB`), or a dash if it is unknown. */
 export function bytes(value: number | null): string {
   return value === null ? "-" : inBytes(value);
 }

@@ -64,14 +64,14 @@ interface Settings {
   readonly copyAfterMs?: number;
 }
 
-/** Commands that are one job, which may take long. */
+/** Commands that run a single, possibly long job, and so accept `--no-wait`. */
 const LONG = {
   instances: ["create", "start", "stop", "restart", "move", "migrate", "grow", "export", "delete"],
   databases: ["create", "scale", "switch", "upgrade", "change", "backup", "restore", "renew", "delete"],
   elastic: ["create", "resize", "recover", "delete"],
 };
 
-/** The whole command line: what it understands, and what it does. */
+/** Builds the `muster` command with all its subcommands. */
 export function musterCommand(): Command {
   const program = new Command("muster")
     .description("Turns a set of Linux hosts into one cluster.")
@@ -79,7 +79,7 @@ export function musterCommand(): Command {
     .addHelpText("after", EXIT_CODES_HELP);
   connectingFirst(program);
 
-  // Runs in muster.js, which starts the agent without this file; here it is for the help text only.
+  // `muster agent` is registered only for the help text: muster.js starts the agent without loading this file.
   program.command("agent").description("run the agent of this host (muster agent --help)");
 
   program

@@ -7,10 +7,10 @@ import { visible } from "#shared/lib/visible.ts";
 
 import { NoAnswer } from "./client.ts";
 
-/** A command may need the same login several times. */
+/** Entered passwords by user name, because one command may need the same credentials several times. */
 const typed = new Map<string, Promise<string>>();
 
-/** Asks at the terminal, which shows nothing of what is typed. Rejects with NoAnswer. */
+/** Prompts for a password without echo. Rejects with `NoAnswer` if none is entered. */
 export function askPassword(user: string): Promise<string> {
   const answer = typed.get(user) ?? ask(`password of ${visible(user)}: `);
   typed.set(user, answer);
@@ -19,7 +19,7 @@ export function askPassword(user: string): Promise<string> {
 
 function ask(question: string): Promise<string> {
   const output = new Writable({ write: (_chunk, _encoding, done) => done() });
-  // From here on the terminal has no echo: only then somebody may begin to type.
+  // Turn off echo before printing the prompt, so that no typed character is displayed.
   const lines = createInterface({ input: process.stdin, output, terminal: true, historySize: 0 });
   process.stderr.write(question);
   return new Promise((resolve, reject) => {
@@ -35,15 +35,15 @@ function ask(question: string): Promise<string> {
 }
 
 /**
- * Whether a person has typed this command at a terminal. A script must not be stopped by a question, even when it runs at a terminal. An interactive
- * shell makes each command the leader of a process group; in a script, the leader is the script's interpreter.
+ * Returns whether the command was run from an interactive shell. Scripts must not block on a prompt, even on a
+ * terminal. An interactive shell makes each command a process group leader; in a script, the leader is the interpreter.
  */
 export function isTypedByHand(): boolean {
   if (![process.stdin, process.stdout, process.stderr].every(({ isTTY }) => isTTY)) return false;
   try {
     const stat = readFileSync("/proc/self/stat", "utf8");
     const [, , group] = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
-    // muster's launcher, npm and sudo stay between the shell and this process.
+    // The process group leader may also be a wrapper: muster's launcher, npm or sudo.
     return (
       Number(group) === process.pid || ["node", "sudo"].includes(basename(readlinkSync(`/proc/${group}/exe`)))
     );
@@ -52,7 +52,7 @@ export function isTypedByHand(): boolean {
   }
 }
 
-/** Any answer but yes is no, and so is the end of the input. */
+/** Prompts for confirmation. Anything other than yes, including end of input, counts as no. */
 export function askYesNo(question: string): Promise<boolean> {
   const lines = createInterface({ input: process.stdin, terminal: false });
   process.stderr.write(`${question} [y/N] `);

@@ -24,7 +24,7 @@ interface Found {
 const NODE = "its name, HOSTNAME:NAME or uuid";
 const SET = "its uuid, or one of its nodes";
 
-/** What `muster replicasets` can change. */
+/** Registers the `muster replicasets` subcommands that stage changes. */
 export function changingCommands(sets: Command): void {
   connecting(sets.command("create").description("create a replica set; muster version apply applies it"))
     .argument("<nodes...>", "registered nodes, by name, HOSTNAME:NAME or uuid")
@@ -181,7 +181,7 @@ async function look(options: Connection): Promise<Found> {
   return { target, sets, nodes: await listNodes(target) };
 }
 
-/** A node that is in a set, with that set. Rejects with NoAnswer. */
+/** Finds a node and its replica set. Rejects with `NoAnswer` if it belongs to none. */
 async function memberOf(
   options: Connection,
   text: string,
@@ -195,7 +195,7 @@ async function memberOf(
   );
 }
 
-/** Throws NoAnswer. */
+/** Finds a replica set by its uuid or by one of its nodes. Throws `NoAnswer` if there is none. */
 function findSet({ sets, nodes }: Found, text: string): string {
   if (Object.hasOwn(sets, text)) return text;
   const lower = text.toLowerCase();

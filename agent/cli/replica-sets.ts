@@ -18,33 +18,35 @@ import { ask } from "./orchestrator.ts";
 import { bytes, table } from "./print.ts";
 import { changingCommands } from "./replica-set-changes.ts";
 
-/** A node of a replica set with how it is. */
+/** A replica set member and its status. */
 interface Replica {
   readonly replicaset: string;
   readonly uuid: string;
   readonly hostname: string;
   readonly name: string;
   readonly uri: string;
-  /** `off`: it belongs to the set and neither replicates nor serves. */
+  /** `off` means that the node belongs to the replica set but neither replicates nor serves clients. */
   readonly role: "master" | "replica" | "off";
-  /** Null: it cannot be reached. */
+  /** Null if the node is unreachable. */
   readonly status: string | null;
   readonly total_rps: number | null;
-  /** The configuration version that it follows; null: none, or it is not known. */
+  /** The configuration version that the node has applied; null if none or unknown. */
   readonly applied_version: number | null;
-  /** Why it does not follow the newest one. */
+  /** Why the node has not applied the latest configuration version. */
   readonly error: string | null;
   readonly warning: string | null;
   readonly copies: NonNullable<NodeStatus["copies"]>;
-  /** Of its set; null for all but the master, and while that does not answer. */
+  /** The replica set's durability mode. Null on replicas and while the primary is unresponsive. */
   readonly promise: SetPromise | null;
-  /** The same: what applications call its set; null: its uuid. */
+  /**
+   * The name that applications use for the replica set. Set only on the primary, where null means they use the uuid.
+   */
   readonly replicaset_name: string | null;
-  /** The same; null also where none are to be made. */
+  /** The replica set's backup status. Set only on the primary, and null if backups are disabled. */
   readonly backup: SetBackup | null;
 }
 
-/** `muster replicasets` and what is below it. */
+/** Registers `muster replicasets` and its subcommands. */
 export function replicaSetCommands(program: Command): void {
   const sets = program
     .command("replicasets")

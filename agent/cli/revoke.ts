@@ -20,7 +20,7 @@ const KINDS: Readonly<Record<Deed["kind"], string>> = {
   member: "host",
 };
 
-/** `muster users revoke`: after a password was stolen. */
+/** Registers `muster users revoke`, which removes what was created with a stolen password. */
 export function revokeCommand(users: Command): void {
   withPassword(
     connecting(
@@ -91,12 +91,12 @@ function advice(left: readonly Deed[]): string {
   return ["If they are the thief's:", ...hosts, ...users].join("\n  ");
 }
 
-/** As a shell takes it: whoever joined has chosen the name. */
+/** Quotes a name for the shell. Names are untrusted, because a joining host chooses its own. */
 function word(name: string): string {
   return /^[\w.@+-]+$/.test(name) ? name : `'${visible(name).replaceAll("'", "'\\''")}'`;
 }
 
-/** Milliseconds since the epoch. A day begins where the operator is. */
+/** Parses a past date, time or duration into epoch milliseconds. A bare date means local midnight. */
 export function moment(text: string): number {
   const ago = durationMs(text.replace(/ ago$/, ""));
   const at =

@@ -12,7 +12,7 @@ import { table } from "./print.ts";
 
 type Router = Node & { readonly status: string | null; readonly total_rps: number | null };
 
-/** `muster routers`, with `add` and `remove`. */
+/** Registers `muster routers` and its subcommands. */
 export function routerCommands(program: Command): void {
   const routers = program.command("routers").description("list, add or remove the nodes that route");
 

@@ -19,7 +19,7 @@ const PATH = "/muster/v1/overview";
 const WATCH_EVERY_MS = 2000;
 const CLEAR = "\u001b[H\u001b[2J";
 
-/** `muster status` and `muster watch`. */
+/** Registers `muster status` and `muster watch`. */
 export function screenCommands(program: Command): void {
   connecting(
     program.command("status").description("tell whether the cluster is well, and if not, what to do"),
@@ -30,7 +30,7 @@ export function screenCommands(program: Command): void {
       const target = await targetOf(options);
       const overview = await readOverview(target);
       if (overview === null && options.check === true) throw tooOld(target);
-      // It takes asking every host that has databases, and people read the same in the list.
+      // Listing overdue backups queries every database host, so skip it when the printed issue list covers them.
       const needsLate = options.json === true || overview === null;
       const { status, late } = needsLate
         ? await readStatusAndLate(target)
@@ -48,7 +48,7 @@ export function screenCommands(program: Command): void {
   ).action(async (options: Connection) => watch(await targetOf(options), options.json === true));
 }
 
-/** Null: that agent is too old to have one. */
+/** Returns the cluster overview, or null if the agent is too old to provide one. */
 async function readOverview(target: Target): Promise<Overview | null> {
   const answer = await call(target, "GET", PATH);
   if (answer.status === 404) return null;
@@ -67,7 +67,7 @@ function tooOld({ url }: Target): NoAnswer {
   return new NoAnswer(`the agent at ${url} is too old for that; upgrade it, or name another one with --url`);
 }
 
-/** What is wrong comes last: that is what stays on a screen. */
+/** Formats the status with issues last, so that they stay visible when the terminal scrolls. */
 function screenText(status: AgentStatus, overview: Overview, shown: { readonly all?: boolean }): string {
   if (status.cluster === null) return statusTable(status);
   const { hosts, issues } = overview;
@@ -76,7 +76,10 @@ function screenText(status: AgentStatus, overview: Overview, shown: { readonly a
   );
 }
 
-/** A terminal is drawn anew; a pipe gets the screen whenever an issue, a role or a host's state has changed. An agent that restarts is waited for. */
+/**
+ * Polls the cluster status. A terminal is redrawn; a pipe gets output only when an issue, role or host state changes.
+ * Keeps polling while the agent restarts.
+ */
 async function watch(target: Target, asJson: boolean): Promise<void> {
   const { untilMs = Infinity, ...patient } = target;
   const isDrawn = process.stdout.isTTY && !asJson;
@@ -101,7 +104,7 @@ interface Frame {
   readonly text: string;
 }
 
-/** Nobody can scroll here, so what is wrong comes first. */
+/** Builds one frame of `muster watch`. Issues come first, because the view cannot be scrolled. */
 async function frameOf(target: Target): Promise<Frame> {
   const [status, overview] = await Promise.all([readStatus(target), demandOverview(target)]);
   const { hosts, issues } = overview;

@@ -15,7 +15,7 @@ interface Which extends Connection {
   readonly binary?: string;
 }
 
-/** `muster services`, and what takes a cluster of them out of use and back. */
+/** Registers `muster services`, including the subcommands that disable and enable a service cluster. */
 export function serviceCommands(program: Command): void {
   const services = program
     .command("services")
@@ -102,7 +102,7 @@ function servicesTable(services: readonly Service[]): string {
   );
 }
 
-/** What its host last said of it says nothing once the host is gone. */
+/** Returns a service's display state. Its last reported state is stale once its host is down. */
 function stateOf({ state, up }: Service): string {
   return state !== "fail" && !up ? "host down" : state;
 }

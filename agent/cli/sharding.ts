@@ -17,7 +17,7 @@ interface Wanted {
   readonly node?: string;
 }
 
-/** `muster sharding` and `muster sharding set`. */
+/** Registers `muster sharding show` and `muster sharding set`. */
 export function shardingCommands(program: Command): void {
   const sharding = program
     .command("sharding")
@@ -41,7 +41,7 @@ export function shardingCommands(program: Command): void {
         checked(ShardingConfig, data),
       );
       const zones = options.role === undefined && options.json !== true ? await listZones(target) : [];
-      // For vshard it is a document.
+      // With `--role` the output is a vshard configuration, so it is always JSON.
       const form: Pick<Connection, "json"> = options.role === undefined ? options : { json: true };
       print(form, config, () => shardingTable(config, zones));
     });

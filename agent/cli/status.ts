@@ -10,18 +10,17 @@ import { lateText, listDatabases } from "./databases.ts";
 
 const PATH = "/muster/v1/status";
 
-/** How the asked agent is. */
 export function readStatus(target: Target): Promise<AgentStatus> {
   return demand(target, "GET", PATH, (body) => checked(AgentStatus, body));
 }
 
-/** How the asked agent is, and which sets of databases of its cluster have no backup in time. */
+/** Returns the agent's status and the replica sets whose backups are overdue. */
 export async function readStatusAndLate(
   target: Target,
 ): Promise<{ readonly status: AgentStatus; readonly late: readonly LateSet[] }> {
   const status = await readStatus(target);
   if (status.cluster === null) return { status, late: [] };
-  // Whatever keeps the databases from being asked, the status of the agent is known.
+  // Still return the agent's status if the databases cannot be queried.
   const late = await listDatabases(target).then(
     (found) => found.late,
     () => [],
@@ -31,7 +30,7 @@ export async function readStatusAndLate(
 
 type Row = readonly [string, string];
 
-/** The head of the screen. */
+/** Formats the agent and quorum summary at the top of `muster status`. */
 export function agentTable(status: AgentStatus, hosts: readonly HostRow[]): string {
   const majority: Row[] = status.cluster === null ? [] : [["majority", majorityOf(status.registry, hosts)]];
   return pairs([...agentRows(status), ...majority]);
@@ -75,7 +74,7 @@ function agentRows({ agent, bootstrap, cluster, registry }: AgentStatus): Row[] 
   return rows;
 }
 
-/** Of an agent that has no list of issues: an older one, or one in no cluster. */
+/** Formats the status of an agent that has no issue list, because it is an older version or not in a cluster. */
 export function statusTable(status: AgentStatus, late: readonly LateSet[] = []): string {
   const { cluster, registry, backups } = status;
   const rows = agentRows(status);

@@ -7,13 +7,13 @@ import { visible } from "#shared/lib/visible.ts";
 import { connecting, print, targetOf, type Connection } from "./connection.ts";
 import { ask, finish } from "./instance-calls.ts";
 
-/** What has tags beside the cluster, by its flag. */
+/** Taggable resources other than the cluster: maps each CLI flag to its Ganeti API collection. */
 const TAGGED = { host: "nodes", group: "groups", instance: "instances", network: "networks" } as const;
 const FLAGS = Object.keys(TAGGED) as (keyof typeof TAGGED)[];
 
 type Options = Connection & Readonly<Partial<Record<keyof typeof TAGGED, string>>>;
 
-/** `muster tags` and what is below it. */
+/** Registers `muster tags` and its subcommands. */
 export function tagCommands(program: Command): void {
   const tags = program
     .command("tags")

@@ -1,11 +1,13 @@
 import { visible, visibleLines } from "#shared/lib/visible.ts";
 
-/** Prints lines. What comes from elsewhere and is one line was made `visible` before. */
+/**
+ * Prints lines to stdout. Newlines are preserved, so callers must escape untrusted single-line values with `visible`.
+ */
 export function say(text: string): void {
   process.stdout.write(`${visibleLines(text)}\n`);
 }
 
-/** Prints what went wrong: one line. */
+/** Prints a one-line error message to stderr. */
 export function complain(text: string): void {
   process.stderr.write(`muster: ${visible(text)}\n`);
 }

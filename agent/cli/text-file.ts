@@ -5,7 +5,9 @@ import { NotText, textOf } from "#shared/lib/text-bytes.ts";
 
 import { NoAnswer } from "./client.ts";
 
-/** The whole text of a file or pipe, or of the input for `-`. Rejects with NoAnswer, also when there is more than the limit. */
+/**
+ * Reads a whole text file or pipe, or stdin for `-`. Rejects with `NoAnswer` if it is unreadable or exceeds `bytesMax`.
+ */
 export async function readText(file: string, bytesMax: number): Promise<string> {
   const name = file === "-" ? "the input" : file;
   if (file === "-" && process.stdin.readableEnded)

@@ -10,7 +10,7 @@ import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 
 const PATH = "/muster/v1/tokens";
 
-/** `muster token create`, `list` and `revoke`. */
+/** Registers `muster token create`, `list` and `revoke`. */
 export function tokenCommands(program: Command): void {
   const token = program.command("token").description("make, list and revoke the tokens that let hosts join");
 
@@ -21,7 +21,7 @@ export function tokenCommands(program: Command): void {
     .option("--note <text>", "what it is for, shown in the list")
     .action(async (options: Connection & { ttl?: number; note?: string }) => {
       const made = await createToken(await targetOf(options), options);
-      // Nothing but the token on the output, so that it can go straight into a file.
+      // Print only the token, so that the output can be redirected to a file.
       print(options, made, () => made.token);
     });
 
@@ -40,7 +40,7 @@ export function tokenCommands(program: Command): void {
     });
 }
 
-/** Makes a token. `ttl` in seconds; a day when left out. */
+/** Creates a join token. `ttl` is in seconds and defaults to one day. */
 export function createToken(
   target: Target,
   { ttl, note }: { readonly ttl?: number; readonly note?: string },
@@ -69,7 +69,7 @@ function tokensTable(tokens: readonly JoinToken[]): string {
   );
 }
 
-/** `90s`, `30m`, `12h`, `7d` as seconds. */
+/** Parses a duration such as `90s`, `30m`, `12h` or `7d` into seconds. */
 export function seconds(text: string): number {
   const value = (durationMs(text) ?? 0) / 1000;
   if (value >= 1 && Number.isInteger(value) && value <= TOKEN_TTL_S_MAX) return value;

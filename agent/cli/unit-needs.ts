@@ -1,17 +1,17 @@
 import { isUnder } from "#shared/lib/paths.ts";
 
-/** What of an agent's settings its service may have to be allowed. */
+/** What the agent's settings require from its systemd unit. */
 export interface UnitWishes {
-  /** Folders that it writes to. */
+  /** Directories that the agent writes to. */
   readonly folders: readonly string[];
   readonly ports: readonly number[];
-  /** Secrets that systemd is to hand over, by name. */
+  /** Names of the credentials that systemd must pass to the agent. */
   readonly credentials: readonly string[];
-  /** Whether it starts databases or instances, which go on while it is restarted. */
+  /** Whether the agent starts databases or instances, which must survive an agent restart. */
   readonly startsPrograms: boolean;
 }
 
-/** What the service is allowed now, in the words of systemd. */
+/** The permissions that the systemd unit currently grants. */
 export interface UnitRights {
   readonly readWritePaths: readonly string[];
   readonly stateFolders: readonly string[];
@@ -24,7 +24,7 @@ export interface UnitRights {
 const HOMES = ["/home", "/root", "/run/user"];
 const BIND = "cap_net_bind_service";
 
-/** The lines that a drop-in of the service has to have beside what it has; none when all is allowed. */
+/** Returns the lines to add to a systemd drop-in; empty if the unit already meets all requirements. */
 export function missingLines(wishes: UnitWishes, rights: UnitRights): readonly string[] {
   const elsewhere = foldersElsewhere(wishes, rights);
   const closed = elsewhere.filter((folder) => !rights.readWritePaths.some((path) => isUnder(folder, path)));
@@ -41,7 +41,7 @@ export function missingLines(wishes: UnitWishes, rights: UnitRights): readonly s
   return lines;
 }
 
-/** The folders that systemd does not make for the service. None of them lies in another one. */
+/** Returns the required directories outside systemd's `StateDirectory`, omitting those nested in another. */
 export function foldersElsewhere({ folders }: UnitWishes, { stateFolders }: UnitRights): readonly string[] {
   const elsewhere = folders.filter((folder) => !stateFolders.some((own) => isUnder(folder, own)));
   const isInAnother = (folder: string): boolean =>

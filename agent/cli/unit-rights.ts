@@ -5,7 +5,7 @@ import type { UnitRights } from "./unit-needs.ts";
 
 const ANSWER_MS_MAX = 10_000;
 
-/** What systemd allows a service; null where there is no such service, and nothing forbids anything. */
+/** Returns a systemd unit's permissions, or null if the unit does not exist and so restricts nothing. */
 export async function rightsOf(unit: string): Promise<UnitRights | null> {
   const asked = [
     "LoadState",
@@ -26,7 +26,7 @@ export async function rightsOf(unit: string): Promise<UnitRights | null> {
   const words = (name: string): readonly string[] =>
     (found.get(name) ?? "").split(" ").filter((word) => word !== "");
   if (found.get("LoadState") !== "loaded") return null;
-  // It does not show these.
+  // `systemctl show` does not list credentials, so parse them from the unit's text.
   const written = (await systemctl("cat", unit)) ?? "";
   return {
     readWritePaths: words("ReadWritePaths").map((path) => path.replace(/^[-+]+/, "")),
@@ -40,7 +40,7 @@ export async function rightsOf(unit: string): Promise<UnitRights | null> {
   };
 }
 
-/** What it prints; null where it cannot tell. */
+/** Runs `systemctl` and returns its stdout, or null on failure. */
 async function systemctl(...argv: readonly string[]): Promise<string | null> {
   const answer = await promisify(execFile)("systemctl", [...argv], { timeout: ANSWER_MS_MAX }).catch(
     () => null,

@@ -12,10 +12,10 @@ import { connecting, print, targetOf, wholeNumber, type Connection } from "./con
 import { readStatus } from "./status.ts";
 import { createToken } from "./tokens.ts";
 
-/** More commands than that are no help to anybody. */
+/** Limit of `--hosts`: a longer list of printed join commands would not be useful. */
 const HOSTS_MAX = 20;
 
-/** `muster up`: a cluster of this host, and the commands by which others come to it. */
+/** Registers `muster up`, which creates a cluster on this host and prints join commands for other hosts. */
 export function upCommand(program: Command): void {
   administered(
     connecting(
@@ -50,7 +50,10 @@ export function upCommand(program: Command): void {
     });
 }
 
-/** Whoever makes a cluster would take the commands for those of the new one. Rejects with NoAnswer. */
+/**
+ * Rejects with `NoAnswer` if the host is already in a cluster with another name. The user would otherwise mistake the
+ * printed join commands for those of a new cluster.
+ */
 async function demandName(target: Target, name: string): Promise<void> {
   const { cluster } = await readStatus(target);
   if (cluster === null || looksLike(cluster.name, name)) return;
@@ -70,7 +73,7 @@ function upText(made: Credentials | null, tokens: readonly string[]): string {
   return [...lines, ...tokens.map((token) => `sudo muster join ${token}`)].join("\n");
 }
 
-/** As a cluster may be called. */
+/** Returns the hostname if it is a valid cluster name, otherwise `muster.local`. */
 function nameOfHost(): string {
   const name = hostname().toLowerCase();
   return /^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?(\.[a-z0-9]([a-z0-9-]*[a-z0-9])?)*$/.test(name) &&

@@ -14,7 +14,7 @@ import { revokeCommand } from "./revoke.ts";
 const PATH = "/v1/users";
 const ROLES = ["admin", "operator", "viewer"] as const;
 
-/** `muster users` and what is below it. */
+/** Registers `muster users` and its subcommands. */
 export function userCommands(program: Command): void {
   const users = program.command("users").description("list and change who may log in");
 

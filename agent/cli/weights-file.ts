@@ -5,17 +5,16 @@ import { savedJson } from "#shared/lib/json-place.ts";
 import { NoAnswer } from "./client.ts";
 import { zoneCalled } from "./zones.ts";
 
-/** What stands for "no weight" in a table. */
 const NONE = /^-?$/;
 
-/** Perhaps after lines with comments. */
+/** Matches the start of a JSON document, optionally preceded by comment lines. */
 const JSON_START = /^(?:\s*(?:#|\/\/).*\n)*\s*[{[]/;
 
 type Cell = readonly [from: string, to: string, weight: string | number | null];
 
 /**
- * The weights in a text that a person saved: JSON as the API takes or gives it, or a table with a row and a column for each zone. Zones
- * are called by id or name. Throws NoAnswer that names what cannot be read.
+ * Parses zone weights from a user's file: JSON in the API's request or response format, or a table with a row and a
+ * column per zone. Zones are given by id or name. Throws `NoAnswer` naming the invalid part.
  */
 export function readWeights(text: string, zones: readonly Zone[]): ZoneWeights {
   const weights: Record<string, Record<string, number>> = {};
@@ -52,20 +51,23 @@ function cellsOfJson(text: string): readonly Cell[] {
   );
 }
 
-/** As a request has them, or a whole answer, or bare. */
+/** Extracts the weights from a request body, a full API response or a bare object. */
 function unwrapped(json: unknown): unknown {
   if (typeof json !== "object" || json === null) return json;
   if ("weights" in json) return json.weights;
   return "data" in json && "status" in json ? json.data : json;
 }
 
-/** Cells are parted by tabs, semicolons, commas, or two blanks and more: by what the first line with one of them has. */
+/**
+ * Parses a table. The separator (tab, semicolon or comma) is detected from the first line that has one, and defaults to
+ * two or more spaces.
+ */
 function cellsOfTable(text: string): readonly Cell[] {
-  const [, named, body = text] = /^sep=([\t;,])\n([^]*)$/i.exec(text) ?? []; // A line for spreadsheets.
+  const [, named, body = text] = /^sep=([\t;,])\n([^]*)$/i.exec(text) ?? []; // Spreadsheet separator hint.
   const [line = ""] = /^.*[\t;,].*$/m.exec(body.replaceAll(/"[^"]*"/g, "")) ?? [];
   const between = named ?? ["\t", ";", ","].find((sign) => line.includes(sign)) ?? " {2,}";
   const rows = rowsOf(body, between).filter((row) => row.some((cell) => cell !== ""));
-  // What stands alone in its row is a title.
+  // Skip leading rows with a single cell: they are titles.
   const first = rows.findIndex((row) => row.slice(1).some((cell) => cell !== ""));
   const [[, ...columns] = [], ...lines] = first < 0 ? [] : rows.slice(first);
   if (lines.length === 0)
@@ -80,7 +82,7 @@ function cellsOfTable(text: string): readonly Cell[] {
   });
 }
 
-/** The cells of a table; within quotes, one may hold what parts others (RFC 4180). */
+/** Splits a table into cells. A quoted cell may contain the separator (RFC 4180). */
 function rowsOf(text: string, between: string): readonly (readonly string[])[] {
   const rows: string[][] = [[]];
   const cell = new RegExp(`(?: *"((?:[^"]|"")*)" *|(.*?))(${between}|\\n|$)`, "gy");
@@ -91,12 +93,15 @@ function rowsOf(text: string, between: string): readonly (readonly string[])[] {
   return rows;
 }
 
-/** `1,000` always is. `1.000` is in a table with semicolons, which spreadsheets write where a dot separates thousands. */
+/**
+ * Returns whether a number's separator could mean thousands or decimals: always for `1,000`, and for `1.000` in
+ * semicolon-separated files, whose locales use a dot for thousands.
+ */
 function isAmbiguous(number: string, file: string): boolean {
   return /^[1-9]\d{0,2}[.,]\d{3}$/.test(number.trim()) && (number.includes(",") || file.includes(";"));
 }
 
-/** Spreadsheets write a comma where their language does. */
+/** Parses a number, accepting the decimal comma that spreadsheets write in some locales. */
 function numberIn(text: string): number {
   return /^\s*\d+(?:[.,]\d+)?(?:e[+-]?\d+)?\s*$/i.test(text) ? Number(text.replace(",", ".")) : Number.NaN;
 }

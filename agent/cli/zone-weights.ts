@@ -14,7 +14,7 @@ import { findZone, listZones } from "./zones.ts";
 const PATH = "zones/weights";
 const FILE_BYTES_MAX = 1024 * 1024;
 
-/** `muster zones weights`, with `set` and `load`. */
+/** Registers `muster zones weights` and its subcommands. */
 export function weightCommands(zones: Command): void {
   const weights = zones.command("weights").description("show or set how far zones are from each other");
 

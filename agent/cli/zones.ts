@@ -9,7 +9,7 @@ import { connecting, print, targetOf, type Connection } from "./connection.ts";
 import { ask, order } from "./orchestrator.ts";
 import { table } from "./print.ts";
 
-/** `muster zones` and what is below it; answers with it. */
+/** Registers `muster zones` and its subcommands, and returns the command. */
 export function zoneCommands(program: Command): Command {
   const zones = program.command("zones").description("list and change the zones that database nodes are in");
 
@@ -53,7 +53,7 @@ export function listZones(target: Target): Promise<readonly Zone[]> {
   return ask(target, "GET", "zone", (data) => checked(ZoneList, data));
 }
 
-/** The zone with this id, else with this name; in another case where only one is meant then. */
+/** Finds a zone by id, then by exact name, then by case-insensitive name if that is unambiguous. */
 export function zoneCalled(zones: readonly Zone[], text: string): Zone | undefined {
   const alike = zones.filter(({ name }) => name.toLowerCase() === text.toLowerCase());
   return (
@@ -63,7 +63,7 @@ export function zoneCalled(zones: readonly Zone[], text: string): Zone | undefin
   );
 }
 
-/** The same among those that there are. Rejects with NoAnswer. */
+/** Fetches the zone with this id or name. Rejects with `NoAnswer` if there is none. */
 export async function findZone(target: Target, text: string): Promise<Zone> {
   const found = zoneCalled(await listZones(target), text);
   if (found !== undefined) return found;

@@ -1,13 +1,13 @@
 import type { Clock } from "#agent/ports/clock.ts";
 
 interface Pace {
-  /** From the first change until it is acted on; left out: at once, unless that was done a moment ago. Milliseconds. */
+  /** Delay from the first change to the action. If omitted, the action runs as soon as `everyMs` allows. */
   readonly afterMs?: number;
-  /** From one time to the next, at least. Milliseconds. */
+  /** Minimum interval between runs of the action. */
   readonly everyMs?: number;
 }
 
-/** Gathers changes, and acts once for all that have come within a moment. */
+/** Coalesces a burst of changes into a single run of an action. */
 export class Gathering implements Disposable {
   readonly #clock: Pick<Clock, "monotonicMs" | "sleep">;
   readonly #act: () => void;
@@ -26,7 +26,11 @@ export class Gathering implements Disposable {
     this.#pace = pace;
   }
 
-  /** Something has changed. @param afterMs in place of what the pace says; the earliest moment counts */
+  /**
+   * Schedules the debounced action.
+   *
+   * @param afterMs Overrides the default delay. The earliest scheduled time wins.
+   */
   add(afterMs = this.#pace.afterMs): void {
     if (this.#ended) return;
     const nowMs = this.#clock.monotonicMs();
@@ -45,18 +49,18 @@ export class Gathering implements Disposable {
         if (this.#waiting === waiting) this.now();
         return null;
       },
-      () => null, // Dropped.
+      () => null, // The pending run was canceled.
     );
   }
 
-  /** Acts at once, also for what was gathered. */
+  /** Runs the action immediately, replacing any pending run. */
   now(): void {
     this.drop();
     this.#actedMs = this.#clock.monotonicMs();
     this.#act();
   }
 
-  /** Forgets what was gathered. */
+  /** Cancels the pending run, if any. */
   drop(): void {
     this.#waiting?.over.abort();
     this.#waiting = null;

@@ -6,15 +6,15 @@ interface Interval {
   dueMs: number;
 }
 
-/** A timer of the system may fire this much early by the monotonic clock, which counts finer. Milliseconds. */
+/** A system timer may fire this much early relative to the finer-grained monotonic clock. */
 const GRAIN_MS = 1;
-/** Whoever can wait comes at multiples of these, together: of the first one if that is soon enough. */
+/** Timers with enough slack are aligned to multiples of these periods, preferring the first, to share wake-ups. */
 const SHARED_MS = [1000, 500];
 
 /**
- * Intervals on one grid: each is due at whole multiples of its period, so that periods that divide each other come due
- * together. An idle agent costs what it costs to wake it up, and one wake-up for all of them is a fraction of one for each.
- * What was missed while the process stood still is called once.
+ * Runs periodic callbacks from one timer. Each is due at whole multiples of its period, so periods that divide each
+ * other share a wake-up; wake-ups dominate an idle agent's CPU cost. Ticks missed while the process was stalled result
+ * in a single call.
  */
 export class Metronome {
   readonly #nowMs: () => number;
@@ -27,7 +27,7 @@ export class Metronome {
     this.#nowMs = deps.nowMs;
   }
 
-  /** Calls back every so many milliseconds until disposed of; for the first time after half a period to one and a half. */
+  /** Calls `callback` every `ms` milliseconds until disposed. The first call comes after 0.5 to 1.5 periods. */
   every(ms: number, callback: (lateMs: number) => void): Beat {
     const beat: Interval = { ms, callback, dueMs: Math.round(this.#nowMs() / ms + 1) * ms };
     this.#beats.add(beat);
@@ -54,7 +54,7 @@ export class Metronome {
     };
   }
 
-  /** Once all is said that is said in this round of the event loop: Node wakes up also for timers that were cleared meanwhile. */
+  /** Sets the timer once, at the end of this event loop iteration, because Node wakes up even for cleared timers. */
   #arm(): void {
     if (this.#arming) return;
     this.#arming = true;
@@ -70,8 +70,8 @@ export class Metronome {
     if (next === Infinity || (this.#timer !== null && this.#timerAtMs === next)) return;
     this.#disarm();
     this.#timerAtMs = next;
-    // Callbacks may have taken longer than it was until the next one; the system complains of timers in the past. And what comes
-    // early comes twice.
+    // Clamp the delay: slow callbacks can make it negative, which Node warns about. Add the tolerance, because firing
+    // early would need a second wake-up.
     this.#timer = setTimeout(() => this.#turn(), Math.max(0, Math.ceil(next - this.#nowMs())) + GRAIN_MS);
     this.#timer.unref();
   }
@@ -98,7 +98,7 @@ export class Metronome {
   }
 }
 
-/** One that comes a grain early has come. */
+/** Returns the next multiple of `ms`. A multiple within the timer tolerance of now counts as already passed. */
 function nextMultiple(ms: number, nowMs: number): number {
   return (Math.floor((nowMs + GRAIN_MS) / ms) + 1) * ms;
 }

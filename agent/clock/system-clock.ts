@@ -4,7 +4,7 @@ import type { Beat, Clock } from "#agent/ports/clock.ts";
 import { epochMs, type EpochMs } from "#shared/lib/time.ts";
 import { Metronome } from "./metronome.ts";
 
-/** The machine's own clocks. Its timers never keep the process alive. */
+/** The `Clock` backed by the operating system. Its timers never keep the process alive. */
 export class SystemClock implements Clock {
   readonly #metronome = new Metronome({ nowMs: () => this.monotonicMs() });
 

@@ -11,7 +11,10 @@ export interface Network {
   readonly prefixLength: number;
 }
 
-/** `10.0.0.1:9444` or `[fe80::1]:9444`; null when it is anything else. Names are refused: they may change under us. */
+/**
+ * Parses `10.0.0.1:9444` or `[fe80::1]:9444`; null if invalid. Host names are rejected because their addresses may
+ * change.
+ */
 export function parseSocketAddress(text: string): SocketAddress | null {
   const found = /^(?:\[([^\]]+)\]|([^:[\]]+)):(\d{1,5})$/.exec(text);
   if (found === null) return null;
@@ -22,18 +25,18 @@ export function parseSocketAddress(text: string): SocketAddress | null {
   return isIP(address) === family && port <= 65_535 ? { address, port } : null;
 }
 
-/** `NAME:PORT` or `ADDR:PORT`, for what is looked up at each use; null when it is anything else. */
+/** Parses `NAME:PORT` or `ADDR:PORT`, for endpoints resolved at each use; null if invalid. */
 export function parsePlace(text: string): { readonly host: string; readonly port: number } | null {
   const socket = parseSocketAddress(text);
   if (socket !== null) return socket.port === 0 ? null : { host: socket.address, port: socket.port };
-  // Without any letter it would be a mistyped address.
+  // A host name must contain a letter; otherwise it is a mistyped IP address.
   const found = /^(?=[^:]*[A-Za-z])([A-Za-z0-9](?:[A-Za-z0-9._-]{0,251}[A-Za-z0-9])?):(\d{1,5})$/.exec(text);
   const [, host = "", digits = "0"] = found ?? [];
   const port = Number(digits);
   return port > 0 && port <= 65_535 && !isMistypedAddress(host) ? { host, port } : null;
 }
 
-/** `https://ADDR:PORT`, `http://ADDR:PORT` or `unix:PATH`; else the rule that is broken. */
+/** Parses `https://ADDR:PORT`, `http://ADDR:PORT` or `unix:PATH`, or returns an error message. */
 export function parseApiListener(text: string): ApiListener | string {
   if (text.startsWith("unix:")) {
     const path = text.slice("unix:".length);
@@ -51,7 +54,7 @@ export function parseApiListener(text: string): ApiListener | string {
   return { type: "tcp", scheme: found?.[1] === "http" ? "http" : "https", ...where };
 }
 
-/** `10.0.0.0/8`, or a single address; null when it is anything else. */
+/** Parses a CIDR such as `10.0.0.0/8`, or a single address; null if invalid. */
 export function parseNetwork(text: string): Network | null {
   const found = /^([^/]+)(?:\/(\d{1,3}))?$/.exec(text);
   const address = found?.[1] ?? "";
@@ -62,15 +65,15 @@ export function parseNetwork(text: string): Network | null {
   return { family: bits === 32 ? "ipv4" : "ipv6", address, prefixLength };
 }
 
-/** Whether two listeners would ask the system for the same socket. A wildcard takes every address of its family. */
+/** Whether two listeners would bind the same socket. A wildcard covers its whole address family. */
 export function collide(a: SocketAddress, b: SocketAddress): boolean {
   if (a.port !== b.port || a.port === 0 || isIPv4(a.address) !== isIPv4(b.address)) return false;
   return canonical(a.address) === canonical(b.address) || isWildcard(a.address) || isWildcard(b.address);
 }
 
 /**
- * `[::]` by itself stands for both families: `0.0.0.0` is listened on as well, unless something in the settings has that port on IPv4 (`taken`).
- * With port 0 there would be two ports.
+ * Adds a `0.0.0.0` listener for each `[::]` listener, unless another setting uses that port on IPv4 (`taken`). Port 0
+ * is skipped because it would yield two different ports.
  */
 export function onBothFamilies<T extends ApiListener | SocketAddress>(
   listen: readonly T[],
@@ -87,7 +90,7 @@ function isWildcard(address: string): boolean {
   return address === "0.0.0.0" || /^[0:]+$/.test(address);
 }
 
-/** RFC 5952, so that one address written in two ways is the same. */
+/** Normalizes an IPv6 address (RFC 5952) so that different spellings compare equal. */
 function canonical(address: string): string {
   return isIPv6(address) && !address.includes("%") ? new URL(`http://[${address}]`).hostname : address;
 }

@@ -29,7 +29,7 @@ import { parseServiceEntry, sharedByServices } from "./services.ts";
 import { parseSystem, sharedBySystems } from "./systems.ts";
 import { flagOf, SETTING_KEYS, SETTINGS, type SettingKey } from "./schema.ts";
 
-/** How this agent is to run: checked, complete, without contradictions. Paths are absolute. */
+/** Validated, complete agent configuration. Paths are absolute. */
 export interface Config {
   readonly name: string;
   readonly dataDir: string;
@@ -46,9 +46,9 @@ export interface Config {
     readonly patienceMs: number;
     readonly endWithAgent: boolean;
     readonly backups: DatabaseBackupSetting;
-    /** Where balancers ask how the databases of this host are. */
+    /** Listeners for load balancers' health checks of this host's databases. */
     readonly healthListen: readonly SocketAddress[];
-    /** IP addresses at which it has the ports of replica sets. */
+    /** IP addresses on which this host serves the proxy ports of replica sets. */
     readonly portListen: readonly string[];
   };
   readonly services: readonly ServiceSetting[];
@@ -56,22 +56,22 @@ export interface Config {
     readonly systems: readonly SystemSetting[];
     readonly folder: string;
     readonly exports: string;
-    /** What each may keep beside its disks; 0: as much as there is. */
+    /** Storage quota per instance, excluding its disks; 0 means unlimited. */
     readonly homeMb: number;
-    /** Null: this host shares none. */
+    /** Directory for instance disks on shared storage; null if there is none. */
     readonly shared: string | null;
-    /** Of LVM; null: there is none. */
+    /** LVM volume group; null if there is none. */
     readonly volumeGroup: string | null;
   };
-  /** Where this host balances the load of elastic clusters; null: it does not. */
+  /** Listen address of the load balancer for elastic clusters; null disables it. */
   readonly balancer: string | null;
-  /** Where this host tells clients of Redis who takes writes, as a Sentinel does; none: nowhere. */
+  /** Sentinel-protocol listeners where Redis clients discover the primary; an empty list disables them. */
   readonly sentinel: { readonly listen: readonly SocketAddress[]; readonly passwordFile: string | null };
-  /** How long a service that reports itself may be silent. */
+  /** Time without a report after which a self-reporting service counts as down. */
   readonly serviceDownMs: number;
   readonly bootstrap: {
     readonly allowFrom: readonly Network[];
-    /** Only whoever can open the unix socket may begin. */
+    /** Whether bootstrap is allowed only through the unix socket. */
     readonly socketOnly: boolean;
     readonly openStatus: boolean;
     readonly clockLimitMs: number;
@@ -90,17 +90,17 @@ export interface Config {
   readonly disk: { readonly reserveBytes: number };
   readonly password: { readonly scryptN: number };
   readonly senlin: {
-    /** Networks that webhooks may reach beside those that all may. */
+    /** Networks that webhooks may reach in addition to those allowed by default. */
     readonly webhooksTo: readonly Network[];
-    /** Whether elastic clusters with policies or receivers are deleted as others are. */
+    /** Whether elastic clusters that still have policies or receivers can be deleted. */
     readonly deletesInUse: boolean;
   };
-  /** Files; null: none. */
+  /** File paths; null if not configured. */
   readonly ganeti: { readonly users: string | null; readonly domainSecret: string | null };
   readonly openstack: { readonly identity: boolean };
 }
 
-/** The settings as a file would hold them, for `--print-config`: a configuration that gives the same agent again. */
+/** The effective settings in config file form, for `--print-config`. Loading them reproduces the configuration. */
 export type Settled = Readonly<Partial<Record<SettingKey, unknown>>>;
 
 export type Decision =
@@ -108,17 +108,17 @@ export type Decision =
   | { readonly problems: readonly string[] };
 
 /**
- * How much longer an election timeout is than the time between two heartbeats. They travel over TCP, so they come late rather than not at
- * all; what has to fit in is one of them, and a stall of the leader's event loop or of the network.
+ * Minimum ratio of election timeout to heartbeat interval. Heartbeats use TCP, so they are delayed rather than lost;
+ * the timeout must cover one interval plus a stall of the leader's event loop or the network.
  */
 const ELECTION_PER_HEARTBEAT_MIN = 1.5;
 
-/** Sentinel's own, and where Redis Enterprise speaks its protocol. */
+/** Default ports of Redis Sentinel and of Redis Enterprise's Sentinel-compatible service. */
 const SENTINEL_PORTS = [26_379, 8001];
-/** That of Patroni. */
+/** Patroni's default port. */
 const HEALTH_PORT = 8008;
 
-/** Turns what the sources say into a Config, or tells everything that is wrong with it, each complaint naming its source. */
+/** Builds a `Config` from raw settings, or returns all validation errors, each naming its source. */
 export function decide(raw: RawSettings, hostname: string): Decision {
   const problems: string[] = [];
   const origin = (key: SettingKey): string => raw.get(key)?.origin ?? `${key} (default)`;
@@ -128,7 +128,7 @@ export function decide(raw: RawSettings, hostname: string): Decision {
   for (const key of SETTING_KEYS) {
     const { schema, fallback } = SETTINGS[key];
     const given = raw.has(key) ? raw.get(key)?.value : key === "name" ? hostname : fallback;
-    // DNS ends a full name with a dot.
+    // Strip the trailing dot of a fully qualified DNS name.
     const value = key === "name" && typeof given === "string" ? given.replace(/\.$/, "") : given;
     if (value === undefined) continue;
     const broken = brokenRule(schema, value);
@@ -140,7 +140,7 @@ export function decide(raw: RawSettings, hostname: string): Decision {
   const text = (key: SettingKey): string => values[key] as string;
   const whole = (key: SettingKey): number => values[key] as number;
   const list = (key: SettingKey): readonly string[] => values[key] as string[];
-  /** Reads each item of a list; what cannot be read becomes a complaint. */
+  /** Parses each item of a list setting and records an error for each invalid item. */
   const each = <T>(key: SettingKey, parse: (item: string) => T | string): T[] =>
     list(key).flatMap((item) => {
       const parsed = parse(item);
@@ -148,7 +148,7 @@ export function decide(raw: RawSettings, hostname: string): Decision {
       complain(key, parsed);
       return [];
     });
-  /** The same of a list of objects. */
+  /** Parses each entry of a setting that is a list of objects and records its validation errors. */
   const described = <T extends object>(
     key: SettingKey,
     parse: (item: unknown, number: number) => T | readonly string[],
@@ -296,14 +296,20 @@ function listening(config: Config, given: Settled): Config {
   };
 }
 
-/** Where the API is, and on the host itself. An API on loopback stays there, as several agents may share a machine. */
+/**
+ * Returns the API's addresses plus loopback. If the API is already on loopback, nothing is added, because several
+ * agents may share a machine.
+ */
 function forApplications({ listen }: Config["api"]): readonly string[] {
   const addresses = [...new Set(listen.flatMap((at) => (at.type === "tcp" ? [at.address] : [])))];
   const isOnHost = addresses.some((address) => /^(127\.|::1$|0\.0\.0\.0$|::$)/.test(address));
   return isOnHost ? addresses : [...addresses, "127.0.0.1", "::1"];
 }
 
-/** Whoever may come to the API may ask who takes writes, too. What else is set to such a port keeps it. */
+/**
+ * Returns default listeners on the API's addresses, so that any API client can also discover the primary. Skips sockets
+ * that other settings use.
+ */
 function besideApi(
   { api, mesh, engines }: Config,
   chosen: readonly SocketAddress[],
@@ -317,7 +323,7 @@ function besideApi(
     .filter((at) => !taken.some((other) => collide(other, at)));
 }
 
-/** The first rule of its schema that a value breaks, in words; null when it is fine. */
+/** Describes the first schema violation of a value; null if it is valid. */
 function brokenRule(schema: TSchema, value: unknown): string | null {
   const first = Value.Errors(schema, value)[0];
   if (first === undefined) return null;
@@ -338,14 +344,14 @@ function isBroken(parsed: object): parsed is readonly string[] {
 function parseUrl(item: string): URL | string {
   const url = URL.canParse(item) ? new URL(item) : null;
   const plain = url !== null && /^https?:$/.test(url.protocol) && url.pathname === "/" && url.search === "";
-  // URLs take 010 for 8.
+  // Check the raw host, because the URL parser reads 010 as octal 8.
   const host = /^https?:\/\/([^/:?#]+)/i.exec(item)?.[1] ?? "";
   return plain && url.username === "" && !isMistypedAddress(host)
     ? url
     : `${item} is not a URL like https://HOST:PORT`;
 }
 
-/** What is well-formed by itself but cannot be meant together. */
+/** Yields errors for settings that are valid individually but conflict with each other. */
 function* contradictions(config: Config): Generator<readonly [SettingKey, string]> {
   const { api, mesh, paths, bootstrap, raft, password } = config;
   if (api.listen.length === 0) yield ["api_listen", "needs at least one listener"];
@@ -419,7 +425,7 @@ function* contradictions(config: Config): Generator<readonly [SettingKey, string
   if (!Number.isInteger(Math.log2(password.scryptN))) yield ["password.scrypt_n", "must be a power of two"];
 }
 
-/** Null: none is set. What is missing of one becomes a complaint. */
+/** Returns the S3 backup bucket, or null if none is configured. Records an error per missing setting. */
 function bucketIn(values: Settled, complain: (key: SettingKey, rule: string) => void): BucketSetting | null {
   const of = (name: "endpoint" | "bucket" | "key_file" | "prefix" | "region" | "address"): string =>
     (values[`database.backup_s3_${name}`] as string | undefined) ?? "";

@@ -13,7 +13,7 @@ const NAME = "^[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?$";
 const Path = { schema: Type.String({ pattern: "^/", maxLength: 4096 }), rule: "is not an absolute path" };
 const UUID = "^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$";
 
-/** Each field of a database. */
+/** Validation rules for the fields of an `engines` entry. */
 const FIELDS: Fields = {
   engine: { schema: EngineKind, rule: `is none of ${Object.keys(ENGINES).join(", ")}` },
   name: {
@@ -47,7 +47,7 @@ interface Written extends RedisFiles {
   readonly isolated?: boolean;
 }
 
-/** Reads one entry of the setting `engines`, the `number`th; else the rules that it breaks. */
+/** Parses the `number`th entry of the `engines` setting, or returns its validation errors. */
 export function parseEngine(item: unknown, number: number): EngineSetting | readonly string[] {
   if (typeof item !== "object" || item === null || Array.isArray(item)) {
     return [`entry ${number} is no object like {"engine": "tarantool", "name": "tnt1", …}`];
@@ -79,7 +79,7 @@ function filesOf(written: Written): Pick<EngineSetting, "files"> {
 }
 
 function* brokenRules(item: Readonly<Record<string, unknown>>): Generator<string> {
-  // Whoever writes the login itself there must not find it in a log.
+  // If `login_file` holds the login instead of a path, mask it to keep it out of logs.
   const isLogin = typeof item["login_file"] === "string" && !item["login_file"].startsWith("/");
   yield* brokenFields(isLogin ? { ...item, login_file: "********" } : item, FIELDS, REQUIRED);
   if (item["managed"] === false && Object.hasOwn(item, "command"))
@@ -98,13 +98,13 @@ function* brokenRules(item: Readonly<Record<string, unknown>>): Generator<string
   if (has("tls_cert_file") && !has("tls_ca_file")) yield "`tls_ca_file` is missing";
 }
 
-/** Others have to find it there, so the system cannot choose the port. */
+/** Rejects port 0: other hosts must be able to find the database at its configured address. */
 function isPlace(value: unknown): boolean {
   const port = typeof value === "string" ? parseSocketAddress(value)?.port : undefined;
   return port !== undefined && port > 0;
 }
 
-/** What two databases of a host cannot have both. */
+/** Yields an error for each name, UUID or working directory that two databases of a host share. */
 export function* sharedByEngines(engines: readonly EngineSetting[]): Generator<string> {
   const of = {
     name: (engine: EngineSetting) => engine.name,

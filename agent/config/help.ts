@@ -1,6 +1,6 @@
 import { flagOf, SETTING_KEYS, SETTINGS, type SettingKey } from "./schema.ts";
 
-/** The text of `--help`: made of the schema, so that it cannot lag behind. */
+/** Generates the `--help` text from the settings schema, so that it cannot become outdated. */
 export function helpText(): string {
   const rows: (readonly [string, string])[] = [
     [
@@ -33,14 +33,14 @@ function describe(key: SettingKey): string {
   return [SETTINGS[key].about, ...(allowed === "" ? [] : [allowed]), `default: ${defaultOf(key)}`].join("; ");
 }
 
-/** What holds when nobody gives the setting. */
+/** Describes a setting's default value. */
 export function defaultOf(key: SettingKey): string {
   const { fallback, otherwise = "none" } = SETTINGS[key];
   const shown = typeof fallback === "object" ? fallback.join(" ") : String(fallback ?? "");
   return shown === "" ? otherwise : shown;
 }
 
-/** Which values it may have, where that is a range or a choice; else an empty text. */
+/** Describes a setting's range or choices; an empty string if it has neither. */
 export function allowedFor(key: SettingKey): string {
   const { schema } = SETTINGS[key];
   const {

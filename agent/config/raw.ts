@@ -1,10 +1,10 @@
 import type { SettingKey } from "./schema.ts";
 
-/** One setting as its source gave it, and the words for that source in a complaint: `--name`, ``muster.json: `name` ``. */
+/** An unvalidated setting, with a label of its source for error messages, such as `--name`. */
 export interface RawSetting {
   readonly value: unknown;
   readonly origin: string;
 }
 
-/** What the sources say together; the later source has won. Absent keys were given nowhere. */
+/** Settings merged from all sources; later sources win. Unset keys are absent. */
 export type RawSettings = ReadonlyMap<SettingKey, RawSetting>;

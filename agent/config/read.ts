@@ -15,11 +15,14 @@ import { flagOf, SETTING_KEYS, SETTINGS, variableOf, type SettingKey } from "./s
 
 export type { Config } from "./decide.ts";
 
-/** Read when it exists and `--config` names no other. */
+/** Default config file, read if it exists and `--config` is not given. */
 const CONFIG_FILE = "/etc/muster/muster.json";
 const CONFIG_FILE_BYTES_MAX = 1024 * 1024;
 
-/** What the command line asks for. `problems` are sentences for the operator, each naming the key at fault and its source. */
+/**
+ * The action that the command line selects. `problems` are error messages for the operator, each naming the invalid key
+ * and its source.
+ */
 export type Outcome =
   | { readonly type: "run"; readonly config: Config }
   | { readonly type: "print"; readonly text: string }
@@ -49,7 +52,7 @@ export function readConfig(
   return { type: "run", config: decision.config };
 }
 
-/** They tell `muster` whom to ask, and may be set wherever an agent is started. */
+/** Variables that configure the `muster` CLI client. They may also be set in an agent's environment. */
 const OF_THE_COMMAND_LINE = new Set([
   "MUSTER_URL",
   "MUSTER_USER",
@@ -58,7 +61,7 @@ const OF_THE_COMMAND_LINE = new Set([
   "MUSTER_CA",
 ]);
 
-/** What one source says, and what in it cannot be understood. */
+/** Settings and parse errors from one source: the file, the environment or flags. */
 class Source {
   readonly settings = new Map<SettingKey, RawSetting>();
   readonly problems: string[] = [];
@@ -97,7 +100,7 @@ function readFile(path: string, optional: boolean): Source {
     return source;
   }
   for (const [key, value] of flatten(parsed)) {
-    if (value === null || (value === "" && isSetting(key) && !isList(key))) continue; // What a template had nothing for.
+    if (value === null || (value === "" && isSetting(key) && !isList(key))) continue; // Treat an unfilled template value as unset.
     const origin = `${path}: \`${key}\``;
     if (isSetting(key)) {
       const typed = typeof value === "string" && !isList(key) ? fromText(key, value) : value;
@@ -123,8 +126,9 @@ function readVariables(env: Readonly<Record<string, string | undefined>>): Sourc
 }
 
 /**
- * Container platforms tell of other services in variables named after them: `MUSTER_SERVICE_HOST`, `MUSTER_PORT=tcp://10.0.0.1:9443`,
- * `MUSTER_PORT_9443_TCP_ADDR`, and Docker's links `MUSTER_NAME=/web/muster` and `MUSTER_ENV_PATH`. Where one is called muster, they are no settings.
+ * Whether a variable was injected by a container platform for a service named muster, and so is not a setting:
+ * `MUSTER_SERVICE_HOST`, `MUSTER_PORT=tcp://10.0.0.1:9443`, `MUSTER_PORT_9443_TCP_ADDR`, and Docker's links
+ * `MUSTER_NAME=/web/muster` and `MUSTER_ENV_PATH`.
  */
 function isServiceLink(variable: string, value: string): boolean {
   if (/^MUSTER_(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_\w+)?)$/.test(variable))
@@ -151,7 +155,7 @@ function readFlags(argv: readonly string[]): Source {
     tokens: true,
   });
   const given = new Map<string, string[]>();
-  let afterMistake = false; // What follows a mistaken flag is part of the same mistake.
+  let afterMistake = false; // The argument after an invalid flag is not a second error.
   for (const token of tokens) {
     if (token.kind === "positional" && !afterMistake) {
       source.problems.push(`${token.value}: only flags are understood here`);
@@ -185,7 +189,7 @@ function readFlags(argv: readonly string[]): Source {
   return source;
 }
 
-/** Gives a text the type of its setting; what does not fit stays as it is, and is refused. */
+/** Converts a string to the setting's type. Invalid input is left unchanged for validation to reject. */
 function fromText(key: SettingKey, text: string): unknown {
   if (isList(key)) return text === "" ? [] : text.split(",").map((item) => item.trim());
   const { kind } = SETTINGS[key];
@@ -202,7 +206,10 @@ function fromJson(text: string): unknown {
   }
 }
 
-/** `{"log": {"level": "info"}}` → `log.level`. Only sections are opened; any other object is a wrong value of its key. */
+/**
+ * Flattens `{"log": {"level": "info"}}` to `log.level`. Only known sections are flattened; any other object is an
+ * invalid value.
+ */
 function* flatten(file: Record<string, unknown>): Generator<readonly [string, unknown]> {
   const sections = new Set(SETTING_KEYS.filter((key) => key.includes(".")).map((key) => key.split(".")[0]));
   for (const [key, value] of Object.entries(file)) {
@@ -211,7 +218,7 @@ function* flatten(file: Record<string, unknown>): Generator<readonly [string, un
   }
 }
 
-/** The opposite of flatten, as text for `--print-config`. */
+/** Nests dotted keys into sections and formats them as JSON for `--print-config`. */
 function unflatten(settled: Settled): string {
   const file: Record<string, unknown> = {};
   for (const [key, value] of Object.entries(settled)) {

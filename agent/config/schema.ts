@@ -5,18 +5,18 @@ import { SYSTEMS_PER_HOST_MAX } from "#shared/model/instances.ts";
 import { SERVICES_PER_HOST_MAX } from "#shared/model/services.ts";
 import { ENGINES_PER_HOST_MAX } from "#shared/registry/limits.ts";
 
-/** Most entries a list in the configuration may have. */
+/** Maximum number of entries in a list setting. */
 const LIST_ITEMS_MAX = 32;
 
-/** One setting: how a text becomes its value, its bounds, what it is for, and its value when nobody gives one. */
+/** Definition of a setting: its type, bounds, description and default. */
 interface Setting {
   readonly kind: "text" | "list" | "integer" | "choice" | "json";
   readonly schema: TSchema;
   /** One line for `--help` and the manual. */
   readonly about: string;
-  /** Undefined: decide.ts works it out, or the setting may be absent. */
+  /** Default value. Undefined if decide.ts computes the default or the setting is optional. */
   readonly fallback?: string | number | readonly unknown[];
-  /** What that comes to, in words. */
+  /** Description of the default, for settings without a `fallback`. */
   readonly otherwise?: string;
 }
 
@@ -229,10 +229,10 @@ const TABLE = {
     ["auto", "json", "pretty"],
     "auto",
   ),
-  // Stalls of 0.2 to 0.6 s of the event loop were measured under load; an election must wait longer than those and a heartbeat.
-  // The tick is that of membership, so that one wake-up serves both. An idle agent's cost is that of its messages, most of
-  // which are heartbeats; what is left of the election timeout after one is what a leader may stand still: 0.8 s. Whoever loses the
-  // connection to the leader, as when its process ends, does not wait for either.
+  // Event loop stalls of 0.2 to 0.6 s were measured under load; the election timeout must exceed such a stall plus one
+  // heartbeat interval, and by default tolerates 0.8 s. The tick equals the membership tick, so one wake-up serves
+  // both. Heartbeats are most of an idle agent's cost. A follower that loses its connection to the leader, as when the
+  // leader's process exits, does not wait for these timers.
   "raft.tick_ms": integer("length of a consensus tick", 5, 1000, 100),
   "raft.heartbeat_ms": integer("how often a leader tells that it lives", 5, 10_000, 1000),
   "raft.election_ms": integer(

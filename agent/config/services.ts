@@ -1,7 +1,7 @@
 import type { EngineSetting } from "#agent/ports/engines.ts";
 import { parseService, type ServiceSetting } from "#shared/services/setting.ts";
 
-/** Reads one entry of the setting `services`, the `number`th; else the rules that it breaks. */
+/** Parses the `number`th entry of the `services` setting, or returns its validation errors. */
 export function parseServiceEntry(item: unknown, number: number): ServiceSetting | readonly string[] {
   if (typeof item !== "object" || item === null || Array.isArray(item)) {
     return [`entry ${number} is no object like {"binary": "nginx", "check": {"http": "http://127.0.0.1/"}}`];
@@ -17,7 +17,7 @@ function isBroken(parsed: ServiceSetting | readonly string[]): parsed is readonl
   return Array.isArray(parsed);
 }
 
-/** Names that two services of a host cannot have both. The agent and the databases are services, too. */
+/** Yields an error for each duplicate service name. The agent and the databases count as services. */
 export function* sharedByServices(
   services: readonly ServiceSetting[],
   engines: readonly EngineSetting[],

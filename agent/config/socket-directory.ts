@@ -3,9 +3,9 @@ import { dirname, relative } from "node:path";
 import type { Config } from "./decide.ts";
 
 /**
- * The folder in which tools on this host find the agent's unix socket: the same on all hosts of a cluster, so that what works on one
- * works on the others (bootstrap requests, `socket_directory_mismatch`). Undefined without a socket, and when the folder is this agent's alone
- * (it lies in its data folder, or holds it), as where several agents run side by side on one machine.
+ * Returns the directory of the agent's unix socket. It must be the same on all hosts so that local tools work on each
+ * (bootstrap checks this: `socket_directory_mismatch`). Undefined if there is no socket, or if the directory is inside
+ * or contains the data directory, as when several agents share a machine.
  */
 export function socketDirectory({ api, dataDir }: Pick<Config, "api" | "dataDir">): string | undefined {
   return api.listen

@@ -6,11 +6,11 @@ import { INSTANCE_KINDS, InstanceKind } from "#shared/model/instances.ts";
 
 const FILE = { schema: Type.String({ pattern: "^/", maxLength: 4096 }), rule: "is no absolute path" };
 
-/** How long the scripts of a definition may take when nobody says, and at most. Milliseconds. */
+/** Default timeout for the scripts of an OS definition. */
 const DEFINITION_MS = 3_600_000;
 const DEFINITION_MS_MAX = 6 * 3_600_000;
 
-/** Those of a guest. */
+/** Validation rules for the fields that specify how a guest boots. */
 const BOOT_FIELDS: Fields = {
   image: {
     schema: Type.String({ pattern: "^(?:/|[Hh][Tt][Tt][Pp][Ss]?://[^/@\\s]+/)", maxLength: 4096 }),
@@ -36,7 +36,7 @@ const BOOT_FIELDS: Fields = {
   },
 };
 
-/** Each field of something that instances may run. */
+/** Validation rules for the fields of a `systems` entry. */
 const FIELDS: Fields = {
   name: {
     schema: Type.String({ pattern: "^[A-Za-z0-9]([A-Za-z0-9._+-]*[A-Za-z0-9])?$", maxLength: 64 }),
@@ -54,7 +54,7 @@ const FIELDS: Fields = {
   ...BOOT_FIELDS,
 };
 
-/** Which fields each kind has to have, and which it cannot. */
+/** Required and forbidden fields per instance kind. */
 const KINDS: Readonly<
   Record<
     InstanceKind,
@@ -80,7 +80,7 @@ type Written = Partial<Pick<SystemSetting, "command" | "user">> &
     Record<"definition" | "image" | "checksum" | "kernel" | "initrd" | "kernel_args", string>
   >;
 
-/** Reads one entry of the setting `systems`, the `number`th; else the rules that it breaks. */
+/** Parses the `number`th entry of the `systems` setting, or returns its validation errors. */
 export function parseSystem(item: unknown, number: number): SystemSetting | readonly string[] {
   if (typeof item !== "object" || item === null || Array.isArray(item))
     return [`entry ${number} is no object like {"name": "web", "command": ["/usr/bin/nginx"]}`];
@@ -132,7 +132,7 @@ function bootOf({ image, checksum, kernel, initrd, kernel_args: args = "" }: Wri
   };
 }
 
-/** Names that two of them cannot have both. */
+/** Yields an error for each duplicate name in the `systems` setting. */
 export function* sharedBySystems(systems: readonly SystemSetting[]): Generator<string> {
   const seen = new Set<string>();
   for (const { name } of systems) {

@@ -13,7 +13,10 @@ import { ScryptPasswords } from "./passwords.ts";
 import { provableN, SCRYPT_N_MIN, ScramSha256 } from "./scram.ts";
 import { SealedLogins } from "./sealed-logins.ts";
 
-/** Between wrong proofs of hosts that have given too many. A host waits for no more than 15 s, and many may join at once. Milliseconds. */
+/**
+ * Delay after a failed join proof from a throttled host. Short, because a joining host waits at most 15 s and many may
+ * join at once.
+ */
 const WRONG_PROOF_EVERY_MS = 500;
 
 interface Deps {
@@ -21,20 +24,20 @@ interface Deps {
   readonly log: Log;
 }
 
-/** How users and hosts prove who they are. */
+/** Authentication services for users and hosts. */
 export interface Credentials {
   readonly passwords: Passwords;
   readonly scram: Scram;
   readonly proofs: JoinProofs;
-  /** Of secrets at the door for other hosts. */
+  /** Throttles failed authentication attempts by other hosts. */
   readonly proofGuesses: GuessLimit;
-  /** Of passwords at the REST API. */
+  /** Throttles failed password logins at the REST API. */
   readonly loginGuesses: GuessLimit;
-  /** Left out: this host has no users of its own. */
+  /** Absent if this host has no Ganeti users file. */
   readonly ganetiUsers?: GanetiUsers;
 }
 
-/** @param options `scryptN`: how costly a password is to guess; `ganetiUsers`: a file with users of this host; null: there is none */
+/** @param options `scryptN`: password hashing cost; `ganetiUsers`: path of the users file, or null. */
 export function assembleCredentials(
   { clock, log }: Deps,
   { scryptN, ganetiUsers: path }: { readonly scryptN: number; readonly ganetiUsers: string | null },
@@ -48,7 +51,7 @@ export function assembleCredentials(
   const kdf = new ScryptQueue();
   return {
     passwords: new ScryptPasswords({ kdf }, { n }),
-    // Where cheaper ones were asked for, there may be some of before.
+    // If a lower scrypt cost is configured, existing password hashes may still use it.
     scram: new ScramSha256({ kdf }, { nMin: Math.min(scryptN, SCRYPT_N_MIN) }),
     proofs: joinProofs(),
     proofGuesses: new GuessLine({ clock }, { everyMs: WRONG_PROOF_EVERY_MS }),
@@ -58,13 +61,13 @@ export function assembleCredentials(
 }
 
 interface LoginKeys {
-  /** Gets from other hosts the keys that are missing here. */
+  /** Fetches missing login encryption keys from other hosts. */
   readonly exchange: LoginKeyExchange;
-  /** The encrypted logins of nodes in a registry. */
+  /** Returns an accessor for the encrypted database logins in a registry. */
   readonly loginsIn: (registry: Registry) => SealedLogins;
 }
 
-/** @param folder where this host keeps the keys with which logins of nodes are encrypted */
+/** @param folder Where this host stores the keys that encrypt database logins. */
 export async function openLoginKeys(
   deps: Deps & { readonly transport: Transport },
   folder: string,

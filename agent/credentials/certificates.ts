@@ -13,19 +13,19 @@ import type { CertificateHolder, Certificates, ScramBinding } from "#agent/ports
 import { AppError } from "#shared/errors/app-error.ts";
 import { canonicalJson } from "#shared/lib/order.ts";
 
-/** Names the protocol in what is signed, so that no signature of another one fits. */
+/** Domain separation label, so that signatures made for another protocol do not verify. */
 const LABEL = "muster join by certificate, 1";
-/** Certificates in one chain, the holder's own among them. */
+/** Maximum length of a certificate chain, including the leaf. */
 const CHAIN_MAX = 5;
-/** Authorities of one cluster that are looked at. */
+/** Maximum number of trusted CAs per cluster. */
 const AUTHORITIES_MAX = 64;
-/** Weaker RSA keys are no proof (NIST SP 800-131A). */
+/** Shorter RSA keys are rejected (NIST SP 800-131A). */
 const RSA_BITS_MIN = 2048;
 const BLOCK = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
 
 /**
- * Certificates, judged by OpenSSL as those of TLS clients are. Nothing is asked of anybody else: a certificate is taken back by taking
- * back the trust in its authority.
+ * Validates certificates with OpenSSL, by the rules for TLS clients. There is no revocation lookup: to revoke a
+ * certificate, stop trusting its CA.
  */
 export class X509Certificates implements Certificates {
   holder(pem: { readonly certificate: string; readonly key: string }): CertificateHolder {
@@ -41,7 +41,7 @@ export class X509Certificates implements Certificates {
     if (!own.checkPrivateKey(key)) throw wrong("client_key", "is not the key of the certificate");
     if (!isStrong(key)) throw wrong("client_key", KEY_RULE);
     return {
-      // Written anew, so that a key in the same file goes nowhere.
+      // Re-serialize the chain so that a private key in the same PEM file is never sent.
       chain: chain.map(String).join(""),
       sign: (binding) => sign(hashFor(key), textOf(binding), withPadding(key)).toString("base64"),
     };
@@ -110,7 +110,7 @@ function inWords(
   );
 }
 
-/** The certificates of a text in their order, whatever stands between them; null when there are too many or one is none. */
+/** Parses PEM certificates in order, ignoring other text. Null if there are too many or one is invalid. */
 function parse(pem: string, max: number): X509Certificate[] | null {
   const blocks = pem.match(BLOCK) ?? [];
   if (blocks.length > max) return null;
@@ -134,12 +134,12 @@ function isStrong({ asymmetricKeyType: type, asymmetricKeyDetails: details }: Ke
   return type === "ec" || type === "ed25519";
 }
 
-/** Ed25519 brings its own hash. */
+/** Returns the signature digest, or null for Ed25519, which has a built-in hash. */
 function hashFor({ asymmetricKeyType }: KeyObject): string | null {
   return asymmetricKeyType === "ed25519" ? null : "sha256";
 }
 
-/** RSA with PSS (RFC 8017, section 8.1); the others know no padding. */
+/** Selects PSS padding for RSA keys (RFC 8017, section 8.1); other key types use no padding. */
 function withPadding(key: KeyObject): SignKeyObjectInput {
   if (key.asymmetricKeyType !== "rsa") return { key };
   return {

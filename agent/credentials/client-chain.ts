@@ -4,21 +4,22 @@ import { connect, createSecureContext, createServer, type SecureContextOptions }
 
 import { standIns } from "./stand-ins.ts";
 
-/** RFC 6066, section 3: a server that is asked by name uses the context for it. Any name will do. */
+/** Arbitrary SNI name (RFC 6066, section 3), sent so that the server uses the `SNICallback` context. */
 const SERVER_NAME = "cluster";
 /** OpenSSL's level for keys of at least 112 bits of security (NIST SP 800-131A). */
 const STRENGTH = "DEFAULT@SECLEVEL=2";
-/** Digests for which somebody can make another certificate that the same signature fits. */
+/** Digest algorithms weak enough to forge a second certificate with the same signature. */
 const FORGEABLE = /md\d|sha-?1$|sha1with/i;
 
-/** No signature leads from the certificate to an authority. */
+/** Rejection reason: the certificate does not chain to a trusted CA. */
 export const NO_AUTHORITY = "NO_AUTHORITY";
 /** The issuer signed a digest that can be forged. */
 export const FORGEABLE_DIGEST = "FORGEABLE_DIGEST";
 
 /**
- * Why a TLS server that trusts these authorities refuses the certificate of a client that sends those others with it: OpenSSL's code or one
- * of the above; null when it does not. OpenSSL judges everything that RFC 5280, section 6, asks for, but lists of revoked certificates.
+ * Returns why a TLS server that trusts `trusted` would reject this client chain: an OpenSSL code, `NO_AUTHORITY` or
+ * `FORGEABLE_DIGEST`. Null if the chain is valid. OpenSSL performs all checks of RFC 5280, section 6, except revocation
+ * lists.
  */
 export async function whyRefused(
   own: X509Certificate,
@@ -29,7 +30,7 @@ export async function whyRefused(
   const signers = signersAbove(own, [...between, ...trusted]);
   const above = new Set([...signers.values()].flat());
   const anchors = trusted.filter((one) => above.has(one));
-  // Whoever has no certificate of theirs costs no handshake.
+  // Skip the costly handshake if the chain reaches no trusted CA.
   if (anchors.length === 0) return NO_AUTHORITY;
   const shown = standIns((certificate) => signers.get(certificate)?.[0] ?? null);
   return judge({
@@ -40,7 +41,7 @@ export async function whyRefused(
   });
 }
 
-/** Of the certificate and of each one above it: those whose keys have signed it. */
+/** Maps the leaf and each of its ancestors to the certificates whose keys signed it. */
 function signersAbove(
   own: X509Certificate,
   others: readonly X509Certificate[],
@@ -50,7 +51,7 @@ function signersAbove(
   for (let next = waiting.pop(); next !== undefined; next = waiting.pop()) {
     if (signers.has(next) || isForgeable(next)) continue;
     const certificate = next;
-    // checkIssued compares names, key identifiers and key usage; only verify looks at the signature.
+    // `checkIssued` compares names, key identifiers and key usage; only `verify` checks the signature.
     const found = others.filter(
       (one) => certificate.checkIssued(one) && certificate.verify(one.publicKey) && hasStrongKey(one),
     );
@@ -60,7 +61,7 @@ function signersAbove(
   return signers;
 }
 
-// Strength is judged here, because the stand-ins are always strong.
+// Check digest and key strength here: the surrogate certificates that OpenSSL gets are always strong.
 
 function isForgeable({ signatureAlgorithm = "" }: X509Certificate): boolean {
   return FORGEABLE.test(signatureAlgorithm);
@@ -75,7 +76,7 @@ function hasStrongKey(certificate: X509Certificate): boolean {
   }
 }
 
-/** A handshake in memory, in which one context plays both sides. */
+/** Runs an in-memory TLS handshake with the same context as client and server. */
 function judge(options: SecureContextOptions): Promise<string | null> {
   const secureContext = createSecureContext(options);
   const [clientEnd, serverEnd] = duplexPair();
@@ -87,7 +88,7 @@ function judge(options: SecureContextOptions): Promise<string | null> {
     SNICallback: (_name, use) => use(null, secureContext),
   });
   server.once("secureConnection", ({ authorized, authorizationError }) =>
-    // Its type says Error; of a server's connection it is the code.
+    // `authorizationError` is typed as `Error`, but on a server socket it is the error code.
     resolve(authorized ? null : String(authorizationError)),
   );
   server.once("tlsClientError", ({ message }) => resolve(message));
@@ -98,7 +99,7 @@ function judge(options: SecureContextOptions): Promise<string | null> {
     secureContext,
     rejectUnauthorized: false,
   });
-  client.on("error", () => undefined); // The server's side tells.
+  client.on("error", () => undefined); // The server side reports the error.
   return promise.finally(() => {
     client.destroy();
     serverEnd.destroy();

@@ -7,17 +7,17 @@ import { errorCode } from "#shared/lib/error-code.ts";
 import { GANETI_USERS_BYTES_MAX } from "#shared/lib/limits.ts";
 import { textOf } from "#shared/lib/text-bytes.ts";
 
-/** Hashed passwords are bound to it (RFC 2617, section 3.2.2.2). */
+/** The realm that is part of HA1 password hashes (RFC 2617, section 3.2.2.2). */
 const REALM = "Ganeti Remote API";
 
 interface Listed extends FileUser {
-  /** What has to come out of a password; `plain`: itself. */
+  /** How `secret` is derived from the password; `plain` means cleartext. */
   readonly scheme: "plain" | "ha1";
   readonly secret: string;
 }
 
 interface Content {
-  /** Changes whenever the file does. */
+  /** Changes whenever the users file changes. */
   readonly stamp: string;
   readonly users: ReadonlyMap<string, Listed>;
 }
@@ -58,7 +58,7 @@ export class GanetiUsers implements FileUsers {
     }
   }
 
-  /** A file that cannot be read names nobody: whoever was taken out of it must not stay in. */
+  /** Treats an unreadable users file as empty, so that removed users cannot retain access. */
   async #read(stamp: string): Promise<Content> {
     const path = this.#path;
     try {
@@ -66,20 +66,20 @@ export class GanetiUsers implements FileUsers {
       if (bytes.length > GANETI_USERS_BYTES_MAX)
         throw new Error(`larger than ${GANETI_USERS_BYTES_MAX} bytes`);
       const { users, faults } = parseUsers(textOf(bytes).normalize("NFC"));
-      if (faults.length > 0) this.#log.warn({ path, faults }, "the users file has lines that name nobody");
-      this.#log.info({ path, users: users.size }, "users file read");
+      if (faults.length > 0) this.#log.warn({ path, faults }, "ignored invalid lines in the users file");
+      this.#log.info({ path, users: users.size }, "loaded the users file");
       return { stamp, users };
     } catch (error) {
       this.#log.warn(
         { path, cause: error instanceof Error ? error.message : String(error) },
-        "no users file",
+        "failed to read the users file",
       );
       return { stamp, users: new Map() };
     }
   }
 }
 
-/** What the lines say; `faults` names lines that are left out, without what is in them. The last line about a user counts. */
+/** Parses the users file; a user's last line wins. `faults` lists skipped lines without their content. */
 function parseUsers(text: string): {
   readonly users: ReadonlyMap<string, Listed>;
   readonly faults: readonly string[];
@@ -96,7 +96,7 @@ function parseUsers(text: string): {
   return { users, faults };
 }
 
-/** What a password is compared with, or what is wrong with it. */
+/** Parses the password field of a line, or returns an error message. */
 function secretOf(text: string): Pick<Listed, "scheme" | "secret"> | string {
   const [, scheme, rest = ""] = /^\{([^}]*)\}(.*)$/s.exec(text) ?? [];
   if (scheme === undefined) {
@@ -116,7 +116,6 @@ function rightOf(options: string): FileUser["may"] {
   return named.has("read") ? "ask" : "look";
 }
 
-/** Takes as long wherever they differ. */
 function isSame(a: string, b: string): boolean {
   return timingSafeEqual(hash("sha256", a, "buffer"), hash("sha256", b, "buffer"));
 }

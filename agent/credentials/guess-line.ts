@@ -4,33 +4,33 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { countAt, lastOf, nextOf, NO_GUESSES, oneMore, type WrongGuesses } from "#shared/lib/guesses.ts";
 import { GUESSERS_MAX, GUESSES_WAITING_MAX } from "#shared/lib/limits.ts";
 
-/** How long a wrong guess of somebody who has guessed too often keeps the line closed to such, unless told otherwise. Milliseconds. */
+/** Default time for which a throttled caller's failed attempt blocks all throttled callers. */
 const EVERY_MS = 2000;
-/** Longest somebody waits for a turn. Milliseconds. */
+/** Maximum time a login attempt waits in the queue. */
 const WAIT_MS_MAX = 30_000;
 
 interface Waiting {
-  /** Who asks. */
+  /** Identifies the caller. */
   readonly name: string;
-  /** Whether somebody of those under whose names it counts has guessed wrong too often. */
+  /** Whether any of the names that this attempt counts against has too many failed attempts. */
   readonly slow: boolean;
   readonly enter: () => void;
   readonly refuse: () => void;
 }
 
 /**
- * One line in front of all checks of a secret, which are made one at a time: whoever has guessed least comes first, so that a flood of
- * guesses delays nobody else for longer than one check. Those who have guessed wrong too often are also slowed down: each wrong guess of
- * theirs closes the line to such for `everyMs`. A right one costs nobody any time. Guesses under way count as wrong until they are judged,
- * so that many at once gain nothing.
+ * Runs credential checks one at a time. The caller with the fewest failed attempts goes first, so a brute-force flood
+ * delays other callers by at most one check. Callers with too many failures are throttled: each further failure blocks
+ * all throttled callers for `penaltyMs`. A success adds no delay. Attempts in flight count as failures, so parallel
+ * attempts gain nothing.
  */
 export class GuessLine implements GuessLimit {
   readonly #clock: Clock;
   readonly #everyMs: number;
-  /** By name; the one that guessed longest ago first. */
+  /** Failed attempts by caller name, least recent first. */
   readonly #wrong = new Map<string, WrongGuesses>();
   readonly #underWay = new Map<string, number>();
-  /** Oldest first. */
+  /** Waiting login attempts, oldest first. */
   #line: readonly Waiting[] = [];
   #checking = false;
   #closedToSlow = false;

@@ -3,7 +3,7 @@ import { newNonce } from "./keys.ts";
 import { RandomTokenSecrets } from "./token-secrets.ts";
 import type { JoinProofs } from "#agent/ports/credentials.ts";
 
-/** Tokens and certificates. Keeps nothing, so that one serves a whole agent. */
+/** Creates the join token and certificate verifiers. They are stateless, so one set serves an agent. */
 export function joinProofs(): JoinProofs {
   return { nonce: newNonce, tokens: new RandomTokenSecrets(), certificates: new X509Certificates() };
 }

@@ -5,7 +5,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { PASSWORD_HASHES_WAITING_MAX } from "#shared/lib/limits.ts";
 import { Shares } from "#shared/lib/shares.ts";
 
-/** Length of the key that scrypt makes of a password: the output of SHA-256, as SCRAM's Hi() has it. */
+/** Length of the scrypt output: the size of a SHA-256 digest, as in SCRAM's Hi(). */
 export const KEY_BYTES = 32;
 
 /** scrypt cost: N (a power of two), r, p. Memory is 128·N·r bytes, work grows with N·r·p (RFC 7914, section 2). */
@@ -16,24 +16,24 @@ export interface ScryptCost {
 }
 
 /**
- * scrypt, one at a time and in order. The log's fsyncs share libuv's threads with it: sixteen hashes at once raised a
- * synced put from 0.3 ms to 426 ms, so that guessing passwords could cost a leader its term.
+ * Runs scrypt calls one at a time, in order. They share libuv's thread pool with the Raft log's fsyncs: sixteen
+ * concurrent hashes raised a synced put from 0.3 ms to 426 ms, so password guessing could depose a leader.
  */
 export class ScryptQueue {
-  /** What need not be derived again. */
+  /** Cache of recently derived keys. */
   readonly recent = new RecentKeys();
-  /** For those that run or wait. */
+  /** Limits the number of running and queued hashes. */
   readonly #places: Shares;
   #last: Promise<unknown> = Promise.resolve();
 
   constructor(options: { readonly waitingMax?: number } = {}) {
-    // One works, the others wait.
+    // One slot for the running hash, the rest for queued ones.
     this.#places = new Shares(1 + (options.waitingMax ?? PASSWORD_HASHES_WAITING_MAX));
   }
 
   /**
-   * Makes the key of a password. Passwords are compared in Unicode form NFC (RFC 8265, section 4.2.2), so that an accent typed
-   * on another keyboard is the same. Rejects with overloaded when too many wait, or too many of this caller (see Passwords).
+   * Derives a key from a password, normalized to NFC (RFC 8265, section 4.2.2) so that accents match across keyboards.
+   * Rejects with `overloaded` if too many hashes are queued, overall or for this caller (see `Passwords`).
    */
   async derive(password: string, salt: Uint8Array, cost: ScryptCost, caller = ""): Promise<Buffer> {
     const release = this.#places.take(caller);
@@ -49,7 +49,7 @@ export class ScryptQueue {
 }
 
 function hash(password: string, salt: Uint8Array, { n, r, p }: ScryptCost): Promise<Buffer> {
-  // OpenSSL counts a little more than 128·N·r; the true bound on cost is what callers accept as parameters.
+  // OpenSSL needs slightly more than 128·N·r bytes. Callers bound the cost by validating the parameters.
   const options = { N: n, r, p, maxmem: 256 * n * r + 256 * r * p };
   return new Promise((resolve, reject) => {
     scrypt(password, salt, KEY_BYTES, options, (error, key) => {

@@ -2,28 +2,28 @@ import { createHash, createHmac, randomBytes, timingSafeEqual } from "node:crypt
 
 import { KEY_BYTES } from "./kdf.ts";
 
-// The keys of SCRAM (RFC 5802, section 3), made of the salted password.
+// SCRAM keys (RFC 5802, section 3), derived from the salted password.
 
 export function hmac(key: Uint8Array, text: string): Buffer {
   return createHmac("sha256", key).update(text).digest();
 }
 
-/** What only somebody with the password can make. */
+/** Derives the SCRAM ClientKey, which requires the password. */
 export function clientKeyOf(salted: Uint8Array): Buffer {
   return hmac(salted, "Client Key");
 }
 
-/** What the server keeps to check a client; the client key does not follow from it. */
+/** Derives the SCRAM StoredKey, which verifies a client but does not reveal the ClientKey. */
 export function storedKeyOf(clientKey: Uint8Array): Buffer {
   return createHash("sha256").update(clientKey).digest();
 }
 
-/** What the server proves itself with. */
+/** Derives the SCRAM ServerKey, with which the server authenticates itself. */
 export function serverKeyOf(salted: Uint8Array): Buffer {
   return hmac(salted, "Server Key");
 }
 
-/** Constant-time for texts of the right length; the length of a key is no secret. */
+/** Compares keys in constant time if their length is correct; the length is not secret. */
 export function sameKey(a: Uint8Array, b: Uint8Array): boolean {
   return a.length === KEY_BYTES && b.length === KEY_BYTES && timingSafeEqual(a, b);
 }
@@ -36,7 +36,7 @@ export function toBase64(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString("base64");
 }
 
-/** Byte by byte; of the length of `b`. */
+/** Returns the bytewise XOR, with the length of `b`. */
 export function xor(a: Uint8Array, b: Uint8Array): Buffer {
   return Buffer.from(b.map((byte, i) => byte ^ (a[i] ?? 0)));
 }

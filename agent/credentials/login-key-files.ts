@@ -10,14 +10,14 @@ import { LoginKey } from "./login-key.ts";
 const ENDING = ".key";
 const MODE = 0o600;
 const OTHERS = 0o077;
-/** Longest file that is looked at: a key with whatever an editor or a copy adds to it. Bytes. */
+/** Maximum size of a key file, allowing for characters added by an editor or by copying. */
 const FILE_BYTES_MAX = 1024;
-/** Keys on one host: the cluster gets another one when a host is out of it, and old ones open old backups. */
+/** Maximum keys per host. The key rotates whenever a host leaves; old keys decrypt old backups. */
 const KEYS_MAX = 256;
 
 /**
- * The keys for logins that this host has: a folder with a file for each, so that files of another host can be copied into it and none is
- * ever written over.
+ * Stores this host's login encryption keys, one file each, so that another host's key files can be copied in without
+ * overwriting any.
  */
 export class LoginKeyFiles {
   readonly #dir: string;
@@ -25,7 +25,7 @@ export class LoginKeyFiles {
   readonly #keys = new Map<string, LoginKey>();
   readonly #adding = new Map<string, Promise<void>>();
   readonly #listeners = new Set<() => void>();
-  /** Files that cannot be used, with the cause that was logged. */
+  /** Unusable key files, each with the cause that was logged. */
   readonly #refused = new Map<string, string>();
 
   constructor(dir: string, deps: { readonly log: Log }) {
@@ -33,7 +33,7 @@ export class LoginKeyFiles {
     this.#log = deps.log;
   }
 
-  /** Those that are on the disk, by their ids. */
+  /** The keys on disk, by ID. */
   get keys(): ReadonlyMap<string, LoginKey> {
     return this.#keys;
   }
@@ -45,8 +45,8 @@ export class LoginKeyFiles {
   }
 
   /**
-   * Durable when it resolves. Several members may have sent the same key at once. Where there are too many, the oldest one that is not `needed`
-   * makes room.
+   * Stores a key durably; concurrent calls for the same key are safe. At the limit, evicts the oldest key that is not
+   * `needed`.
    */
   add(key: LoginKey, { needed }: { readonly needed: () => ReadonlySet<string> }): Promise<void> {
     const known = this.#adding.get(key.id);
@@ -64,7 +64,7 @@ export class LoginKeyFiles {
     this.#added(key);
   }
 
-  /** Takes what has been put into the folder since. Never rejects: what cannot be read is logged. */
+  /** Loads new key files from the directory. Logs read errors and never rejects. */
   async read(): Promise<void> {
     let names: string[];
     try {
@@ -90,7 +90,7 @@ export class LoginKeyFiles {
     const pathOf = (id: string): string => join(this.#dir, id + ENDING);
     let oldest: { readonly id: string; readonly atMs: number } | null = null;
     for (const id of this.#keys.keys()) {
-      // One that somebody has put here under another name stays.
+      // Never evict a key that was copied in under a different file name.
       if (needed.has(id) || !existsSync(pathOf(id))) continue;
       const { mtimeMs: atMs } = await stat(pathOf(id));
       if (oldest === null || atMs < oldest.atMs) oldest = { id, atMs };
@@ -98,12 +98,12 @@ export class LoginKeyFiles {
     if (oldest === null) throw new Error(`${this.#dir} has ${KEYS_MAX} keys already, and all are needed`);
     await rm(pathOf(oldest.id));
     this.#keys.delete(oldest.id);
-    this.#log.info({ keyId: oldest.id }, "an old key for logins made room for a new one");
+    this.#log.info({ keyId: oldest.id }, "evicted the oldest unused login key");
   }
 
   #added(key: LoginKey): void {
     this.#keys.set(key.id, key);
-    this.#log.info({ keyId: key.id }, "this host has a key for logins");
+    this.#log.info({ keyId: key.id }, "loaded a login key");
     for (const listener of this.#listeners) listener();
   }
 
@@ -111,7 +111,7 @@ export class LoginKeyFiles {
     const cause = error instanceof Error ? error.message : String(error);
     if (this.#refused.get(path) === cause) return;
     this.#refused.set(path, cause);
-    this.#log.warn({ path, cause }, "a key for logins cannot be read");
+    this.#log.warn({ path, cause }, "failed to read a login key");
   }
 }
 
@@ -120,21 +120,24 @@ async function readKey(path: string): Promise<LoginKey> {
   const { mode, size } = await file.stat();
   if (size > FILE_BYTES_MAX) throw new Error("it is no key: it is too long");
   const text = await file.readFile("latin1");
-  // A copy that went by an editor may have a byte order mark, other line ends, or two bytes for each character.
+  // An editor may have added a byte order mark, changed line endings or saved the key as UTF-16.
   const secret = Buffer.from(text.replaceAll(/[^\w-]/g, ""), "base64url");
   if (secret.length !== 32) throw new Error("it is no key, or a damaged one");
   if ((mode & OTHERS) !== 0) await chmod(path, MODE);
   return new LoginKey(secret);
 }
 
-/** For a host that is out of its cluster, which lives on without it: what it still has of the registry, as in backups, tells it no logins. */
+/**
+ * Deletes the login keys of a host that has left its cluster, so that it cannot decrypt logins in remaining registry
+ * data, such as backups.
+ */
 export async function forgetLoginKeys(dir: string, { log }: { readonly log: Log }): Promise<void> {
   try {
     await rm(dir, { recursive: true, force: true });
   } catch (error) {
     log.error(
       { path: dir, err: error },
-      "the former cluster's keys for logins could not be removed; remove this folder",
+      "failed to delete the former cluster's login keys; remove this directory manually",
     );
   }
 }

@@ -2,22 +2,23 @@ import { createCipheriv, createDecipheriv, createHmac, hkdfSync, randomBytes } f
 
 import type { LoginField } from "#shared/registry/records/node.ts";
 
-// A sealed login is the text `1.KEY.DATA`: the version of this form, the id of its key, and in base64url nonce (12 bytes), AES-256-GCM
-// of the login as a JSON text, and tag (16 bytes). The node and the field that it belongs to are authenticated with it.
+// An encrypted login is the string `1.KEY.DATA`: format version, key ID, and base64url of the nonce (12 bytes), the
+// AES-256-GCM ciphertext of the login as JSON, and the tag (16 bytes). The node and field are authenticated as
+// associated data.
 //
-// The nonce is made of the login, by HMAC-SHA-256 with a key of its own, as SIV modes do (RFC 5297, section 1.1; RFC 8452). So the same login of the
-// same node always gives the same text: the registry, which cannot read it, still sees that nothing changed, and knows a repeated request.
-// A nonce is never used for two different texts, whichever agent seals.
+// The nonce is an HMAC-SHA-256 of the login under a separate key, as in SIV modes (RFC 5297, section 1.1; RFC 8452).
+// Encryption is thus deterministic per node, so the registry detects unchanged logins and repeated requests without
+// decrypting. No agent ever uses a nonce for two different plaintexts.
 
 const FORM = "1";
 const CIPHER = "aes-256-gcm";
 const SECRET_BYTES = 32;
 const NONCE_BYTES = 12;
 const TAG_BYTES = 16;
-/** Base64url characters of a key's id. */
+/** Length of a key ID in base64url characters. */
 const ID_CHARS = 16;
 
-/** Where a login belongs. */
+/** The node and field in which a database login is stored. */
 export interface LoginPlace {
   readonly node: string;
   readonly field: LoginField;
@@ -25,14 +26,14 @@ export interface LoginPlace {
 
 /** One of the keys with which a cluster encrypts the logins of its nodes. */
 export class LoginKey {
-  /** Made of the key itself, so that nobody can take another one for it. */
+  /** Derived from the secret, so that no other key can pass under this ID. */
   readonly id: string;
   /** 32 random bytes. */
   readonly secret: Buffer;
   readonly #cipherKey: Buffer;
   readonly #nonceKey: Buffer;
 
-  /** Throws when these are not as many bytes as a key has. */
+  /** Throws if the secret has the wrong length. */
   constructor(secret: Uint8Array) {
     if (secret.length !== SECRET_BYTES) throw new Error(`a key has ${SECRET_BYTES} bytes`);
     this.secret = Buffer.from(secret);
@@ -60,7 +61,7 @@ export class LoginKey {
     return `${FORM}.${this.id}.${sealed.toString("base64url")}`;
   }
 
-  /** Null when this is not what was sealed with this key for that place. */
+  /** Decrypts a login. Null if it is corrupt or was encrypted with another key or for another location. */
   open(sealed: string, place: LoginPlace): string | null {
     const [form, id, data = ""] = sealed.split(".");
     const bytes = Buffer.from(data, "base64url");
@@ -79,12 +80,12 @@ export class LoginKey {
   }
 }
 
-/** The id of the key that a login was sealed with. */
+/** Returns the ID of the key that a login was encrypted with. */
 export function keyIdOf(sealed: string): string {
   return sealed.split(".", 2)[1] ?? "";
 }
 
-/** Without a line break: JSON writes it as an escape. */
+/** Returns the AES-GCM associated data. It never contains a line break, because JSON escapes them. */
 function aboutOf({ node, field }: LoginPlace): string {
   return JSON.stringify([FORM, node, field]);
 }

@@ -14,7 +14,7 @@ import { keyIdOf, type LoginKey } from "./login-key.ts";
 
 type Keys = ReadonlyMap<string, LoginKey>;
 
-/** What is known of a login: itself, the key that is missing, or that it is not what was sealed. */
+/** Result of decrypting a login: the plaintext, the ID of the missing key, or corruption. */
 export type Opened = { readonly login: string } | { readonly missing: string } | { readonly damaged: true };
 
 export function openLogin(node: RegisteredNode, field: LoginField, stored: StoredLogin, keys: Keys): Opened {
@@ -32,7 +32,7 @@ export function sealLogin(login: string, node: string, field: LoginField, key: L
   return colon === -1 ? { sealed } : { name: login.slice(0, colon), sealed };
 }
 
-/** See LoginKeys.reseal. */
+/** Returns a node's logins re-encrypted with key `id`, omitting those that are current or unreadable. */
 export function resealed(node: RegisteredNode, keys: Keys, id: string): SealedLogins {
   const key = keys.get(id);
   const found: { user?: SealedLogin; replUser?: SealedLogin } = {};
@@ -46,7 +46,7 @@ export function resealed(node: RegisteredNode, keys: Keys, id: string): SealedLo
   return found;
 }
 
-/** The command with its logins sealed; itself when it has none. */
+/** Returns the command with its logins encrypted, or unchanged if it has none. */
 export function sealedCommand<C extends Command>(command: C, key: LoginKey): C {
   if (command.type === "replicaset.transact")
     return { ...command, commands: command.commands.map((inner) => sealedCommand(inner, key)) };
@@ -67,7 +67,7 @@ export function hasLogins(command: Command): boolean {
   return command.user !== undefined || command.repl_user !== undefined;
 }
 
-/** Ids of the keys without which new logins cannot be stored, or those of registered nodes and of the applied configuration not be read. */
+/** Returns the IDs of the active key and of the keys used by registered nodes and the applied configuration. */
 export function keysNeeded(state: Readonly<RegistryState>): Set<string> {
   const needed = new Set<string>();
   const inUse = loginKeyOf(state);
@@ -78,7 +78,7 @@ export function keysNeeded(state: Readonly<RegistryState>): Set<string> {
   return needed;
 }
 
-/** Ids of the keys that this node's logins are sealed with. */
+/** Returns the IDs of the keys that this node's logins are encrypted with. */
 export function keysOf(node: RegisteredNode): string[] {
   return LOGIN_FIELDS.flatMap((field) => {
     const login = node[field];

@@ -6,18 +6,18 @@ import type { Passwords } from "#agent/ports/credentials.ts";
 import type { PasswordVerifier } from "#shared/registry/records/user.ts";
 
 /**
- * Cost of a new verifier: about 70 ms and 32 MiB on a core of 2020, twice the least that RFC 7914 recommends for interactive
- * logins. A verifier carries its own cost, so this may change at any time.
+ * scrypt cost of new password verifiers: about 70 ms and 32 MiB on a 2020 core, twice RFC 7914's minimum for
+ * interactive logins. Each verifier stores its own cost, so this can change at any time.
  */
 const DEFAULT_COST: ScryptCost = { n: 1 << 15, r: 8, p: 1 };
-/** Bytes of salt: RFC 7677 asks for no length; 16 is what NIST SP 800-132 has as the least. */
+/** Salt length: the minimum of NIST SP 800-132. RFC 7677 specifies none. */
 const SALT_BYTES = 16;
 
-/** Verifiers of passwords by scrypt, in the form that SCRAM uses too. */
+/** Creates and checks scrypt password verifiers in a SCRAM-compatible format. */
 export class ScryptPasswords implements Passwords {
   readonly #kdf: ScryptQueue;
   readonly #cost: ScryptCost;
-  /** Stands in for an unknown user, so that the answer takes as long. Its keys are of no password. */
+  /** Checked for unknown users so that the response takes equally long. Matches no password. */
   readonly #nobody: PasswordVerifier;
 
   constructor(deps: { readonly kdf: ScryptQueue }, options: { readonly n?: number } = {}) {

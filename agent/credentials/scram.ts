@@ -24,23 +24,23 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { canonicalJson } from "#shared/lib/order.ts";
 import type { PasswordVerifier } from "#shared/registry/records/user.ts";
 
-/** Names the protocol in what is signed, so that no signature of another one fits. */
+/** Domain separation label, so that signatures made for another protocol do not verify. */
 const LABEL = "muster SCRAM-SHA-256 with scrypt, 1";
 const SALT_BYTES = 16;
-/** Least cost a client accepts: a false server must not get a proof that is cheap to guess the password from. */
+/** Minimum scrypt N a client accepts, so a rogue server cannot get a proof that is cheap to crack. */
 export const SCRYPT_N_MIN = 1 << 14;
 const R_MIN = 8;
-/** Most work and memory a client accepts (128·N·r·p bytes): a false server must not exhaust it. */
+/** Maximum scrypt cost a client accepts (128·N·r·p bytes), so a rogue server cannot exhaust it. */
 const COST_BYTES_MAX = 256 * 1024 * 1024;
 
-/** The cost nearest to this N with which a verifier (r 8, p 1) can still be proven by hosts that join. */
+/** Clamps scrypt's N to the range that joining hosts accept (with r = 8, p = 1). */
 export function provableN(n: number): number {
   return Math.min(Math.max(n, SCRYPT_N_MIN), COST_BYTES_MAX / (128 * R_MIN));
 }
 
 /**
- * SCRAM-SHA-256 (RFC 5802, RFC 7677) with two changes: scrypt in place of PBKDF2, and in place of channel binding the
- * texts that both sides know for themselves (see ScramBinding). What is signed is JSON with ordered keys.
+ * SCRAM-SHA-256 (RFC 5802, RFC 7677) with two changes: scrypt replaces PBKDF2, and values that both sides determine
+ * independently (`ScramBinding`) replace channel binding. The signed message is JSON with sorted keys.
  */
 export class ScramSha256 implements Scram {
   readonly #kdf: ScryptQueue;
@@ -64,7 +64,7 @@ export class ScramSha256 implements Scram {
       const signed = authMessage(first, challenge, binding);
       const storedKey = fromBase64(verifier.stored_key);
       const given = fromBase64(proof);
-      // As much work for an unknown user and for a proof of the wrong length.
+      // Do the same work for an unknown user or a proof of the wrong length, to avoid a timing leak.
       const clientKey = xor(given, hmac(storedKey, signed));
       const signature = toBase64(hmac(fromBase64(verifier.server_key), signed));
       const right = sameKey(storedKeyOf(clientKey), storedKey) && given.length === KEY_BYTES;
@@ -105,8 +105,8 @@ export class ScramSha256 implements Scram {
 }
 
 /**
- * What an unknown user's verifier looks like. The salt depends on the name and a secret of the cluster, so that asking twice,
- * or asking two agents, gives the same answer as for a real user (RFC 5802, section 9, on what salts may tell).
+ * Returns a fake verifier for an unknown user. The salt derives from the name and a cluster secret, so it is stable
+ * across requests and agents, like a real user's (RFC 5802, section 9).
  */
 function decoy(username: string, reference: PasswordVerifier): PasswordVerifier {
   const secret = fromBase64(reference.server_key);

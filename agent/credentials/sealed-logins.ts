@@ -16,12 +16,13 @@ import type { LoginKeyFiles } from "./login-key-files.ts";
 import { keyIdOf, type LoginKey } from "./login-key.ts";
 import { hasLogins, keysOf, openLogin, sealedCommand, sealLogin } from "./node-logins.ts";
 
-// The leader makes the key once no host has 0.1.0 any more, and puts it to use when every voter that is alive has it on its disk. Hosts
-// that join fetch it from a member. When a host has left or was removed, the cluster gets another key and encrypts all logins anew. Logins
-// from before there was a key are encrypted then, and each member clears its store of them; what a file system or an SSD keeps of
-// overwritten files is out of reach. Without the key one sees a login's name, and about how long its password is.
+// The leader generates the login key once no host runs 0.1.0, and activates it when every live voter has it on disk.
+// Joining hosts fetch it from a member. When a host leaves or is removed, the cluster rotates the key and re-encrypts
+// all logins. Logins that predate the first key are encrypted when it is activated, and each member purges the
+// plaintext from its store; remnants in the file system or SSD cannot be erased. A login's user name and approximate
+// password length are visible without the key.
 
-/** How long a command waits for the key of a cluster that is just getting one, or of a host that has just joined. Milliseconds. */
+/** How long a command waits for a login key that is still being created, or fetched after a join. */
 const KEY_MS_MAX = 10_000;
 
 interface Deps {
@@ -31,10 +32,10 @@ interface Deps {
   readonly clock: Clock;
 }
 
-/** Encrypts logins on their way into the registry, and reads them for those who may see them. */
+/** Encrypts database logins before they enter the registry and decrypts them for authorized readers. */
 export class SealedLogins implements Logins {
   readonly #deps: Deps;
-  /** Records never change, so each is decrypted once. */
+  /** Node records are immutable, so each is decrypted once and cached. */
   readonly #opened = new WeakMap<RegisteredNode, OpenNode>();
 
   constructor(deps: Deps) {
@@ -114,7 +115,10 @@ export class SealedLogins implements Logins {
     return { encrypted: inUse !== null, reason, unreadable: unreadable.toSorted() };
   }
 
-  /** Null while a member's program knows of no encrypted logins. Rejects with logins_unavailable when there is no key in time. */
+  /**
+   * Waits for the active login key. Null while a member's version does not support encrypted logins. Rejects with
+   * `logins_unavailable` on timeout.
+   */
   async #keyInUse(signal: AbortSignal | undefined): Promise<LoginKey | null> {
     const { registry, files, clock } = this.#deps;
     const over = new AbortController();
@@ -148,7 +152,9 @@ export class SealedLogins implements Logins {
     }
   }
 
-  /** The same request may have been answered when logins were stored in clear text, or encrypted with another key. */
+  /**
+   * Finds the stored result of an idempotent request first submitted with its logins in cleartext or under another key.
+   */
   #answered<C extends Command>(command: C, { by, key, expect }: SubmitOptions): Submitted<C> | null {
     const { registry, files } = this.#deps;
     const known = key === undefined ? undefined : registry.state.keys.get(scopedKey(by, key));

@@ -1,9 +1,9 @@
 import { generateKeyPairSync, sign, type KeyObject, type X509Certificate } from "node:crypto";
 
-/** Certificates in PEM that say all that the real ones say, but for keys that are known here. */
+/** PEM certificates identical to the originals except that they use locally generated keys. */
 export interface StandIns {
   readonly of: (certificate: X509Certificate) => string;
-  /** The private key, in PEM, that belongs to the stand-in. */
+  /** Returns the surrogate certificate's private key in PEM. */
   readonly keyOf: (certificate: X509Certificate) => string;
 }
 
@@ -15,10 +15,10 @@ const BIT_STRING = 0x03;
 const VERSION = 0xa0;
 
 /**
- * Only the holder of a certificate's key can show it in a TLS handshake. So each key gets another one in its place, and each certificate
- * is signed anew with the one that stands for its issuer's key. Everything else is copied byte by byte: what holds for the stand-ins
- * holds for the certificates, provided that their own signatures are right. `issuerOf` answers for that: it gives the certificate whose
- * key has signed this one, or null.
+ * Creates copies of certificates for use in a local TLS handshake, which needs the private key. Each key is replaced by
+ * a generated one, and each certificate is re-signed with its issuer's replacement key. All else is copied byte for
+ * byte, so validating the copies validates the originals, provided that the original signatures are correct. `issuerOf`
+ * must ensure this: it returns the certificate whose key signed the given one, or null.
  */
 export function standIns(issuerOf: (certificate: X509Certificate) => X509Certificate | null): StandIns {
   const pairs = new Map<string, { readonly publicKey: KeyObject; readonly privateKey: KeyObject }>();
@@ -31,7 +31,7 @@ export function standIns(issuerOf: (certificate: X509Certificate) => X509Certifi
   return {
     of: (certificate) => {
       const issuer = issuerOf(certificate);
-      // Without a known issuer it is signed with a key that stands for nobody's.
+      // A certificate with no known issuer is signed with a throwaway key.
       const { privateKey } =
         issuer === null ? generateKeyPairSync("ec", { namedCurve: "P-256" }) : pairFor(issuer.publicKey);
       return toPem(signedAnew(certificate.raw, pairFor(certificate.publicKey).publicKey, privateKey));
@@ -45,7 +45,7 @@ function signedAnew(certificate: Buffer, publicKey: KeyObject, issuerKey: KeyObj
   const [content = certificate] = elementsOf(certificate);
   const fields = elementsOf(content);
   const serial = fields[0]?.[0] === VERSION ? 1 : 0;
-  // serialNumber, signature, issuer, validity, subject, subjectPublicKeyInfo
+  // Field order: serialNumber, signature, issuer, validity, subject, subjectPublicKeyInfo.
   fields[serial + 1] = ECDSA_SHA256;
   fields[serial + 5] = publicKey.export({ type: "spki", format: "der" });
   const signed = element(SEQUENCE, fields);
@@ -53,7 +53,10 @@ function signedAnew(certificate: Buffer, publicKey: KeyObject, issuerKey: KeyObj
   return element(SEQUENCE, [signed, ECDSA_SHA256, signature]);
 }
 
-/** The elements in a DER element (X.690, section 8.1), each with its own tag and length. OpenSSL has read the whole before. */
+/**
+ * Returns the children of a DER element (X.690, section 8.1), each with its tag and length. OpenSSL has already parsed
+ * the input.
+ */
 function elementsOf(outer: Buffer): Buffer[] {
   const elements: Buffer[] = [];
   for (let at = headerOf(outer, 0).begin; at < outer.length;) {
@@ -64,7 +67,7 @@ function elementsOf(outer: Buffer): Buffer[] {
   return elements;
 }
 
-/** Where the content of the element at this place begins and ends. */
+/** Returns the content range of the DER element at offset `at`. */
 function headerOf(der: Buffer, at: number): { readonly begin: number; readonly end: number } {
   const length = der.readUInt8(at + 1);
   if (length < 0x80) return { begin: at + 2, end: at + 2 + length };

@@ -6,16 +6,16 @@ import type { DrawnToken, ScramBinding, ScramProof, TokenSecrets } from "#agent/
 import { canonicalJson } from "#shared/lib/order.ts";
 import type { TokenKeys } from "#shared/registry/records/token.ts";
 
-/** Names the protocol in what is signed, so that no signature of another one fits. */
+/** Domain separation label, so that signatures made for another protocol do not verify. */
 const LABEL = "muster join token, HMAC-SHA-256, 1";
-/** A token is named by so many random bytes: enough that no two of a cluster's life are alike. */
+/** Random bytes in a token ID: enough to avoid collisions over a cluster's lifetime. */
 const ID_BYTES = 9;
 const SECRET_BYTES = 32;
 
-/** Stands in for a token that is not known, so that the answer takes as long. Its keys are of no secret. */
+/** Checked for unknown tokens so that the response takes equally long. Matches no secret. */
 const NOBODY: TokenKeys = { stored_key: "", server_key: "" };
 
-/** Secrets of tokens, and the proof of them. */
+/** Generates token secrets, and creates and verifies proofs of possession. */
 export class RandomTokenSecrets implements TokenSecrets {
   draw(): DrawnToken {
     const secret = randomBytes(SECRET_BYTES);
@@ -58,7 +58,7 @@ export class RandomTokenSecrets implements TokenSecrets {
   }
 }
 
-/** Never with a dash in front: `muster token revoke ID` would take that for a flag. */
+/** Generates a token ID without a leading dash, which `muster token revoke ID` would parse as a flag. */
 function drawId(): string {
   return randomBytes(ID_BYTES).toString("base64url").replace(/^-/, "_");
 }

@@ -13,29 +13,28 @@ import type { BackupSource, BackupStore } from "./backups/store.ts";
 import type { Database } from "./database.ts";
 import type { Neighbours } from "./neighbours.ts";
 
-/** How long it may take to look for backups. Milliseconds. */
 const LIST_MS_MAX = 4000;
 
 interface Deps {
   readonly registry: Registry;
-  /** This host. */
+  /** This host's member id. */
   readonly self: MemberId;
   readonly clock: Clock;
   readonly log: Log;
-  /** Absent: nobody asks which backups this host can reach. */
+  /** Absent if this host does not serve its backups over the mesh. */
   readonly backups?: MeshDatabaseBackups;
   readonly neighbours: Pick<Neighbours, "statusOf">;
 }
 
 type Setting = DatabaseBackupSetting & { readonly dataDir: string };
 
-/** The backups that this host makes, has and can reach. */
+/** Schedules this host's database backups and gives access to the backup store. */
 export class BackupOffice implements Disposable {
   readonly #deps: Deps;
-  /** Null: the data is not backed up. */
+  /** Null if backups are disabled. */
   readonly #setting: Setting | null;
   #keeper: BackupKeeper | null = null;
-  /** Opened when it is first needed. */
+  /** The backup store, opened on first use. */
   #store: Promise<BackupStore> | null = null;
   readonly #stack = new DisposableStack();
 
@@ -44,11 +43,7 @@ export class BackupOffice implements Disposable {
     this.#setting = setting;
   }
 
-  /**
-   * A host without databases can have backups, too: those of databases that are deleted.
-   *
-   * @param hasDatabases whether this host has any now
-   */
+  /** Serves backups over the mesh. A host without databases may still have backups of deleted ones. */
   serve(hasDatabases: () => boolean): void {
     const { backups } = this.#deps;
     const setting = this.#setting;
@@ -64,12 +59,12 @@ export class BackupOffice implements Disposable {
       piece: async (...asked: Parameters<BackupStore["piece"]>) => (await store()).piece(...asked),
     };
     const told = () => this.#keeper?.toldOfSets ?? new Map<string, never>();
-    // Whoever asks can look into the bucket itself.
+    // Peers can list an S3 bucket themselves, so a host without databases does not list it for them.
     const tellsOthers = () => setting.bucket === undefined || hasDatabases();
     this.#stack.use(backups.serve({ list, source, told, tellsOthers }));
   }
 
-  /** From now on these are backed up, until what it answers is disposed of. Null: none is. */
+  /** Starts scheduled backups of `databases`. Returns the scheduler, or null if backups are disabled. */
   async keep(databases: readonly Database[]): Promise<BackupKeeper | null> {
     const { registry, self, clock, log, neighbours } = this.#deps;
     if (this.#setting === null) return null;
@@ -85,7 +80,7 @@ export class BackupOffice implements Disposable {
     return keeper;
   }
 
-  /** Backs one up now, as a job asks for it. */
+  /** Backs up a database immediately, for a job task. */
   async take({ uuid }: Database, { job, signal }: HostTask): Promise<unknown> {
     const what = "back it up";
     try {
@@ -105,7 +100,7 @@ export class BackupOffice implements Disposable {
     return this.#setting?.encryptionKeyFile;
   }
 
-  /** The backups that a host can reach. Throws not_found. */
+  /** Returns a reader for the backups that `peer` can access. Throws `not_found`. */
   sourceAt(peer: MemberId): BackupSource {
     const { backups } = this.#deps;
     if (backups === undefined) throw new AppError("not_found", { what: "a place for backups on this host" });
@@ -125,7 +120,7 @@ export class BackupOffice implements Disposable {
   }
 }
 
-/** Its client is loaded only where there is a bucket. */
+/** Imports the S3 client lazily, so that only hosts with a bucket load it. */
 async function openBucket(deps: { readonly clock: Clock }, bucket: BucketSetting): Promise<BackupStore> {
   const { BucketStore } = await import("./backups/bucket-store.ts");
   return new BucketStore(deps, bucket);

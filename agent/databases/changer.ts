@@ -12,12 +12,12 @@ import type { SealedLogin } from "#shared/registry/records/node.ts";
 import type { SetCommand } from "#shared/registry/reducers/replica-set-transaction.ts";
 import { commitSet, type TransactionDeps } from "./set-transaction.ts";
 
-/** Of a password: 192 random bits. */
+/** Generated passwords have 192 random bits. */
 const PASSWORD_BYTES = 24;
 
 const Ordered = Type.Object({ ...SetChange.properties, engine: EngineKind });
 
-/** Decrypts a login that a job carries. `uuid` is what the login was sealed for. */
+/** Decrypts a login that a job carries. `uuid` is the id that the login was encrypted for. */
 export function openedLogin(
   logins: TransactionDeps["logins"],
   uuid: string,
@@ -30,7 +30,7 @@ export function drawnPassword(): string {
   return randomBytes(PASSWORD_BYTES).toString("base64url");
 }
 
-/** Changes what the registry has of a replica set, and applies that. All of its databases follow. */
+/** Returns the task handler that updates a replica set in the registry and applies it to its databases. */
 export function changing(deps: TransactionDeps): HostWork {
   const { registry, logins } = deps;
   const carryOut = async (task: HostTask): Promise<null> => {
@@ -52,7 +52,7 @@ export function changing(deps: TransactionDeps): HostWork {
       if (password !== null)
         commands.push(loginCommands(logins.open(known), { name: name ?? set.name ?? uuid, password }));
     }
-    // Whoever takes writes now goes on with that.
+    // The current primary keeps its role.
     const writer = state.masters.get(uuid)?.node;
     const stays = set.nodes.some((node) => node.uuid === writer && !node.off);
     const master = stays ? writer : set.master;

@@ -5,16 +5,19 @@ import { checkerOf } from "#shared/lib/checker.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
 const METHOD = "engines.consent";
-/** Longest that a host may take to say whether it agrees; later is too late for the lease. Milliseconds. */
+/** Timeout for a host's approval. A later one would come too late to extend the lease. */
 const ANSWER_MS_MAX = 1000;
 
-/** Whether the master of that term may go on although it hears no majority: asked for one other database of its set. */
+/** Requests approval from `node` for its set's primary in `term` to accept writes without a quorum. */
 export const Question = Type.Object({ node: Type.String(), replicaset: Type.String(), term: Type.Integer() });
 export type Question = Type.Static<typeof Question>;
 const questions = checkerOf(Question);
 const answers = checkerOf(Type.Object({ agrees: Type.Boolean() }));
 
-/** Asks the agents of other hosts whether a master may go on, and answers them. See shared/databases/consent.ts. */
+/**
+ * Mesh client and server for failsafe leases, which keep a primary writable without a quorum. See
+ * shared/databases/consent.ts.
+ */
 export class MeshConsents {
   readonly #transport: Pick<Transport, "request">;
   #answer: (question: Question) => Promise<boolean> = async () => false;
@@ -26,13 +29,13 @@ export class MeshConsents {
     }));
   }
 
-  /** Until disposed of, the databases of this host are asked. */
+  /** Passes incoming failsafe lease requests to `handler` until the result is disposed. */
   serve(answer: (question: Question) => Promise<boolean>): Disposable {
     this.#answer = answer;
     return { [Symbol.dispose]: () => void (this.#answer = async () => false) };
   }
 
-  /** Never rejects. */
+  /** Returns whether `peer` grants the failsafe lease. Never rejects. */
   async ask(peer: MemberId, question: Question): Promise<boolean> {
     const options = { timeoutMs: ANSWER_MS_MAX };
     const answer = await this.#transport

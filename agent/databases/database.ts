@@ -36,14 +36,14 @@ import { Sharder } from "./sharder.ts";
 import { timedCalls } from "#agent/supervision/timed-calls.ts";
 import { uptimeMs } from "#agent/supervision/uptime.ts";
 
-/** Longest that somebody who asks how a database is waits for it. Milliseconds. */
+/** How long a status request waits for the engine's report. */
 const REPORT_MS_MAX = 2000;
-/** Texts of engines are cut to this many characters. */
+/** Messages from engines are truncated to this length. */
 const TEXT_CHARS_MAX = 500;
 
 interface Deps {
   readonly registry: Registry;
-  /** This host. */
+  /** This host's member id. */
   readonly self: MemberId;
   readonly clock: Clock;
   readonly log: Log;
@@ -52,20 +52,20 @@ interface Deps {
   readonly consents: MeshConsents;
   readonly memory: DatabaseMemory;
   readonly openLogins: OpenLogins;
-  /** Left out: nobody wants to know how long drivers take. */
+  /** Records the duration of driver calls, if present. */
   readonly timings?: Timings;
-  /** See MastershipKeeper. */
+  /** Whether the stopping agent is about to start again. See `MastershipKeeper`. */
   readonly returns: () => Promise<boolean>;
   readonly patienceMs: number;
-  /** How that node is, as the agent of its host says; null: it does not answer. */
+  /** Returns a node's report from its host's agent, or null if there is no response. */
   readonly reportOf: (uuid: string) => Promise<EngineReport | null>;
-  /** Of an engine that is installed on this host; null: nobody knows. */
+  /** Returns the version of an engine installed on this host, or null if unknown. */
   readonly installedVersion: (kind: EngineKind) => Promise<string | null>;
-  /** All that it says. */
+  /** Returns a node's full status from its host's agent. */
   readonly statusOf: (uuid: string) => Promise<EngineStatus | null>;
-  /** Which two databases of the set of this one have different data, in words; null: none. */
+  /** Describes which two databases in the node's replica set have diverged; null if none have. */
   readonly rivals: (uuid: string) => Promise<string | null>;
-  /** Why another host has this one, in words; null: it is here. */
+  /** Explains why the node belongs to another host; null if it belongs to this host. */
   readonly elsewhere: (uuid: string) => string | null;
 }
 
@@ -75,7 +75,7 @@ interface TaskParts {
   readonly kind: EngineKind;
   readonly follower: Follower;
   readonly renewal: Renewal;
-  /** The version that it would start with now; null: nobody knows. */
+  /** Returns the engine version that a restart would run, or null if unknown. */
   readonly installed: () => Promise<string | null>;
   readonly completeUpgrade: HostedEngine["completeUpgrade"];
   readonly report: () => Promise<EngineReport | null>;
@@ -92,7 +92,7 @@ type Parts = readonly [
   Sharder | null,
 ];
 
-/** One database of this host, with all that looks after it. */
+/** A local database: its engine driver and the loops that manage it. */
 export class Database implements AsyncDisposable {
   readonly name: string;
   readonly kind: EngineKind;
@@ -116,11 +116,10 @@ export class Database implements AsyncDisposable {
   readonly #renewal: Renewal;
   readonly #moving: Moving;
   readonly #sharder: Sharder | null;
-  /** Whoever asks meanwhile gets the same answer. */
+  /** The report request in flight, shared by concurrent callers. */
   #asked: Promise<EngineReport | null> | null = null;
-  /** The last one that it gave. */
   #last: EngineReport | null = null;
-  /** Why the agent cannot get at it, when somebody has to do something about that. */
+  /** Why the agent cannot access the database, if the cause needs operator action. */
   #barred: string | null = null;
 
   private constructor(
@@ -172,7 +171,7 @@ export class Database implements AsyncDisposable {
     ] = parts;
   }
 
-  /** @param folder where the agent keeps what belongs to this database */
+  /** @param directory The agent's state directory for this database. */
   static async start(
     deps: Deps,
     {
@@ -188,7 +187,7 @@ export class Database implements AsyncDisposable {
       moving.wake();
       sharder?.wake();
     };
-    // Its process may be found before the two are there.
+    // Process events can arrive before the components that handle them are constructed.
     const ready = Promise.withResolvers<void>();
     const { managed, workDir } = setting;
     const lastWords = new LastWords(workDir);
@@ -218,7 +217,7 @@ export class Database implements AsyncDisposable {
       rivals: () => deps.rivals(uuid),
       elsewhere: () => deps.elsewhere(uuid),
     });
-    // Of a process that others start, nobody else tells.
+    // Unmanaged processes send no start event, so polling detects restarts.
     const restarted = managed ? () => {} : started;
     const hangs = new HangWatch({ ...deps, engine, restarted, diverged: () => follower.wake() }, setting);
     const heirs = new HeirWatch({ ...deps, engine, refuses: (reason) => keeper.refuses(reason) }, { uuid });
@@ -259,7 +258,7 @@ export class Database implements AsyncDisposable {
     heirs.start();
     hangs.start();
     moving.start();
-    // What the operator has written may start anything.
+    // A custom command may run any binary, so the installed version does not apply to it.
     const isOwn = managed && setting.command === null;
     const installed = async () => (isOwn ? deps.installedVersion(setting.engine) : null);
     const { data, completeUpgrade } = hosted;
@@ -278,31 +277,30 @@ export class Database implements AsyncDisposable {
     return this.#memory.known.uuid;
   }
 
-  /** Whether another database of its set may go on taking writes without a majority: then this one takes none meanwhile. */
+  /**
+   * Returns whether the primary may keep accepting writes without a quorum. While the grant lasts, this database
+   * accepts none.
+   */
   async agrees({ replicaset, term }: Serving): Promise<boolean> {
     if (!this.#consent.give(this.#registry.state.masters.get(replicaset), term, uptimeMs())) return false;
     await this.#memory.change({ consented: { replicaset, term } });
     return true;
   }
 
-  /** What a job asks for: see renewFor. */
+  /** Runs a job's task to reinitialize this database. See `renewFor`. */
   renew(task: HostTask): Promise<unknown> {
     const [clock, memory, follower, renewal] = [this.#clock, this.#memory, this.#follower, this.#renewal];
     return renewFor(task, { clock, memory, follower, renewal, report: () => this.#report() });
   }
 
-  /**
-   * What a job asks for: see restoreFor.
-   *
-   * @param source where its backup is
-   */
+  /** Runs a job's task to restore a backup from `source`. See `restoreFor`. */
   restore(task: HostTask, source: BackupSource, encryptionKeyFile: string | undefined): Promise<unknown> {
     const [clock, registry, follower, renewal] = [this.#clock, this.#registry, this.#follower, this.#renewal];
     const of = { uuid: this.uuid, kind: this.kind, data: this.#data, report: () => this.#report() };
     return restoreFor(task, { clock, registry, follower, renewal, source, encryptionKeyFile, ...of });
   }
 
-  /** What tasks of jobs work with. */
+  /** The components that job task handlers need. */
   get parts(): TaskParts {
     return {
       clock: this.#clock,
@@ -316,7 +314,7 @@ export class Database implements AsyncDisposable {
     };
   }
 
-  /** The registry has changed. */
+  /** Notifies the database's loops of a registry change. */
   wake(): void {
     this.#keeper.wake();
     this.#follower.hear();
@@ -324,7 +322,7 @@ export class Database implements AsyncDisposable {
     this.#sharder?.wake();
   }
 
-  /** Why it would not take these options; null: it would, or cannot tell now. */
+  /** Returns why the engine would reject these options; null if they are valid or cannot be checked now. */
   async faultOf(cfg: Readonly<Record<string, unknown>>): Promise<string | null> {
     try {
       await this.#engine.judge(cfg);
@@ -375,7 +373,7 @@ export class Database implements AsyncDisposable {
     await this.#engine[Symbol.asyncDispose]();
   }
 
-  /** Null when it does not answer in time. */
+  /** Returns the engine's report, or null if the engine does not respond in time. */
   async #report(): Promise<EngineReport | null> {
     const over = new AbortController();
     const late = this.#clock.sleep(REPORT_MS_MAX, over.signal).then(
@@ -400,7 +398,7 @@ export class Database implements AsyncDisposable {
     const answer = await Promise.race([this.#asked, late]);
     over.abort();
     if (answer !== null) this.#last = answer;
-    // It goes on as it was once it has done what it is busy with.
+    // A busy engine will resume in the same state, so reuse its last report.
     const report = answer ?? (this.#keeper.isBusy ? this.#last : null);
     if (report === null) return null;
     const replication = report.replication.map((link) => ({ ...link, error: cut(link.error) }));
@@ -417,7 +415,7 @@ export class Database implements AsyncDisposable {
   }
 }
 
-/** See MastershipKeeper. */
+/** Returns a probe for whether the process has used CPU since the last call or is waiting for the disk. */
 function worksOf(supervisor: Supervisor, workDir: string): () => Promise<boolean> {
   let before: number | null = null;
   return async () => {

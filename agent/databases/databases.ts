@@ -44,59 +44,58 @@ import { Unwanted } from "./unwanted.ts";
 interface Deps {
   readonly registry: Registry;
   readonly office: LeaseOffice;
-  /** This host. */
+  /** This host's member id. */
   readonly self: MemberId;
   readonly reports: MeshEngineReports;
   readonly consents: MeshConsents;
   readonly clock: Clock;
   readonly log: Log;
-  /** Left out: nobody asks which backups this host can reach. */
+  /** Absent if this host does not serve its backups over the mesh. */
   readonly backups?: MeshDatabaseBackups;
-  /** See MastershipKeeper; left out, it does not return. */
+  /** Whether the stopping agent is about to start again. Defaults to false. */
   readonly returns?: () => Promise<boolean>;
-  /** Left out: the one of this host, if there is any. */
+  /** Defaults to this host's root helper, if there is one. */
   readonly privileged?: Privileged | null;
-  /** Reads the logins of nodes; left out, they are in clear text. */
+  /** Decrypts node logins. If absent, logins are treated as plain text. */
   readonly openLogins?: OpenLogins;
-  /** Left out: nobody wants to know how long drivers take. */
+  /** Records the duration of driver calls, if present. */
   readonly timings?: Timings;
 }
 
 interface Options {
   readonly dataDir: string;
   readonly engines: readonly EngineSetting[];
-  /** See MastershipKeeper. */
+  /** How long a busy, unresponsive primary keeps its role. See `MastershipKeeper`. */
   readonly patienceMs?: number;
-  /** Else they go on. */
+  /** Stop the databases when the agent stops. By default they keep running. */
   readonly endWithAgent?: boolean;
-  /** Left out: the data is not backed up. */
+  /** Absent if backups are disabled. */
   readonly backups?: DatabaseBackupSetting;
 }
 
-/** The setting `database.patience_s` by default. */
+/** Default of the setting `database.patience_s`. */
 const PATIENCE_MS = 30_000;
 
-/** How long a database that nobody wants any more may take to end. */
+/** Timing for stopping a database's process permanently. */
 const END = { timeoutMs: 60_000, askEveryMs: 1000 };
 
-/** What an engine on this host is known by, wherever it is declared. */
+/** A local database, whether declared in the settings or provisioned by the cluster. */
 interface Known {
   readonly setting: EngineSetting;
   readonly memory: OpenMemory;
   readonly folder: string;
 }
 
-/** The databases of this host: kept running, and kept to the applied configuration of the cluster. */
+/** Keeps this host's databases running and in line with the cluster's applied configuration. */
 export class Databases implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #known: Known[];
   readonly #ordered: OrderedDatabases;
   readonly #dataDir: string;
-  /** What no database may name outside its own directory. */
+  /** Paths that a database must not refer to, except within its own directory. */
   readonly #foreign: readonly string[];
-  /** Those that run, or are kept running. */
   readonly #running: Database[] = [];
-  /** What this host tells others of engines, and news of its databases. */
+  /** Publishes this host's installed engines and signals changes to its list of databases. */
   readonly installed: InstalledEngines;
   #supervisor: Supervisor | null = null;
   #serves = false;
@@ -132,12 +131,12 @@ export class Databases implements AsyncDisposable {
     this.#backups = this.#stack.use(new BackupOffice(office, backups ? { ...backups, dataDir } : null));
   }
 
-  /** Finds out who the databases are. None is started or touched. */
+  /** Loads each database's identity, without starting or modifying any database. */
   static async open(deps: Deps, options: Options): Promise<Databases> {
     const { dataDir } = options;
     const ordered = new OrderedDatabases(dataDir);
     const engines = [...options.engines, ...(await ordered.settings())];
-    // To load it can hold the agent up for a second: better now than when others wait for this host.
+    // Loading a driver can block for a second, so do it before other hosts depend on this one.
     for (const { engine } of engines) await DRIVERS[engine].load();
     const known: Known[] = [];
     for (const setting of engines) {
@@ -161,7 +160,7 @@ export class Databases implements AsyncDisposable {
     return databases;
   }
 
-  /** What this host's member record is to say of them. */
+  /** The databases to list in this host's member record. */
   get declared(): readonly DeclaredEngine[] {
     return this.#known.map((one) => {
       const { engine, name } = one.setting;
@@ -170,8 +169,8 @@ export class Databases implements AsyncDisposable {
   }
 
   /**
-   * Resolves when a database turns out to have another uuid than this agent has begun with, which counts after its next start: this host has
-   * taken the place of one whose data folder was lost.
+   * Resolves when a database inherits a uuid because this host replaced one whose data directory was lost. The new uuid
+   * takes effect after an agent restart.
    */
   get hasInherited(): Promise<void> {
     return this.#hasInherited.promise;
@@ -181,7 +180,6 @@ export class Databases implements AsyncDisposable {
     return this.#known.find(({ memory }) => memory.known.uuid === uuid)?.setting;
   }
 
-  /** What jobs can ask for. */
   readonly works: readonly HostWork[] = [
     { name: RENEW, carryOut: (task) => this.#demand(String(task.params["node"])).renew(task) },
     {
@@ -205,7 +203,7 @@ export class Databases implements AsyncDisposable {
     await this.#serve();
   }
 
-  /** Calls back once, as soon as this host has a database. */
+  /** Invokes the callback once, as soon as this host has a database. */
   whenAny(first: () => Promise<void>): Disposable {
     const stack = new DisposableStack();
     const look = (): void => {
@@ -253,7 +251,7 @@ export class Databases implements AsyncDisposable {
     return this.#supervisor;
   }
 
-  /** All that databases of this host have in common. */
+  /** Starts the services that all local databases share. Idempotent. */
   async #serve(): Promise<void> {
     if (this.#serves) return;
     this.#serves = true;
@@ -286,7 +284,7 @@ export class Databases implements AsyncDisposable {
     inherit();
   }
 
-  /** Runs a database that the cluster wants here, and answers once every host may know of it. */
+  /** Provisions and starts a database on this host. Resolves once the member record lists it. */
   async #host({ params, signal }: HostTask): Promise<unknown> {
     const wanted = Value.Parse(HostedDatabase, params);
     const { registry, self } = this.#deps;
@@ -294,7 +292,7 @@ export class Databases implements AsyncDisposable {
       const { addr = "127.0.0.1" } = registry.state.members.get(self) ?? {};
       await DRIVERS[wanted.engine].load();
       const setting = await this.#ordered.add(wanted, addr).catch(async (error: unknown) => {
-        // The next try gets another port.
+        // Refresh the list of ports in use, so that the next attempt gets another port.
         await this.installed.look(wanted.port);
         throw error;
       });
@@ -312,21 +310,21 @@ export class Databases implements AsyncDisposable {
 
   async #dropFor({ params, signal, tell }: HostTask): Promise<unknown> {
     const uuid = String(params["uuid"]);
-    // Those that the settings declare are their operator's.
+    // Databases declared in the settings belong to the operator and are never dropped.
     if (!(await this.#ordered.has(uuid))) return null;
     const kept = await this.#drop(uuid, { keeps: params["keeps"] === true });
     if (kept !== null) tell(`The replica's files are kept in ${kept}.`);
     return this.#untilTold(uuid, { isHere: false, signal });
   }
 
-  /** Ends its process for good, and what runs beside that. */
+  /** Permanently stops a database's process and its lease watchdog. */
   async #end({ setting, folder }: Known): Promise<void> {
     const supervisor = await this.#supervised();
     if (setting.managed) await supervisor.end(setting.workDir, END);
     await supervisor.end(join(folder, "guard"), END);
   }
 
-  /** Waits until this host's member record says so of a database, so that everybody may know. */
+  /** Waits until this host's member record lists the database or, if `isHere` is false, omits it. */
   async #untilTold(
     uuid: string,
     { isHere, signal }: { readonly isHere: boolean; readonly signal: AbortSignal },
@@ -347,7 +345,7 @@ export class Databases implements AsyncDisposable {
     );
   }
 
-  /** Ends a database that the cluster has ordered. Answers where its data is kept, if it is. */
+  /** Stops and removes a provisioned database. Returns the path of its retained data, if any. */
   async #drop(uuid: string, { keeps }: { readonly keeps: boolean }): Promise<string | null> {
     const at = this.#running.findIndex((one) => one.uuid === uuid);
     const [database] = at === -1 ? [] : this.#running.splice(at, 1);
@@ -363,12 +361,15 @@ export class Databases implements AsyncDisposable {
     return kept;
   }
 
-  /** Databases that the agent keeps running go on. */
+  /** Managed databases keep running after disposal, unless `endWithAgent` is set. */
   [Symbol.asyncDispose](): Promise<void> {
     return this.#stack.disposeAsync();
   }
 
-  /** The uuid that the cluster has for a database of that name in this host's place; null: none, or this host knows better. */
+  /**
+   * Returns the uuid that this host's member record has for a database of the same name. Null if there is none or the
+   * local uuid takes precedence.
+   */
   #inherited({ setting: { name, engine }, memory }: Known): string | null {
     const { registry, self } = this.#deps;
     const { drawn = false, uuid, applied, follows } = memory.known;
@@ -379,7 +380,7 @@ export class Databases implements AsyncDisposable {
   }
 
   async #inherit(): Promise<void> {
-    // Read at once: this host is about to say itself which databases it has.
+    // Read the member record synchronously, because this host is about to overwrite its database list.
     const heirs = this.#known.flatMap((one) => {
       const uuid = this.#inherited(one);
       return uuid === null ? [] : [{ ...one, uuid }];
@@ -388,10 +389,13 @@ export class Databases implements AsyncDisposable {
     const { log } = this.#deps;
     try {
       await Promise.all(heirs.map(({ memory, uuid }) => memory.adopt(uuid)));
-      log.info({ engines: heirs.map(({ setting }) => setting.name) }, "databases get back their uuids");
+      log.info(
+        { engines: heirs.map(({ setting }) => setting.name) },
+        "databases inherited their previous uuids",
+      );
       this.#hasInherited.resolve();
     } catch (err) {
-      log.warn({ err }, "databases cannot get back their uuids");
+      log.warn({ err }, "failed to restore the databases' previous uuids");
     }
   }
 
@@ -399,7 +403,7 @@ export class Databases implements AsyncDisposable {
     return { ...this.#demand(String(params["node"])).parts, neighbours: this.#neighbours };
   }
 
-  /** Rejects with cfg_error when a database would not take its options after a change. */
+  /** Rejects with `cfg_error` if a change would give a database invalid options. */
   async #judge({ params }: HostTask): Promise<null> {
     const database = this.#demand(String(params["node"]));
     const { uuid, name, kind } = database;
@@ -420,7 +424,7 @@ export class Databases implements AsyncDisposable {
     return this.#demand(node).restore(task, this.#backups.sourceAt(from), this.#backups.encryptionKeyFile);
   }
 
-  /** Throws not_found. */
+  /** Returns the running database with this uuid, or throws `not_found`. */
   #demand(uuid: string): Database {
     const database = this.#running.find((one) => one.uuid === uuid);
     if (database === undefined)

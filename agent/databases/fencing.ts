@@ -1,10 +1,9 @@
 import type { EngineSetting } from "#agent/ports/engines.ts";
 import type { HostingDeps } from "./engines/kind.ts";
 
-/** Longest a process may take to be gone after it was killed. Milliseconds. */
 const KILL_MS = 5000;
 
-/** Makes sure that a database that does not answer takes no writes: ends its process, or waits until its lease has. */
+/** Ensures that an unresponsive database accepts no writes: kills it if managed, else waits out its lease. */
 export async function fence(
   { clock, supervisor }: HostingDeps,
   { managed, workDir }: EngineSetting,

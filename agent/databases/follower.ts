@@ -17,20 +17,20 @@ import type { DatabaseMemory } from "./memory.ts";
 import type { Renewal } from "./renewal.ts";
 import { Rounds } from "#agent/supervision/rounds.ts";
 
-// Only what differs is changed; what an engine refuses leaves it as it was. A database in no replica set is left alone, and one that is
-// `off` neither replicates nor takes writes. Applications log in as `user`, databases among themselves as `repl_user`. Where another
-// program has the port of a managed Redis, nothing there is changed. A managed database that is taken out of the settings goes on by
-// itself.
+// Only differences are applied, and rejected options leave the engine unchanged. A database outside a replica set is
+// left alone; one marked `off` neither replicates nor accepts writes. Applications log in as `user`, replicas as
+// `repl_user`. If another program holds a managed Redis's port, it is not touched. A managed database that is removed
+// from the settings keeps running.
 
-/** How often a database is compared with what it is to be although nothing has changed. Milliseconds. */
+/** Interval between checks for configuration drift when nothing has changed. */
 const LOOK_EVERY_MS = 30_000;
-/** How often a database that has to follow another master asks whether that one is ready. Milliseconds. */
+/** Interval between checks of whether a replica's new primary is ready. */
 const MASTER_EVERY_MS = 300;
-/** How often it is looked whether a set can begin after all. Milliseconds. */
+/** Interval between checks of whether conflicting data still prevents a replica set from starting. */
 const RIVALS_EVERY_MS = 3000;
-/** A process that has started this often without following its configuration ends because of it. */
+/** After this many starts without a successful `configure`, the configuration is assumed to crash the process. */
 const STARTS_MAX = 3;
-/** Wait after the first failure; doubles up to the longest. Milliseconds. */
+/** Retry delay after the first failure. Doubles up to the maximum. */
 const FIRST_WAIT_MS = 250;
 const LONGEST_WAIT_MS = 15_000;
 
@@ -42,37 +42,37 @@ interface Deps {
   readonly memory: DatabaseMemory;
   readonly renewal: Pick<Renewal, "order" | "renew" | "restore" | "isEmpty">;
   readonly openLogins?: OpenLogins;
-  /** Whether that node takes writes now. */
+  /** Whether the given node currently accepts writes. */
   readonly isMaster: (uuid: string) => Promise<boolean>;
-  /** Which two databases of its set have different data, in words; null: none. */
+  /** Describes which two databases in the replica set have diverged; null if none have. */
   readonly rivals: () => Promise<string | null>;
-  /** Why another host has this database, in words; null: it is here. */
+  /** Explains why this database belongs to another host; null if it belongs to this host. */
   readonly elsewhere: () => string | null;
 }
 
-/** Makes one database what the applied configuration wants, by difference. It never lets it take writes. */
+/** Reconciles one database with the applied configuration. Never makes it writable. */
 export class Follower implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #rounds: Rounds;
   #failures = 0;
-  /** The engine has refused its options, or ended with them. */
+  /** The configuration version that the engine rejected or crashed with. */
   #refused: number | null = null;
-  /** Whether the process has ended with them. What was only refused may be taken at its next start. */
+  /** Whether the options crashed the process. Options that were only rejected may work after a restart. */
   #isDeadly = false;
-  /** Given once another process has the place of the one that has refused. */
+  /** Aborted when a new process replaces the one that rejected the options. */
   #replaced = new AbortController();
-  /** Of the process, since it last followed its configuration. */
+  /** Process starts since the last successful `configure`. */
   #starts = 0;
-  /** Until when it is left as it was made last: see #mayWait. Null: it may be anything by now. */
+  /** Set while the database is known to be as configured. `untilMs` is the deadline of `#shouldDefer`. */
   #made: { untilMs: number | null } | null = null;
   #wakes = 0;
-  /** The last mastership of another one to which its clients were sent. */
+  /** The last term for which clients were disconnected so that they move to a new primary. */
   #dismissedFor: number | null = null;
-  /** The version that the database follows; null: none. */
+  /** The configuration version that the database runs with, or null. */
   applied: number | null = null;
-  /** Why it does not follow the newest one. */
+  /** Why the newest configuration version is not applied. */
   error: string | null = null;
-  /** Whether its data differs from that of its master, as far as it has found out. */
+  /** Whether the database is known to have diverged from its primary. */
   hasDiverged = false;
 
   constructor(deps: Deps) {
@@ -80,7 +80,7 @@ export class Follower implements AsyncDisposable {
     this.#rounds = new Rounds(deps, (signal) => this.#round(signal));
   }
 
-  /** The version whose options the database does not take; null: none. */
+  /** The configuration version whose options the database rejects, or null. */
   get refused(): number | null {
     return this.#refused;
   }
@@ -89,24 +89,23 @@ export class Follower implements AsyncDisposable {
     this.#rounds.start();
   }
 
-  /** The database may have changed. */
+  /** Triggers a reconcile because the database's state may have changed. */
   wake(): void {
     this.#made = null;
     this.#wakes += 1;
     this.hear();
   }
 
-  /** The registry has changed. */
   hear(): void {
     this.#failures = 0;
     this.#rounds.wake();
   }
 
-  /** The process of the database has started, or was found running. */
+  /** Called when the database's process has started or was found running. */
   started(): void {
     this.#starts += 1;
     if (!this.#isDeadly && this.#refused !== null) {
-      // It was the former process that refused.
+      // The new process may accept the options that the previous one rejected.
       this.#refused = null;
       this.error = null;
       this.#replaced.abort(new EngineUnreachable("it has started anew"));
@@ -123,7 +122,7 @@ export class Follower implements AsyncDisposable {
     const { registry, log, memory, openLogins, elsewhere } = this.#deps;
     const reason = elsewhere();
     if (reason !== null) {
-      if (reason !== this.error) log.warn({ reason }, "a database is left alone");
+      if (reason !== this.error) log.warn({ reason }, "skipping a database that belongs to another host");
       this.applied = null;
       this.error = reason;
       return LOOK_EVERY_MS;
@@ -141,7 +140,7 @@ export class Follower implements AsyncDisposable {
     } catch (error) {
       const { renewal } = this.#deps;
       const isOrdered = error instanceof Diverged && renewal.order !== null;
-      // That somebody has asked for new data is no fault of the database.
+      // A requested reinitialization is not a database error.
       if (!isOrdered) this.error = error instanceof Error ? error.message : String(error);
       if (error instanceof Diverged) {
         this.hasDiverged = !isOrdered;
@@ -150,7 +149,7 @@ export class Follower implements AsyncDisposable {
           this.applied = null;
           this.hasDiverged = false;
         }
-        // Whoever has ordered it has heard of the obstacle.
+        // A requested reinitialization reports its failure to the requester.
         if (obstacle === null || isOrdered) return 0;
         this.error += `; ${obstacle}`;
       }
@@ -165,17 +164,14 @@ export class Follower implements AsyncDisposable {
         error instanceof CfgRefused || error instanceof Diverged
           ? LOOK_EVERY_MS
           : Math.min(FIRST_WAIT_MS * 2 ** (this.#failures - 1), LONGEST_WAIT_MS);
-      log.warn(
-        { err: error, version: assignment.version, waitMs },
-        "a database does not follow its configuration",
-      );
+      log.warn({ err: error, version: assignment.version, waitMs }, "failed to configure a database");
       return waitMs;
     }
   }
 
   /**
-   * What a restore of its set asks of a database: to take the data of the backup, or to give up its own for that. Null: nothing. Meanwhile it follows
-   * nobody, for whoever it followed may have other data next.
+   * Does this node's part in a restore of its set: load the backup, or discard its data and resync. Returns null if
+   * there is nothing to do. Replication is off meanwhile, because the source's data may be replaced.
    */
   async #restore({ replicaset, following }: Assignment, signal: AbortSignal): Promise<number | null> {
     const { registry, engine, memory, renewal } = this.#deps;
@@ -188,7 +184,7 @@ export class Follower implements AsyncDisposable {
     const isChosen = restore.awaited === true && restore.node === uuid;
     if (!isFormer(master, generation)) {
       if (!isChosen) return null;
-      // Until it tells what it has, nobody lets it take writes.
+      // The node cannot be promoted until it has loaded its data and can report on it.
       await engine.load(own);
       this.error = "it has the data of a backup, and takes writes in a moment";
       return MASTER_EVERY_MS;
@@ -204,7 +200,7 @@ export class Follower implements AsyncDisposable {
       await memory.change({ generation: needed });
       return null;
     }
-    // What it has in memory only is kept, too.
+    // Load the database first, so that data held only in memory is retained too.
     if (renewal.order === null) await engine.load(own);
     if (master.node !== null && (await this.#deps.isMaster(master.node)))
       throw new Diverged("it has the data from before a backup was restored");
@@ -228,7 +224,8 @@ export class Follower implements AsyncDisposable {
     const wanted = master === null ? null : assignment.following(master);
     if (master === null || wanted === null || wanted.replicaSet === null) {
       this.error = "its replica set has no master that takes writes yet";
-      // Who has data begins the set, or goes on with it: so it has to tell. It may have been made anew a moment before its power failed.
+      // The primary is chosen among nodes with data, so load the data to report on it. The node may have been
+      // reinitialized just before a power loss.
       const isAsked =
         memory.known.applied !== null && this.#deps.registry.state.masters.get(replicaset)?.node === null;
       if (assignment.master !== null && !isAsked) return MASTER_EVERY_MS;
@@ -246,10 +243,10 @@ export class Follower implements AsyncDisposable {
     const configure = async (to: WantedEngine, outdated?: AbortSignal): Promise<void> => {
       const replicaSet = to.replicaSet && { ...to.replicaSet, exists };
       const changed = await engine.configure({ ...to, replicaSet }, outdated);
-      if (changed.length > 0) log.info({ version, changed }, "a database follows its configuration");
+      if (changed.length > 0) log.info({ version, changed }, "applied the configuration to a database");
       this.#starts = 0;
     };
-    // What it refuses must not keep it from following another master, nor from starting: so first with the options that it has taken.
+    // Apply the last accepted options first, so that rejected ones cannot block startup or a change of primary.
     const { applied } = memory.known;
     if (this.#refused === version && applied !== null && applied !== version) {
       await configure(assignment.following(master, applied) ?? wanted, this.#replaced.signal);
@@ -265,7 +262,7 @@ export class Follower implements AsyncDisposable {
     return master === assignment.master ? LOOK_EVERY_MS : MASTER_EVERY_MS;
   }
 
-  /** Clients find the next master only when they connect anew. */
+  /** Disconnects a former primary's clients, because they find the new primary only when they reconnect. */
   async #dismissWriters(replicaset: string): Promise<void> {
     const { registry, engine, memory } = this.#deps;
     const { uuid, follows } = memory.known;
@@ -277,8 +274,8 @@ export class Follower implements AsyncDisposable {
   }
 
   /**
-   * Whether it is left alone for a moment, as the writes of its set are being handed on: clients wait for that, and a driver does one thing at a time. Only
-   * where there is nothing to change but who is master, and only once for as long as it is what it was made.
+   * Whether to defer reconciling briefly during a switchover: clients are waiting, and driver calls are serialized.
+   * Applies only if nothing but the primary changes, and only once per `configure`.
    */
   #mayWait({ replicaset, version }: Assignment): boolean {
     const { registry, engine, clock } = this.#deps;
@@ -298,8 +295,8 @@ export class Follower implements AsyncDisposable {
   }
 
   /**
-   * Whom to follow now. A new master may still need what it lacks from the former one, which would be lost if that one turned to it too early:
-   * everybody goes on as before until it takes writes.
+   * Returns the node to replicate from. Nodes keep their upstream until the new primary accepts writes, because it may
+   * still need data that the former primary would lose by switching early.
    */
   async #masterIn({ master, replicaset }: Assignment): Promise<string | null> {
     const { known } = this.#deps.memory;

@@ -6,7 +6,7 @@ import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import type { Follower } from "./follower.ts";
 
-/** How long a database may take to follow a version: it may have to wait for its master. Milliseconds. */
+/** Time allowed for a database to apply a configuration version, including waiting for its primary. */
 const PATIENCE_MS = 60_000;
 const LOOK_EVERY_MS = 100;
 
@@ -16,7 +16,7 @@ interface Parts {
   readonly follower: Pick<Follower, "applied" | "refused" | "error">;
 }
 
-/** Answers once a database follows all that was applied before. Rejects with what keeps it from that. */
+/** Resolves once a database runs the currently applied configuration. Otherwise rejects with the reason. */
 export async function followFor(
   { params, signal }: Pick<HostTask, "params" | "signal">,
   { registry, clock, follower }: Parts,
@@ -31,7 +31,7 @@ export async function followFor(
     const isRefused = refused !== null && refused >= version && error !== null;
     if (isRefused || clock.monotonicMs() >= endsMs) {
       const name = applied?.replicaSets.find(({ nodes }) => nodes.some(({ uuid }) => uuid === node))?.name;
-      // It was asked before whether it knows the options and their values.
+      // The options were validated earlier, so a rejection now suggests that they need a restart.
       const advice = isRefused
         ? `; where that takes a restart, muster databases upgrade ${name ?? "NAME"} --restart brings it about, one copy after the other`
         : "; the change is stored, and this replica applies it when it can";

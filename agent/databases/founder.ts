@@ -16,11 +16,10 @@ import { changing, drawnPassword, openedLogin } from "./changer.ts";
 import { commitSet, type TransactionDeps } from "./set-transaction.ts";
 import { untilSo } from "./until-so.ts";
 
-/** Who replicates. */
 const REPLICATOR = "replicator";
-/** Where hosts are that nobody has put anywhere. */
+/** The zone for hosts that were not assigned one. */
 const ZONE = "default";
-/** How often a starting engine is polled. Milliseconds. */
+/** Interval between polls of a starting engine. */
 const POLL_MS = 100;
 
 interface Deps extends TransactionDeps {
@@ -28,11 +27,10 @@ interface Deps extends TransactionDeps {
   readonly clock: Pick<Clock, "sleep">;
 }
 
-/** Makes a replica set have just the databases that it is to have. Their logins are drawn here: no job ever holds them. */
+/** Creates, resizes or deletes a replica set. Logins are generated here, so that no job record holds them. */
 export class Founder {
   readonly #deps: Deps;
 
-  /** What jobs can ask for. */
   readonly works: readonly HostWork[];
 
   constructor(deps: Deps) {
@@ -47,7 +45,7 @@ export class Founder {
     const before = state.replicaSets.get(replicaset);
     const fresh = nodes.filter(({ uuid }) => !state.nodes.has(uuid));
     const commands = fresh.length > 0 ? await this.#registrations({ name, ...wish, nodes }, signal) : [];
-    // Where an operator looks after the copies, that stays so.
+    // A set whose replicas the operator manages does not get an automatic replica count.
     const isKept = before === undefined || before.copies !== undefined;
     const all = {
       uuid: replicaset,
@@ -57,7 +55,7 @@ export class Founder {
       ...(port === null ? {} : { port }),
       ...(uid === undefined ? {} : { uid }),
     };
-    // The registry says who it is; a node that stays keeps its role.
+    // The primary recorded in the registry keeps its role if it stays in the set.
     const master = nodes.some(({ uuid }) => uuid === before?.master) ? before?.master : nodes[0]?.uuid;
     const members = nodes.map(({ uuid }) => ({
       uuid,
@@ -77,7 +75,7 @@ export class Founder {
     for (const uuid of left) if (state.nodes.has(uuid)) commands.push({ type: "node.unregister", uuid });
     await commitSet(this.#deps, task, commands);
     if (nodes.length === 0) return null;
-    // Whoever asked for the set uses it next.
+    // Wait until the replica set is ready, because the caller will use it next.
     const { registry } = this.#deps;
     await untilSo(registry, { topics: ["masters"], signal }, () =>
       isJoined(registry.state, { replicaset, nodes }),
@@ -85,7 +83,7 @@ export class Founder {
     return null;
   }
 
-  /** With the logins and options of those that are there already. */
+  /** Returns commands that register the new nodes, with the logins and options of the existing ones. */
   async #registrations(
     { name, engine, memory, nodes, ...asked }: Omit<WholeSet, "replicaset" | "promise" | "port" | "uid">,
     signal: AbortSignal,
@@ -117,7 +115,10 @@ export class Founder {
       }));
   }
 
-  /** The options that all new replicas accept: their engine may be another version than the one that was backed up. The restore reports the rest. */
+  /**
+   * Returns the backup's options that all new replicas accept, since their engine version may differ. The restore
+   * reports the rest.
+   */
   async #accepted(
     options: Readonly<Record<string, unknown>>,
     nodes: WholeSet["nodes"],
@@ -126,7 +127,7 @@ export class Founder {
     const { engines, clock } = this.#deps;
     const accepted = new Map(Object.entries(options));
     for (const { uuid, peer } of accepted.size === 0 ? [] : nodes) {
-      // An engine that is still starting refuses nothing.
+      // Wait for the engine, because it cannot validate options while starting.
       while (
         !(await engines.of(peer).catch(() => [])).some((one) => one.uuid === uuid && one.report !== null)
       )
@@ -144,7 +145,7 @@ export class Founder {
     return sets.find(({ uuid }) => uuid === replicaset);
   }
 
-  /** Id of the first one; there is one afterwards. */
+  /** Returns the id of the first zone, creating one if there is none. */
   async #zone(signal: AbortSignal): Promise<number> {
     const { registry } = this.#deps;
     if (registry.state.zones.size === 0) {

@@ -5,11 +5,10 @@ import { EngineUnreachable, type Engine } from "#agent/databases/engines/engine.
 import type { Supervisor } from "#agent/supervision/supervisor.ts";
 import { Rounds } from "#agent/supervision/rounds.ts";
 
-/** Drivers also note now how far the data goes. */
+/** Drivers also rely on this poll to record the replication position. */
 const LOOK_EVERY_MS = 1000;
-/** How long a database may neither answer nor do anything. Milliseconds. */
+/** A database counts as hung after this long without a response or CPU use. */
 const HANGS_MS_MAX = 20_000;
-/** Longest a process may take to be gone after it was killed. Milliseconds. */
 const KILL_MS = 5000;
 
 interface Deps {
@@ -17,21 +16,18 @@ interface Deps {
   readonly log: Log;
   readonly engine: Pick<Engine, "report">;
   readonly supervisor: Pick<Supervisor, "activityOf" | "kill">;
-  /** Its process is another one than at the last look. */
+  /** Called when the database process has restarted since the last poll. */
   readonly restarted: () => void;
-  /** It has found out since the last look that its data differs from that of its master. */
+  /** Called when the database first reports that it has diverged from its primary. */
   readonly diverged: () => void;
 }
 
-/**
- * Restarts a database that hangs. One that does not answer because it works, as while it loads a lot of data, uses processor time and is
- * left alone.
- */
+/** Restarts a hung database. An unresponsive one that uses CPU time, for example to load data, is left alone. */
 export class HangWatch implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #workDir: string;
   readonly #rounds: Rounds;
-  /** Since when it does nothing, and how much processor time it had used by then. */
+  /** When the process became idle, and its CPU time at that point. */
   #idle: { readonly sinceMs: number; readonly ticks: number } | null = null;
   #uptimeS = 0;
   #hasDiverged = false;
@@ -40,9 +36,7 @@ export class HangWatch implements AsyncDisposable {
     this.#deps = deps;
     this.#workDir = workDir;
     this.#rounds = new Rounds(deps, async () => {
-      await this.#look().catch((err: unknown) =>
-        deps.log.warn({ err }, "a database that hangs does not end"),
-      );
+      await this.#look().catch((err: unknown) => deps.log.warn({ err }, "failed to kill a hung database"));
       return LOOK_EVERY_MS;
     });
   }
@@ -73,7 +67,7 @@ export class HangWatch implements AsyncDisposable {
       this.#idle = ticks === null ? null : { sinceMs: nowMs, ticks };
     } else if (nowMs - this.#idle.sinceMs >= HANGS_MS_MAX) {
       this.#idle = null;
-      log.warn({}, "a database hangs and is restarted");
+      log.warn({}, "restarting a hung database");
       await supervisor.kill(this.#workDir, { timeoutMs: KILL_MS });
     }
   }

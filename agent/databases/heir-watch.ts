@@ -13,34 +13,34 @@ import { beginningOf, hasAll, Heirs } from "#shared/databases/heirs.ts";
 import { appliedSeats } from "#shared/databases/seats.ts";
 import type { Seat } from "#shared/databases/set-view.ts";
 
-/** How often replicas are asked how far they are. Milliseconds. */
+/** Interval between queries of the replicas' positions. */
 const LOOK_EVERY_MS = 2000;
-/** … while one of them is behind. Milliseconds. */
+/** Poll interval while a replica is lagging. */
 const BEHIND_EVERY_MS = 1000;
-/** … while one of them is awaited. Milliseconds. */
+/** Poll interval while a switchover waits for a replica to catch up. */
 const AGAIN_MS = 50;
-/** There is no master here; a change of the registry tells. Milliseconds. */
+/** Poll interval while this database is not the primary. A registry change wakes the loop earlier. */
 const IDLE_MS = 60_000;
 const SUBMIT_MS = 5000;
-/** The level of the rules that knows who has all data of a master. */
+/** The first rules level at which the registry records in-sync replicas. */
 const LEVEL = 3;
 
 type Held = Extract<Mastership, { type: "holds" }>;
 
 interface Deps {
   readonly registry: Pick<Registry, "state" | "submit">;
-  /** This host. */
+  /** This host's member id. */
   readonly self: MemberId;
-  /** How that node is, as the agent of its host says; null: it does not answer. */
+  /** Returns a node's report from its host's agent, or null if there is no response. */
   readonly reportOf: (uuid: string) => Promise<EngineReport | null>;
   readonly clock: Clock;
   readonly log: Log;
   readonly engine: Pick<Engine, "report">;
-  /** Why the database refuses writes, though it may take them; null: it would take them. */
+  /** Receives the reason why the primary rejects writes, or null if it accepts them. */
   readonly refuses: (reason: string | null) => void;
 }
 
-/** While one database takes the writes of its set: tells the registry which replicas could take its place. */
+/** While a database is the primary, records in the registry which replicas are in sync and could replace it. */
 export class HeirWatch implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #uuid: string;
@@ -57,7 +57,7 @@ export class HeirWatch implements AsyncDisposable {
     this.#rounds.start();
   }
 
-  /** The registry has changed, or the database. */
+  /** Triggers a check after a registry or database change. */
   wake(): void {
     this.#rounds.wake();
   }
@@ -66,15 +66,15 @@ export class HeirWatch implements AsyncDisposable {
     return this.#rounds[Symbol.asyncDispose]();
   }
 
-  /** All of which the registry was told that they replicate with the present master; it may not be known here that it knows. */
+  /** All replicas reported to the registry in this term, including reports not yet applied locally. */
   get told(): ReadonlySet<string> {
     return this.#heirs?.told ?? new Set();
   }
 
   /**
-   * The best replica that can take over at once; null: there is none.
+   * Returns the best replica that can be promoted immediately, or null.
    *
-   * @param waitMs for one that answers, and only lacks data yet
+   * @param waitMs How long to wait for a reachable replica to catch up.
    */
   async next(waitMs = 0): Promise<string | null> {
     const { clock, engine, registry, reportOf } = this.#deps;
@@ -111,7 +111,7 @@ export class HeirWatch implements AsyncDisposable {
       const { synced: before, among, began: noted } = registry.state.masters.get(replicaset) ?? {};
       const others = this.#others(replicaset);
       const nodes = others.map(({ node }) => node);
-      // While nobody was told yet, anybody may take its place: each has the time to show that it has all data.
+      // Before the first report any replica may be promoted, so each gets a grace period to prove it is in sync.
       if (this.#heirs?.term !== term)
         this.#heirs = { term, known: new Heirs(before ?? nodes, clock.monotonicMs()), told: new Set() };
       const { known } = this.#heirs;
@@ -140,7 +140,7 @@ export class HeirWatch implements AsyncDisposable {
       }
       return synced.length < nodes.length ? BEHIND_EVERY_MS : LOOK_EVERY_MS;
     } catch (err) {
-      if (!signal.aborted) log.debug({ err }, "it is not known now which replicas have all data");
+      if (!signal.aborted) log.debug({ err }, "cannot determine which replicas are in sync");
       return BEHIND_EVERY_MS;
     }
   }
@@ -151,7 +151,7 @@ export class HeirWatch implements AsyncDisposable {
     return now.type === "holds" ? now : null;
   }
 
-  /** The other databases that replicate in the set. */
+  /** Returns the replica set's other active members. */
   #others(replicaset: string): readonly Seat[] {
     const { seats } = appliedSeats(this.#deps.registry.state, replicaset);
     return seats.filter(({ node }) => node !== this.#uuid);

@@ -10,22 +10,21 @@ import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import { DRIVERS } from "./engines/kinds.ts";
 import { takenPorts } from "./taken-ports.ts";
 
-/** How often it is looked. Milliseconds. */
 const LOOK_EVERY_MS = 30_000;
-/** How long a program may take to tell its version. Milliseconds. */
+/** Timeout for running an engine with `--version`. */
 const VERSION_MS_MAX = 5000;
 
 interface Deps {
   readonly clock: Clock;
   readonly registry: Pick<Registry, "state" | "watch">;
-  /** This host. */
+  /** This host's member id. */
   readonly self: MemberId;
 }
 
-/** Which database engines this host has, and which ports it could not give them, as it tells others. */
+/** Tracks this host's installed database engines and occupied ports, for publishing to the cluster. */
 export class InstalledEngines implements Disposable {
   readonly #listeners = new Set<() => void>();
-  /** With what tells one program from the next. */
+  /** Cached versions, each with a file fingerprint that detects a replaced binary. */
   readonly #versions = new Map<
     EngineKind,
     { readonly mark: string; readonly version: Promise<string | null> }
@@ -38,7 +37,7 @@ export class InstalledEngines implements Disposable {
   constructor(deps: Deps) {
     this.#deps = deps;
     this.#stack.use(deps.clock.every(LOOK_EVERY_MS, () => void this.look()));
-    // Only a member knows at which address its databases listen.
+    // The port check needs this host's address, which comes from its member record.
     this.#stack.use(
       deps.registry.watch(["members"], (changes) => {
         if (changes?.some(({ id }) => id === deps.self) !== false) void this.look();
@@ -46,7 +45,7 @@ export class InstalledEngines implements Disposable {
     );
   }
 
-  /** The version of an engine that a database starts with now; null: nobody knows. */
+  /** Returns the installed version of an engine, or null if unknown. */
   async versionOf(kind: EngineKind): Promise<string | null> {
     const found = await firstProgram(ENGINES[kind].programs);
     if (found === null) return null;
@@ -61,14 +60,14 @@ export class InstalledEngines implements Disposable {
     return version;
   }
 
-  /** @param doubted a port that was given away, and may be somebody else's */
+  /** @param suspectPort An allocated port to check too, because another program may be using it. */
   async look(doubted?: number): Promise<void> {
     const kinds = Object.entries(ENGINES);
     const there = await Promise.all(kinds.map(([, { programs }]) => firstProgram(programs)));
     const found = kinds.flatMap(([engine], i) => {
       const name = there[i]?.name;
       if (name === undefined) return [];
-      // Who asks for Valkey wants no Redis.
+      // List Valkey separately, because Redis does not satisfy a request for Valkey.
       return name === "valkey-server" ? [engine, "valkey"] : [engine];
     });
     const taken = await takenPorts(this.#deps, doubted);
@@ -78,7 +77,7 @@ export class InstalledEngines implements Disposable {
     this.changed();
   }
 
-  /** Also the databases of this host may have changed. */
+  /** Notifies listeners that this host's engines, ports or databases have changed. */
   changed(): void {
     for (const listener of this.#listeners) listener();
   }

@@ -1,6 +1,6 @@
 import type { EngineCfg, EngineFault } from "#agent/ports/engines.ts";
 
-/** What is wrong with these options, as the databases say that are to take them. */
+/** Has each database validate its proposed options, and returns the errors. */
 export async function faultsOf(
   databases: readonly {
     readonly uuid: string;

@@ -6,22 +6,21 @@ import type { DataFiles } from "#agent/databases/engines/data-files.ts";
 import { epochMs, isoMilliseconds } from "#shared/lib/time.ts";
 import type { KeptCopy } from "#shared/databases/copies.ts";
 
-// To look into a copy, copy its folder and start the engine there: `redis-server --port 0 --unixsocket /tmp/look.sock --dir COPY`, with
-// `--appendonly yes` if it has an appendonlydir, or in the folder `tarantool -i -e 'box.cfg{read_only = true}'`. To remove one, delete its
-// folder.
+// To inspect retained data, copy its directory and start the engine there:
+// `redis-server --port 0 --unixsocket /tmp/look.sock --dir COPY` (with `--appendonly yes` if it has an appendonlydir),
+// or `tarantool -i -e 'box.cfg{read_only = true}'`. To remove it, delete its directory.
 
-/** Beside the data, so that files can be moved there whatever their size. */
+/** Inside the data directory, so that files of any size can be moved by renaming. */
 const FOLDER = "muster-copies";
-/** Ends the name of a copy while files are on their way into it. */
+/** Directory name suffix while files are still being moved into a retained copy. */
 const UNFINISHED = ".unfinished";
-/** Says what a copy is. */
 const ABOUT = "about.json";
 
 const About = Type.Object({
   version: Type.Literal(1),
-  /** Milliseconds since the epoch. */
+  /** When the data was set aside, in Unix milliseconds. */
   at: Type.Integer(),
-  /** Why the database gave up this data. */
+  /** Why the database's data was replaced. */
   reason: Type.String(),
   engine: Type.String(),
   uuid: Type.String(),
@@ -34,7 +33,7 @@ export interface CopyOnDisk extends KeptCopy {
   readonly reason: string;
 }
 
-/** Data that one database had before it was made anew. Files are moved, never copied; no database may run meanwhile. */
+/** Retains a database's old data when it is reinitialized. Files are moved, so the database must be stopped. */
 export class KeptCopies {
   readonly #data: () => Promise<DataFiles>;
 
@@ -42,7 +41,7 @@ export class KeptCopies {
     this.#data = options.data;
   }
 
-  /** The newest last. */
+  /** Lists the retained copies, oldest first. */
   async list(): Promise<readonly CopyOnDisk[]> {
     const folder = await this.#folder();
     const names = (await folder.list()).filter((name) => !name.endsWith(UNFINISHED));
@@ -50,14 +49,14 @@ export class KeptCopies {
     return found.flatMap((copy) => copy ?? []).toSorted((a, b) => a.atMs - b.atMs);
   }
 
-  /** How much room the data takes that the database has now. */
+  /** Returns the disk usage of the database's current data. */
   async dataBytes(): Promise<number> {
     const { folder, names } = await this.#data();
     const sizes = await Promise.all(names.map((name) => bytesBelow(folder.below(name))));
     return sizes.reduce((sum, bytes) => sum + bytes, 0);
   }
 
-  /** Moves the data of the database aside. Should that break off, `finish` completes it. Rejects, and nothing is moved, when there is none. */
+  /** Moves the data into a retained copy; `finish` resumes an interrupted move. Rejects if there is no data. */
   async setAside(about: Omit<About, "version" | "bytes">): Promise<void> {
     const bytes = await this.dataBytes();
     const folder = await this.#folder();
@@ -74,12 +73,12 @@ export class KeptCopies {
     await this.finish();
   }
 
-  /** Completes what was broken off: a database must not start with a part of its data. */
+  /** Completes any interrupted move, because a database must not start with partial data. */
   async finish(): Promise<void> {
     const folder = await this.#folder();
     for (const name of (await folder.list()).filter((one) => one.endsWith(UNFINISHED))) {
       const copy = folder.below(name);
-      // Nothing was moved yet.
+      // Without a metadata file, no data has been moved yet.
       if ((await aboutOf(copy)) === null) await copy.remove();
       else await this.#complete(copy, folder.below(name.slice(0, -UNFINISHED.length)));
       await folder.syncDirectory();

@@ -6,11 +6,11 @@ const CHARS_MAX = 300;
 /** Redis: `PID:ROLE DAY TIME LEVEL text`; `#` is a warning. Tarantool: `DAY TIME [PID] FIBER [FILE] LEVEL> text`; E, C and F are errors. */
 const LINE =
   /^(?:\d+:\w \d+ \w+ \d+ [\d:.]+ (?<redis>[.*#-]) |\S+ \S+ \[\d+\] \S+ (?:\S+ )?(?<tarantool>\w)> )?(?<text>.*)$/;
-/** What Redis says at each start; and what it quotes of its configuration, which may be a secret. */
+/** Log lines to ignore: Redis's startup messages, and quoted config lines, which may contain secrets. */
 const IGNORED =
   /^(?:oO0OoO|Redis version=|Configuration loaded|Server initialized|WARNING.*(?:overcommit|TCP backlog|Huge Pages)|>>>|\[info\]|---|$)/;
 
-/** What an engine has complained of at the end of its output, in one line; empty: nothing. */
+/** Returns the errors at the end of an engine's log as one line; empty if there are none. */
 export function complaintsOf(output: string): string {
   const said = output
     .split("\n")
@@ -22,7 +22,7 @@ export function complaintsOf(output: string): string {
   return said.join("; ").slice(0, CHARS_MAX);
 }
 
-/** Why the process of a database has ended, for as long as it does not answer again. */
+/** Holds the reason why a database process exited, until the database responds again. */
 export class LastWords {
   readonly #folder: string;
   #reason: string | null = null;
@@ -39,7 +39,7 @@ export class LastWords {
     this.#reason = null;
   }
 
-  /** Null: it has not ended. */
+  /** Returns the exit reason with the last logged errors, or null if the process has not exited. */
   async tell(): Promise<string | null> {
     if (this.#reason === null) return null;
     const complaints = complaintsOf(await endOfOutput(this.#folder));

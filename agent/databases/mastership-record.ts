@@ -5,7 +5,7 @@ import { mastershipOf, type Mastership } from "#shared/databases/assignment.ts";
 import type { DatabaseMemory } from "./memory.ts";
 
 const SUBMIT_MS = 5000;
-/** The level of the rules that knows who takes writes already. */
+/** The first rules level at which the registry records that a primary accepts writes. */
 const LEVEL = 3;
 
 type Held = Extract<Mastership, { type: "holds" }>;
@@ -13,12 +13,12 @@ type Place = Pick<Held, "replicaset" | "term">;
 
 interface Deps {
   readonly registry: Pick<Registry, "state" | "submit">;
-  /** This host. */
+  /** This host's member id. */
   readonly self: MemberId;
   readonly memory: DatabaseMemory;
 }
 
-/** What the registry holds of the mastership of one database, and what that tells it. */
+/** Reads and updates the registry's record of one database's primary role. */
 export class MastershipRecord {
   readonly #deps: Deps;
   #isTelling = false;
@@ -27,20 +27,20 @@ export class MastershipRecord {
     this.#deps = deps;
   }
 
-  /** What the registry has for this database to do. */
+  /** The role that the registry currently assigns to this database. */
   get now(): Mastership {
     const { registry, memory, self } = this.#deps;
     return mastershipOf(registry.state, memory.known.uuid, self);
   }
 
-  /** Tells all that the set has data from now on, and how long its master's lease may last; null: as long as usual. */
+  /** Records that the replica set now has data, and the primary's maximum lease duration (null: the default). */
   async serve({ replicaset, term }: Place, leaseMs: number | null, signal: AbortSignal): Promise<void> {
     const command = { type: "master.serve", replicaset, term, lease_ms: leaseMs } as const;
     const { result } = await this.#deps.registry.submit(command, this.#options(signal));
     if (!result.ok) throw new Error("its set has another master by now");
   }
 
-  /** Tells all that it takes writes now, unless they know, so that applications are led here. It is not waited for: whoever goes on calls it again. */
+  /** Records that the primary accepts writes, so that clients are routed to it. Not awaited; the next call retries. */
   tellOfWrites({ replicaset, term }: Place, signal: AbortSignal): void {
     const { registry } = this.#deps;
     const isKnown = registry.state.masters.get(replicaset)?.writer?.term === term;
@@ -54,13 +54,16 @@ export class MastershipRecord {
       });
   }
 
-  /** Asks for its release, so that another database takes its place. False: the record has changed. */
+  /** Requests a switchover to `next`. Returns false if the registry record has changed. */
   async handOn({ replicaset, term, version }: Held, next: string, signal: AbortSignal): Promise<boolean> {
     const command = { type: "master.release", replicaset, term, next, version } as const;
     return (await this.#deps.registry.submit(command, this.#options(signal))).result.ok;
   }
 
-  /** It takes no writes any more. A refusal says that the record has changed since: whoever looks again finds out how. */
+  /**
+   * Records that the primary has stopped writes. A rejection means that the record has changed, which the next
+   * iteration handles.
+   */
   async released({ replicaset, term }: Place, position: Position | null, signal: AbortSignal): Promise<void> {
     const command = { type: "master.released", replicaset, term, position } as const;
     await this.#deps.registry.submit(command, this.#options(signal));

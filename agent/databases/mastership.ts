@@ -18,67 +18,69 @@ import type { DatabaseMemory } from "./memory.ts";
 import type { LeaseOffice } from "#agent/supervision/lease.ts";
 import { Rounds } from "#agent/supervision/rounds.ts";
 
-/** Until what has failed is tried again. Milliseconds. */
 const RETRY_MS = 200;
-/** Longest that an agent that stops waits for a last lease. Milliseconds. */
+/** How long a stopping agent waits for its final lease. */
 const LAST_LEASE_MS = 1500;
-/** … and for a replica that has just begun to get its data. Milliseconds. */
+/** How long a stopping agent waits for a replica to catch up for a switchover. */
 const HEIR_MS = 1000;
-/** How long a master may refuse writes before one that takes them gets its place. Milliseconds. */
+/** How long a primary may reject writes before a healthy replica replaces it. */
 const REFUSES_MS_MAX = 3000;
-/** Longest that one attempt to promote waits for data, so that the lease in it is fresh. Milliseconds. */
+/** Catch-up timeout of one promotion attempt; short, so that the attempt's lease stays fresh. */
 const PROMOTE_MS = 500;
-/** Nothing is to be done before something changes. Milliseconds. */
+/** Loop interval while this database is not the primary. */
 const IDLE_MS = 60_000;
 
 type Held = Extract<Mastership, { type: "holds" }>;
 
 interface Deps {
   readonly registry: Pick<Registry, "state" | "submit">;
-  /** This host. */
+  /** This host's member id. */
   readonly self: MemberId;
   readonly clock: Clock;
   readonly log: Log;
   readonly uptimeMs: () => number;
   readonly leases: Pick<SetLease, "renew">;
   readonly office: Pick<LeaseOffice, "restMs">;
-  /** Whether this host has agreed that another database of the set takes writes for now. */
+  /** Whether this host has granted an unexpired failsafe lease to another database in the set. */
   readonly isBound: () => boolean;
   readonly engine: Engine;
   readonly memory: DatabaseMemory;
-  /** Starts what has to run beside the database while it may take writes. */
+  /** Starts the lease watchdog, which must run while the database may accept writes. */
   readonly guard: () => void;
-  /** Who could take the writes at once, or within that time; null: nobody. */
+  /** Returns a replica that can be promoted within `waitMs`, or null. */
   readonly heir: (waitMs: number) => Promise<string | null>;
-  /** Whether this agent will be back in a moment when it stops: then the database goes on without it. */
+  /** Whether the stopping agent is about to start again, in which case the primary keeps its role. */
   readonly returns: () => Promise<boolean>;
-  /** Whether the process has done anything since this was asked last, or waits for its disk. */
+  /** Whether the process has used CPU since the last call or is waiting for the disk. */
   readonly works: () => Promise<boolean>;
-  /** How long a master that works may be silent. Milliseconds. */
+  /** How long a busy primary may stay unresponsive. */
   readonly patienceMs: number;
-  /** Whether the process that took the writes is gone for certain. */
+  /** Whether the primary's process has definitely exited. */
   readonly hasEnded: () => Promise<boolean>;
-  /** Makes sure that the database, whose lease lasts no longer than that, takes no writes although it does not answer. Resolves once that is so. */
+  /** Resolves once an unresponsive database, with at most `leaseMs` of lease left, can accept no writes. */
   readonly fence: (leaseMs: number) => Promise<void>;
-  /** It has begun to take writes: logins, for example, can only be changed now. */
+  /** Called once the database accepts writes, which changes such as new logins require. */
   readonly onPromoted: () => void;
 }
 
-/** Lets one database take writes while the registry names it as master and this host holds the lease, and ends them when it is asked to. */
+/**
+ * Keeps a database writable while the registry names it primary and this host holds the lease, and fences it when the
+ * role is released.
+ */
 export class MastershipKeeper implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #rounds: Rounds;
-  /** The mastership that it has not taken up yet, and since when. `maybe`: a promotion was given up, and may have taken place all the same. */
+  /** The pending promotion. `mayHaveSucceeded`: an attempt failed but may still have taken effect. */
   #attempt: { readonly held: Held; readonly sinceMs: number; maybe: boolean } | null = null;
   #startedMs = 0;
   readonly #record: MastershipRecord;
   readonly #silence: Silence;
-  /** Why the database refuses writes although it may take them, and since when. */
+  /** Why and since when the primary has been rejecting writes. */
   #refusal: { readonly reason: string; readonly sinceMs: number } | null = null;
-  /** Why the last round failed: told once. */
+  /** The last iteration's error, so that it is logged only once. */
   #failure: string | null = null;
 
-  /** Why the master of its set does not take writes. */
+  /** Why the primary does not accept writes. */
   error: string | null = null;
   constructor(deps: Deps) {
     this.#deps = deps;
@@ -87,7 +89,7 @@ export class MastershipKeeper implements AsyncDisposable {
     this.#rounds = new Rounds(deps, (signal) => this.#round(signal));
   }
 
-  /** Whether the master does not answer, as it is busy, and is waited for. */
+  /** Whether the primary is unresponsive but busy, so that failover is deferred. */
   get isBusy(): boolean {
     return this.#silence.isBusy;
   }
@@ -101,15 +103,15 @@ export class MastershipKeeper implements AsyncDisposable {
     this.#rounds.wake();
   }
 
-  /** What the database says when it is asked. Null: it would take writes. */
+  /** Records why the database rejects writes. Null clears the error. */
   refuses(reason: string | null): void {
     if (reason === null) this.#refusal = null;
     else this.#refusal = { reason, sinceMs: this.#refusal?.sinceMs ?? this.#deps.uptimeMs() };
   }
 
   /**
-   * Another database takes the writes before this agent is gone. Where none can, or the agent is back soon, this one goes on for one long lease,
-   * so that the agent finds it taking writes.
+   * Switches over before the agent exits. If no replica qualifies or the agent is restarting, takes one long lease
+   * instead, so that the primary stays writable until the agent is back.
    */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#rounds[Symbol.asyncDispose]();
@@ -119,7 +121,7 @@ export class MastershipKeeper implements AsyncDisposable {
     over.abort();
   }
 
-  /** @param over nobody waits for it any more */
+  /** Switches over or takes a long lease, until the shutdown deadline aborts the signal. */
   async #leave(over: AbortSignal): Promise<void> {
     const { returns } = this.#deps;
     const isHandedOn =
@@ -127,7 +129,7 @@ export class MastershipKeeper implements AsyncDisposable {
     if (!isHandedOn && !over.aborted) await this.#leaveAlone(over);
   }
 
-  /** Has another database take the writes that has all data already. False: there is none, and nothing has changed. */
+  /** Hands the primary role to an in-sync replica. Returns false, changing nothing, if there is none. */
   async handOn(reason: string, signal: AbortSignal, waitMs = 0): Promise<boolean> {
     const { heir, log, memory } = this.#deps;
     const held = this.#record.now;
@@ -136,13 +138,13 @@ export class MastershipKeeper implements AsyncDisposable {
     if (next === null || signal.aborted) return false;
     const { replicaset, term } = held;
     if (!(await this.#record.handOn(held, next, signal))) return false;
-    log.info({ replicaset, term, next, reason }, "a master hands the writes on");
+    log.info({ replicaset, term, next, reason }, "switching over to another primary");
     const asked = this.#record.now;
     if (asked.type === "releases") await this.#release(asked, signal);
     return true;
   }
 
-  /** @param over nobody waits for it any more */
+  /** Takes a long lease, so that the primary stays writable while the agent is down. */
   async #leaveAlone(over: AbortSignal): Promise<void> {
     const { engine, memory, leases } = this.#deps;
     const { promoted } = memory.known;
@@ -151,7 +153,7 @@ export class MastershipKeeper implements AsyncDisposable {
       return now.type === "holds" && now.term === promoted?.term;
     };
     if (promoted === null || !isHeld()) return;
-    // Nobody may take its place sooner, so that has to be known first.
+    // Record the longer lease first, so that no failover starts before it expires.
     await this.#record.serve(promoted, ENGINE_AWAY_MS, over);
     const untilMs = await leases.renew(null, ENGINE_AWAY_MS);
     if (!over.aborted && isHeld()) await engine.prolong({ term: promoted.term, untilMs });
@@ -167,17 +169,14 @@ export class MastershipKeeper implements AsyncDisposable {
       this.#silence.over();
       this.#refusal = null;
       this.error = null;
-      // It takes a moment to start, which clients would wait for when this database becomes the master.
+      // Start the watchdog in advance, so that its startup does not delay a promotion.
       if (this.#deps.memory.known.follows !== null) this.#deps.guard();
       return IDLE_MS;
     } catch (err) {
       const failure = err instanceof Error ? err.message : String(err);
       if (mastership.type === "holds") this.error = `it may not take writes: ${failure}`;
       if (!signal.aborted && failure !== this.#failure) {
-        log.warn(
-          { err, mastership: mastership.type },
-          "whether a database takes writes cannot be settled yet",
-        );
+        log.warn({ err, mastership: mastership.type }, "failed to reconcile the primary role");
       }
       this.#failure = failure;
       return RETRY_MS;
@@ -222,12 +221,12 @@ export class MastershipKeeper implements AsyncDisposable {
       this.#attempt = null;
       if (!wasPromoted) await this.#taken(held);
       this.#record.tellOfWrites(held, signal);
-      // The long lease of the agent's former life is over.
+      // The long lease from the agent's previous run has expired.
       if (held.leaseMs !== null && uptimeMs() - this.#startedMs > held.leaseMs)
         await this.#record.serve(held, null, signal);
       return office.restMs(fromMs);
     }
-    // It has restarted since it took writes, and may have lost some that others have.
+    // The primary has restarted since its promotion, and may have lost writes that replicas have.
     if (wasPromoted && held.hasOthers) return this.#giveUp(held, null, "it has restarted", signal);
     const isForgotten = held.hasBegun && held.position === null && !wasPromoted && !this.#isTrying(held);
     if (isForgotten && held.hasOthers) return this.#giveUp(held, null, "it may have lost its data", signal);
@@ -265,13 +264,16 @@ export class MastershipKeeper implements AsyncDisposable {
     }
     this.error = `it does not take writes yet: ${reason}`;
     const isLate = uptimeMs() - attempt.sinceMs >= PROMOTION_MS_MAX;
-    // Before anybody has data, nobody else could begin the set.
+    // Keep retrying while the set has no data, because no other node could initialize it.
     if (!isLate || !held.hasOthers || !held.hasBegun) return RETRY_MS;
     const position = await this.#seal();
     return this.#giveUp(held, this.#positionNeeded(held.replicaset, position), reason, signal);
   }
 
-  /** A full disk or memory is no failure of the process: it gives its place away only where somebody can go on. */
+  /**
+   * Switches over if writes keep failing. A full disk or memory is not a crash, so the primary steps down only if a
+   * replica can take over.
+   */
   async #isRelieved(signal: AbortSignal): Promise<boolean> {
     const refusal = this.#refusal;
     if (refusal === null || this.#deps.uptimeMs() - refusal.sinceMs < REFUSES_MS_MAX) return false;
@@ -283,13 +285,13 @@ export class MastershipKeeper implements AsyncDisposable {
     return this.#attempt?.held.term === term;
   }
 
-  /** It may still have the long lease of the agent's former life. */
+  /** Fences an unresponsive database, allowing for a long lease from the agent's previous run. */
   #fence(): Promise<void> {
     const { fence, uptimeMs } = this.#deps;
     return fence(Math.max(ENGINE_LEASE_MS, this.#startedMs + ENGINE_AWAY_MS - uptimeMs()));
   }
 
-  /** Resolves once it surely takes no writes, with how far its data goes; null: nobody knows. */
+  /** Resolves once writes have definitely stopped, with the final position or null if unknown. */
   async #seal(): Promise<Position | null> {
     try {
       return await this.#deps.engine.seal();
@@ -300,7 +302,10 @@ export class MastershipKeeper implements AsyncDisposable {
     }
   }
 
-  /** What whoever comes next has to have: where this one has taken no writes yet, what it was waiting for itself. */
+  /**
+   * Returns the position that the next primary must reach: this node's, or its catch-up target if it never accepted
+   * writes.
+   */
   #positionNeeded(replicaset: string, own: Position | null): Position | null {
     const attempt = this.#attempt;
     return attempt?.held.replicaset === replicaset && !attempt.maybe ? attempt.held.position : own;
@@ -309,7 +314,7 @@ export class MastershipKeeper implements AsyncDisposable {
   async #taken({ replicaset, term }: Held): Promise<void> {
     const { memory, log, onPromoted } = this.#deps;
     await memory.change({ promoted: { replicaset, term } });
-    log.info({ replicaset, term }, "a database takes the writes of its replica set");
+    log.info({ replicaset, term }, "promoted a database to primary");
     onPromoted();
   }
 
@@ -326,7 +331,7 @@ export class MastershipKeeper implements AsyncDisposable {
 
   async #giveUp(held: Held, position: string | null, reason: string, signal: AbortSignal): Promise<number> {
     const { replicaset, term } = held;
-    this.#deps.log.warn({ replicaset, term, reason }, "a master gives up its place");
+    this.#deps.log.warn({ replicaset, term, reason }, "primary is stepping down");
     await this.#submitReleased(replicaset, term, position, signal);
     this.#silence.over();
     return 0;

@@ -6,23 +6,23 @@ import { StoreDamaged } from "#agent/ports/store.ts";
 import { Generation } from "#shared/model/engines.ts";
 import { MemoryFile } from "#agent/databases/engines/memory-file.ts";
 
-/** What the agent must know of a database, whatever its engine. */
+/** Engine-independent state that the agent persists for each database. */
 const Memory = Type.Object({
   version: Type.Literal(1),
   uuid: Type.String(),
-  /** The replica set that it was configured for last, and the node that it follows there. */
+  /** The replica set and primary that the database was last configured for. */
   follows: Type.Union([Type.Object({ replicaset: Type.String(), master: Type.String() }), Type.Null()]),
-  /** The newest configuration version whose options it has taken. */
+  /** The newest configuration version that the database has accepted. */
   applied: Type.Union([Type.Integer(), Type.Null()]),
-  /** The mastership in which it last took writes. */
+  /** The replica set and term in which the database was last the primary. */
   promoted: Type.Union([Type.Object({ replicaset: Type.String(), term: Type.Integer() }), Type.Null()]),
-  /** The uuid was drawn here, as nothing on this host told another one. */
+  /** Whether the uuid was randomly generated because neither settings nor data supplied one. */
   drawn: Type.Optional(Type.Boolean()),
-  /** The job for which it was last made anew. */
+  /** The job that last reinitialized the database. */
   renewedBy: Type.Optional(Type.Union([Type.Integer(), Type.Null()])),
-  /** To which restore of its set its data goes back; absent: to none. */
+  /** The backup restore that the data descends from, if any. */
   generation: Type.Optional(Generation),
-  /** The mastership of another database that its agent has agreed to last. */
+  /** The replica set and term for which this agent last granted a failsafe lease. */
   consented: Type.Union([Type.Object({ replicaset: Type.String(), term: Type.Integer() }), Type.Null()]),
 });
 export type Memory = Readonly<Static<typeof Memory>>;
@@ -38,19 +38,19 @@ const NOTHING: Memory = {
 
 export interface DatabaseMemory {
   readonly known: Memory;
-  /** Resolves once it is on the disk. */
+  /** Updates the state and resolves once it is on disk. */
   change(changes: Partial<Omit<Memory, "version" | "uuid">>): Promise<void>;
 }
 
 export interface OpenMemory extends DatabaseMemory {
-  /** Makes it the memory of that database, of which nothing else is known. It counts from the next start of the agent on. */
+  /** Resets the state and assigns another uuid. Takes effect at the agent's next start. */
   adopt(uuid: string): Promise<void>;
 }
 
 /**
- * Rejects with StoreDamaged.
+ * Opens a database's state file. Rejects with `StoreDamaged`.
  *
- * @param given what the database is called by others than this file; null: nobody says
+ * @param givenUuid The uuid from the settings or the data files, or null.
  */
 export async function openMemory(path: string, given: string | null): Promise<OpenMemory> {
   const file = new MemoryFile(path, { schema: Memory, nothing: NOTHING });

@@ -7,9 +7,9 @@ import { appliedSetOf } from "#shared/registry/queries/configuration.ts";
 import { nextToMove } from "#shared/databases/moving.ts";
 import { placesOf } from "#shared/databases/seats.ts";
 
-/** How often it is looked whether its set can do without a database for a moment. Milliseconds. */
+/** Interval between checks of whether the replica set can tolerate this database's restart. */
 const LOOK_EVERY_MS = 2000;
-/** It has nowhere to move to before the agent's next start. Milliseconds. */
+/** Loop interval when there is nothing to isolate before the agent's next start. */
 const IDLE_MS = 3_600_000;
 
 const ALONE =
@@ -19,19 +19,19 @@ interface Deps {
   readonly registry: Pick<Registry, "state">;
   readonly clock: Clock;
   readonly log: Log;
-  /** What the agent of its host says of that node; null: it does not answer. */
+  /** Returns a node's status from its host's agent, or null if the agent does not respond. */
   readonly statusOf: (uuid: string) => Promise<EngineStatus | null>;
-  /** Whether the process is the agent's user, though it could be another one. */
+  /** Whether the process runs as the agent's user although it could be isolated. */
   readonly isBeside: () => boolean;
   readonly whyNotIsolated: () => string | null;
   readonly restart: () => Promise<void>;
-  /** Has another one take the writes that has all data. */
+  /** Hands the primary role to an in-sync replica. */
   readonly handOn: (reason: string, signal: AbortSignal) => Promise<unknown>;
 }
 
 /**
- * Databases that an agent before 0.3.0 has started are the agent's user, and could read all that it keeps. This restarts one of a set at a time, so that
- * they run apart. One that is alone goes on until somebody ends it.
+ * Databases started by agents before 0.3.0 run as the agent's user and can read its files. This restarts them in
+ * isolation, one set member at a time. A database without replicas runs until the operator stops it.
  */
 export class Moving implements AsyncDisposable {
   readonly #deps: Deps;
@@ -49,7 +49,7 @@ export class Moving implements AsyncDisposable {
     return this.#deps.isBeside();
   }
 
-  /** What its operator should know; null: nothing. */
+  /** A warning for the operator if the database is not isolated, otherwise null. */
   get warning(): string | null {
     const why = this.#deps.whyNotIsolated();
     if (why !== null) return `it runs as the agent's user, and can do all that the agent can: ${why}`;
@@ -60,7 +60,7 @@ export class Moving implements AsyncDisposable {
     this.#rounds.start();
   }
 
-  /** Its process has started, or was found running. */
+  /** Called when the database's process has started or was found running. */
   wake(): void {
     this.#rounds.wake();
   }
@@ -79,10 +79,10 @@ export class Moving implements AsyncDisposable {
         await handOn("it is to run apart from the agent", signal);
         return LOOK_EVERY_MS;
       }
-      log.info({}, "a database is restarted, so that it runs apart from the agent");
+      log.info({}, "restarting a database to isolate it from the agent");
       await restart();
     } catch (err) {
-      if (!signal.aborted) log.warn({ err }, "a database cannot run apart from the agent yet");
+      if (!signal.aborted) log.warn({ err }, "failed to isolate a database from the agent");
     }
     return LOOK_EVERY_MS;
   }

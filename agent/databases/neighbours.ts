@@ -9,18 +9,17 @@ import { appliedConfiguration } from "#shared/registry/queries/configuration.ts"
 import { detectedNode } from "#shared/registry/queries/nodes.ts";
 import type { MeshEngineReports } from "./reports.ts";
 
-/** What is to be done about two databases with one uuid. */
 export const COPIED =
   "if its folder was copied, empty the copy, and give that a `uuid` of its own in the configuration";
 
 interface Deps {
   readonly registry: Pick<Registry, "state">;
   readonly reports: Pick<MeshEngineReports, "of">;
-  /** This host. */
+  /** This host's member id. */
   readonly self: MemberId;
 }
 
-/** What databases of this host have to know of those on others. */
+/** Queries the status of databases on other hosts. */
 export class Neighbours {
   readonly #deps: Deps;
 
@@ -28,7 +27,7 @@ export class Neighbours {
     this.#deps = deps;
   }
 
-  /** Which two databases of the set of this one have different data, in words; null: none. */
+  /** Describes which two databases in the node's replica set have diverged; null if none have. */
   async rivals(uuid: string): Promise<string | null> {
     const { registry, reports } = this.#deps;
     const applied = appliedConfiguration(registry.state);
@@ -46,7 +45,7 @@ export class Neighbours {
     return `${one} and ${other} have different data: take one of them out of the set, or end it and empty its folder`;
   }
 
-  /** Why another host has this one, in words; null: it is here. */
+  /** Explains why the node belongs to another host; null if it belongs to this host. */
   elsewhere(uuid: string): string | null {
     const { registry, self } = this.#deps;
     const found = detectedNode(registry.state, uuid);
@@ -54,7 +53,7 @@ export class Neighbours {
     return `${found.hostname} has a database with the same uuid: ${COPIED}; if that host is gone for good, remove it`;
   }
 
-  /** How that node is, as the agent of its host says; null: it does not answer. */
+  /** Returns a node's report from its host's agent, or null if there is no response. */
   async reportOf(uuid: string): Promise<EngineReport | null> {
     const { state } = this.#deps.registry;
     const sets = appliedConfiguration(state)?.replicaSets ?? [];
@@ -63,7 +62,7 @@ export class Neighbours {
     return countingReport(set && state.masters.get(set.uuid), report);
   }
 
-  /** All that it says. */
+  /** Returns a node's full status from its host's agent, or null. */
   async statusOf(uuid: string): Promise<EngineStatus | null> {
     const { registry, reports } = this.#deps;
     const peer = detectedNode(registry.state, uuid)?.peer;

@@ -14,7 +14,7 @@ import { HostedDatabase } from "#shared/databases/founding.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { ENGINES_PER_HOST_MAX } from "#shared/registry/limits.ts";
 
-/** How often it is looked whether a former database has ended, and how many times. Milliseconds. */
+/** Poll interval and limit while waiting for a removed database to release its port. */
 const LOOK_EVERY_MS = 100;
 const LOOKS_MAX = 150;
 
@@ -24,7 +24,10 @@ const Ordered = Type.Object({ ...HostedDatabase.properties, address: Type.String
 type Ordered = Readonly<Static<typeof Ordered>>;
 const File = Type.Object({ databases: Type.Array(Ordered, { maxItems: ENGINES_PER_HOST_MAX }) });
 
-/** The databases that the cluster has ordered of this host, beside those that its settings declare. Each has a folder below that of the agent. */
+/**
+ * The databases that the cluster has provisioned on this host, as opposed to those declared in its settings. Each has a
+ * directory under the agent's.
+ */
 export class OrderedDatabases {
   readonly #file: MemoryFile<typeof File>;
   readonly #folder: string;
@@ -42,7 +45,7 @@ export class OrderedDatabases {
     return databases.map((one) => this.#settingOf(one));
   }
 
-  /** Resolves once it is on the disk. Rejects when another program has its port; a database that ends is waited for. */
+  /** Persists a new database. Waits if one being removed holds its port; rejects if another program does. */
   async add(wanted: HostedDatabase, address: string): Promise<EngineSetting> {
     const { uuid, name, engine, port } = wanted;
     for (let i = 0; i < LOOKS_MAX && (await this.#ends(wanted)); i += 1) await setTimeout(LOOK_EVERY_MS);
@@ -53,7 +56,7 @@ export class OrderedDatabases {
     const ordered: Ordered = { uuid, name, engine, port, address };
     const setting = this.#settingOf(ordered);
     const isNew = (await this.settings()).every((one) => one.name !== name);
-    // Such a directory holds the kept files of another database.
+    // An existing NAME.former directory holds another database's retained files.
     if (isNew && name.endsWith(FORMER)) await this.#moveAside(setting.workDir);
     await mkdir(setting.workDir, { recursive: true, mode: 0o700 }).catch((error: unknown) => {
       throw new AppError("path_error", { path: setting.workDir, cause: (error as Error).message });
@@ -64,7 +67,10 @@ export class OrderedDatabases {
     return setting;
   }
 
-  /** Nothing runs there any more. `keeps`: the data stays beside as NAME.former; data kept earlier moves to NAME.former~N. Answers where that is. */
+  /**
+   * Removes a stopped database. With `keeps`, its data moves to NAME.former, which is returned; data retained earlier
+   * moves to NAME.former~N.
+   */
   async remove(uuid: string, { keeps }: { readonly keeps: boolean }): Promise<string | null> {
     const { databases } = await this.#file.read();
     const known = databases.find((one) => one.uuid === uuid);
@@ -99,7 +105,7 @@ export class OrderedDatabases {
     return (await this.#file.read()).databases.some((one) => one.uuid === uuid);
   }
 
-  /** Whether a database that nobody wants any more still has that port: the same one is given to several only then. */
+  /** Whether a database being removed still holds the port, the only case in which a port is assigned twice. */
   async #ends({ uuid, port }: HostedDatabase): Promise<boolean> {
     return (await this.#file.read()).databases.some((one) => one.port === port && one.uuid !== uuid);
   }

@@ -7,9 +7,8 @@ import type { Follower } from "./follower.ts";
 import type { DatabaseMemory } from "./memory.ts";
 import type { Renewal, RenewalOrder } from "./renewal.ts";
 
-/** How long a database may take to find out whom it follows. Milliseconds. */
 const PATIENCE_MS = 60_000;
-/** How often it is asked whether it has its master's data. Milliseconds. */
+/** Interval between checks of whether the replica has synced from its primary. */
 const LOOK_EVERY_MS = 500;
 
 interface Parts {
@@ -20,7 +19,7 @@ interface Parts {
   readonly report: () => Promise<EngineReport | null>;
 }
 
-/** Makes a database anew because a job asks for it, and answers once it has the data of its master. */
+/** Reinitializes a replica for a job, and resolves once it has its primary's data. */
 export async function renewFor({ job, params, signal, tell }: HostTask, parts: Parts): Promise<object> {
   const { clock, memory, follower, renewal, report } = parts;
   const { keeps } = params as unknown as RenewParams;
@@ -35,7 +34,7 @@ export async function renewFor({ job, params, signal, tell }: HostTask, parts: P
   return { copy: copy?.path ?? null };
 }
 
-/** Resolves with the reason when the database has to keep its data. */
+/** Resolves with null on success, or with the reason why the database must keep its data. */
 async function carryOut(
   wish: Omit<RenewalOrder, "answer">,
   signal: AbortSignal,

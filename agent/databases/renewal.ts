@@ -19,69 +19,70 @@ import { KeptCopies, type CopyOnDisk } from "./kept-copies.ts";
 import type { DatabaseMemory } from "./memory.ts";
 import { StagedBackup } from "./staged-backup.ts";
 
-/** How often it is looked which copies there are, and which are to go. Milliseconds. */
+/** Interval between checks for retained data copies to delete. */
 const LOOK_EVERY_MS = 60_000;
-/** Until what has failed is tried again. Milliseconds. */
 const RETRY_MS = 15_000;
-/** How often a database is asked whether it has written everything, and how long that may take. Milliseconds. */
+/** Poll interval and timeout while a database flushes its data to disk. */
 const WRITTEN_EVERY_MS = 200;
 const WRITTEN_MS_MAX = 3_600_000;
-/** How long a process that has nothing left to write may take to end. Redis refuses to while it begins an append-only file, and forgets that it was asked. */
+/**
+ * Stop timeout for a flushed process. The signal is repeated, because Redis ignores it while creating an append-only
+ * file.
+ */
 const END = { timeoutMs: 60_000, askEveryMs: 1000 };
-/** How often it is asked whether a database that is to get other data is master no more. Milliseconds. */
+/** Interval between checks of whether a database to be restored has released the primary role. */
 const RELEASED_EVERY_MS = 100;
-/** Why the data from before a restore is kept. */
+/** The reason recorded with data that is retained because of a restore. */
 export const RESTORED = "a backup took its place";
-/** What stays free on the disk: a part of it, and no more than that. */
+/** Disk space to leave free: a fraction of the disk, up to a maximum. */
 const RESERVE = { part: 0.05, bytesMax: 1024 ** 3 };
 
 interface Deps {
   readonly registry: Pick<Registry, "state" | "readBarrier">;
-  /** This host. */
+  /** This host's member id. */
   readonly self: MemberId;
   readonly clock: Clock;
   readonly log: Log;
   readonly supervisor: Pick<Supervisor, "end">;
   readonly engine: Pick<Engine, "seal" | "writeOut" | "forget">;
   readonly memory: DatabaseMemory;
-  /** Starts the process; null: somebody else does. */
+  /** Starts the process. Null for an unmanaged database. */
   readonly run: (() => void) | null;
   readonly data: () => Promise<DataFiles>;
-  /** See HostedEngine. */
+  /** Makes the database start without a replication source. See `HostedEngine`. */
   readonly startAlone: () => Promise<void>;
-  /** How that node is, as the agent of its host says; null: it does not answer. */
+  /** Returns a node's report from its host's agent, or null if there is no response. */
   readonly reportOf: (uuid: string) => Promise<EngineReport | null>;
 }
 
-/** An order to make a database anew although its engine would go on. */
+/** An explicit request to reinitialize a database, even if it could keep replicating. */
 export interface RenewalOrder {
   readonly reason: string;
-  /** Of the job that asks for it: it is done once only. */
+  /** The requesting job's id, which makes the request idempotent. */
   readonly job: number;
-  /** Whether the data that it has is to be kept beside. */
+  /** Whether to retain a copy of the current data. */
   readonly keeps: boolean;
-  /** Called once: with null when the database runs without data, else with the reason why it keeps its own. */
+  /** Called once: with null when the database has restarted empty, or with the reason why it keeps its data. */
   readonly answer: (obstacle: string | null) => void;
 }
 
 /**
- * Makes a database anew that cannot follow its master with the data that it has: its files are moved aside, and it begins without any and takes
- * those of the master. It starts the process, too: never with a part of its files.
+ * Reinitializes a diverged replica: moves its files aside and restarts it empty, to sync from the primary. Also owns
+ * process startup, so that a database never starts with partial data.
  */
 export class Renewal implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #setting: EngineSetting;
   readonly #copies: KeptCopies;
-  /** A backup that is to take the place of the data. */
+  /** The backup staged to replace the data. */
   readonly staged: StagedBackup;
   readonly #rounds: Rounds;
   #turn: Promise<unknown> = Promise.resolve();
   #runs = false;
-  /** What somebody has ordered and is not done yet. */
   order: RenewalOrder | null = null;
-  /** Whether it is at work on a database. */
+  /** Whether a reinitialization or restore is in progress. */
   isBusy = false;
-  /** The newest last. */
+  /** Retained copies of earlier data, oldest first. */
   copies: readonly CopyOnDisk[] = [];
 
   constructor(deps: Deps, setting: EngineSetting) {
@@ -102,9 +103,8 @@ export class Renewal implements AsyncDisposable {
   }
 
   /**
-   * Resolves with null once the database runs without data, and with the reason when it has to keep its own for now. Never rejects.
-   *
-   * @param master whose data it is to have
+   * Restarts the database empty, to sync from the given primary. Resolves with null, or with the reason why it must
+   * keep its data for now. Never rejects.
    */
   renew(reason: string, master: string | null, signal: AbortSignal): Promise<string | null> {
     return this.#inTurn(async () => {
@@ -124,12 +124,12 @@ export class Renewal implements AsyncDisposable {
     return this.#deps.run !== null;
   }
 
-  /** Whether there are no data files that anybody could miss. */
+  /** Whether the database has no data on disk. */
   async isEmpty(): Promise<boolean> {
     return (await this.#copies.dataBytes()) === 0;
   }
 
-  /** Ends the process in order, and starts it again with the data that it has. */
+  /** Restarts the process gracefully, keeping its data. */
   restart(): Promise<void> {
     return this.#inTurn(async () => {
       await this.#deps.supervisor.end(this.#setting.workDir, END);
@@ -137,7 +137,9 @@ export class Renewal implements AsyncDisposable {
     });
   }
 
-  /** Puts the files that this job has staged in the place of the database's data, which is kept. Resolves as `renew` does. */
+  /**
+   * Replaces the data with the job's staged backup, retaining the old data. Resolves with null or the failure reason.
+   */
   restore(job: number, generation: Generation, signal: AbortSignal): Promise<string | null> {
     return this.#inTurn(async () => {
       this.isBusy = true;
@@ -167,13 +169,13 @@ export class Renewal implements AsyncDisposable {
     this.copies = await this.#copies.list();
   }
 
-  /** Completes a restore, from wherever it was broken off: a database starts with the former data or with that of the backup. */
+  /** Completes a possibly interrupted restore, so that the database starts with either the old data or the backup. */
   async #finishRestore(): Promise<void> {
     const { supervisor, engine, memory, clock, log, startAlone } = this.#deps;
     const { engine: kind, workDir } = this.#setting;
     const staged = await this.staged.about();
     if (staged?.generation === undefined) return;
-    log.warn({ job: staged.job }, "a database gets the data of a backup");
+    log.warn({ job: staged.job }, "restoring a database from a backup");
     await supervisor.end(workDir, END);
     await engine.forget();
     await startAlone();
@@ -189,12 +191,12 @@ export class Renewal implements AsyncDisposable {
     const source = master === null ? null : await this.#deps.reportOf(master);
     const obstacle = await this.#obstacle(master, source, signal);
     if (obstacle !== null) return obstacle;
-    // Whatever it has from now on comes from there.
+    // All data will come from the primary, so adopt its restore generation.
     await this.#empty(reason, source?.generation, signal);
     return null;
   }
 
-  /** Why it must not lose its data now. Nobody else may need it, and there has to be other data to take. */
+  /** Returns why the data must not be discarded now, or null. No node may need it, and a sync source must exist. */
   async #obstacle(
     master: string | null,
     report: EngineReport | null,
@@ -211,13 +213,13 @@ export class Renewal implements AsyncDisposable {
     }
     const { bound } = await this.#deps.data();
     if (bound !== undefined) return bound;
-    // What this host knows of the set may be old.
+    // The local registry may be stale.
     await registry.readBarrier({ timeoutMs: ENGINE_LEASE_MS, signal });
     if (mastershipOf(registry.state, uuid, self).type !== "none")
       return "it is the master of its set; appoint another one first";
     if (master === null || master === uuid) return "it follows nobody whose data it could take";
     if (report?.takesWrites !== true) return "its data stays until its master takes writes";
-    // After a restore, that is what the set is to have.
+    // After a restore, even an empty primary is authoritative.
     const isRestored = (report.generation?.index ?? 0) > (memory.known.generation?.index ?? 0);
     if ((report.history ?? []).length === 0 && !isRestored) return "its data stays, as its master has none";
     return this.#lackOfRoom(report.dataBytes ?? 0);
@@ -234,13 +236,13 @@ export class Renewal implements AsyncDisposable {
     );
   }
 
-  /** Rejects where the disk has no room for a backup beside the data that it takes the place of. */
+  /** Rejects if the disk cannot hold a backup in addition to the current data. */
   async demandRoomFor(backupBytes: number): Promise<void> {
     const lack = await this.#lackOf(backupBytes * (await this.#deps.data()).spread);
     if (lack !== null) throw new Error(`${lack} for it beside the data that it has: make room`);
   }
 
-  /** Makes room by removing older copies where that helps. */
+  /** Frees space by deleting old retained copies if that helps. Returns a message if space is still short. */
   async #lackOf(bytes: number): Promise<string | null> {
     const folder = (await this.#deps.data()).folder.text;
     const { totalBytes } = await spaceUnder(folder);
@@ -257,8 +259,8 @@ export class Renewal implements AsyncDisposable {
     const { engine: kind, workDir } = this.#setting;
     const { order } = this;
     await this.#writeOut(signal);
-    log.warn({ reason }, "a database is made anew with the data of its master");
-    // Whatever becomes of this: it is no member of its set until it has followed its master again.
+    log.warn({ reason }, "reinitializing a database from its primary");
+    // Whatever the outcome, the database is not a set member until it replicates from its primary again.
     await memory.change({ follows: null, promoted: null, renewedBy: order?.job ?? null });
     this.#runs = false;
     try {
@@ -268,17 +270,21 @@ export class Renewal implements AsyncDisposable {
       await this.#copies.setAside({ at: clock.now(), reason, engine: kind, uuid: memory.known.uuid });
       if (generation !== undefined) await memory.change({ generation });
     } finally {
-      // An agent that stops leaves it to its next life, which finds what was done.
+      // If the agent is stopping, its next run resumes from the state on disk.
       if (!signal.aborted) await this.#run();
     }
     this.copies = await this.#copies.list();
     const copy = this.copies.at(-1);
     if (order?.keeps === false && copy !== undefined) await this.#copies.remove(copy.name);
-    else log.warn({ copy: copy?.path, bytes: copy?.bytes }, "the data that a database had is kept");
+    else
+      log.warn({ copy: copy?.path, bytes: copy?.bytes }, "retained a copy of the database's previous data");
     this.copies = await this.#copies.list();
   }
 
-  /** One that does not even start has nothing in memory; any other has to answer. */
+  /**
+   * Fences and flushes the database. An explicit request tolerates an unreachable one, since a database that cannot
+   * start has nothing in memory.
+   */
   async #writeOut(signal: AbortSignal, isOrdered = this.order !== null): Promise<void> {
     const { engine, clock } = this.#deps;
     const lateMs = clock.monotonicMs() + WRITTEN_MS_MAX;
@@ -293,7 +299,7 @@ export class Renewal implements AsyncDisposable {
     }
   }
 
-  /** Rejects, and nothing is started, while files are still to be moved. */
+  /** Finishes pending file moves, then starts the process. Rejects without starting it if they fail. */
   async #run(): Promise<void> {
     await this.#copies.finish();
     await this.#finishRestore();
@@ -301,7 +307,7 @@ export class Renewal implements AsyncDisposable {
     this.#runs = true;
   }
 
-  /** What a job has left that ended before it could tell the registry. */
+  /** Removes a staged backup whose job ended before recording the restore in the registry. */
   async #dropStaged(): Promise<void> {
     if (this.staged.isInUse) return;
     const about = await this.staged.about();
@@ -321,7 +327,7 @@ export class Renewal implements AsyncDisposable {
         await this.#tidy(0);
         return LOOK_EVERY_MS;
       } catch (err) {
-        this.#deps.log.warn({ err }, "the data files of a database cannot be looked after");
+        this.#deps.log.warn({ err }, "failed to maintain a database's data files");
         return RETRY_MS;
       }
     });
@@ -333,7 +339,7 @@ export class Renewal implements AsyncDisposable {
     const surplus = copiesToRemove(this.copies, { nowMs: clock.now(), lacksBytes });
     for (const name of surplus) {
       await this.#copies.remove(name);
-      log.info({ name }, "an older copy of a database's data is removed");
+      log.info({ name }, "deleted an old copy of a database's data");
     }
     if (surplus.length > 0) this.copies = await this.#copies.list();
   }
@@ -345,7 +351,7 @@ export class Renewal implements AsyncDisposable {
   }
 }
 
-/** Rejects as soon as the signal is given. */
+/** Waits for `work`, but rejects as soon as the signal aborts. */
 async function unless(signal: AbortSignal, work: Promise<void>): Promise<void> {
   const over = new AbortController();
   const stopped = once(signal, "abort", { signal: over.signal }).then(() => signal.throwIfAborted());

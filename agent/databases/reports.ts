@@ -10,7 +10,7 @@ import { ENGINES_PER_HOST_MAX } from "#shared/registry/limits.ts";
 
 const METHOD = "engines.report";
 const JUDGE = "engines.judge";
-/** Longer than a host waits for its own databases. Milliseconds. */
+/** Request timeout. Longer than a host's own timeout for querying its databases. */
 const ANSWER_MS_MAX = 4000;
 
 const Answer = Type.Object({ engines: Type.Array(EngineStatus, { maxItems: ENGINES_PER_HOST_MAX }) });
@@ -30,14 +30,14 @@ const Judged = checkerOf(
   }),
 );
 
-/** What this host has to say of its databases. */
+/** Status and validation handlers for this host's databases. */
 interface Own {
   readonly reports: () => Promise<readonly EngineStatus[]>;
   readonly judge: (cfgs: readonly EngineCfg[]) => Promise<readonly EngineFault[]>;
 }
 const NONE: Own = { reports: async () => [], judge: async () => [] };
 
-/** Asks the agent of each host for its databases, and answers others for this one. */
+/** Mesh client and server for querying the status of a host's databases and validating their options. */
 export class MeshEngineReports implements EngineReports, EngineJudges {
   readonly #transport: Pick<Transport, "self" | "request">;
   #own: Own = NONE;
@@ -53,7 +53,7 @@ export class MeshEngineReports implements EngineReports, EngineJudges {
     });
   }
 
-  /** Until disposed of, this host has these databases. */
+  /** Serves requests about this host's databases until the result is disposed. */
   serve(reports: Own["reports"], judge: Own["judge"] = NONE.judge): Disposable {
     this.#own = { reports, judge };
     return { [Symbol.dispose]: () => void (this.#own = NONE) };

@@ -25,7 +25,7 @@ import type { Follower } from "./follower.ts";
 import { RESTORED, type Renewal } from "./renewal.ts";
 
 const SUBMIT_MS = 10_000;
-/** How often it is asked whether the database takes writes with the data of the backup. Milliseconds. */
+/** Interval between checks of whether the restored database accepts writes. */
 const LOOK_EVERY_MS = 500;
 const ABOUT_BYTES_MAX = 64 * 2 ** 20;
 const OPENING = "open";
@@ -35,7 +35,7 @@ interface Parts {
   readonly kind: EngineKind;
   readonly registry: Pick<Registry, "state" | "submit" | "readBarrier">;
   readonly clock: Clock;
-  /** The backups that the host of the task's `from` can reach. */
+  /** Reads backups from the host named by the task's `from`. */
   readonly source: BackupSource;
   readonly encryptionKeyFile: string | undefined;
   readonly follower: Pick<Follower, "error">;
@@ -45,15 +45,16 @@ interface Parts {
 }
 
 /**
- * Gives a replica set the data of a backup, at one database of it: first its files are brought beside the data and opened, which may fail and changes
- * nothing. Then the registry is told, and from there on it is carried out by whoever follows that, however often this agent or its host ends.
+ * Restores a replica set from a backup, on one of its nodes. The files are first downloaded and verified, which can
+ * fail without changing anything. The restore is then recorded in the registry, and completes even across agent or host
+ * restarts.
  */
 export async function restoreFor(task: HostTask, parts: Parts): Promise<object> {
   const { job, params, signal, tell } = task;
   const { registry, clock, uuid, renewal, report } = parts;
   const { backup: id } = params as unknown as RestoreParams;
   const what = `restore ${id}`;
-  // A former life of this agent may have ordered it already.
+  // A previous run of this agent may have submitted the restore already.
   await registry.readBarrier({ timeoutMs: ENGINE_LEASE_MS, signal });
   const replicaset = appliedSetOf(registry.state, uuid)?.uuid;
   if (replicaset === undefined)
@@ -95,7 +96,7 @@ export async function restoreFor(task: HostTask, parts: Parts): Promise<object> 
   return { backup: id, copy: copy?.path ?? null };
 }
 
-/** Rejects with what keeps the backup from being restored here. Nothing has changed then. */
+/** Downloads, verifies and stages a backup. Rejects, leaving the data unchanged, if it cannot be restored here. */
 async function prepare(
   { job, params, signal, tell }: HostTask,
   {
@@ -122,7 +123,7 @@ async function prepare(
   const { dump, bound = dump?.obstacle ?? null } = await data();
   if (bound !== null) throw new Error(bound);
   const keys = backup.version === ENCRYPTED_VERSION ? await readKeys(encryptionKeyFile) : null;
-  // What an earlier attempt has left takes room, too.
+  // Free the space used by an earlier attempt first.
   await renewal.staged.remove();
   await renewal.demandRoomFor(backup.bytes * (keys === null ? 1 : 2));
   const folder = await renewal.staged.begin();
@@ -143,7 +144,7 @@ async function prepare(
   if (settings !== null) for (const line of settingDifferences(backup.settings, settings)) tell(line);
 }
 
-/** Rejects when there is none, or when a later version has made it. */
+/** Reads a backup's manifest. Rejects if it is missing or was written by a newer version. */
 async function aboutOf(source: BackupSource, id: string, signal: AbortSignal): Promise<DatabaseBackup> {
   const pieces: Uint8Array[] = [];
   for (let at = 0; at < ABOUT_BYTES_MAX;) {

@@ -5,7 +5,7 @@ import { ENGINE_LEASE_MS, ENGINE_SEAL_MS } from "#shared/lib/limits.ts";
 import { consentersOf } from "#shared/databases/consent.ts";
 import type { MeshConsents } from "./consents.ts";
 
-/** How long a majority is waited for before the others of the set are asked as well. Milliseconds. */
+/** How long to wait for a quorum lease before also requesting a failsafe lease from the replicas. */
 const MAJORITY_MS = 500;
 
 interface Deps {
@@ -14,17 +14,17 @@ interface Deps {
   readonly registry: Pick<Registry, "state">;
   readonly clock: Clock;
   readonly uptimeMs: () => number;
-  /** See consentersOf. */
+  /** The replicas reported to the registry in this term. See `consentersOf`. */
   readonly told: () => Iterable<string>;
 }
 
-/** The mastership in which a database takes writes already. */
+/** The replica set and term in which a database already accepts writes. */
 export interface Serving {
   readonly replicaset: string;
   readonly term: number;
 }
 
-/** Leases for the master of a replica set: from a majority of the cluster, or else with the consent of all others of the set. */
+/** Obtains a primary's leases from the cluster quorum or, as a failsafe, from all other set members. */
 export class SetLease {
   readonly #deps: Deps;
   readonly #node: string;
@@ -34,7 +34,7 @@ export class SetLease {
     this.#node = node;
   }
 
-  /** See LeaseOffice. Only who takes writes already can go on with the consent of the others. */
+  /** Renews the lease (see `LeaseOffice`). Only a primary that already accepts writes can get a failsafe lease. */
   async renew(serving: Serving | null, leaseMs?: number): Promise<number> {
     const granted = this.#deps.office.renew(leaseMs);
     if (serving === null) return granted;
@@ -50,7 +50,7 @@ export class SetLease {
     }
   }
 
-  /** Resolves with when a lease ends that all others have agreed to. */
+  /** Requests approval from all other set members, and returns the failsafe lease's expiry. */
   async #agreed({ replicaset, term }: Serving): Promise<number> {
     const { consents, registry, told, uptimeMs } = this.#deps;
     const fromMs = uptimeMs();

@@ -12,8 +12,8 @@ export interface TransactionDeps {
 }
 
 /**
- * Commits a task's changes to a replica set, all or none; before level 4, one by one. The registry refuses them if the job has changed meanwhile,
- * so they cannot take effect after a timeout or a rollback.
+ * Commits a task's changes to a replica set atomically (one by one below rules level 4). The registry rejects them if
+ * the job has changed, so they cannot take effect after a timeout or rollback.
  */
 export async function commitSet(
   { registry, logins }: TransactionDeps,

@@ -9,9 +9,8 @@ import type { OpenLogins } from "#shared/registry/queries/logins.ts";
 import { shardingOf, type Sharding } from "#shared/databases/sharding.ts";
 import { Rounds } from "#agent/supervision/rounds.ts";
 
-/** How often a database is told although nothing has changed: it may have restarted, or loaded vshard since. Milliseconds. */
+/** Unchanged sharding is reapplied this often, because the database may have restarted or loaded vshard. */
 const LOOK_EVERY_MS = 10_000;
-/** Until what has failed is tried again. Milliseconds. */
 const RETRY_MS = 1000;
 
 interface Deps {
@@ -19,18 +18,20 @@ interface Deps {
   readonly openLogins: OpenLogins;
   readonly clock: Clock;
   readonly log: Log;
-  /** Has the database take the configuration. True when it has vshard. */
+  /** Applies the sharding configuration. Returns whether the database has vshard. */
   readonly shard: (sharding: Sharding) => Promise<boolean>;
 }
 
-/** Keeps the sharding of a Tarantool as the applied configuration has it. Where it has no vshard, its application finds that in a file. */
+/**
+ * Applies the cluster's sharding configuration to a Tarantool. Without vshard, writes it to a file for the application.
+ */
 export class Sharder implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #uuid: string;
   readonly #file: string;
   readonly #rounds: Rounds;
   #published = "";
-  /** Why it does not follow the newest one. */
+  /** Why the newest sharding configuration is not applied. */
   error: string | null = null;
 
   constructor(deps: Deps, { uuid, workDir }: { readonly uuid: string; readonly workDir: string }) {
@@ -44,7 +45,7 @@ export class Sharder implements AsyncDisposable {
     this.#rounds.start();
   }
 
-  /** Something may have changed: the registry, or the database. */
+  /** Triggers a reconcile after a registry or database change. */
   wake(): void {
     this.#rounds.wake();
   }
@@ -65,12 +66,12 @@ export class Sharder implements AsyncDisposable {
     } catch (error) {
       if (error instanceof EngineUnreachable) return RETRY_MS;
       this.error = error instanceof Error ? error.message : String(error);
-      if (this.error !== before) log.warn({ err: error }, "a database does not take its sharding");
+      if (this.error !== before) log.warn({ err: error }, "failed to apply the sharding configuration");
       return LOOK_EVERY_MS;
     }
   }
 
-  /** It holds logins. */
+  /** Writes sharding.json with owner-only permissions, because it contains logins. */
   async #publish(text: string): Promise<void> {
     if (text === this.#published) return;
     await writeWhole(this.#file, text, 0o600);

@@ -1,32 +1,31 @@
 import type { Mastership } from "#shared/databases/assignment.ts";
 
-/** How long a master that does nothing may be silent before another one takes its place. Milliseconds. */
+/** How long an idle primary may be unresponsive before failover. */
 const SILENT_MS = 1000;
-/** How long a database may need to become master before another one is chosen. Milliseconds. */
+/** How long a promotion may take before another node is chosen. */
 export const PROMOTION_MS_MAX = 10_000;
 
 interface Deps {
   readonly uptimeMs: () => number;
-  /** Whether the process that took the writes is gone for certain. */
+  /** Whether the primary's process has definitely exited. */
   readonly hasEnded: () => Promise<boolean>;
-  /** Whether the process has done anything since this was asked last, or waits for its disk. */
+  /** Whether the process has used CPU since the last call or is waiting for the disk. */
   readonly works: () => Promise<boolean>;
-  /** How long a master that works may be silent. Milliseconds. */
+  /** How long a busy primary may stay unresponsive. */
   readonly patienceMs: number;
 }
 
-/** How a master is that does not answer. */
+/** Classifies an unresponsive primary as exited, busy or hung. */
 export class Silence {
   readonly #deps: Deps;
   #sinceMs: number | null = null;
-  /** Whether it is busy, and is waited for. */
+  /** Whether the primary is busy, so that failover is deferred. */
   isBusy = false;
 
   constructor(deps: Deps) {
     this.#deps = deps;
   }
 
-  /** Seconds. */
   get lastsS(): number {
     return this.#sinceMs === null ? 0 : Math.ceil((this.#deps.uptimeMs() - this.#sinceMs) / 1000);
   }
@@ -37,10 +36,10 @@ export class Silence {
   }
 
   /**
-   * Asked at least twice before it is said to hang, for the answer may have waited here while this agent was held up. One that is busy with a long
-   * command, or waits for its disk, is well: the next one would have to do the same.
+   * A primary counts as hung only after two missed responses, because the agent itself may have stalled. One that runs
+   * a long command or waits for its disk is healthy: a new primary would face the same load.
    *
-   * @param fromMs when the question was asked that it has not answered
+   * @param fromMs When the request that timed out was sent.
    */
   async judge(
     { hasOthers, hasBegun }: Pick<Extract<Mastership, { type: "holds" }>, "hasOthers" | "hasBegun">,

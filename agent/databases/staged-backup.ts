@@ -5,34 +5,34 @@ import type { WorkloadPath } from "#agent/files/workload-path.ts";
 import type { DataFiles } from "#agent/databases/engines/data-files.ts";
 import { Generation } from "#shared/model/engines.ts";
 
-/** Beside the data, so that files can be moved there whatever their size. */
+/** Inside the data directory, so that files of any size can be moved by renaming. */
 const FOLDER = "muster-restore";
 const FILES = "files";
-/** Says what is to become of the files; it is there once they are. */
+/** Records the restore's progress. Written only once all files are staged. */
 const ABOUT = "about.json";
 
 const About = Type.Object({
   version: Type.Literal(1),
-  /** That asked for them. */
+  /** The job that requested the restore. */
   job: Type.Integer(),
-  /** They are to take the place of the data, and make it this. */
+  /** Set once the restore is committed: the generation that the restored data will have. */
   generation: Type.Optional(Generation),
-  /** The data from before is out of their way. */
+  /** The previous data has been moved aside. */
   isClear: Type.Optional(Type.Literal(true)),
 });
 type About = Readonly<Static<typeof About>>;
 
-/** The files of a backup that are to take the place of a database's data. Whatever breaks that off, it is known how far it has come. */
+/** Backup files staged to replace a database's data. Progress is persisted, so an interrupted restore can resume. */
 export class StagedBackup {
   readonly #data: () => Promise<DataFiles>;
-  /** Whether somebody in this life of the agent brings files there. */
+  /** Whether a task in this agent process is staging files. */
   isInUse = false;
 
   constructor(options: { readonly data: () => Promise<DataFiles> }) {
     this.#data = options.data;
   }
 
-  /** An empty folder for the files. */
+  /** Creates and returns an empty staging directory. */
   async begin(): Promise<string> {
     this.isInUse = true;
     const folder = await this.#folder();
@@ -40,7 +40,7 @@ export class StagedBackup {
     return folder.below(FILES).makePrivate();
   }
 
-  /** All files are there, under the names that the database reads. */
+  /** Marks staging as complete. The files must have the names that the database expects. */
   async finish(job: number): Promise<void> {
     const folder = await this.#folder();
     await folder.below(FILES).syncFiles();
@@ -48,11 +48,11 @@ export class StagedBackup {
     await (await this.#data()).folder.syncDirectory();
   }
 
-  /** Null: there are none, or not all of them. */
+  /** Returns null if no backup is completely staged. */
   async about(): Promise<About | null> {
     try {
       const folder = await this.#folder();
-      // The database can create a directory of this name, too.
+      // Check the owner, because the database could create a directory of this name too.
       if ((await folder.stat())?.uid !== process.getuid?.()) return null;
       return Value.Parse(About, JSON.parse(await folder.below(ABOUT).readText()));
     } catch {
@@ -60,12 +60,16 @@ export class StagedBackup {
     }
   }
 
-  /** From now on they are to take the place of the data. */
+  /** Commits to replacing the database's data with the staged files. */
   async order(about: About, generation: Generation): Promise<void> {
     await this.#note({ ...about, generation });
   }
 
-  /** @param clear moves the data aside; it is called until it has succeeded once */
+  /**
+   * Moves the staged files into place.
+   *
+   * @param clear Moves the old data aside. Not called again once it has succeeded.
+   */
   async moveIn(about: About, clear: () => Promise<void>): Promise<void> {
     if (about.isClear !== true) {
       await clear();

@@ -14,28 +14,27 @@ import type { Master } from "#shared/registry/records/master.ts";
 import { untilSo } from "./until-so.ts";
 
 const SUBMIT_MS = 5000;
-/** How long a copy may take to get what its master has had a moment before. Milliseconds. */
+/** Time allowed for a replica to reach a position just sampled from the primary. */
 const CATCH_UP_MS = 2000;
-/** For how long a copy is looked for that keeps up. Milliseconds. */
+/** Total time to search for an in-sync replica. */
 const LOOK_MS = 10_000;
 const LOOK_EVERY_MS = 100;
 
 interface Parts {
   readonly registry: Pick<Registry, "state" | "submit" | "watch">;
   readonly clock: Clock;
-  /** Of the one that takes the writes now. */
+  /** Returns the current primary's report. */
   readonly report: () => Promise<EngineReport | null>;
   readonly neighbours: Pick<Neighbours, "reportOf">;
 }
 
-/** What a job asks for: see handOver. */
 export function handOverFor({ params, signal }: HostTask, parts: Parts): Promise<unknown> {
   return handOver(Value.Parse(HandOver, params), signal, parts);
 }
 
 /**
- * Hands the writes of a database on this host to a copy that has all its data, and answers with the host of that once it takes them. Rejects while
- * nothing has changed where none keeps up.
+ * Switches a local primary over to an in-sync replica, and returns that replica's host once it accepts writes. Rejects
+ * without changing anything if no replica is in sync.
  */
 export async function handOver(
   { replicaset, node, to }: HandOver,
@@ -48,7 +47,7 @@ export async function handOver(
   const refused = (reason: string): AppError =>
     new AppError("change_refused", { what: "hand the writes on", reason });
   let next: string | null = null;
-  // A former life of this agent may have begun it.
+  // A previous run of this agent may have started the switchover already.
   if (master()?.node === node) {
     next = await readyOne({ replicaset, node, to }, signal, parts).catch((error: unknown) => {
       signal.throwIfAborted();
@@ -61,7 +60,7 @@ export async function handOver(
     const { term = 0, version = 0 } = master() ?? {};
     const applied = appliedConfiguration(registry.state);
     const wish = applied?.replicaSets.find(({ uuid }) => uuid === replicaset)?.master;
-    // What names the former one is no reason to come back to it.
+    // Mark a configuration that names the old primary as handled, so that it does not cause a switch back.
     const followed = wish === node ? (applied?.version ?? version) : version;
     const { result } = await registry.submit(
       { type: "master.release", replicaset, term, next, version: followed },
@@ -80,7 +79,7 @@ export async function handOver(
   return { host: nameOf(writer) };
 }
 
-/** The best eligible replica among `to`. Rejects with what is wrong with each. */
+/** Returns the best eligible replica in `to`. If there is none, rejects with the reason for each. */
 async function readyOne(
   { replicaset, node, to }: HandOver,
   signal: AbortSignal,

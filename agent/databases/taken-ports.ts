@@ -7,9 +7,10 @@ import { TAKEN_PORTS_MAX } from "#shared/lib/limits.ts";
 const RANGES = [SET_PORTS, OWN_PORTS];
 
 /**
- * Which of the ports that the cluster would give away next other programs have on this host: Webmin has 10000, and Usermin 20000.
+ * Returns the ports next in line for allocation that other programs use on this host, such as Webmin's 10000 and
+ * Usermin's 20000.
  *
- * @param doubted is looked at, too, although it was given away
+ * @param suspectPort An already allocated port to check too.
  */
 export async function takenPorts(
   { registry: { state }, self }: { readonly registry: Pick<Registry, "state">; readonly self: MemberId },

@@ -1,7 +1,7 @@
 import type { Registry } from "#agent/ports/registry.ts";
 import type { Topic } from "#shared/registry/tables.ts";
 
-/** Resolves once the registry of this agent says so. Rejects with the signal's reason. */
+/** Resolves once `condition` holds in the local registry. On abort, rejects with the signal's reason. */
 export async function untilSo(
   registry: Pick<Registry, "watch">,
   { topics, signal }: { readonly topics: readonly Topic[]; readonly signal: AbortSignal },

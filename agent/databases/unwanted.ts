@@ -4,9 +4,9 @@ import type { Registry } from "#agent/ports/registry.ts";
 import { endOfOrdered } from "#shared/databases/ordered.ts";
 import type { DatabaseMemory } from "./memory.ts";
 
-/** Until it is tried again to end a database. */
+/** Delay before retrying a failed database removal. */
 const RETRY_MS = 10_000;
-/** How long it may take to learn what the cluster has decided last. */
+/** Timeout of the registry read barrier. */
 const BARRIER_MS = 5000;
 
 interface Deps {
@@ -15,22 +15,22 @@ interface Deps {
   readonly log: Log;
 }
 
-/** The databases of this host, as far as it matters here. */
+/** The operations on this host's databases that orphan cleanup needs. */
 interface Host {
-  /** Those that the cluster has ordered. */
+  /** Lists the databases that the cluster has provisioned on this host. */
   ordered(): Promise<readonly { readonly name: string; readonly memory: DatabaseMemory }[]>;
-  /** Answers where its data is kept, if it is. */
+  /** Removes a database. Returns the path of its retained data, if any. */
   drop(uuid: string, options: { readonly keeps: boolean }): Promise<string | null>;
 }
 
-/** Ends the databases that the cluster has ordered and does not want any more. Which ones these are is decided in shared/databases/ordered.ts. */
+/** Removes provisioned databases that the cluster no longer needs, as decided by shared/databases/ordered.ts. */
 export class Unwanted implements Disposable {
   readonly #deps: Deps;
   readonly #host: Host;
   readonly #ended = new AbortController();
   readonly #stack = new DisposableStack();
   #isAtWork = false;
-  /** There is news that the look at work has not seen. */
+  /** Whether the registry has changed since the current pass started. */
   #isDue = false;
 
   constructor(deps: Deps, host: Host) {
@@ -41,11 +41,11 @@ export class Unwanted implements Disposable {
   start(): void {
     const look = (): void => void this.#look();
     this.#stack.use(this.#deps.registry.watch(["jobs", "nodes", "configVersions", "masters"], look));
-    // What has happened while this host was away is no news any more.
+    // Run once now, because changes made while this host was down trigger no event.
     look();
   }
 
-  /** Never rejects. */
+  /** Drops orphaned databases, retrying on failure. Never rejects. */
   async #look(): Promise<void> {
     this.#isDue = true;
     if (this.#isAtWork) return;
@@ -57,7 +57,7 @@ export class Unwanted implements Disposable {
       try {
         await this.#endAll();
       } catch (err) {
-        log.warn({ err }, "a database that nobody wants could not be ended yet");
+        log.warn({ err }, "failed to remove an orphaned database");
         this.#isDue = true;
         await clock.sleep(RETRY_MS, signal).catch(() => undefined);
       }
@@ -70,7 +70,7 @@ export class Unwanted implements Disposable {
     const endOf = ({ known }: DatabaseMemory) => endOfOrdered(registry.state, known);
     const candidates = (await this.#host.ordered()).filter(({ memory }) => endOf(memory) !== null);
     if (candidates.length === 0) return;
-    // A host that has just started may not know yet what was ordered last.
+    // A host that has just started may have a stale registry.
     await registry.readBarrier({ timeoutMs: BARRIER_MS, signal: this.#ended.signal });
     for (const { name, memory } of candidates) {
       const end = endOf(memory);
@@ -78,7 +78,7 @@ export class Unwanted implements Disposable {
       const kept = await this.#host.drop(memory.known.uuid, { keeps: end !== "unused" });
       const why = end === "deleted" ? "its replica set is no more" : "its replica set goes on without it";
       if (kept !== null)
-        log.warn({ database: name, kept, why }, "a database has ended, and its data is kept beside");
+        log.warn({ database: name, kept, why }, "stopped an orphaned database and retained its data");
     }
   }
 

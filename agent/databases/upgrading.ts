@@ -14,7 +14,7 @@ import type { Renewal } from "./renewal.ts";
 import { handOver } from "./switching.ts";
 
 const LOOK_EVERY_MS = 300;
-/** How old the last word of a database may be. Milliseconds. */
+/** Tolerance for the age of a database's report when checking its uptime. */
 const STALE_MS = 3000;
 
 interface Parts {
@@ -24,16 +24,15 @@ interface Parts {
   readonly report: () => Promise<EngineReport | null>;
   readonly renewal: Pick<Renewal, "restart" | "isManaged">;
   readonly neighbours: Pick<Neighbours, "reportOf">;
-  /** The version that the database would start with; null: nobody knows. */
+  /** Returns the engine version that a restart would run, or null if unknown. */
   readonly installed: () => Promise<string | null>;
 }
 
-/** What a job asks for: see upgradeCopy. */
 export function upgradeFor(task: HostTask, parts: Parts): Promise<unknown> {
   return upgradeCopy(Value.Parse(CopyUpgrade, task.params), task, parts);
 }
 
-/** Has the engine take over what an older version has left, where this is the database that takes the writes. */
+/** Upgrades stored data to the running engine version, if this database is the primary. */
 export async function completeFor({
   report,
   completeUpgrade,
@@ -42,7 +41,7 @@ export async function completeFor({
   return null;
 }
 
-/** Restarts a database with the program that is installed, unless it runs that already, and answers once it has all data of its set again. */
+/** Restarts a database with the installed engine version, unless it already runs it. Resolves once it is in sync. */
 async function upgradeCopy(
   { replicaset, node, restart, to, warning }: CopyUpgrade,
   { signal, tell }: Pick<HostTask, "signal" | "tell">,
@@ -81,7 +80,7 @@ async function upgradeCopy(
   }
 }
 
-/** Whether its set could do without another one now. */
+/** Whether a restarted node has caught up, so that the next one can be restarted. */
 async function isBack(
   node: string,
   report: EngineReport,
@@ -89,7 +88,7 @@ async function isBack(
 ): Promise<boolean> {
   if (report.history?.length === 0) return false;
   const set = appliedSetOf(registry.state, node);
-  // It is off, or in none.
+  // The node is disabled or not in a replica set.
   if (set === undefined) return true;
   const writer = registry.state.masters.get(set.uuid)?.node ?? null;
   if (writer === node) return report.takesWrites;

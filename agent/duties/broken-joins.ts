@@ -5,7 +5,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { hasPlace } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
-/** How long a member may stay `joining` when nothing else is asked for. Milliseconds. */
+/** Default limit on how long a member may stay `joining`. */
 const JOINING_MS = 600_000;
 
 interface Deps {
@@ -13,18 +13,18 @@ interface Deps {
   readonly log: Log;
 }
 
-/** A member as it was when this leader first saw it joining, and when that was. Monotonic. */
+/** A member's record, and the monotonic time, when this leader first saw it joining. */
 interface Seen {
   readonly record: Member;
   readonly sinceMs: number;
 }
 
 /**
- * Removes members that stay `joining` for too long: their join broke off. One that joined in an existing place (a failed
- * member's, or its own) is marked as failed instead, so that uid and registration wait for the next host that takes the place.
+ * Removes members that stay `joining` for too long. A member that joined into an existing slot (a failed member's or
+ * its own) is marked failed instead, which preserves the uid and registration for the next host in that slot.
  *
- * Time counts only as this leader sees it pass. The registry's `addedAt` is a stamp of some leader's wall clock: with a clock that
- * was set ahead every join would look broken, with one that was set back none would for hours.
+ * The timeout uses this leader's monotonic clock. `addedAt` is some leader's wall-clock time: clock skew could make
+ * every join look stalled, or none for hours.
  */
 export class BrokenJoins implements Duty {
   readonly #deps: Deps;
@@ -39,7 +39,7 @@ export class BrokenJoins implements Duty {
     this.#joiningMs = options.joiningMs ?? JOINING_MS;
   }
 
-  /** Ends one join at a time; the next run sees what is left. */
+  /** Aborts one stalled join at a time. Later runs handle the rest. */
   run({ state, nowMs }: ClusterView): void {
     for (const [peer, { record }] of this.#seen)
       if (state.members.get(peer) !== record) this.#seen.delete(peer);
@@ -61,12 +61,12 @@ export class BrokenJoins implements Duty {
     const { peer } = record;
     const keeps = hasPlace(record);
     this.#ending = true;
-    log.info({ peer, keeps }, "ending a join that broke off");
+    log.info({ peer, keeps }, "aborting a stalled join");
     void registry
       .submit(keeps ? { type: "member.set_failed", peer, failed: true } : { type: "member.remove", peer }, {
         by: "agent",
       })
-      .catch((error: unknown) => log.warn({ peer, err: error }, "could not end a broken join"))
+      .catch((error: unknown) => log.warn({ peer, err: error }, "failed to abort a stalled join"))
       .finally(() => {
         this.#ending = false;
       });

@@ -11,7 +11,7 @@ import { placesOf } from "#shared/databases/seats.ts";
 import { jobCommand } from "#shared/jobs/wish.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 
-/** Until it is tried again where no host could take a copy, or something else has failed. Milliseconds. */
+/** Retry delay when no host can take a replica or the replacement fails. */
 const RETRY_MS = 60_000;
 
 interface Deps {
@@ -21,10 +21,10 @@ interface Deps {
   readonly log: Log;
 }
 
-/** Orders new copies of databases in the place of those whose hosts are lost. Which ones these are is decided in shared/databases/lost-copies.ts. */
+/** Submits jobs that replace replicas on lost hosts, as selected by shared/databases/lost-copies.ts. */
 export class Copies implements Duty {
   readonly #deps: Deps;
-  /** From when on something may be done for a replica set again. */
+  /** Earliest time of the next attempt, by replica set. */
   readonly #waits = new Map<string, number>();
 
   constructor(deps: Deps) {
@@ -46,10 +46,13 @@ export class Copies implements Duty {
       const [first] = scaleSteps(scene, { set, places: placesOf(state) }, { count, uuids, lost }).steps;
       if (first?.do === "fail") {
         if (isFirst)
-          log.warn({ database: name, reason: first.error.facts }, "a lost copy has no other host yet");
+          log.warn(
+            { database: name, reason: first.error.facts },
+            "no host available to replace a lost replica",
+          );
         continue;
       }
-      log.warn({ database: name, lost: lost.length }, "copies of a database are made anew on other hosts");
+      log.warn({ database: name, lost: lost.length }, "recreating lost replicas on other hosts");
       const order: DatabaseOrder = { what: "scale_database", replicaset, count, uuids, lost: [...lost] };
       void this.#submit(databaseWish(order, name));
     }
@@ -59,13 +62,13 @@ export class Copies implements Duty {
     this.#waits.clear();
   }
 
-  /** Never rejects. What could not be committed is found again. */
+  /** Never rejects. A later run retries if the commit fails. */
   async #submit(wish: ReturnType<typeof databaseWish>): Promise<void> {
     const { registry, log } = this.#deps;
     try {
       await registry.submit(jobCommand(wish, { name: "agent" }), { by: "agent" });
     } catch (error) {
-      log.warn({ err: error }, "copies of a database could not be ordered yet");
+      log.warn({ err: error }, "failed to submit the replica replacement job");
     }
   }
 }

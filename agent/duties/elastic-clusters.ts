@@ -16,11 +16,11 @@ import { ELASTIC_CLUSTER_NODES_MAX } from "#shared/registry/limits.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** Nodes are looked at so often at most, while nothing is done to any. Milliseconds. */
+/** Minimum interval between node checks while no node operation is in progress. */
 const EVERY_MS = 1000;
-/** What comes to its end within so long is looked at together. Milliseconds. */
+/** Operations that complete within this window are handled in one batch. */
 const SOON_MS = 20;
-/** Nodes that begin to be brought back at once. */
+/** Maximum number of node recoveries started at once. */
 const PATIENTS_MAX = 32;
 
 interface Deps {
@@ -31,30 +31,30 @@ interface Deps {
 }
 
 /**
- * Notes down how the nodes of elastic clusters are, by what their hosts say of the instances; so actions end that wait for them. Frees clusters
- * whose action was canceled or took too long, and brings nodes back where a health policy wants that.
+ * Records the status of elastic cluster nodes from their hosts' instance reports, which completes the actions waiting
+ * on them. Also unlocks clusters whose action was canceled or timed out, and recovers nodes as health policies require.
  */
 export class ElasticClusters implements Duty {
   readonly #deps: Deps;
   readonly #seen = new Map<string, Sighting>();
   #isDue = true;
-  /** Whether time alone may bring something new. */
+  /** Whether a node's status can change merely because time passes. */
   #isOpen = true;
   #looked = { at: "", ms: -Infinity };
   #isChanging = false;
-  /** Null while this agent does not lead. */
+  /** Null while this agent is not the leader. */
   #runAgain: DutyView["runAgain"] | null = null;
 
   constructor(deps: Deps) {
     this.#deps = deps;
-    // Hosts tell which instances run, the registry which ones are gone.
+    // Running instances appear in host reports; deleted ones appear as registry changes.
     deps.membership.onChange(() => this.#hear());
     deps.registry.onChange((changes) => {
       if (changes.some(({ topic }) => topic === "instances")) this.#hear();
     });
   }
 
-  /** Something may have come to its end that an action waits for. */
+  /** Schedules a check, since an operation that an action waits for may have completed. */
   #hear(): void {
     this.#isDue = true;
     if (this.#runAgain !== null && isAtWork(this.#deps.registry.state)) this.#runAgain(SOON_MS);
@@ -86,7 +86,7 @@ export class ElasticClusters implements Duty {
     const live = new Set(liveJobs(state).map(({ ops }) => ops[0]?.params["id"] as string));
     const all = lookAtNodes(scene, this.#seen, { nowMs, live });
     this.#isOpen = all.isOpen;
-    // What one command does not hold is found again.
+    // Nodes that do not fit in one command are picked up by the next run.
     const finished = all.finished.slice(0, ELASTIC_CLUSTER_NODES_MAX);
     const found = all.found.slice(0, ELASTIC_CLUSTER_NODES_MAX);
     const told: Command[] = [
@@ -103,10 +103,7 @@ export class ElasticClusters implements Duty {
 
   #recovery(state: Readonly<RegistryState>, { node, recovery: operation }: Patient): Command {
     const { membership, clock, log } = this.#deps;
-    log.warn(
-      { node: node.name, instance: node.instance, operation },
-      "a node has failed and is brought back",
-    );
+    log.warn({ node: node.name, instance: node.instance, operation }, "recovering a failed node");
     const wanted = {
       action: crypto.randomUUID(),
       cause: "Health Policy",
@@ -119,14 +116,14 @@ export class ElasticClusters implements Duty {
     return jobCommand(wish, { name: "agent" });
   }
 
-  /** Never rejects. What could not be committed is found again. */
+  /** Never rejects. A later run retries if the commit fails. */
   async #submit(commands: readonly Command[], runAgain: (inMs: number) => void): Promise<void> {
     const { registry, log } = this.#deps;
     this.#isChanging = true;
     try {
       for (const command of commands) await registry.submit(command, { by: "agent" });
     } catch (error) {
-      log.warn({ err: error }, "nodes of elastic clusters could not be noted down yet");
+      log.warn({ err: error }, "failed to record the status of elastic cluster nodes");
     }
     this.#isChanging = false;
     this.#isDue = true;

@@ -2,21 +2,20 @@ import type { EngineReports } from "#agent/ports/engines.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engines.ts";
 
-/** The same host is asked this often at most, unless the caller is more patient. Milliseconds. */
+/** Default minimum interval between queries to one host. */
 const ASK_EVERY_MS = 1000;
-/** Hosts being asked at once. */
 const HOSTS_ASKED_MAX = 32;
 
 interface Asked {
-  /** When it was last asked. */
+  /** Start time of the latest query. */
   sinceMs: number;
   isUnderWay: boolean;
-  /** When the last query began that has ended, with or without a response. */
+  /** Start time of the latest finished query, whether or not it got a response. */
   endedSinceMs: number;
   answer: { readonly sinceMs: number; readonly engines: ReadonlyMap<string, EngineStatus> } | null;
 }
 
-/** What hosts say of their databases, for as long as somebody wants to know. */
+/** Queries hosts for the status of their databases on request, and caches the responses. */
 export class EngineSurvey {
   readonly #reports: EngineReports;
   #hosts = new Map<MemberId, Asked>();
@@ -26,7 +25,7 @@ export class EngineSurvey {
     this.#reports = reports;
   }
 
-  /** Asks in the background, unless this host was asked just now or too many are being asked. `answered`: called when it has answered. */
+  /** Queries a host in the background, unless it was just queried or too many queries are in flight. */
   ask(peer: MemberId, nowMs: number, everyMs = ASK_EVERY_MS, answered: () => void = () => {}): void {
     const known = this.#hosts.get(peer);
     if (known !== undefined && (known.isUnderWay || nowMs - known.sinceMs < everyMs)) return;
@@ -42,19 +41,19 @@ export class EngineSurvey {
     void this.#ask(peer, asked, answered);
   }
 
-  /** What a database answered to a question that was asked at that time or later; null while there is no such answer. */
+  /** Returns a database's report from a query started at or after `afterMs`, or null if there is none. */
   reportOf(peer: MemberId, node: string, afterMs: number): EngineReport | null {
     const answer = this.#hosts.get(peer)?.answer ?? null;
     if (answer === null || answer.sinceMs < afterMs) return null;
     return answer.engines.get(node)?.report ?? null;
   }
 
-  /** Whether no query that began at that time or later has ended yet. */
+  /** Returns true until a query started at or after `afterMs` has finished. */
   isPending(peer: MemberId, afterMs: number): boolean {
     return (this.#hosts.get(peer)?.endedSinceMs ?? -Infinity) < afterMs;
   }
 
-  /** Never rejects: a host that does not answer says nothing about its databases, and is asked again. */
+  /** Never rejects. */
   async #ask(peer: MemberId, asked: Asked, answered: () => void): Promise<void> {
     try {
       const engines = await this.#reports.of(peer);
@@ -64,7 +63,7 @@ export class EngineSurvey {
       };
       answered();
     } catch {
-      // As above.
+      // An unresponsive host proves nothing about its databases. It is queried again later.
     } finally {
       asked.isUnderWay = false;
       asked.endedSinceMs = asked.sinceMs;

@@ -7,11 +7,11 @@ import { SETTINGS_DEFAULT } from "#shared/registry/records/cluster.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { mayJudge } from "./may-judge.ts";
 
-/** How long a failed member must answer again before its mark is removed, so that one that comes and goes stays marked. Milliseconds. */
+/** How long a failed member must be alive before its mark is cleared, so a flapping one stays failed. */
 const BACK_MS = 5000;
-/** The most time that one run adds: what lies further back, the leader slept through. Milliseconds. */
+/** Cap on the elapsed time counted per run. A longer gap means that the leader itself stalled. */
 const STEP_MS_MAX = 1000;
-/** Marks being committed at once: a whole site may be switched off. */
+/** Limit on concurrent commits of `failed` marks, since a whole site can go down at once. */
 const MARKS_MAX = 16;
 
 interface Deps {
@@ -21,11 +21,11 @@ interface Deps {
 }
 
 /**
- * Marks members as `failed` after a prolonged failure, and removes the mark when they are back. Liveness is each agent's own opinion;
- * the mark is committed and the same for all, so repair is based on it.
+ * Marks members `failed` after a prolonged outage and clears the mark when they return. Repair relies on the mark
+ * because it is committed, whereas liveness is local to each agent.
  *
- * Time counts only while this leader is healthy and has a majority, and a new leader starts from zero. So neither a stall of
- * its own nor a partition that it is on the wrong side of is ever taken for another member's failure.
+ * Time counts only while this leader is healthy and has quorum, and a new leader starts from zero. A stalled or
+ * partitioned leader therefore never blames other members.
  */
 export class FailedMembers implements Duty {
   readonly #deps: Deps;
@@ -66,17 +66,20 @@ export class FailedMembers implements Duty {
     const { log, registry } = this.#deps;
     if (this.#marking.has(peer) || this.#marking.size >= MARKS_MAX) return;
     this.#marking.add(peer);
-    log.warn({ peer, member: name, failed }, failed ? "a member has failed" : "a failed member is back");
+    log.warn(
+      { peer, member: name, failed },
+      failed ? "marking member as failed" : "failed member has recovered",
+    );
     void registry
       .submit({ type: "member.set_failed", peer, failed }, { by: "agent" })
       .catch((error: unknown) =>
-        log.warn({ peer, failed, err: error }, "the mark could not be committed yet"),
+        log.warn({ peer, failed, err: error }, "could not commit the member's failure status"),
       )
       .finally(() => this.#marking.delete(peer));
   }
 }
 
-/** Adds the time that passed while the condition holds, starts over when it does not; how long it has held. */
+/** Returns how long the condition has held for the peer without interruption, adding `elapsedMs`. */
 function count(counts: Map<MemberId, number>, peer: MemberId, holds: boolean, passed: number): number {
   if (!holds) {
     counts.delete(peer);

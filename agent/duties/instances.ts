@@ -12,11 +12,11 @@ import { mayJudge } from "./may-judge.ts";
 import { Placing } from "./placing.ts";
 import { WatchedSet } from "./watched-set.ts";
 
-/** Instances that change their hosts at once: a whole site may be switched off. */
+/** Limit on concurrent instance reassignments, since a whole site can go down at once. */
 const CHANGES_MAX = 64;
-/** Until a change that could not be committed, or has found no host, is tried again. Milliseconds. */
+/** Retry delay when a commit fails or no host is found. */
 const RETRY_MS = 2000;
-/** How long a host that asks for no lease any more may still use one: clocks differ. Milliseconds. */
+/** How long after its last lease request a host may still use the lease, allowing for clock drift. */
 export const INSTANCE_RELEASE_MS_MAX = INSTANCE_LEASE_MS + 300;
 
 type HostCommand = CommandOf<"instance.release"> | CommandOf<"instance.place">;
@@ -29,17 +29,18 @@ interface Deps {
 }
 
 /**
- * Gives instances another host when theirs is lost, or when they have none. What is to be done is decided in shared/instances/failover.ts. No other host gets one before
- * the former has said that it runs there no more, or its lease has run out as this leader sees time pass.
+ * Assigns a host to instances that have none or whose host is lost, as decided by shared/instances/failover.ts. An
+ * instance is reassigned only after its former host confirms that it stopped, or its lease expires by this leader's
+ * clock.
  */
 export class InstanceHosts implements Duty {
   readonly #deps: Deps;
   readonly #placing: Placing;
-  /** Those that have no host, or a lost one. */
+  /** Instances with no host or a lost host. */
   readonly #watched = new Map<string, WatchedSet>();
-  /** For which it was told that no host fits. */
+  /** Instances for which the lack of a suitable host has been logged. */
   readonly #told = new Set<string>();
-  /** Whose migrations are being ended. */
+  /** Instances whose migration is being aborted. */
   readonly #ending = new Set<string>();
   #changes = 0;
 
@@ -72,7 +73,7 @@ export class InstanceHosts implements Duty {
       const step = nextStep(instance, {
         registry: state,
         isMember: (peer) => state.members.has(peer),
-        // It has asked for no lease for so long that it has none: an agent that only restarts is back sooner.
+        // A host counts as lost only once its lease has expired. A restarting agent returns sooner.
         isLost: (peer) => judges && !alive.has(peer) && view.askedMs(peer) + INSTANCE_RELEASE_MS_MAX <= nowMs,
         isFree: freeFromMs(instance, watched, view) <= nowMs,
       });
@@ -86,14 +87,14 @@ export class InstanceHosts implements Duty {
     this.#told.clear();
   }
 
-  /** A migration of which one side does not answer: the other one would wait for it. To end one is always safe. */
+  /** Aborts a migration if one side is unresponsive, so the other does not hang. Aborting is always safe. */
   #breakOff({ uuid, host, migration }: Instance, { alive }: DutyView): void {
     if (migration === undefined || (alive.has(host ?? "") && alive.has(migration.to))) return;
     if (this.#ending.has(uuid) || !mayJudge(this.#deps)) return;
     this.#ending.add(uuid);
     void this.#deps.registry
       .submit({ type: "instance.stays", uuid, migration: migration.index }, { by: "agent" })
-      .catch(() => undefined) // The next run sees that.
+      .catch(() => undefined) // The next run retries.
       .finally(() => this.#ending.delete(uuid));
   }
 
@@ -104,7 +105,7 @@ export class InstanceHosts implements Duty {
     for (const [i, { uuid, name, host, next, source, term }] of homeless.entries()) {
       const place = found[i];
       const watched = this.#watched.get(uuid) as WatchedSet;
-      // Where its disks still are, or whom somebody has chosen already.
+      // Prefer the host that still has the disks, then an already chosen target.
       const known = source ?? (next !== null && alive.has(next) ? next : null);
       const chosen: MemberId | null = known ?? place?.host?.peer ?? null;
       if (chosen === null || !alive.has(chosen)) {
@@ -143,7 +144,7 @@ export class InstanceHosts implements Duty {
     const { log, registry } = this.#deps;
     try {
       const { index, result } = await registry.submit(command, { by: "agent" });
-      // Refused: it has changed since, and the next run sees how.
+      // Rejected because the record changed. The next run sees the new state.
       if (!result.ok) return;
       const text =
         command.type === "instance.place"
@@ -152,12 +153,12 @@ export class InstanceHosts implements Duty {
       log.info({ ...command }, text);
       done(index);
     } catch (error) {
-      log.warn({ instance: command.uuid, err: error }, "an instance could not change its host yet");
+      log.warn({ instance: command.uuid, err: error }, "failed to reassign an instance");
     }
   }
 }
 
-/** From when on nobody can run an instance that has no host. */
+/** Returns the time from which an unassigned instance cannot be running on any host. */
 function freeFromMs({ host, former }: Instance, watched: WatchedSet, view: DutyView): number {
   if (host !== null || former === null) return Infinity;
   return watched.freeFromMs(view, { host: former, leaseMs: INSTANCE_RELEASE_MS_MAX });

@@ -15,22 +15,26 @@ interface Deps {
 
 type Expiry = CommandOf<"job.expire"> | CommandOf<"job.report">;
 
-/** A step that waits, as this leader first saw it. Monotonic. */
+/** A waiting job step as first observed by this leader. Times are monotonic. */
 interface Seen {
   readonly turn: number;
   readonly sinceMs: number;
-  /** When all hosts that it waits for were last alive. */
+  /** Last time that all hosts the step waits for were alive. */
   heardMs: number;
 }
 
-/** Work that is pointless once its host is lost: the cluster does by itself what it was to do. All other work waits for a host that reboots. */
+/**
+ * Tasks that are pointless once their host is lost, because the cluster then does the same automatically. All other
+ * tasks wait for the host to reboot.
+ */
 const PRESSING: readonly string[] = [SWITCH];
-/** How long it waits for an agent that restarts. Milliseconds. */
+/** How long a fail-fast task waits for a restarting agent. */
 const LOST_MS = 3000;
 
 /**
- * Makes jobs go on whose condition has come about, and ends steps that take too long. All else that becomes of jobs is done in the log entries that
- * change them, so a leader that dies leaves nothing half done. Time counts only as this leader sees it pass.
+ * Advances jobs whose condition is met and expires overdue steps. All other job transitions happen within the log
+ * entries that cause them, so a leader crash leaves nothing half done. Timeouts count only time observed by this
+ * leader.
  */
 export class Jobs implements Duty {
   readonly #deps: Deps;
@@ -41,7 +45,7 @@ export class Jobs implements Duty {
     this.#deps = deps;
   }
 
-  /** Changes one thing at a time; the next run sees what is left. */
+  /** Submits one change at a time. Later runs handle the rest. */
   run({ state, nowMs, alive }: ClusterView): void {
     const live = liveJobs(state);
     for (const id of this.#seen.keys()) if (!live.some((job) => job.id === id)) this.#seen.delete(id);
@@ -63,8 +67,7 @@ export class Jobs implements Duty {
         late ??= { command: expiryOf(state, job), isExpected: endsByTime(step) };
     }
     if (this.#isChanging) return;
-    if (late?.isExpected === false)
-      this.#deps.log.warn({ job: late.command.id }, "a step of a job takes too long");
+    if (late?.isExpected === false) this.#deps.log.warn({ job: late.command.id }, "job step timed out");
     if (late !== null) this.#submit(late.command);
     else if (nextMove(state) !== null) this.#submit({ type: "job.advance" });
   }
@@ -78,14 +81,14 @@ export class Jobs implements Duty {
     this.#isChanging = true;
     void registry
       .submit(command, { by: "agent" })
-      .catch((error: unknown) => log.warn({ err: error }, "could not make the jobs go on yet"))
+      .catch((error: unknown) => log.warn({ err: error }, "failed to advance jobs"))
       .finally(() => {
         this.#isChanging = false;
       });
   }
 }
 
-/** How long the present step may wait; null when it does not. Milliseconds. */
+/** Returns the current step's timeout in milliseconds, or null if the step is not waiting. */
 function timeoutOf(job: Job): number | null {
   const step = awaitedStep(job);
   if (step?.do === "pause") return step.ms;
@@ -96,7 +99,7 @@ function areHostsAlive(step: JobStep | null, alive: ReadonlySet<MemberId>): bool
   return step?.do !== "hosts" || step.tasks.every(({ peer, outcome }) => outcome !== null || alive.has(peer));
 }
 
-/** Reports for an overdue host what the registry shows of its task; otherwise the step times out. */
+/** Returns a report for an overdue task if the registry shows its outcome, otherwise a step timeout. */
 function expiryOf(state: ClusterView["state"], job: Job): Expiry {
   const { id, turn } = job;
   const step = awaitedStep(job);

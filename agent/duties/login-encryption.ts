@@ -10,12 +10,12 @@ import type { RegisteredNode } from "#shared/registry/records/node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { versionOf } from "#shared/registry/versions.ts";
 
-/** Characters of logins that one command encrypts. */
+/** Limit on the characters of encrypted logins in one command. */
 const COMMAND_CHARS_MAX = 128 * 1024;
-/** Pause after the first failure; doubles up to the longest. Milliseconds. */
+/** Delay after the first failure. Doubles up to `BACKOFF_MS_MAX`. */
 const FIRST_PAUSE_MS = 500;
 const LONGEST_PAUSE_MS = 30_000;
-/** Hosts that are removed within this time after another one share its new key: each makes all logins be stored again. Milliseconds. */
+/** Host removals within this interval share one key rotation, since each rotation rewrites all logins. */
 const RENEWAL_MS = 60_000;
 
 interface Deps {
@@ -27,11 +27,11 @@ interface Deps {
 type SealCommand = CommandOf<"logins.seal">;
 
 /**
- * Gives the cluster its key for logins, and another one when a host is out of the cluster that may have the present one, or when nobody has it
- * any more. Encrypts what is stored in clear text, or with another key.
+ * Creates the cluster's login encryption key, and rotates it when a removed host may hold it or it is lost. Encrypts
+ * logins stored in clear text or under another key.
  *
- * A key is put to use once every voter that is alive has it on its disk, and these are a majority. So whoever can still commit an encrypted
- * login, or recover the cluster, has the key or can ask for it.
+ * A key is activated once every live voter has it on disk and those voters form a quorum. Any member that can commit an
+ * encrypted login or recover the cluster therefore has the key or can fetch it.
  */
 export class LoginEncryption implements Duty {
   readonly #deps: Deps;
@@ -39,7 +39,7 @@ export class LoginEncryption implements Duty {
   #failures = 0;
   #notBeforeMs = 0;
   #renewAtMs = 0;
-  /** What was looked at when nothing was left to do. */
+  /** Fingerprint of the state in which nothing was left to encrypt. */
   #done = "";
 
   constructor(deps: Deps) {
@@ -88,11 +88,11 @@ export class LoginEncryption implements Duty {
       const pauseMs = Math.min(FIRST_PAUSE_MS * 2 ** this.#failures, LONGEST_PAUSE_MS);
       this.#failures += 1;
       this.#notBeforeMs = nowMs + pauseMs;
-      this.#deps.log.warn({ err: error, pauseMs }, "the logins of nodes could not be encrypted yet");
+      this.#deps.log.warn({ err: error, pauseMs }, "failed to encrypt node logins");
     }
   }
 
-  /** @param asOf index at which `alive` were members */
+  /** @param asOf Log index at which the hosts in `alive` were members. */
   async #introduce(former: LoginKey | null, alive: ReadonlySet<string>, asOf: number): Promise<void> {
     const { registry, keys, log } = this.#deps;
     const { id, holders } = await keys.spread(alive);
@@ -104,13 +104,10 @@ export class LoginEncryption implements Duty {
         throw new Error(`voters do not have the key for logins yet: ${missing.join(", ")}`);
       }
     }
-    if (former === null) log.info({ keyId: id }, "logins of nodes are encrypted from now on");
+    if (former === null) log.info({ keyId: id }, "enabling encryption of node logins");
     else if (keys.isLost(former.id)) {
-      log.error(
-        { keyId: id, lost: former.id },
-        "no member has the key for logins any more; a new one is used",
-      );
-    } else log.info({ keyId: id, former: former.id }, "a host is out of the cluster; logins get a new key");
+      log.error({ keyId: id, lost: former.id }, "no member holds the login key; switching to a new key");
+    } else log.info({ keyId: id, former: former.id }, "rotating the login key after a host was removed");
     await this.#submit({ type: "login_key.use", id, instead_of: former?.id ?? null, as_of: asOf });
   }
 
@@ -118,7 +115,7 @@ export class LoginEncryption implements Duty {
     await this.#deps.registry.submit(command, { by: "agent" });
   }
 
-  /** Staged nodes come first, then frozen versions; null when all are encrypted with this key. */
+  /** Returns the next batch to encrypt: staged nodes, then frozen versions. Null if all already use `key`. */
   #nextToSeal(state: Readonly<RegistryState>, key: LoginKey): SealCommand | null {
     const { nodes, configVersions } = state.topicVersions;
     const seen = [key.id, nodes, configVersions, this.#deps.keys.held.size].join(" ");
@@ -133,7 +130,7 @@ export class LoginEncryption implements Duty {
     return null;
   }
 
-  /** As many as one command takes. */
+  /** Encrypts the logins of as many nodes as fit in one command. */
   #sealed(
     nodes: Iterable<RegisteredNode>,
     { id }: LoginKey,

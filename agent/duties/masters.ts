@@ -19,17 +19,17 @@ import { EngineSurvey } from "./engine-survey.ts";
 import { mayJudge } from "./may-judge.ts";
 import { WatchedSet } from "./watched-set.ts";
 
-/** Changes of masters being committed at once: a whole site may be switched off. */
+/** Limit on concurrent commits of primary changes, since a whole site can go down at once. */
 const CHANGES_MAX = 64;
-/** A new leader takes a host that it has never seen alive for dead after this time: it may only not have heard of it yet. Milliseconds. */
+/** How long a new leader waits before treating a host that it has never seen alive as dead. */
 const UNHEARD_MS = 10_000;
-/** An answer about a database counts for this long while its set has a master. Milliseconds. */
+/** How long a database report stays valid while its replica set has a primary. */
 const FRESH_MS = 15_000;
-/** How often a host is asked at most while a set has no master. Milliseconds. */
+/** Minimum interval between queries to a host while a replica set has no primary. */
 const FREE_EVERY_MS = 250;
-/** How often the host of each master is asked whether that takes writes. Milliseconds. */
+/** Interval between checks that each primary accepts writes. */
 const PROOF_EVERY_MS = 10_000;
-/** Until a change that could not be committed is tried again. Milliseconds. */
+/** Retry delay after a failed commit. */
 const RETRY_MS = 1000;
 
 interface Deps {
@@ -39,20 +39,20 @@ interface Deps {
   readonly log: Log;
 }
 
-/** The applied sets with their databases, until members or versions change. */
+/** Applied replica sets and their members, cached until the cluster members or configuration change. */
 interface Sets {
   readonly state: Readonly<RegistryState>;
   readonly members: number;
   readonly applied: ConfigVersion;
   readonly seats: ReadonlyMap<string, readonly Seat[]>;
-  /** See usedBefore. */
+  /** Cached result of `usedBefore`. */
   readonly used: ReadonlySet<string> | null;
 }
 
 /**
- * Gives each applied replica set its master: the one that the configuration names, or, when that one has failed, the replica with the
- * most data. What is to be done is decided in shared/databases/masters.ts. No second master is named before the first one has said that it
- * takes no writes, or its lease has run out as this leader sees time pass.
+ * Assigns each applied replica set a primary: the configured one or, if that has failed, the replica with the most
+ * data. The decisions are in shared/databases/masters.ts. A new primary is named only after the old one confirms that
+ * it accepts no writes, or its lease expires by this leader's clock.
  */
 export class Masters implements Duty {
   readonly #deps: Deps;
@@ -101,7 +101,7 @@ export class Masters implements Duty {
 
     const peers = new Map(own.map(({ node, peer }) => [node, peer]));
     const isFree = master === null || master.node === null;
-    /** The host of the master, or of the one before. */
+    /** Host of the current or previous primary. */
     const host = master?.host ?? null;
     const leaseMs = releaseMsOf(master);
     const isOver = mayBeFree(set, master, used);
@@ -113,7 +113,7 @@ export class Masters implements Duty {
     const nextMs = isFree ? freeFromMs : lapsesMs;
     if (nextMs > nowMs && nextMs < Infinity) view.runAgain(nextMs - nowMs);
 
-    // What was said before this master was named is of no use.
+    // Reports from before the current primary was named are stale.
     const askedFromMs = isFree ? freeFromMs : Math.max(watched.sinceMs, nowMs - FRESH_MS);
     const reportOf = (node: string): EngineReport | null => {
       const peer = peers.get(node) ?? null;
@@ -154,9 +154,9 @@ export class Masters implements Duty {
     if (step.type === "rivals") return ask(peers.keys());
     if (step.type === "master.grant" && nowMs < watched.choosesFromMs)
       return view.runAgain(watched.choosesFromMs - nowMs);
-    // They will be asked in a moment, when it is committed.
+    // Poll the nodes early: their reports are needed as soon as the change commits.
     if (isLapsed) ask(peers.keys());
-    // That nobody takes writes is only known of the versions up to this one.
+    // The absence of a writer is established only up to the current configuration version.
     const version = state.topicVersions.configVersions;
     const options = master === null ? { expect: { topic: "configVersions", id: "", version } as const } : {};
     this.#change(step, options, watched, view);
@@ -193,13 +193,13 @@ export class Masters implements Duty {
     const { type, replicaset } = command;
     try {
       const { index, result } = await registry.submit(command, { ...options, by: "agent" });
-      // Refused: it has changed since, and the next run sees how.
+      // Rejected because the record changed. The next run sees the new state.
       if (!result.ok) return;
       const text = type === "master.grant" ? "a replica set gets a master" : "a master is to end its writes";
       log.info({ ...command }, text);
       done(index);
     } catch (error) {
-      log.warn({ replicaset, err: error }, "the master of a replica set could not be changed yet");
+      log.warn({ replicaset, err: error }, "failed to change the primary of a replica set");
     }
   }
 
@@ -219,7 +219,7 @@ export class Masters implements Duty {
   }
 }
 
-/** Whether nobody can take writes although the record of a set names nobody. */
+/** Returns whether a set without a primary is certain to have no writer: it is new or was released. */
 function mayBeFree(
   { uuid, nodes }: ReplicaSet,
   master: Master | null,

@@ -1,14 +1,14 @@
-/** Who gives instances their hosts now. Of two duties that did so at once, neither would know what the other has just given away. */
+/** Reentrant lock on instance placement, so that two controllers do not allocate the same capacity. */
 export class Placing {
   #by: object | null = null;
   #changes = 0;
 
-  /** Whether nobody else does. */
+  /** Returns whether no other owner holds the lock. */
   isFree(by: object): boolean {
     return this.#by === null || this.#by === by;
   }
 
-  /** To be called only while it is free. Ends with as many calls of `end`. */
+  /** Call only if `isFree` is true. Each call needs a matching `release`. */
   begin(by: object): void {
     this.#by = by;
     this.#changes += 1;

@@ -15,9 +15,12 @@ import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { Placing } from "./placing.ts";
 
-/** The level at which several orders are planned in one entry. */
+/** First rules level that can plan several orders in one log entry. */
 const TOGETHER_SINCE = 3;
-/** How often plans may be overtaken by other changes before they are made regardless; the commands in them are judged by themselves, too. */
+/**
+ * After this many conflicts with concurrent changes, plans are submitted without preconditions. Their commands are
+ * still validated individually.
+ */
 const OVERTAKEN_MAX = 8;
 
 interface Deps {
@@ -29,15 +32,15 @@ interface Deps {
 }
 
 /**
- * Plans what jobs were ordered to do, as soon as it is their turn. The plans take the orders' places in one log entry: a leader that dies has either
- * planned them or not, and a second one plans nothing twice.
+ * Expands a job's order into concrete steps when the job reaches it. One log entry replaces orders with their plans, so
+ * planning is atomic and never repeated after a leader change.
  */
 export class Planner implements Duty {
   readonly #deps: Deps;
   readonly #placing: Placing;
   #isChanging = false;
   #overtaken = 0;
-  /** Null while this agent does not lead. */
+  /** Null while this agent is not the leader. */
   #runAgain: DutyView["runAgain"] | null = null;
 
   constructor(deps: Deps) {
@@ -74,7 +77,7 @@ export class Planner implements Duty {
   async #plan(all: Plans, isTogether: boolean): Promise<void> {
     const refusal = isTogether ? await this.#submit({ type: "job.plans", ...all }) : null;
     if (isTogether && (refusal === null || refusal.kind === "precondition_failed")) return;
-    // One by one, as older agents know it. So is found, too, which of several cannot be carried out.
+    // Submit plans one at a time, as older agents require. This also isolates the invalid plan of a batch.
     const [plan] = all.plans;
     if (plan === undefined) return;
     const { id, turn, steps } = plan;
@@ -84,7 +87,7 @@ export class Planner implements Duty {
     await this.#submit({ type: "job.plan", id, turn, steps: [{ do: "fail", error: why }] });
   }
 
-  /** Why it was refused; null when it was not. Never rejects: what could not be committed is found again. */
+  /** Returns the command's refusal, or null. Never rejects: a later run retries a failed commit. */
   async #submit(
     command: CommandOf<"job.plan"> | CommandOf<"job.plans">,
     expect?: Expectation,
@@ -99,7 +102,7 @@ export class Planner implements Duty {
       return result.ok ? null : result.refusal;
     } catch (error) {
       if (isKind(error, "too_large") || isKind(error, "bad_request")) return error.toRefusal();
-      log.warn({ err: error }, "what was ordered could not be planned yet");
+      log.warn({ err: error }, "failed to commit a job plan");
       return null;
     }
   }

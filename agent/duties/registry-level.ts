@@ -11,7 +11,7 @@ interface Deps {
   readonly log: Log;
 }
 
-/** Raises the level of the registry's rules once every member's program knows the next one. */
+/** Raises the registry's rules level once every member's version supports the next one. */
 export class RegistryLevel implements Duty {
   readonly #deps: Deps;
   #raising = false;
@@ -26,15 +26,15 @@ export class RegistryLevel implements Duty {
     if (to > LEVEL_KNOWN || this.#raising || state.cluster === null) return;
     if (heldBackBy(state, to, clock.now()).length > 0) return;
     this.#raising = true;
-    log.info({ level: to }, "every member knows the next level of the registry's rules");
+    log.info({ level: to }, "raising the rules level: all members support it");
     void registry
       .submit({ type: "level.raise", to }, { by: "agent" })
-      .catch((error: unknown) => log.warn({ level: to, err: error }, "the level could not be raised yet"))
+      .catch((error: unknown) => log.warn({ level: to, err: error }, "failed to raise the rules level"))
       .finally(() => {
         this.#raising = false;
       });
   }
 
-  /** Nothing is observed over time. */
+  /** This controller has no observations to reset. */
   reset(): void {}
 }

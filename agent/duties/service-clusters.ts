@@ -4,11 +4,11 @@ import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { appearances } from "#shared/services/appearance.ts";
 
-/** The level that clusters of services came with. */
+/** Rules level that introduced service clusters. */
 const LEVEL = 2;
-/** All services of all hosts are compared so often at most. Milliseconds. */
+/** Minimum interval between comparisons of all hosts' services with the registry. */
 const EVERY_MS = 1000;
-/** After a report that was not committed, or refused. Milliseconds. */
+/** Retry delays after a report fails to commit or is refused, respectively. */
 const AGAIN_MS = 5000;
 const REFUSED_MS = 60_000;
 
@@ -18,12 +18,15 @@ interface Deps {
   readonly log: Log;
 }
 
-/** Keeps in the registry which hosts have services of which cluster. How the services are is no part of that, so a cluster that stays as it is costs nothing. */
+/**
+ * Records in the registry which hosts run services of which service cluster. Service status is not recorded, so a
+ * stable cluster causes no writes.
+ */
 export class ServiceClusters implements Duty {
   readonly #deps: Deps;
-  /** Whether anything may have changed since it was last compared. */
+  /** Whether anything may have changed since the last comparison. */
   #isDue = true;
-  /** What the comparison was made of beside the hosts' own reports. */
+  /** Registry topic versions at the last comparison. */
   #compared = "";
   #isReporting = false;
   #waitsUntilMs = 0;
@@ -48,16 +51,16 @@ export class ServiceClusters implements Duty {
     if (clusters.length > 0) void this.#report(clusters, nowMs);
   }
 
-  /** Never rejects. What one command does not hold, or what could not be committed, is found again. */
+  /** Never rejects. A later run picks up anything that did not fit in the command or failed to commit. */
   async #report(clusters: ReturnType<typeof appearances>, nowMs: number): Promise<void> {
     const { registry, log } = this.#deps;
     this.#isReporting = true;
     try {
       const { result } = await registry.submit({ type: "servicecluster.report", clusters }, { by: "agent" });
-      // Refusals are in the log, too.
+      // Back off longer, because refused commands also take up log entries.
       if (!result.ok) this.#waitsUntilMs = nowMs + REFUSED_MS;
     } catch (error) {
-      log.warn({ err: error }, "clusters of services could not be registered yet");
+      log.warn({ err: error }, "failed to register service clusters");
       this.#waitsUntilMs = nowMs + AGAIN_MS;
     }
     this.#isReporting = false;

@@ -12,7 +12,7 @@ interface Deps {
   readonly log: Log;
 }
 
-/** Gives tasks of jobs that any host may do to another one when theirs does not answer any more. */
+/** Reassigns job tasks that can run on any host when their host becomes unresponsive. */
 export class Substitutes implements Duty {
   readonly #deps: Deps;
   #isChanging = false;
@@ -21,7 +21,7 @@ export class Substitutes implements Duty {
     this.#deps = deps;
   }
 
-  /** One job at a time; the next run sees what is left. */
+  /** Handles one job at a time. Later runs handle the rest. */
   run({ state, alive }: ClusterView): void {
     const { leader } = this.#deps.registry.status();
     if (this.#isChanging || leader === null) return;
@@ -37,18 +37,18 @@ export class Substitutes implements Duty {
   }
 
   reset(): void {
-    // All it goes by is in the registry, and in who answers now.
+    // Nothing to reset: decisions depend only on the registry and current liveness.
   }
 
-  /** Never rejects. What could not be committed is found again. */
+  /** Never rejects. A later run retries if the commit fails. */
   async #move(command: CommandOf<"job.move">): Promise<void> {
     const { registry, log } = this.#deps;
     this.#isChanging = true;
-    log.info({ job: command.id, from: command.from }, "another host does what a lost one was to do");
+    log.info({ job: command.id, from: command.from }, "reassigning the tasks of a lost host");
     try {
       await registry.submit(command, { by: "agent" });
     } catch (error) {
-      log.warn({ job: command.id, err: error }, "a step of a job could not be given to another host yet");
+      log.warn({ job: command.id, err: error }, "failed to reassign a job step");
     }
     this.#isChanging = false;
   }

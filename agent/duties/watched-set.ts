@@ -1,28 +1,30 @@
 import type { DutyView } from "#agent/ports/duties.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** Between two masters of a set that fail one after the other; doubles up to the longest. Milliseconds. */
+/** Delay between elections when primaries keep failing. Doubles up to `BACKOFF_MS_MAX`. */
 const FIRST_WAIT_MS = 1000;
 const LONGEST_WAIT_MS = 30_000;
-/** A master that has lasted this long has not failed at once. Milliseconds. */
+/** A primary that lasts this long resets the election backoff. */
 const LASTING_MS = 60_000;
 
-/** What this leader has seen of a replica set and its master, or of an instance and its host, and so of the lease that one may have (LeaseOffice). Times are monotonic. */
+/**
+ * This leader's observations of a replica set's primary or an instance's host, used to bound the lease that it may hold
+ * (see `LeaseOffice`). Times are monotonic.
+ */
 export class WatchedSet {
-  /** Since when the record of its master is as it is. */
+  /** When the primary record last changed. */
   sinceMs: number;
-  /** When its master was last known to take writes, or named. */
+  /** When the primary was named or last known to accept writes. */
   provenMs: number;
   isChanging = false;
-  /** What could not be committed is tried again then. */
+  /** When to retry a failed commit. */
   waitsUntilMs = 0;
-  /** When the next master may be chosen. */
   choosesFromMs = 0;
   #mark: number;
-  /** Masters that were chosen shortly after another one, and when the last one was. */
+  /** Number of consecutive elections at short intervals, and the time of the last one. */
   #chosen = 0;
   #chosenMs = -Infinity;
-  /** The last release of this leader's: the mark since then, the consensus term in which it led, and when the lease was over. */
+  /** This leader's last release of the role: the resulting mark, the Raft term and the lease expiry. */
   #release: { readonly mark: number; readonly term: number; endsMs: number | null } | null = null;
 
   constructor(mark: number, nowMs: number) {
@@ -31,7 +33,10 @@ export class WatchedSet {
     this.provenMs = nowMs;
   }
 
-  /** @param mark term of its master; without one, the configuration's version below zero: it may have had one between two versions */
+  /**
+   * @param mark The primary's term. Without a primary, the negated configuration version, because the set may have had
+   *   one between two versions.
+   */
   see(mark: number, nowMs: number): void {
     if (this.#mark === mark) return;
     this.#mark = mark;
@@ -39,15 +44,15 @@ export class WatchedSet {
     this.provenMs = nowMs;
   }
 
-  /** This agent has committed a release, which it submitted while it led in that term. */
+  /** Records a committed release that this agent submitted as leader in `term`. */
   released(mark: number, term: number): void {
     this.#release = { mark, term, endsMs: null };
   }
 
   /**
-   * From when on nobody can use a lease any more that was given before the record became as it is.
+   * Returns the time by which all leases granted before the last record change have expired.
    *
-   * @param host who may have had it; null: that is not known
+   * @param host The possible lease holder, or null if unknown.
    */
   freeFromMs(
     view: Pick<DutyView, "term" | "askedMs">,
@@ -57,7 +62,7 @@ export class WatchedSet {
     return Math.min(this.sinceMs + leaseMs, provenMs ?? Infinity);
   }
 
-  /** A master was chosen. The next choice has to wait, but for the first one after a long time. */
+  /** Records an election and delays the next one, unless this is the first after a stable period. */
   chose(nowMs: number): void {
     const isLate = nowMs - this.#chosenMs >= LASTING_MS;
     this.#chosen = isLate ? 0 : this.#chosen + 1;
@@ -67,9 +72,9 @@ export class WatchedSet {
   }
 
   /**
-   * When the last lease was over that this host can have got before its master was released; null when this leader cannot tell. It can
-   * while it leads in the term in which it has released it: then it has heard every question for a lease that came before the release, but for
-   * those that were answered before it was elected.
+   * Returns the expiry of the last lease that `host` could have obtained before the release, or null if unknown. The
+   * expiry is known only while this agent leads in the term of the release: it has then received every earlier lease
+   * request, except those served before its election.
    */
   #leaseEndsMs(
     { term, askedMs }: Pick<DutyView, "term" | "askedMs">,

@@ -12,7 +12,7 @@ export class BackupDirectory {
   readonly #path: string;
   readonly #dataDir: string;
   readonly #fstab: string;
-  /** A file in the data directory that holds the last mount point. */
+  /** File in the data directory that records the mount point on which the backup directory was last seen. */
   readonly #record: string;
 
   constructor(options: { readonly path: string; readonly dataDir: string; readonly fstab?: string }) {
@@ -50,12 +50,12 @@ export class BackupDirectory {
       await writeWhole(this.#record, point, 0o600);
   }
 
-  /** The directory, or the ancestor in which it would be created. */
+  /** Returns the backup directory if it exists, otherwise its nearest existing ancestor. */
   async nearestExisting(): Promise<string> {
     return (await located(this.#path)).existing;
   }
 
-  /** Why this process cannot store a backup here; null if it can. Never rejects. */
+  /** Returns why this process cannot write to the backup directory, or null if it can. Never rejects. */
   async fault(): Promise<string | null> {
     try {
       const missing = await this.missingMount();
@@ -66,13 +66,16 @@ export class BackupDirectory {
     }
   }
 
-  /** The disk of the data directory is no share, and the operator may move that directory to another disk. */
+  /**
+   * Returns whether a mount contains the data directory. Such a mount is not required to stay: it is not a network
+   * share, and the operator may move the data to another disk.
+   */
   async #holdsData(point: string): Promise<boolean> {
     return contains(point, (await located(this.#dataDir)).real);
   }
 }
 
-/** See fstab(5). Bind mounts are left out, because they need not change the device number. */
+/** Parses mount points from fstab(5). Bind mounts are omitted, because they need not change the device number. */
 function mountPointsIn(fstab: string): readonly string[] {
   return fstab.split("\n").flatMap((line) => {
     const [source = "", point = "", , options = ""] = line.trim().split(/\s+/);
@@ -81,7 +84,9 @@ function mountPointsIn(fstab: string): readonly string[] {
   });
 }
 
-/** Compares device numbers, and so ignores the bind mounts that systemd makes for ReadWritePaths. */
+/**
+ * Finds a path's mount point by device number, which ignores the bind mounts that systemd makes for `ReadWritePaths`.
+ */
 async function mountPointOf(path: string): Promise<string> {
   let { existing: point } = await located(path);
   const { dev } = await stat(point);
@@ -89,7 +94,7 @@ async function mountPointOf(path: string): Promise<string> {
   return point;
 }
 
-/** A path with its symbolic links resolved, and the part of it that exists. */
+/** Resolves a path's symbolic links, and also returns its longest existing prefix. */
 async function located(path: string): Promise<{ readonly real: string; readonly existing: string }> {
   try {
     const real = await realpath(path);

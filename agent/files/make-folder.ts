@@ -2,8 +2,9 @@ import { chmod, mkdir, stat } from "node:fs/promises";
 import { dirname } from "node:path";
 
 /**
- * Creates a folder and its missing ancestors, each with this mode whatever the umask takes away. Does not use mkdir's `recursive` option,
- * which loops forever below a folder that exists but accepts no entries (`/proc/x`) and blocks a thread of the pool.
+ * Creates a directory and its missing ancestors with exactly this mode, regardless of the umask. Avoids mkdir's
+ * `recursive` option, which loops forever below a directory that accepts no entries (`/proc/x`) and blocks a pool
+ * thread.
  */
 export async function makeFolder(path: string, mode: number): Promise<void> {
   const made = await tryMakeFolder(path, mode);
@@ -12,7 +13,7 @@ export async function makeFolder(path: string, mode: number): Promise<void> {
   await tryMakeFolder(path, mode);
 }
 
-/** False when the parent folder is missing. */
+/** Creates one directory unless it exists. Returns false if its parent is missing. */
 async function tryMakeFolder(path: string, mode: number): Promise<boolean> {
   try {
     await mkdir(path, { mode });

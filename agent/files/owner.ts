@@ -1,6 +1,6 @@
 import { access, constants, readFile, stat } from "node:fs/promises";
 
-/** Who asks, and what they may do: `mode` as for access(2). */
+/** A user and a check of that user's file permissions; `mode` is as in access(2). */
 interface Actor {
   readonly uid: number | undefined;
   readonly may: (path: string, mode: number) => Promise<boolean>;
@@ -16,8 +16,8 @@ const SELF: Actor = {
 };
 
 /**
- * The first of these files and folders that this user may not use because it belongs to somebody else, in words; null when there is none.
- * Those that are missing are passed over. They are often another user's because an agent was once started on them as root.
+ * Describes the first path that is inaccessible because another user owns it, or returns null. Missing paths are
+ * skipped. A common cause is that the agent was once started as root.
  */
 export async function foreignAmong(paths: readonly string[], as: Actor = SELF): Promise<string | null> {
   for (const path of paths) {
@@ -27,7 +27,10 @@ export async function foreignAmong(paths: readonly string[], as: Actor = SELF): 
   return null;
 }
 
-/** Whose this is, when this process may not read it (or, a folder, not write in it) and is another user. */
+/**
+ * Returns the owner's name if another user owns the path and this process cannot read it (or write to it, for a
+ * directory).
+ */
 async function foreignOwnerOf(path: string, { uid, may }: Actor): Promise<string | null> {
   const found = await stat(path).catch(() => null);
   if (found === null || found.uid === uid) return null;
@@ -35,7 +38,7 @@ async function foreignOwnerOf(path: string, { uid, may }: Actor): Promise<string
   return (await may(path, needed)) ? null : nameOfUser(found.uid);
 }
 
-/** passwd(5); users of a directory service are told by their number. */
+/** Looks up a user name in passwd(5). Falls back to the uid, as for users from a directory service. */
 export async function nameOfUser(uid: number): Promise<string> {
   const lines = (await readFile("/etc/passwd", "utf8").catch(() => "")).split("\n");
   const name = lines.find((line) => line.split(":")[2] === String(uid))?.split(":")[0];

@@ -1,23 +1,23 @@
 import { statfs } from "node:fs/promises";
 
-/** What the file system says of itself (statfs(2)). */
+/** File system statistics from statfs(2). */
 interface Counted {
   readonly blocks: number;
   readonly bavail: number;
-  /** Size for fast transfers, which on network file systems and FUSE may be a multiple of a block's. */
+  /** Optimal transfer size, which may be a multiple of the block size on network file systems and FUSE. */
   readonly bsize: number;
-  /** Size of a block; early releases of Node 24 do not tell it. */
+  /** Block size. Early releases of Node 24 do not report it. */
   readonly frsize?: number;
 }
 
-/** A file system as `df` shows it. Bytes. */
+/** A file system's total and free space, as `df` shows them. */
 export interface Space {
   readonly totalBytes: number;
-  /** What this user may still take; some is kept for root. */
+  /** Free space available to this user, excluding blocks reserved for root. */
   readonly freeBytes: number;
 }
 
-/** Of the file system under a path. Rejects as statfs does. */
+/** Returns the space of the file system that contains `path`. Rejects if `statfs` fails. */
 export async function spaceUnder(path: string): Promise<Space & { readonly hasFreeFiles: boolean }> {
   const found = await statfs(path);
   return { ...spaceOf(found), hasFreeFiles: found.files === 0 || found.ffree > 0 };

@@ -31,7 +31,7 @@ const {
   O_WRONLY,
   O_APPEND,
 } = constants;
-/** From open(2); Node has no name for it. */
+/** The `O_PATH` flag of open(2), which Node does not export. */
 const O_PATH = 0o10_000_000;
 const FLAGS = {
   read: O_RDONLY,
@@ -41,31 +41,32 @@ const FLAGS = {
   create: O_RDWR | O_CREAT | O_EXCL,
 };
 const TEXT_BYTES_MAX = 16 * 2 ** 20;
-/** A walk holds one descriptor per level. */
+/** Maximum directory depth, because a recursive walk holds one file descriptor per level. */
 const DEPTH_MAX = 512;
 
 /** A workload has put a link, pipe or directory where a file belongs, or has named a path outside its directory. */
 export class UnsafePath extends Error {}
 
 /**
- * A path below a directory that a workload can write to. The workload may replace any component at any moment, and the agent has more rights. So each
- * component is opened through its parent's descriptor, no link is followed, and only regular files are read or written.
+ * A path inside a directory that a workload can write to. The workload may replace any component at any time, and the
+ * agent has more permissions. Each component is therefore opened through its parent's descriptor, symlinks are never
+ * followed, and only regular files are read or written.
  */
 export class WorkloadPath {
   readonly #root: string;
   #names: readonly string[] = [];
 
-  /** @param root a directory that the workload cannot replace; links in this part are followed */
+  /** @param root A directory that the workload cannot replace. Symlinks in `root` itself are followed. */
   constructor(root: string) {
     this.#root = root;
   }
 
-  /** A name directly in a directory that the workload cannot replace. */
+  /** Wraps a path whose parent directory the workload cannot replace. */
   static entry(path: string): WorkloadPath {
     return new WorkloadPath(dirname(path)).below(basename(path));
   }
 
-  /** For messages, and for use below a directory that `makePrivate` has created. */
+  /** The plain path string. Safe only for messages, or inside a directory created by `makePrivate`. */
   get text(): string {
     return join(this.#root, ...this.#names);
   }
@@ -81,14 +82,14 @@ export class WorkloadPath {
 
   /** `upsert` and `append` create a missing file; `create` rejects an existing one. */
   async open(to: keyof typeof FLAGS = "read", mode = 0o600): Promise<FileHandle> {
-    // Without O_NONBLOCK, opening a pipe would block a thread for good.
+    // Without O_NONBLOCK, opening a FIFO would block a thread forever.
     const file = await this.#at((path) => open(path, FLAGS[to] | O_NOFOLLOW | O_NONBLOCK, mode));
     if ((await file.stat()).isFile()) return file;
     await file.close();
     throw this.#irregular();
   }
 
-  /** A descriptor of a unix socket: connect to `pathOf` it. */
+  /** Opens a handle to a Unix socket file. Connect to it through `pathOf(handle)`. */
   async openSocket(): Promise<FileHandle> {
     const socket = await this.#at((path) => open(path, O_PATH | O_NOFOLLOW));
     if ((await socket.stat()).isSocket()) return socket;
@@ -106,7 +107,7 @@ export class WorkloadPath {
       [path, isSocket] = [pathOf({ fd }), fstatSync(fd).isSocket()];
     }
     if (!isSocket) throw new UnsafePath(`${this.text} is no socket`);
-    // Node calls connect(2) before it returns.
+    // The descriptors can be closed afterwards, because Node calls connect(2) synchronously.
     return connect(path);
   }
 
@@ -123,17 +124,17 @@ export class WorkloadPath {
     return this.#at((path) => writeWhole(path, content, mode));
   }
 
-  /** Describes a link itself, not its target. Null: nothing has this name. */
+  /** Returns the `lstat` result, without following symlinks, or null if the path does not exist. */
   stat(): Promise<Stats | null> {
     return this.#at((path) => lstat(path)).catch(ifMissing(null));
   }
 
-  /** The names in this directory; none if it is missing. */
+  /** Lists this directory's entries; empty if the directory is missing. */
   list(): Promise<string[]> {
     return this.#inside((path) => readdir(path)).catch(ifMissing([]));
   }
 
-  /** This file, or the regular files below this directory. */
+  /** Yields this path if it is a regular file, or all regular files under it if it is a directory. */
   async *files(): AsyncGenerator<{ readonly path: WorkloadPath; readonly bytes: number }> {
     const found = await this.stat();
     if (found?.isFile() === true) yield { path: this, bytes: found.size };
@@ -142,7 +143,7 @@ export class WorkloadPath {
     for (const name of await this.list()) yield* this.below(name).files();
   }
 
-  /** Flushes what `files` yields. */
+  /** Fsyncs every regular file at or under this path. */
   async syncFiles(): Promise<void> {
     for await (const { path } of this.files()) {
       await using file = await path.open();
@@ -165,7 +166,10 @@ export class WorkloadPath {
     await this.#inside((path) => chmod(path, mode));
   }
 
-  /** Replaces this name by an empty directory that only the agent can enter. An isolated workload cannot rename it: its own directory is sticky. */
+  /**
+   * Replaces this path with an empty directory that only the agent can enter. An isolated workload cannot rename it,
+   * because the workload's directory has the sticky bit.
+   */
   async makePrivate(): Promise<string> {
     await this.remove();
     await this.#at((path) => mkdir(path, 0o700));
@@ -190,12 +194,15 @@ export class WorkloadPath {
     throw this.#irregular();
   }
 
-  /** Removes this name, if it exists, and everything below it. */
+  /** Removes this path recursively, if it exists. */
   remove(): Promise<void> {
     return this.#at((path) => removeEntry(path, 0)).catch(ifMissing(undefined));
   }
 
-  /** Calls `use` with a path whose last component alone can be replaced. */
+  /**
+   * Calls `use` with a path whose parent is pinned by a file descriptor, so the workload can swap only the last
+   * component.
+   */
   async #at<T>(use: (path: string) => Promise<T>): Promise<T> {
     await using opened = new AsyncDisposableStack();
     let parent = this.#root;
@@ -223,12 +230,15 @@ export class WorkloadPath {
   }
 }
 
-/** A path that leads to an open file, whatever gets its name later. */
+/** Returns a `/proc/self/fd` path that refers to the open file even if its name is later replaced. */
 export function pathOf({ fd }: Pick<FileHandle, "fd">): string {
   return `/proc/self/fd/${fd}`;
 }
 
-/** Node's recursive `rm` works by paths, so it can be led into a directory that has become a link. */
+/**
+ * Removes a tree through file descriptors. Node's recursive `rm` uses paths, so it could follow a directory that was
+ * swapped for a symlink.
+ */
 async function removeEntry(path: PathLike, depth: number): Promise<void> {
   const found = await lstat(path).catch(ifMissing(null));
   if (found?.isDirectory() !== true) return unlink(path).catch(ifMissing(undefined));
@@ -242,7 +252,7 @@ async function removeEntry(path: PathLike, depth: number): Promise<void> {
   )
     return;
   await using directory = await openDirectory(path);
-  // Names need not be UTF-8.
+  // Use buffers, because file names need not be valid UTF-8.
   const prefix = Buffer.from(`${pathOf(directory)}/`);
   for (const name of await readdir(prefix, "buffer"))
     await removeEntry(Buffer.concat([prefix, name]), depth + 1).catch(ifMissing(undefined));

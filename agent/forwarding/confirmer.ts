@@ -7,13 +7,13 @@ import { writersAmong } from "#shared/forwarding/writing-commands.ts";
 import { readState, redisClient, type RedisClient } from "./redis-client.ts";
 import { ReplicaProbes } from "./replica-probes.ts";
 
-/** Longest that the answer to a write is held back. Milliseconds. */
+/** Maximum time that the response to a write is held back. */
 const CONFIRM_MS_MAX = 5000;
-/** Longest that replicas are waited for at once: what was written meanwhile then waits together with the rest. Milliseconds. */
+/** Timeout of a single wait for replicas. Writes that arrive meanwhile join the next wait. */
 const WAIT_MS = 500;
-/** How long a database that has just become the master may have too few replicas, before clients are let in all the same, to read. Milliseconds. */
+/** How long a new primary may have too few replicas before clients are admitted anyway, for reads. */
 const ALONE_MS_MAX = 5000;
-/** Nobody has to be subscribed to it. What is said there goes to the replicas like a write, but changes no data. */
+/** Pub/sub channel that needs no subscriber. Its messages replicate like writes but change no data. */
 const CHANNEL = "muster:confirm";
 
 interface Write {
@@ -23,23 +23,23 @@ interface Write {
 }
 
 interface Told {
-  /** Clients may come now. `user` is null where the application's own user may write. */
+  /** Called when clients can be admitted. `user` is null if the application's own user may write. */
   readonly onReady: (user: PortLogin | null) => void;
-  /** The database is gone, or another one; called once. */
+  /** Called once, when the database goes away or is replaced. */
   readonly onLost: (reason: string) => void;
 }
 
 /**
- * Asks a master of Redis whether enough replicas have what was written, for all clients of a host at once: `WAIT` counts for everything that the
- * master has sent to its replicas before. Since this connection is older than those of the clients, and a master that has restarted breaks it,
- * an answer is about the very process that has taken their writes.
+ * Confirms that enough replicas have a Redis primary's writes, for all of a host's clients at once: `WAIT` covers
+ * everything that the primary replicated earlier. This connection predates the clients' connections and breaks if the
+ * primary restarts, so a confirmation always comes from the process that accepted their writes.
  */
 export class Confirmer {
   readonly #replicas: number;
   readonly #told: Told;
   readonly #probes = new ReplicaProbes();
   #client: RedisClient | null = null;
-  /** See `peers` of Route. */
+  /** Whether replicas must also have the writes on disk. See `peers` in `Route`. */
   #checksDisks = false;
   #hasWaitAof = false;
   /** A primary that was promoted right after a full sync has no append-only file yet. */
@@ -55,7 +55,7 @@ export class Confirmer {
     this.#open(target, login).catch((error: unknown) => this.#end(error));
   }
 
-  /** Whether a command, by its name in small letters, may change data. */
+  /** Returns whether a command, given by its lowercase name, may change data. */
   mayWrite(command: string): boolean {
     return this.#mayWrite(command);
   }
@@ -66,7 +66,7 @@ export class Confirmer {
     this.#probes.use(peers ?? []);
   }
 
-  /** Opens the gate once enough replicas have all that the master has taken until now, or loses it. */
+  /** Opens `gate` once enough replicas have all of the primary's writes so far, or marks it lost. */
   confirm(gate: Gate, done: () => void): void {
     this.#waiting.push({ gate, done, untilMs: performance.now() + CONFIRM_MS_MAX });
     if (this.#isOver) this.#settle("lost", () => true);
@@ -95,7 +95,7 @@ export class Confirmer {
     if (!this.#isOver) this.#told.onReady(user);
   }
 
-  /** One question for all that were written before it. */
+  /** Confirms pending writes in batches. One check covers all writes that preceded it. */
   async #ask(): Promise<void> {
     this.#isAsking = true;
     try {
@@ -129,8 +129,8 @@ export class Confirmer {
     if (await this.#probes.reach(written, needed, WAIT_MS))
       return (await readState(client, "stats")).syncs === syncs;
     if (!this.#hasWaitAof) return false;
-    // WAITAOF can tell a routine rewrite from a first one. It comes last: right after a PUBLISH it waits for a replica's next periodic
-    // acknowledgement, and it never counts a replica older than 7.2.
+    // WAITAOF distinguishes a routine rewrite from the first one. It is the last resort: right after a PUBLISH it waits
+    // for a replica's next periodic acknowledgement, and it never counts replicas older than 7.2.
     const [own, replicas] = await client.sendCommand<[number, number]>([
       "WAITAOF",
       "0",
@@ -142,7 +142,7 @@ export class Confirmer {
 
   /** Whether enough replicas have received everything. */
   async #wait(client: RedisClient): Promise<boolean> {
-    // From version 7.2 on, WAIT is about what the same connection has written.
+    // Since Redis 7.2, WAIT covers only writes made on the same connection.
     const [, replicas] = await Promise.all([
       client.sendCommand(["PUBLISH", CHANNEL, ""]),
       client.sendCommand(["WAIT", String(this.#replicas), String(WAIT_MS)]),
@@ -165,8 +165,8 @@ export class Confirmer {
 }
 
 /**
- * Null: the primary has no separate user for the port. When its agent adds or removes that user, Redis closes this connection, so the result holds
- * for as long as the connection does.
+ * Authenticates as the port's dedicated user. Returns null if the primary has none. The result is valid for the
+ * connection's lifetime, since Redis closes it when the agent adds or removes that user.
  */
 async function logInAsWriter(client: RedisClient, login: PortLogin["login"]): Promise<PortLogin | null> {
   try {

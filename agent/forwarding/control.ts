@@ -1,11 +1,10 @@
 import { StringDecoder } from "node:string_decoder";
 
-/** In the folder of a forwarder. */
+/** Socket file name within the proxy's directory. */
 export const CONTROL_SOCKET = "control.sock";
-/** How often a forwarder tells how much it has forwarded. Milliseconds. */
+/** Interval at which the proxy reports its traffic counters. */
 export const REPORT_EVERY_MS = 10_000;
 
-/** Cuts what comes from a socket into lines. */
 export class Lines {
   readonly #decoder = new StringDecoder("utf8");
   readonly #onLine: (line: string) => void;

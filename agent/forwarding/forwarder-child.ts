@@ -13,16 +13,16 @@ import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 import { CONTROL_SOCKET, Lines, REPORT_EVERY_MS } from "./control.ts";
 import { SetPort } from "./set-port.ts";
 
-// A process of its own, which goes on while its agent restarts: what clients and databases send each other goes through it. It
-// is told by its agent where the ports lead, on a socket in its folder.
+// The database proxy process. It relays traffic between clients and databases and survives agent restarts. The agent
+// sends it routes over a control socket in its directory.
 
-/** How often it is tried to open ports that another program had. Milliseconds. */
+/** Interval between attempts to bind ports that were in use. */
 const OPEN_EVERY_MS = 5000;
-/** Without an agent for this long it takes no new connections: who takes writes may be somebody else by now. Milliseconds. */
+/** After this long without an agent, the proxy refuses new connections: the primary may have changed. */
 const ALONE_MS_MAX = 600_000;
-/** How often it is looked whether there is anything left to do without an agent. Milliseconds. */
+/** Interval at which a proxy without an agent checks whether it should exit. */
 const ALONE_LOOK_MS = 5000;
-/** Files that are no connections; each of these takes two. */
+/** File descriptors reserved for uses other than connections, which take two each. */
 const OTHER_FILES = 100;
 
 const ports = new Map<string, SetPort>();
@@ -34,7 +34,7 @@ let isDue = false;
 const capacity = Math.min(FORWARDED_CONNECTIONS_MAX, Math.floor((filesMax() - OTHER_FILES) / 2));
 const slots = new Shares(capacity, FORWARDED_SHARE_FACTOR);
 
-/** Of this process; proc(5). */
+/** Returns this process's soft limit on open files. See proc(5). */
 function filesMax(): number {
   const [, soft] = /^Max open files\s+(\d+)/m.exec(readFileSync("/proc/self/limits", "utf8")) ?? [];
   return soft === undefined ? Infinity : Number(soft);
@@ -110,7 +110,7 @@ setInterval(() => {
 }, OPEN_EVERY_MS);
 setInterval(() => {
   if (agent !== null) return;
-  // Its folder was removed or moved, and nobody will come any more.
+  // The proxy's directory was removed or moved, so no agent can reconnect.
   if (socketNow() !== ownSocket) process.exit(0);
   if (performance.now() - aloneSince < ALONE_MS_MAX) return;
   for (const port of ports.values()) port.close({ hangsUp: false });

@@ -24,21 +24,21 @@ import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 
 import { CONTROL_SOCKET, Lines } from "./control.ts";
 
-/** The one place that knows where the child's code is. */
+/** Entry point of the proxy process. */
 const CHILD = fileURLToPath(new URL("./forwarder-child.ts", import.meta.url));
 /** Routes depend on the level, the replica sets, their primaries and their hosts. */
 const TOPICS: readonly Topic[] = ["cluster", "configVersions", "masters", "members"];
-/** Until it is looked whether a host from which others read has failed. Milliseconds. */
+/** Delay between a membership change and rechecking whether a host that serves reads has failed. */
 const LOOK_AFTER_MS = 500;
-/** Until it is tried again to reach the child. Milliseconds. */
+/** Delay between attempts to connect to the proxy process. */
 const RETRY_MS = 50;
-/** Longest that a majority may take to answer, and the child to end. Milliseconds. */
+/** Timeouts for the read barrier and for stopping the proxy process, respectively. */
 const BARRIER_MS = 2500;
 const END_MS_MAX = 2000;
 const GONE: readonly Liveness[] = ["dead", "left"];
-/** Longest that the child may take to begin. Milliseconds. */
+/** Startup timeout of the proxy process. */
 const START_MS_MAX = 20_000;
-/** Of what it has printed, as much is told. Characters. */
+/** How much of the proxy process's output is logged when it fails. */
 const WORDS_MAX = 500;
 const NO_PROCESS = "the process that has it does not answer; the log of the agent says why";
 const SWITCHED_OFF = "database.port_listen of this host is empty";
@@ -46,7 +46,6 @@ const SWITCHED_OFF = "database.port_listen of this host is empty";
 interface Deps {
   readonly registry: Pick<Registry, "state" | "watch" | "readBarrier">;
   readonly membership: Pick<Membership, "view" | "onChange">;
-  /** This host. */
   readonly self: MemberId;
   readonly clock: Clock;
   readonly log: Log;
@@ -55,15 +54,15 @@ interface Deps {
 
 interface Options {
   readonly folder: string;
-  /** IP addresses; none: this host forwards nothing. */
+  /** IP addresses to listen on. An empty list disables the proxy on this host. */
   readonly listen: readonly string[];
-  /** Whether it ends when the agent is stopped. */
+  /** Whether the proxy process stops with the agent. */
   readonly endWithAgent: boolean;
 }
 
 /**
- * Gives each replica set that has a port this port on this host: connections to it lead to the database that takes writes. The bytes go
- * through a process of its own, which the agent starts, finds again after a restart, and tells who takes writes.
+ * Exposes each replica set's port on this host and routes its connections to the primary. Traffic passes through a
+ * separate process, which the agent starts, reattaches to after a restart, and keeps updated with routes.
  */
 export class Forwarder implements LocalPorts, AsyncDisposable {
   readonly #deps: Deps;
@@ -72,11 +71,11 @@ export class Forwarder implements LocalPorts, AsyncDisposable {
   readonly #stack = new AsyncDisposableStack();
   readonly #stop = new AbortController();
   readonly #look: Gathering;
-  /** Null: not known yet. */
+  /** Null until the routes are first computed. */
   #orders: Orders | null = null;
-  /** Tells the child, while it listens. */
+  /** Sends the configuration to the proxy process. Null while disconnected. */
   #tell: ((orders: Orders) => void) | null = null;
-  /** Runs or ends the child: one after the other. */
+  /** Serializes starts and stops of the proxy process. */
   #turn: Promise<void> = Promise.resolve();
   #link: { readonly over: AbortController; readonly kept: Promise<void> } | null = null;
   #ports: readonly PortReport[] = [];
@@ -90,7 +89,7 @@ export class Forwarder implements LocalPorts, AsyncDisposable {
     this.#look = this.#stack.use(new Gathering(deps, () => this.#follow()));
   }
 
-  /** How the ports are, as the child has told last. */
+  /** Port status as last reported by the proxy process. */
   get ports(): readonly PortReport[] {
     return this.#ports;
   }
@@ -104,12 +103,12 @@ export class Forwarder implements LocalPorts, AsyncDisposable {
     return { [Symbol.dispose]: () => void this.#listeners.delete(listener) };
   }
 
-  /** What was true before the agent was restarted has led clients well until now: nothing changes before this agent is up to date, or cannot be. */
+  /** Leaves the routes from before the restart in place until this agent has caught up or failed to. */
   start(): void {
     this.#turn = this.#begin();
   }
 
-  /** Connections go on without the agent. */
+  /** Proxied connections outlive the agent unless `endWithAgent` is set. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#stop.abort();
     await this.#turn;
@@ -137,29 +136,30 @@ export class Forwarder implements LocalPorts, AsyncDisposable {
     this.#tell?.(orders);
     this.#turn = this.#turn
       .then(() => this.#settle(orders))
-      .catch((err: unknown) =>
-        this.#deps.log.warn({ err }, "the ports of replica sets are not given up yet"),
-      );
+      .catch((err: unknown) => this.#deps.log.warn({ err }, "failed to release the replica set ports"));
   }
 
   #routes(): readonly Route[] {
     const { registry, membership, self, openLogins, log } = this.#deps;
     return routesOf(registry.state, {
       self,
-      // After a restart this agent has not heard of all hosts yet, and those who read from them go on.
+      // Treat unknown hosts as alive, so that reads from them continue after an agent restart.
       isAlive: (peer) => !GONE.includes(membership.view(peer).liveness),
       userOf: (node) => {
         try {
           return openLogins(node).user;
         } catch (err) {
-          log.warn({ err, node: node.uuid }, "a database cannot be asked whether others have its writes");
+          log.warn(
+            { err, node: node.uuid },
+            "cannot decrypt the login needed to confirm a database's writes",
+          );
           return undefined;
         }
       },
     });
   }
 
-  /** Whether the child runs is as it is to be from then on. */
+  /** Starts or stops the proxy process, depending on whether there are routes. */
   async #settle({ routes }: Orders): Promise<void> {
     if (this.#stop.signal.aborted) return;
     if (routes.length === 0) {
@@ -195,7 +195,7 @@ export class Forwarder implements LocalPorts, AsyncDisposable {
         const said = (await endOfOutput(this.#options.folder)).trim().slice(-WORDS_MAX);
         log.error(
           { err: failure, said },
-          "the ports of replica sets do not open: their process does not answer",
+          "cannot open the replica set ports: the proxy process is unresponsive",
         );
         const routes = this.#orders?.routes ?? [];
         this.#tellClosed(routes.map(({ port }) => ({ port, reason: NO_PROCESS })));
@@ -204,7 +204,7 @@ export class Forwarder implements LocalPorts, AsyncDisposable {
     }
   }
 
-  /** Resolves once the child does not listen any more, or does not yet: then with the reason. */
+  /** Resolves with null when the control connection closes, or with the error if connecting failed. */
   #talk(signal: AbortSignal): Promise<Error | null> {
     return new Promise((resolve) => {
       let failure: Error | null = null;
@@ -234,9 +234,9 @@ export class Forwarder implements LocalPorts, AsyncDisposable {
     const { folder } = this.#options;
     const { version, ports } = JSON.parse(line) as ForwarderReport;
     if (version !== SOFTWARE_VERSION) {
-      // It is started anew, from what is installed now. Its clients connect again.
+      // The supervisor restarts the proxy from the installed version, and its clients reconnect.
       void this.#supervisor.kill(folder, { timeoutMs: END_MS_MAX }).catch((err: unknown) => {
-        log.warn({ err }, "the forwarder of a former version goes on");
+        log.warn({ err }, "failed to stop the outdated proxy process");
       });
       return;
     }
@@ -257,7 +257,7 @@ export class Forwarder implements LocalPorts, AsyncDisposable {
         log.warn({ port, cause: reason }, "applications cannot reach a replica set at its port on this host");
       former.delete(port);
     }
-    for (const port of former.keys()) log.info({ port }, "the port of a replica set is closed no more");
+    for (const port of former.keys()) log.info({ port }, "replica set port is no longer closed");
     this.#tellClosed(closed);
   }
 

@@ -8,32 +8,35 @@ import { isTls } from "#shared/forwarding/resp-filter.ts";
 
 import type { Confirmer } from "./confirmer.ts";
 
-/** Longest that a client waits for a database that takes writes: a planned switch and most failovers are over by then. Milliseconds. */
+/** Maximum time that a client waits for a primary. Covers a switchover and most failovers. */
 const WAIT_MS_MAX = 15_000;
-/** Longest that a database may take to accept a connection, and until it is tried again. Milliseconds. */
+/** Timeout and retry delay for connecting to the database. */
 const CONNECT_MS_MAX = 2000;
 const RETRY_MS = 100;
-/** What a client sends before there is a database is kept, up to this; and so is what a database answers before others have it. Bytes. */
+/** Buffer limit for client data sent before a database is connected, and for unconfirmed responses. */
 const HELD_BYTES_MAX = 64 * 1024;
-/** How often the system looks whether a silent peer is still there. Milliseconds. */
+/** TCP keep-alive delay for idle connections. */
 const KEEP_ALIVE_MS = 60_000;
-/** One side has hung up: longest that the other one may be silent then. Milliseconds. */
+/** Idle timeout of a half-closed connection. */
 const HALF_OPEN_MS_MAX = 60_000;
-/** From the first byte of a connection's first request, normally its login, to the last. Pools may open connections long before they use them. */
+/**
+ * Time limit for a connection's first request, normally its login. Starts at the first byte, because pools may open
+ * connections long before using them.
+ */
 const FIRST_REQUEST_MS_MAX = 30_000;
 
-/** Where a client is led. */
+/** The database to which a client is routed, and how its traffic is handled. */
 export interface Lead {
   readonly target: NonNullable<Route["target"]>;
-  /** Says when others have what the client has written. Null: nobody waits for that. */
+  /** Confirms that the client's writes are replicated. Null if responses do not wait for replication. */
   readonly confirmer: Pick<Confirmer, "mayWrite" | "confirm"> | null;
   /** The command with which the proxy logs in to Redis for the client; null: none. */
   readonly login: Uint8Array | null;
-  /** Makes the filter of one connection. Null: requests pass unchanged. */
+  /** Creates the request filter for one connection. Null if requests pass unchanged. */
   readonly filter: (() => RequestFilter) | null;
 }
 
-/** A client's connection, and the one to the database that it leads to. */
+/** A client connection paired with its database connection. */
 export class Passage {
   readonly #client: Socket;
   readonly #onEnd: (hadServer: boolean) => void;
@@ -41,13 +44,13 @@ export class Passage {
   #early: Buffer[] = [];
   #earlyBytes = 0;
   #lead: Lead | null = null;
-  /** Being connected, or connected. */
+  /** Database socket, either connecting or connected. */
   #server: Socket | null = null;
   #isJoined = false;
   #retry: NodeJS.Timeout | undefined;
   #isHeld = (): boolean => false;
 
-  /** @param onEnd called once; `hadServer`: whether it ever got to a database */
+  /** @param onEnd Called once. `hadServer` is true if the client ever reached a database. */
   constructor(client: Socket, lead: Lead | null, onEnd: (hadServer: boolean) => void) {
     this.#client = client;
     this.#onEnd = onEnd;
@@ -70,7 +73,7 @@ export class Passage {
     return this.#client.bytesWritten;
   }
 
-  /** Somebody else takes writes now, or nobody. Who was led elsewhere has to connect again. */
+  /** Changes the upstream, or clears it with null. A client that is already relayed must reconnect. */
   lead(lead: Lead | null): void {
     if (this.#isJoined) {
       this.#server?.destroy();
@@ -81,7 +84,7 @@ export class Passage {
     this.#connect();
   }
 
-  /** Nobody is there yet. */
+  /** Buffers client data until a database is connected. */
   readonly #keep = (bytes: Buffer): void => {
     this.#early.push(bytes);
     this.#earlyBytes += bytes.length;
@@ -111,7 +114,7 @@ export class Passage {
     server.once("connect", () => this.#logIn(server, lead));
     server.once("close", () => {
       if (this.#server !== server) return;
-      // What is held back is still on its way to the client.
+      // Keep the client connected while held responses remain to be delivered.
       if (this.#isJoined && !this.#isHeld()) hangUp(this.#client);
       else if (!this.#isJoined) this.#retry = setTimeout(() => this.#connect(), RETRY_MS);
     });
@@ -144,7 +147,7 @@ export class Passage {
     if (confirmer === null) pass(server, client);
     else {
       const held = new HeldAnswers((command) => confirmer.mayWrite(command));
-      // Before the database gets it.
+      // Track each request before the database receives it.
       for (const bytes of early) held.sent(bytes);
       client.on("data", (bytes: Buffer) => held.sent(bytes));
       this.#isHeld = () => held.bytes > 0;
@@ -182,7 +185,7 @@ function limitFirstRequest(client: Socket): void {
   client.on("data", read).on("close", stop);
 }
 
-/** Whoever does not read is not written to, and the other side has to wait. */
+/** Relays data from one socket to another, with backpressure. */
 function pass(from: Socket, to: Socket, send = (bytes: Buffer) => to.write(bytes)): void {
   from.on("data", (bytes: Buffer) => {
     if (!send(bytes)) from.pause();
@@ -191,7 +194,7 @@ function pass(from: Socket, to: Socket, send = (bytes: Buffer) => to.write(bytes
   from.once("end", () => end(to));
 }
 
-/** The same for answers that have to wait until others have what was written. */
+/** Relays responses to the client, holding them back until the writes are replicated. */
 function passHeld(
   server: Socket,
   client: Socket,
@@ -238,7 +241,6 @@ function end(socket: Socket): void {
   socket.setTimeout(HALF_OPEN_MS_MAX, () => socket.destroy());
 }
 
-/** What it has not read yet is still on its way. */
 function hangUp(socket: Socket): void {
   socket.setTimeout(HALF_OPEN_MS_MAX, () => socket.destroy());
   socket.destroySoon();

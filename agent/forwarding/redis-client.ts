@@ -1,14 +1,14 @@
 import { serverStateOf, type ServerState } from "#shared/forwarding/durability.ts";
 import type { Server } from "#shared/forwarding/messages.ts";
 
-/** Redis may be configured to close idle connections. Milliseconds. */
+/** Keep-alive interval, since Redis may be configured to close idle connections. */
 const PING_EVERY_MS = 10_000;
 
 export type RedisClient = Awaited<ReturnType<typeof redisClient>>;
 
 /** A client that is not connected yet, and never reconnects. */
 export async function redisClient({ host, port, login }: Server) {
-  // Most hosts never need the library.
+  // Imported lazily, because most hosts never need the Redis library.
   const { createClient } = await import("redis");
   return createClient({
     RESP: 2,

@@ -3,10 +3,9 @@ import type { Server } from "#shared/forwarding/messages.ts";
 
 import { readState, redisClient, type RedisClient } from "./redis-client.ts";
 
-/** Between queries to a replica that lacks a write, and after a query that failed. Milliseconds. */
+/** Delays before querying a replica again when it lacks a write or the query failed, respectively. */
 const POLL_MS = 5;
 const RETRY_MS = 200;
-/** Longest that a replica may take to respond. Milliseconds. */
 const RESPONSE_MS_MAX = 5000;
 
 interface Probe {
@@ -17,7 +16,7 @@ interface Probe {
   nextMs: number;
 }
 
-/** Asks the replicas of one primary process what they have on disk: see durability.ts. */
+/** Queries the replicas of one primary process for the offset they have on disk. See durability.ts. */
 export class ReplicaProbes {
   #probes: readonly Probe[] = [];
   #wake = (): void => {};

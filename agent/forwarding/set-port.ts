@@ -11,19 +11,18 @@ import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import { Confirmer } from "./confirmer.ts";
 import { Passage, type Lead } from "./passage.ts";
 
-/** Until it is tried again to ask a master whether others have its writes. Milliseconds. */
+/** Delay before reconnecting the write confirmer to the primary. */
 const RETRY_MS = 200;
-/** … and until that is told. */
+/** How long write confirmation must keep failing before the failure is reported. */
 const UNHEARD_MS = 15_000;
-/** In place of an address: what is wrong there. */
+/** Key for errors about the primary. All other errors are keyed by listen address. */
 const MASTER = "master";
-/** On hosts without IPv6. */
 const ABSENT = ["EAFNOSUPPORT", "EADDRNOTAVAIL"];
 
 interface Deps {
-  /** Takes a place for a connection, and answers with what gives it back; null: the address has used up its share. */
+  /** Takes a connection slot and returns its release function, or null if the address is over its share. */
   readonly admit: (address: string) => (() => void) | null;
-  /** Something has changed in whether clients get in. */
+  /** Called when the port's error status changes. */
   readonly onChange: () => void;
 }
 
@@ -34,15 +33,14 @@ export class SetPort {
   readonly #troubles = new Map<string, string>();
   readonly #passages = new Set<Passage>();
   #route: Route;
-  /** Where clients are led now. */
   #now: Lead | null = null;
   #confirmer: Confirmer | null = null;
   #retry: NodeJS.Timeout | undefined;
-  /** Since when no master could be asked; null: one can. */
+  /** Since when the write confirmer has been unable to reach the primary. Null if it is not failing. */
   #unheardMs: number | null = null;
   #taken = 0;
   #refused = 0;
-  /** By those that are over. */
+  /** Byte totals of closed connections. */
   #sent = 0;
   #got = 0;
 
@@ -75,7 +73,7 @@ export class SetPort {
     else this.#turn();
   }
 
-  /** Opens what is not open yet, and closes what is not wanted any more; may be called again and again. */
+  /** Listens on exactly these addresses, closing any other listeners. Idempotent. */
   listen(addresses: readonly string[]): void {
     for (const [address, server] of this.#servers) {
       if (addresses.includes(address)) continue;
@@ -87,13 +85,13 @@ export class SetPort {
     for (const address of addresses) if (!this.#servers.has(address)) this.#open(address);
   }
 
-  /** Connections go on, unless there is nothing more to lead them to. */
+  /** Stops listening. Existing connections stay open unless `hangsUp` is set. */
   close({ hangsUp }: { readonly hangsUp: boolean }): void {
     this.listen([]);
     if (hangsUp) this.lead({ ...this.#route, target: null });
   }
 
-  /** To whoever takes writes now. */
+  /** Routes all connections to the current target. */
   #turn(): void {
     clearTimeout(this.#retry);
     this.#confirmer?.close();
@@ -104,7 +102,7 @@ export class SetPort {
       return;
     }
     this.#leadAll(null);
-    // A master need not answer every host of a large cluster.
+    // Skip the confirmer while there are no clients, so that a primary need not serve every host.
     if (this.#passages.size === 0) {
       this.#unheardMs = null;
       this.#tell(MASTER, null);
@@ -120,7 +118,7 @@ export class SetPort {
       onLost: (reason) => {
         this.#leadAll(null);
         this.#unheardMs ??= performance.now();
-        // As long as this, most likely another one takes its place.
+        // Shorter outages are not reported, since a failover is probably in progress.
         if (performance.now() - this.#unheardMs > UNHEARD_MS)
           this.#tell(MASTER, `its master cannot be asked whether others have its writes: ${reason}`);
         this.#retry = setTimeout(() => this.#turn(), RETRY_MS);

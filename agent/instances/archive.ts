@@ -3,18 +3,18 @@ import { PassThrough, pipeline, type Readable } from "node:stream";
 
 import { variablesFor } from "#agent/programs/surroundings.ts";
 
-/** Says in the folder of an instance for which move its disks have come; no archive has it. */
+/** Marker file in an instance's directory that records which move delivered its disks. Never archived. */
 export const ARRIVED = "arrived";
 
-/** A folder on its way out. */
+/** A directory being streamed as a tar archive. */
 export interface Packing {
   readonly content: Readable;
-  /** Resolves with true once all of it has been read. */
+  /** Resolves to true once the whole directory has been read. */
   readonly isWhole: Promise<boolean>;
   readonly stop: () => void;
 }
 
-/** Reads a folder as an archive. Holes in files cost nothing. What reads it is in tar.ts. */
+/** Streams a directory as a sparse tar archive. The matching parser is in tar.ts. */
 export function pack(folder: string): Packing {
   const form = ["--format=gnu", "--numeric-owner", "--sparse"];
   const args = ["-C", folder, ...form, `--exclude=./${ARRIVED}`, "-cf", "-", "."];
@@ -22,12 +22,12 @@ export function pack(folder: string): Packing {
     stdio: ["ignore", "pipe", "ignore"],
     env: variablesFor("tool"),
   });
-  // Node throws away what a child has printed if that ends before anybody reads.
+  // Node discards a child process's output if the child exits before anything reads it.
   const content = pipeline(child.stdout, new PassThrough(), () => undefined);
   return { content, isWhole: endsWell(child), stop: () => void child.kill("SIGKILL") };
 }
 
-/** False also when it was killed, or could not be started. */
+/** Resolves to false if the process fails, is killed or cannot be spawned. */
 async function endsWell(child: ChildProcess): Promise<boolean> {
   return new Promise((resolve) => {
     child.once("exit", (code) => resolve(code === 0));

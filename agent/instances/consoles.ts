@@ -13,12 +13,12 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { formed, PlainUuid } from "./names.ts";
 
 const METHOD = "instances.console";
-/** How long a question waits for something to be printed, and for its answer. Milliseconds. */
+/** How long a read request waits for console output. */
 const WAIT_MS = 15_000;
 const ANSWER_MS_MAX = WAIT_MS + 10_000;
-/** One of which nobody has asked anything for so long is closed. Milliseconds. */
+/** A console session that receives no request for this long is closed. */
 const IDLE_MS = 30_000;
-/** What is kept for a reader that is slow, and for a guest that does not listen. Bytes. */
+/** Limit on buffered output for a slow client, and on buffered input for a guest that is not reading. */
 const KEPT_BYTES_MAX = 512 * 1024;
 
 const Session = { session: Type.String({ maxLength: 64 }) };
@@ -36,10 +36,10 @@ type Question = Static<typeof Question>;
 
 /** A connection to a console of an instance on this host. */
 class Line {
-  /** Which console of which machine. */
+  /** Identifies the console by instance UUID and console kind. */
   readonly of: string;
   readonly #socket: Duplex;
-  /** What nobody has said yet that he has, and how much came before that. */
+  /** Console output that the client has not acknowledged yet. */
   #kept = Buffer.alloc(0);
   #before = 0;
   #end: string | null = null;
@@ -51,7 +51,8 @@ class Line {
     this.#socket = socket;
     socket.on("data", (bytes: Buffer) => {
       this.#kept = Buffer.concat([this.#kept, bytes]);
-      // A guest waits for its serial port, so old text goes. A picture must stay whole, and nobody waits for that.
+      // A guest blocks on a full serial port, so old text is dropped. A VNC stream must stay intact and does not block
+      // the guest, so it is paused instead.
       if (isText) this.#forget(this.#before + this.#kept.length - KEPT_BYTES_MAX);
       else if (this.#kept.length > KEPT_BYTES_MAX) socket.pause();
       this.#wake();
@@ -60,7 +61,7 @@ class Line {
     socket.once("close", () => this.close("the instance has ended, or has moved to another host"));
   }
 
-  /** To ask again from the same place gives the same: an answer may be lost. */
+  /** Reads console output from an offset. Idempotent, because a response may be lost. */
   async read(from: number, waited: Promise<unknown>): Promise<ConsoleOutput> {
     this.#forget(from);
     this.#socket.resume();
@@ -96,11 +97,14 @@ class Line {
 interface Deps {
   readonly transport: Pick<Transport, "self" | "request" | "onRequest">;
   readonly clock: Clock;
-  /** Rejects when that machine does not run here. */
+  /** Rejects if the instance is not running on this host. */
   readonly connect: (uuid: string, kind: ConsoleKind) => Promise<Duplex>;
 }
 
-/** The consoles of instances, on whichever host. They listen on no port: whoever may use one is known to the API. */
+/**
+ * Provides access to instance consoles on any host over the mesh. Consoles listen on no port, so the API authorizes all
+ * access.
+ */
 export class MeshConsoles implements Consoles, Disposable {
   readonly #deps: Deps;
   readonly #lines = new Map<string, Line>();
@@ -164,7 +168,7 @@ export class MeshConsoles implements Consoles, Disposable {
     }
   }
 
-  /** Whoever comes last has it: the one before may have gone without a word. */
+  /** Opens a console session and closes any earlier one, whose client may have disconnected silently. */
   async #open(uuid: string, kind: ConsoleKind): Promise<string> {
     const socket = await this.#deps.connect(uuid, kind).catch(() => {
       throw new AppError("change_refused", { what: "open its console", reason: "it does not run" });

@@ -19,11 +19,14 @@ import type { Drivers } from "./drivers/driver.ts";
 import type { Storage } from "./storage.ts";
 
 const MIB = 1024 * 1024;
-/** How old it may be what is known of each instance while the disk is short of room. Milliseconds. */
+/** Maximum age of the per-instance usage figures while the disk is low on space. */
 const WEIGHED_MS_MAX = 60_000;
-/** Weighing reads all names of files. While others fill the disk it gets this part of the time at most. */
+/**
+ * Measuring usage walks all files. While something other than an instance fills the disk, it may take at most this
+ * fraction of the time.
+ */
 const WEIGHING_PART = 0.05;
-/** While nothing runs, or the disk does not answer. Milliseconds. */
+/** Check interval while no instance is running or the disk cannot be queried. */
 const IDLE_MS = 10_000;
 
 interface Deps {
@@ -32,18 +35,20 @@ interface Deps {
   readonly registry: Pick<Registry, "state">;
   readonly drivers: Drivers;
   readonly storage: Pick<Storage, "local" | "folderOf" | "onDisksOf">;
-  /** Uuids of those that run. */
+  /** Returns the UUIDs of the running instances. */
   readonly running: () => readonly string[];
 }
 
-/** These folders, but one for each disk. */
 export async function disksOf(folders: readonly string[]): Promise<readonly string[]> {
   const disks = new Map<number, string>();
   for (const folder of folders) disks.set((await stat(folder)).dev, folder);
   return [...disks.values()];
 }
 
-/** Keeps programs from filling a disk that the agent and databases of this host need: the one that takes the last of it is ended. */
+/**
+ * Prevents instances from filling a disk that the agent and databases need, by killing the instance that consumes the
+ * reserve.
+ */
 export class DiskWatch implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #path: string;
@@ -63,7 +68,7 @@ export class DiskWatch implements AsyncDisposable {
     });
   }
 
-  /** Something runs that did not. */
+  /** Triggers a check. Call when an instance has started. */
   rouse(): void {
     this.#beat?.rouse();
   }
@@ -83,11 +88,11 @@ export class DiskWatch implements AsyncDisposable {
   }
 
   #complain(err: unknown): void {
-    if (!this.#hasFailed) this.#deps.log.warn({ err }, "it cannot be seen who takes the room on the disk");
+    if (!this.#hasFailed) this.#deps.log.warn({ err }, "failed to measure the disk usage of instances");
     this.#hasFailed = true;
   }
 
-  /** Resolves with when to look again. */
+  /** Checks free space and returns the delay until the next check. */
   async #look(): Promise<number> {
     const { log, clock } = this.#deps;
     const running = this.#running;
@@ -111,19 +116,25 @@ export class DiskWatch implements AsyncDisposable {
     if (filler === null) return Math.max(nextLookMs(now), (now.atMs - startedMs) / WEIGHING_PART);
     const stay = Math.round(reserveOf(now) / MIB);
     const why = `it took the last of its host's disk, of which ${stay} MiB stay free; make room, then start it`;
-    log.error({ instance: filler, free_bytes: now.freeBytes }, "an instance fills the disk, and is ended");
+    log.error(
+      { instance: filler, free_bytes: now.freeBytes },
+      "killing an instance that is filling the disk",
+    );
     for (const { uuid, kind } of running) if (uuid === filler) await this.#deps.drivers[kind].end(uuid, why);
     return nextLookMs(now);
   }
 
-  /** What is in a folder that several hosts share fills no disk of this one. */
+  /** Running instances on local storage. Those on shared storage cannot fill this host's disk. */
   get #running(): readonly Instance[] {
     const { registry, running } = this.#deps;
     const all = running().flatMap((uuid) => registry.state.instances.get(uuid) ?? []);
     return all.filter(({ diskTemplate }) => !DISK_TEMPLATES[diskTemplate].isShared);
   }
 
-  /** Its disks may take what they were given. Nothing of one that cannot be weighed: the others are. */
+  /**
+   * Measures an instance's usage excluding its disks, which may grow to their allotted size. Returns no entry on
+   * failure, so that other instances are still measured.
+   */
   async #weigh(instance: Instance): Promise<readonly (readonly [string, number])[]> {
     const { storage, drivers } = this.#deps;
     const { uuid, kind } = instance;

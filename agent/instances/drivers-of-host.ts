@@ -27,13 +27,12 @@ import { Taps } from "./guests/taps.ts";
 import { FENCE_FILE } from "./leases.ts";
 import { MachineDriver } from "./machines/driver.ts";
 
-/** Longest that the processes of an instance may take to be gone after they were killed. Milliseconds. */
 const KILL_MS_MAX = 10_000;
 
 interface Deps {
   readonly clock: Clock;
   readonly log: Log;
-  /** Left out: nobody wants to know how long drivers take. */
+  /** If omitted, driver calls are not timed. */
   readonly timings?: Timings;
   readonly onEnd: (uuid: string) => void;
 }
@@ -42,20 +41,20 @@ interface Options {
   readonly self: string;
   readonly dataDir: string;
   readonly systems: readonly SystemSetting[];
-  /** Where homes and disks are that only this host has. */
+  /** Directory for the home directories and disks that are local to this host. */
   readonly local: string;
-  /** See ApartDriver. */
+  /** Per-instance quota for files other than disks; see `ApartDriver`. */
   readonly homeMb: number;
 }
 
-/** How this host runs instances, and which. */
+/** This host's instance drivers and the systems they can run. */
 export interface DriversOfHost extends Pick<HostInstances, "systems" | "limits">, Disposable {
   readonly drivers: Drivers & { readonly vm: MachineDriver; readonly process: Runner };
-  /** See Definitions. */
+  /** Options for `OsInstaller`. */
   readonly definitions: { readonly variants: ReadonlyMap<string, Variant>; readonly isService: boolean };
 }
 
-/** Finds out what this host can do of what its settings offer. No instance is started or touched. */
+/** Creates the drivers and probes which configured systems this host can run. Touches no instance. */
 export async function openDrivers(deps: Deps, options: Options): Promise<DriversOfHost> {
   const { clock, log, timings, onEnd } = deps;
   const { self, dataDir } = options;
@@ -64,7 +63,7 @@ export async function openDrivers(deps: Deps, options: Options): Promise<Drivers
   const privileged = isUsed ? await findPrivileged() : null;
   const isService = privileged !== null;
   const { systems, variants } = await withVariants(options.systems, { isService, log });
-  // Units have limits of their own, and groups below the service would keep systemd from starting the agent again.
+  // systemd units have their own limits, and cgroups below the agent's service would block its restart.
   const groups = isUsed && privileged === null ? await ControlGroups.open() : null;
   const end = async (uuid: string): Promise<void> => {
     await runTool(["bash", FENCE_FILE, folder, uuid], { timeout: KILL_MS_MAX }).catch(() => {
@@ -89,7 +88,7 @@ export async function openDrivers(deps: Deps, options: Options): Promise<Drivers
     ? await findRuntimes(privileged !== null)
         .then((found) => workingRuntime(runner, found, probe))
         .catch((error: unknown) => {
-          log.warn({ reason: (error as Error).message }, "no container comes to this host");
+          log.warn({ reason: (error as Error).message }, "containers are unavailable on this host");
           return error as Error;
         })
     : new Error("this host offers no containers");
@@ -98,7 +97,7 @@ export async function openDrivers(deps: Deps, options: Options): Promise<Drivers
   const timed = <D extends Driver>(one: D): D =>
     timedCalls(one, clock, ({ call, ...how }) => timings?.called(one.kind, call, how));
   return {
-    // Whoever asks all of them comes to guests first: their runner knows only half of them.
+    // VM and container drivers come first in iteration order, because their runner has only part of their state.
     drivers: {
       vm: timed(machines),
       container: timed(containers),
@@ -122,7 +121,7 @@ export async function openDrivers(deps: Deps, options: Options): Promise<Drivers
   };
 }
 
-/** Or why there is none. */
+/** Returns the hypervisor, or the reason why none is available. */
 async function hypervisorFor(
   systems: readonly SystemSetting[],
   isApart: boolean,
@@ -133,11 +132,11 @@ async function hypervisorFor(
   try {
     const found = { ...(await findQemu()), whyEmulated: await whyEmulated(isApart) };
     if (found.whyEmulated !== null)
-      log.warn({ reason: found.whyEmulated }, "virtual machines are emulated here, and slow");
+      log.warn({ reason: found.whyEmulated }, "VMs on this host are emulated and will be slow");
     return found;
   } catch (error) {
     const { message } = error as Error;
-    log.warn({ reason: message }, "no virtual machine comes to this host");
+    log.warn({ reason: message }, "VMs are unavailable on this host");
     return message;
   }
 }

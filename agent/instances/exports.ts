@@ -21,38 +21,37 @@ import { adopt, ARRIVING, renameDisks } from "./storage.ts";
 import { formed, PlainName, PlainUuid } from "./names.ts";
 import type { Transfers } from "./transfers.ts";
 
-/** Says what the instance was like. */
+/** The file that describes the exported instance. */
 const MANIFEST = "instance.json";
-/** Until the registry has taken what an export says of an instance. Milliseconds. */
 const ANSWER_MS_MAX = 10_000;
 
 const Manifest = Type.Object({
   ...InstanceExport.properties,
-  /** Uuids of its disks, by which their files are called. */
+  /** UUIDs of the exported disks, which determine their file names. */
   files: Type.Array(PlainUuid),
   params: Type.Record(Type.String(), Type.String()),
   hvparams: Type.Optional(Type.Record(Type.String(), Type.String())),
   /** Id of the cluster that wrote the export. Absent before 0.4. */
   cluster: Type.Optional(Type.String()),
-  /** See settingsNotImported. Absent before 0.4. */
+  /** Instance settings that an import does not restore; see `settingsNotImported`. Absent before 0.4. */
   settings: Type.Optional(Type.Record(Type.String(), Type.String())),
 });
 type Manifest = Static<typeof Manifest>;
 
-/** What jobs say: whose copy is to be kept, or read, and which host has it. */
+/** Task parameters: the instance to export or import into, and the host that holds the source data. */
 const Order = Type.Object({ uuid: PlainUuid, from: Peer });
 const Reading = Type.Object({ ...Order.properties, export: PlainName });
 
 interface Deps {
   readonly registry: Pick<Registry, "state" | "submit">;
   readonly transfers: Pick<Transfers, "bring">;
-  /** Where this host has the disks of an instance, and how they are left alone: see InstanceKeeper. */
+  /** Locates and locks an instance's disks on this host; see `InstanceKeeper`. */
   readonly folderOf: (uuid: string) => string;
   readonly hold: (uuid: string, signal: AbortSignal) => Promise<Disposable>;
   readonly ownerOf: (system: string) => Promise<SystemUser | null>;
 }
 
-/** Copies of instances in a folder of this host: one for each name, with its disks as they were, and a file that says the rest. */
+/** Instance exports stored on this host: one directory per instance name, with its disks and a manifest. */
 export class Exports {
   readonly #deps: Deps;
   readonly #folder: string;
@@ -68,7 +67,7 @@ export class Exports {
     return join(this.#folder, name.toLowerCase());
   }
 
-  /** All that can be read. */
+  /** Returns the exports whose manifests are readable. */
   async list(): Promise<readonly InstanceExport[]> {
     const names = await readdir(this.#folder).catch(() => []);
     const found = await Promise.all(
@@ -79,7 +78,7 @@ export class Exports {
       .slice(0, EXPORTS_PER_HOST_MAX);
   }
 
-  /** What a job asks of the host that is to keep the copy. */
+  /** Runs the export task on the host that will store the export. */
   async write({ params, signal }: HostTask): Promise<null> {
     const { uuid, from } = formed(Order, params);
     const instance = this.#demand(uuid);
@@ -90,10 +89,10 @@ export class Exports {
     const arrival = { into: unfinished, disks: instance.disks, signal };
     try {
       await this.#deps.transfers.bring({ kind: "instance", of: uuid }, from, arrival);
-      // Copying can take hours.
+      // Check again, because copying can take hours.
       await this.#requireReplaceable(instance.name);
     } catch (error) {
-      // Nobody may ever ask for it again, and it may be as large as the disks.
+      // Remove the partial export: it may never be retried, and can be as large as the disks.
       await WorkloadPath.entry(unfinished).remove();
       throw error;
     }
@@ -125,7 +124,7 @@ export class Exports {
     }
   }
 
-  /** What a job asks of the host of a new instance: its disks become those of the export, and its program is told the same. */
+  /** Runs the import task on the new instance's host, restoring the export's disks and parameters. */
   async read({ params, signal, tell }: HostTask): Promise<null> {
     const { uuid, export: name, from } = formed(Reading, params);
     const { registry, transfers, folderOf, hold, ownerOf } = this.#deps;
@@ -162,7 +161,7 @@ export class Exports {
   }
 }
 
-/** No instance is called like that. */
+/** No instance name can start with this prefix. */
 const UNFINISHED = ".arriving-";
 
 function ignoreMissing(error: unknown): undefined {

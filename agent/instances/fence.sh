@@ -1,13 +1,15 @@
 #!/bin/bash
-# Ends instances of this host by force. Its arguments: the folder of all instances, and the uuid of one that is to end now.
-# Without a uuid it goes on for ever, and ends each whose lease is over, whether or not the agent still lives. The agent writes `leases`: a line for each
-# instance with when its lease ends, in milliseconds since the machine has started, and its uuid.
-# The processes of an instance are those that have its folder as MUSTER_INSTANCE among their variables, the process groups that they lead, and what is
-# in its control groups: the file `groups` in its folder names them. So the instances of another agent on this machine are left alone.
+# Kills instances on this host. Arguments: the instances directory, and optionally the UUID of an instance to kill now.
+#
+# Without a UUID, runs forever and kills each instance whose lease expires, even if the agent is dead. The agent writes
+# `leases`, with one line per instance: the expiry in milliseconds since boot, and the UUID.
+#
+# An instance's processes are those with MUSTER_INSTANCE set to its directory, the process groups they lead, and the
+# members of the cgroups in its `groups` file. Other agents' instances on this machine are unaffected.
 set -u
 root=$1
 cd "$1" || exit 1
-exec 3<> <(:) # Nothing ever comes there: to read from it is to wait.
+exec 3<> <(:) # An empty pipe: a timed read from it acts as a sleep.
 declare -A over=()
 
 sweep() { # ends all processes of the instances in `over`; false when there were none
@@ -45,7 +47,7 @@ if [ $# -gt 1 ]; then
 fi
 
 declare -A ended=()
-while [ -d "$1" ]; do # Without the folder there is nothing that could have a lease.
+while [ -d "$1" ]; do # Once the directory is gone, there are no leases to enforce.
 	read -r now _ </proc/uptime
 	now=$((10#${now/./} * 10)) rest=1000 over=()
 	if [ -r leases ]; then
@@ -59,7 +61,7 @@ while [ -d "$1" ]; do # Without the folder there is nothing that could have a le
 		done <leases
 	fi
 	if [ ${#over[@]} -gt 0 ]; then
-		# What cannot end now is tried again.
+		# Instances that cannot be killed now are retried in the next iteration.
 		end && for uuid in "${!over[@]}"; do ended[$uuid]=${over[$uuid]}; done
 	else
 		printf -v rest '%d.%03d' $((rest / 1000)) $((rest % 1000))

@@ -56,23 +56,21 @@ import { Storage } from "./storage.ts";
 import { Transfers } from "./transfers.ts";
 import { usageOnHost, type NamedUsage } from "./usage.ts";
 
-/** What jobs say of an instance here. */
 const Subject = Type.Object({ uuid: PlainUuid });
 const Remaking = Type.Object({
   ...Subject.properties,
-  /** Null: all that are lost. */
+  /** The disks to recreate, or null for all lost disks. */
   disks: Type.Union([Type.Array(PlainUuid), Type.Null()]),
 });
-/** How often it is looked how much instances use, and which exports there are; without instances the second will do. Milliseconds. */
+/** Interval between usage measurements and export scans. `IDLE_MEASURE_MS` applies on a host without instances. */
 const MEASURE_EVERY_MS = 10_000;
 const IDLE_MEASURE_MS = 60_000;
-/** A change of the room for disks that is worth telling: a part of it. */
+/** Smallest relative change in disk capacity that is reported. */
 const ROOM_STEP = 0.01;
-/** Changes of one moment are told together. Milliseconds. */
+/** Changes within this interval are reported together. */
 const GATHER_MS = 100;
-/** After a time without any, the first is told as soon as those are there that come with it. Milliseconds. */
+/** Delay before the first change after a quiet period is reported, so that related changes are included. */
 const SOON_MS = 20;
-/** Longest that a majority may take to answer. Milliseconds. */
 const ANSWER_MS_MAX = 2500;
 
 interface Deps {
@@ -81,33 +79,33 @@ interface Deps {
   readonly clock: Clock;
   readonly log: Log;
   readonly transport: Pick<Transport, "self" | "request" | "onRequest">;
-  /** Left out: nobody wants to know how long drivers take. */
+  /** If omitted, driver calls are not timed. */
   readonly timings?: Timings;
 }
 
 interface Options {
   readonly dataDir: string;
   readonly systems: readonly SystemSetting[];
-  /** Where the disks of instances are. */
+  /** Directory for local instance disks. */
   readonly folder: string;
-  /** What an instance may keep beside its disks. MiB; 0, or left out: as much as there is. */
+  /** Per-instance quota in MiB for files other than disks. Unlimited if 0 or omitted. */
   readonly homeMb?: number;
-  /** Where copies of instances are kept. */
+  /** Directory for instance exports. */
   readonly exports: string;
-  /** Where those are that several hosts share; null: there is none. */
+  /** Directory for disks shared between hosts, if any. */
   readonly shared: string | null;
-  /** Of LVM, for disks that are volumes; null, or left out: there is none. */
+  /** LVM volume group for instance disks, if any. */
   readonly volumeGroup?: string | null;
-  /** File with the secret of clusters that send instances to each other; null: there is none. */
+  /** File with the secret shared by clusters that transfer instances to each other, if any. */
   readonly secretPath: string | null;
-  /** Where this host balances the load of elastic clusters; left out: it does not. */
+  /** Listen address for elastic cluster load balancers. Omitted if this host runs none. */
   readonly balancer?: string;
 }
 
-/** What of a host's word never changes while its agent runs. */
+/** The part of a host's instance report that is constant while the agent runs. */
 type Offer = Pick<HostInstances, "systems" | "shared" | "limits" | "balancer">;
 
-/** The instances on this host: each is kept as the registry wants it, for as long as it names this host. */
+/** Reconciles every instance that the registry assigns to this host. */
 export class Instances implements LocalInstances, AsyncDisposable {
   readonly consoles: Consoles;
   readonly usages: Usages;
@@ -134,7 +132,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
   #room: number | null = null;
   #exported: readonly InstanceExport[] = [];
   readonly #changes: Gathering;
-  /** Uuids of instances whose disks were on their way here when the former life of the agent ended. */
+  /** UUIDs of instances whose disks were being received when the previous agent run ended. */
   #leftovers: readonly string[] = [];
   #isTidy = false;
 
@@ -160,7 +158,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
       hold: (uuid: string, signal: AbortSignal) => this.#keep(uuid).hold(signal),
       ownerOf: (system: string) => {
         const user = systems.find(({ name }) => name === system)?.user ?? null;
-        // Why it cannot run as that one is told when it starts.
+        // An unusable user is reported when the instance starts.
         return userOf(user).catch(() => null);
       },
     };
@@ -193,7 +191,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
     this.#leases = new InstanceLeases({ ...deps, uptimeMs, supervisor, onFading }, { self, folder });
   }
 
-  /** Finds out what this host can offer. Nothing is started or touched yet. */
+  /** Probes this host's capabilities without starting or changing any instance. */
   static async open(deps: Deps, options: Options): Promise<Instances> {
     const { dataDir, systems, folder, shared, balancer, homeMb = 0 } = options;
     await mkdir(join(dataDir, "instances"), { recursive: true, mode: 0o711 });
@@ -208,7 +206,10 @@ export class Instances implements LocalInstances, AsyncDisposable {
       shared === null
         ? null
         : await nameOfFolder(shared).catch((err: unknown) => {
-            deps.log.warn({ err }, "the shared folder cannot be used; no instance that needs it comes here");
+            deps.log.warn(
+              { err },
+              "shared directory is unusable; instances that need it will not be placed on this host",
+            );
             return null;
           });
     const offer = {
@@ -262,7 +263,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
     };
   }
 
-  /** As it was measured last. */
+  /** The most recently measured usage. */
   get usage(): readonly NamedUsage[] {
     return this.#usage;
   }
@@ -272,7 +273,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
     return { [Symbol.dispose]: () => this.#listeners.delete(listener) };
   }
 
-  /** What jobs ask of this host. */
+  /** Handlers for the instance tasks that jobs assign to this host. */
   get works(): readonly HostWork[] {
     return [
       {
@@ -312,7 +313,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
     ];
   }
 
-  /** Instances go on. */
+  /** Stops reconciling and leaves the instances running. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#stopped.abort(new Error("the agent stops"));
     this.#changes[Symbol.dispose]();
@@ -320,7 +321,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
     await this.#stack.disposeAsync();
   }
 
-  /** Agents that do not know a kind would drop all that this host says. */
+  /** Checks that the rules level allows an instance kind. Older agents would drop a report with an unknown kind. */
   #mayOffer(kind: InstanceKind): boolean {
     const { cluster, level } = this.#deps.registry.state;
     return cluster === null || laterValues(KnownKind, kind).every(([, since]) => since <= level);
@@ -341,7 +342,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
     return holdToReplace(this.#deps, this.#keep(uuid), { uuid, signal });
   }
 
-  /** Wherever programs may write that the agent needs, too. */
+  /** Monitors free space on each file system that instances share with the agent. */
   async #watchDisks(): Promise<void> {
     if (this.#offer.systems.length === 0) return;
     const running = (): string[] =>
@@ -365,7 +366,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
     const known = this.#keepers.get(uuid);
     const { host, former, replica } = registry.state.instances.get(uuid) ?? {};
     if (known !== undefined) known.wake();
-    // A member may have written anything into the registry. What has no plain name gets no folder here.
+    // A member could have written anything to the registry, so only a plain UUID may become a directory name.
     else if ([host, former, replica?.host].includes(self) && isPlainUuid(uuid)) this.#keep(uuid);
   }
 
@@ -389,7 +390,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
         onGone: () => {
           if (this.#keepers.get(uuid) === keeper) this.#keepers.delete(uuid);
           void keeper[Symbol.asyncDispose]();
-          // It may have come back meanwhile.
+          // The instance may have been assigned to this host again in the meantime.
           const { registry, transport } = this.#deps;
           if (registry.state.instances.get(uuid)?.host === transport.self) this.#look(uuid);
         },
@@ -403,11 +404,14 @@ export class Instances implements LocalInstances, AsyncDisposable {
   }
 
   async #askToEnd(uuid: string): Promise<void> {
-    this.#deps.log.warn({ instance: uuid }, "an instance is to end: this host is cut off from the cluster");
+    this.#deps.log.warn(
+      { instance: uuid },
+      "stopping an instance because this host is cut off from the cluster",
+    );
     for (const driver of Object.values(this.#drivers)) await driver.ask(uuid).catch(() => undefined);
   }
 
-  /** Removes disks that nobody sends any more: the instance is somebody else's by now, or the job has ended. */
+  /** Removes partially received disks whose instance has moved elsewhere or whose job has ended. */
   async #sweep(): Promise<void> {
     const { registry } = this.#deps;
     if (this.#leftovers.length === 0) return;
@@ -420,7 +424,7 @@ export class Instances implements LocalInstances, AsyncDisposable {
     this.#leftovers = this.#leftovers.filter(isWanted);
   }
 
-  /** Removes what instances have printed that were deleted, or went elsewhere, while nobody here could do that. */
+  /** Removes the output of instances that were deleted or moved while this agent could not clean up. */
   async #tidy(): Promise<void> {
     const { registry } = this.#deps;
     if (this.#isTidy || registry.state.cluster === null) return;
@@ -437,13 +441,13 @@ export class Instances implements LocalInstances, AsyncDisposable {
     this.#isTidy = true;
   }
 
-  /** Never rejects. */
+  /** Cleans up, then refreshes usage, disk capacity and the list of exports. Never rejects. */
   async #measure(): Promise<void> {
     if (this.#keepers.size === 0) this.#measuring?.rest(IDLE_MEASURE_MS);
-    // LVM may hang on a disk that fails.
+    // Not awaited, because LVM may hang on a failing disk.
     void this.#volumes?.measure().then((isNews) => isNews && this.#changes.add());
     for (const clean of [() => this.#sweep(), () => this.#tidy(), () => this.#storage.prune()])
-      await clean().catch(() => undefined); // Later: nobody can be asked now.
+      await clean().catch(() => undefined); // Without quorum, cleanup is retried later.
     try {
       const exported = await this.#exports.list();
       const room = this.#offer.systems.length > 0 ? await this.#storage.room() : null;
@@ -454,12 +458,15 @@ export class Instances implements LocalInstances, AsyncDisposable {
       if (isNews || hasChanged) this.#changes.add();
       this.#usage = await usageOnHost(this.#drivers, this.#storage, this.#deps, this.#usage);
     } catch (err) {
-      this.#deps.log.warn({ err }, "how much instances use could not be found out");
+      this.#deps.log.warn({ err }, "failed to measure instance resource usage");
     }
   }
 }
 
-/** By which hosts tell whether they share a folder: what the first of them has written there. It must be there: made here, it would hide that it is not mounted. */
+/**
+ * Returns the ID by which hosts recognize a shared directory; the first host writes it. The directory is not created
+ * here, because that would hide a missing mount.
+ */
 async function nameOfFolder(folder: string): Promise<string> {
   const path = join(folder, ".muster-folder");
   await writeFile(path, `${randomUUID()}\n`, { flag: "wx", mode: 0o644 }).catch((error: unknown) => {

@@ -44,7 +44,6 @@ import { DisksLost, type Install, type Storage } from "./storage.ts";
 import type { Transfers } from "./transfers.ts";
 import { wantedOf } from "./wanted.ts";
 
-/** Longest that a majority may take to answer. Milliseconds. */
 const BARRIER_MS = 2500;
 
 interface Deps {
@@ -55,47 +54,47 @@ interface Deps {
   readonly drivers: Drivers;
   readonly leases: Pick<InstanceLeases, "take" | "drop" | "has">;
   readonly storage: Pick<Storage, "make" | "change" | "retire" | "removeRetired" | "remove" | "folderOf">;
-  /** Sees to its replica, if it has one. */
+  /** Manages the instance's disk replica, if it has one. */
   readonly primary: Pick<Primary, keyof Primary>;
   readonly transfers: Pick<Transfers, "fetch">;
-  /** Left out: this host has none. */
+  /** Omitted if this host has no OS definitions. */
   readonly definitions?: Pick<Definitions, "install">;
-  /** Left out: any number start at once. */
+  /** Limits concurrent instance starts. Unlimited if omitted. */
   readonly startSlots?: StartSlots;
-  /** Its report is another one. */
+  /** Called when the instance's report changes. */
   readonly onChange: () => void;
-  /** Nothing of it is here any more. */
+  /** Called when nothing of the instance remains on this host. */
   readonly onGone: () => void;
 }
 
-/** Who starts one is told when it ends within so long. Milliseconds. */
+/** An exit within this time after a start is reported to the job that started the instance. */
 const FIRST_MOMENTS_MS = 500;
 const FIRST_CHECK_MS = 50;
 
-/** This host knew less than the cluster: the round begins anew. */
+/** Thrown when the local registry turns out to be stale. Restarts the reconcile iteration. */
 class Outdated extends Error {}
 
-/** Makes one instance on this host be as the registry wants it, round by round. Whatever a round finds half done, the next one goes on from there. */
+/** Reconciles one instance on this host with the registry. Each iteration resumes any partly finished work. */
 export class InstanceKeeper implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #uuid: string;
   readonly #rounds: Rounds;
   readonly #waiting = new Set<(outcome: Outcome) => void>();
   #report: InstanceReport | null = null;
-  /** Since when it has been ending; null: it was not asked to. Monotonic. */
+  /** Monotonic time of the pending stop request, or null if there is none. */
   #endsSinceMs: number | null = null;
-  /** Ends in a row that nobody wanted, when it was started last, and when it may be started again. */
+  /** Number of consecutive unexpected exits, used for the restart backoff. */
   #ends = 0;
   #startedMs = 0;
   #times: StartTimes | null = null;
   #retryMs: number | null = null;
-  /** How it has ended last when nobody had asked it to. */
+  /** The instance's most recent exit that was not requested. */
   #end: InstanceEnd | null = null;
-  /** An image may take hours to come. */
+  /** Aborts an installation in progress, since an image download may take hours. */
   #installing: AbortController | null = null;
-  /** What was begun last of rounds, and of what is done between them. */
+  /** Tail of the queue that serializes reconcile iterations and exclusive operations. */
   #turn: Promise<unknown> = Promise.resolve();
-  /** Those for whom it stands still. */
+  /** Active `hold` handles. The instance stays stopped while there are any. */
   readonly #holders = new Set<object>();
 
   constructor(deps: Deps, uuid: string) {
@@ -104,7 +103,7 @@ export class InstanceKeeper implements AsyncDisposable {
     this.#rounds = new Rounds(deps, (signal) => this.#inTurn(() => this.#round(signal)));
   }
 
-  /** Of its last start here; another one for each. */
+  /** Timings of the instance's last start on this host. Each start creates a new object. */
   get startTimes(): StartTimes | null {
     return this.#times;
   }
@@ -113,7 +112,7 @@ export class InstanceKeeper implements AsyncDisposable {
     return this.#deps.primary;
   }
 
-  /** Null while there is nothing to tell. */
+  /** Null while there is nothing to report. */
   get report(): InstanceReport | null {
     return this.#report;
   }
@@ -128,8 +127,8 @@ export class InstanceKeeper implements AsyncDisposable {
   }
 
   /**
-   * Resolves with its state once it is as the registry wants it now, or was started and has ended by itself. Rejects with the reason when it cannot be, or with
-   * the signal's.
+   * Resolves with the instance's state once it matches the registry, or has started and then exited on its own. Rejects
+   * if reconciling fails or the signal aborts.
    */
   async settled(signal: AbortSignal): Promise<InstanceReport["state"] | null> {
     signal.throwIfAborted();
@@ -137,7 +136,7 @@ export class InstanceKeeper implements AsyncDisposable {
     const stop = (): void => over.reject(signal.reason as Error);
     signal.addEventListener("abort", stop, { once: true });
     try {
-      // A round that is under way may not know yet what the caller knows.
+      // An iteration already in progress may be using older registry state than the caller has seen.
       this.wake();
       for (;;) {
         const { settled, state, why = "", hasRun = false } = await Promise.race([this.#next(), over.promise]);
@@ -151,7 +150,7 @@ export class InstanceKeeper implements AsyncDisposable {
     }
   }
 
-  /** Why it runs no more, when it has ended right after its start; null: it goes on. */
+  /** Returns why the instance exited right after its start, or null if it keeps running. */
   async endedAtOnce(signal: AbortSignal): Promise<string | null> {
     const { clock } = this.#deps;
     const lateMs = this.#startedMs + FIRST_MOMENTS_MS;
@@ -161,7 +160,10 @@ export class InstanceKeeper implements AsyncDisposable {
     return end !== undefined && (state === "failed" || state === "ended") ? reasonOf(end) : null;
   }
 
-  /** Ends what runs of it, and leaves its disks alone until that is disposed of, whatever the registry wants. Rejects as `settled` does. */
+  /**
+   * Stops the instance and leaves its disks untouched, regardless of the registry, until the result is disposed.
+   * Rejects like `settled`.
+   */
   async hold(signal: AbortSignal): Promise<Disposable> {
     const held = {
       [Symbol.dispose]: (): void => {
@@ -178,7 +180,7 @@ export class InstanceKeeper implements AsyncDisposable {
     }
   }
 
-  /** Does something to it between two rounds. The next one sees what has come of that. */
+  /** Runs `work` between two reconcile iterations, then triggers the next iteration. */
   alone<T>(work: () => Promise<T>): Promise<T> {
     return this.#inTurn(work).finally(() => this.wake());
   }
@@ -198,7 +200,6 @@ export class InstanceKeeper implements AsyncDisposable {
     return turn;
   }
 
-  /** How the next round ends. */
   #next(): Promise<Outcome> {
     return new Promise((resolve) => {
       this.#waiting.add(resolve);
@@ -212,12 +213,12 @@ export class InstanceKeeper implements AsyncDisposable {
       if (error instanceof Outdated) return AGAIN;
       const why = error instanceof Error ? error.message : String(error);
       if (why !== this.#report?.why)
-        this.#deps.log.warn({ err: error }, "an instance is not as it is to be yet");
+        this.#deps.log.warn({ err: error }, "failed to reconcile an instance; retrying");
       const lost = error instanceof DisksLost ? error.disks : [];
       return { state: "failed", why, lost, settled: true, waitMs: RETRY_MS };
     });
     this.#tell(outcome);
-    // Who has come meanwhile waits for the next round.
+    // Callers that began waiting during this iteration get the next iteration's outcome.
     if (outcome.state === null && !outcome.standsBy && this.#waiting.size === 0) this.#deps.onGone();
     for (const told of waiting) told(outcome);
     return outcome.waitMs;
@@ -249,7 +250,7 @@ export class InstanceKeeper implements AsyncDisposable {
     return instance.wanted === "up" ? this.#run(instance, signal) : this.#rest(instance, signal);
   }
 
-  /** Sees to either side of its replica. Null: the round goes on. */
+  /** Reconciles this host's side of disk replication. Returns null if the iteration should continue. */
   async #mirror(): Promise<Outcome | null> {
     const { registry, self, drivers } = this.#deps;
     const known = this.#instance;
@@ -260,19 +261,22 @@ export class InstanceKeeper implements AsyncDisposable {
     const { host, epoch, state } = this.#instance?.replica ?? {};
     const isNeeded = host === self && epoch === seen.replicaEpoch && state !== "equal";
     if (isNeeded && state === "mirrored") await drivers.vm.drainReplica?.(this.#uuid);
-    // After a restart this host may know less than it did.
+    // After a restart, the local registry may be older than the running replica's epoch.
     if (isNeeded || registry.state.index < seen.replicaEpoch) return SERVING;
     await drivers.vm.kill(this.#uuid);
     await drivers.vm.forget(this.#uuid);
     return null;
   }
 
-  /** Nothing keeps it from being ended. One that is to go on is told the reason by `#goOn`. */
+  /**
+   * Ignores replication errors so that they cannot block a stop. `#reconcileRunning` reports them for a running
+   * instance.
+   */
   async #guard(instance: Instance): Promise<void> {
     await this.primary.guard(instance).catch(() => undefined);
   }
 
-  /** Sees to the part that this host has in a migration, or had. Null: it has none, and the round goes on. */
+  /** Reconciles this host's part in a current or past migration. Returns null if the iteration should continue. */
   async #migrate(): Promise<Outcome | null> {
     const { registry, self, leases } = this.#deps;
     const known = this.#instance;
@@ -282,7 +286,7 @@ export class InstanceKeeper implements AsyncDisposable {
     const instance = this.#instance ?? known;
     const { migration, host } = instance;
     if (migration !== undefined && host === self) {
-      // Before it is started anew: the other host may have all of what has ended here.
+      // Cancel the migration before any restart: the target may hold the complete state of the VM that exited here.
       if (seen.state === "up" && isMigrationAsked(registry.state, this.#uuid))
         return this.#goOn(instance, driver, seen);
       await this.#say({ type: "instance.stays", uuid: this.#uuid, migration: migration.index });
@@ -297,7 +301,7 @@ export class InstanceKeeper implements AsyncDisposable {
     return this.#instance?.migration?.to === self ? AWAITING : null;
   }
 
-  /** Its disks are still on the host that it has left. */
+  /** Fetches the instance's disks from its previous host. */
   async #bring(instance: Instance, signal: AbortSignal): Promise<Outcome> {
     this.#tell({ state: "making", settled: false, waitMs: 0 });
     await this.#deps.transfers.fetch(instance, signal);
@@ -314,7 +318,7 @@ export class InstanceKeeper implements AsyncDisposable {
       if (!(await this.#hasEnded(instance, driver))) return STOPPING;
     }
     if (seen.state === "ended" && seen.run >= ordered) {
-      await driver.kill(this.#uuid); // What it has left behind.
+      await driver.kill(this.#uuid); // Kill any leftover processes.
       const nowMs = this.#deps.clock.monotonicMs();
       if (this.#retryMs === null) this.#end = this.#endOf(seen);
       if (seen.well) {
@@ -326,7 +330,7 @@ export class InstanceKeeper implements AsyncDisposable {
       if (this.#retryMs === null) {
         this.#ends = endsInRow(this.#ends, nowMs - this.#startedMs);
         this.#retryMs = nowMs + restartDelayMs(this.#ends);
-        this.#deps.log.warn({ reason: seen.why }, "an instance has ended and will be started again");
+        this.#deps.log.warn({ reason: seen.why }, "instance exited and will be restarted");
       }
       const waitMs = this.#retryMs - nowMs;
       const why = reasonOf(this.#end ?? this.#endOf(seen));
@@ -364,7 +368,7 @@ export class InstanceKeeper implements AsyncDisposable {
     this.#times = times;
     this.#startedMs = clock.monotonicMs();
     this.#retryMs = null;
-    // Whoever was asked to end before has ended: this one was not asked yet.
+    // An earlier stop request applied to the previous process, not to the new one.
     this.#endsSinceMs = null;
     log.info({ name, system, ms: times.parts }, "started an instance");
     return DISK_TEMPLATES[diskTemplate].isMirrored ? this.#goOn(now, driver, up) : runs(up);
@@ -373,7 +377,7 @@ export class InstanceKeeper implements AsyncDisposable {
   async #goOn(instance: Instance, driver: Driver, seen: Up): Promise<Outcome> {
     const { registry, leases, storage, self } = this.#deps;
     this.#endsSinceMs = null;
-    // One of a former life of the agent.
+    // Take a lease for an instance adopted from a previous agent run.
     if (!isPinned(instance) && !leases.has(this.#uuid)) await leases.take(this.#uuid);
     const limits = { memory: instance.memory.max, vcpus: instance.vcpus };
     const isSame = seen.memory === limits.memory && seen.vcpus === limits.vcpus;
@@ -392,13 +396,13 @@ export class InstanceKeeper implements AsyncDisposable {
       }
       return going;
     } catch (error) {
-      // Of one that has just ended the next round tells.
+      // If the instance has just exited, the next iteration reports that.
       if (error instanceof Outdated || (await driver.see(this.#uuid)).state !== "up") return AGAIN;
       return { ...going, why: error instanceof Error ? error.message : String(error) };
     }
   }
 
-  /** Makes the disks of one that does not run what they are to be, and then its replica. */
+  /** Brings a stopped instance's disks up to date, then its disk replica. */
   async #follow(instance: Instance, signal: AbortSignal): Promise<void> {
     await this.#make(instance, signal);
     this.primary.follow(instance);
@@ -409,12 +413,12 @@ export class InstanceKeeper implements AsyncDisposable {
     const { uuid, diskTemplate } = instance;
     const driver = this.#driverOf(instance);
     const folder = DISK_TEMPLATES[diskTemplate].isMirrored ? storage.folderOf(instance) : null;
-    // A replica that has never been whole is of no use.
+    // A disk replica that never finished its initial sync is useless.
     if (folder !== null && (await readHistory(folder, uuid))?.unfinished !== undefined)
       await storage.remove(uuid, diskTemplate);
     const install: Install = async (place, exposeDataDisks) => {
       if (driver.install === undefined) return;
-      // Why the last attempt has failed stays known.
+      // Keep reporting the previous attempt's failure while retrying.
       if (this.#report?.state !== "failed") this.#tell({ state: "making", settled: false, waitMs: 0 });
       this.#installing = new AbortController();
       const either = AbortSignal.any([signal, this.#installing.signal]);
@@ -424,14 +428,17 @@ export class InstanceKeeper implements AsyncDisposable {
     return storage.make(instance, install, () => this.#confirm(instance));
   }
 
-  /** After a restart, or when it is cut off, this host may not know of a disk or a card that the instance has got. */
+  /**
+   * Throws if the instance's host, disks or NICs were stale. After a restart or during a partition, this host may have
+   * missed a new device.
+   */
   async #confirm({ host, disks, nics }: Instance): Promise<void> {
     await this.#deps.registry.readBarrier({ timeoutMs: BARRIER_MS });
     const now = this.#instance;
     if (!isDeepStrictEqual([now?.host, now?.disks, now?.nics], [host, disks, nics])) throw new Outdated();
   }
 
-  /** It is not to run; but its disks are to be what the registry says. */
+  /** Keeps the instance stopped while still reconciling its disks. */
   async #rest(instance: Instance, signal: AbortSignal): Promise<Outcome> {
     const driver = this.#driverOf(instance);
     if (!(await this.#hasEnded(instance, driver))) return STOPPING;
@@ -443,22 +450,22 @@ export class InstanceKeeper implements AsyncDisposable {
     return this.#settle("down");
   }
 
-  /** Somebody reads its disks, or writes them. */
+  /** Keeps the instance stopped while a holder reads or writes its disks. */
   async #standStill(instance: Instance): Promise<Outcome> {
     const driver = this.#driverOf(instance);
     const isEnding = this.#endsSinceMs !== null || (await driver.see(this.#uuid)).state === "up";
     if (!(await this.#hasEnded(instance, driver))) return STOPPING;
     await this.primary.letGo();
-    // It begins anew afterwards; one that had ended by itself stays down.
+    // An instance stopped for the hold restarts afterwards. One that had exited on its own stays down.
     if (isEnding) await driver.forget(this.#uuid);
     return { state: "down", settled: true, waitMs: IDLE_MS };
   }
 
-  /** Another host may run it, or will: that one waits for the word of this one. */
+  /** Stops and releases an instance no longer assigned to this host. Its next host waits for the release. */
   async #leave(instance: Instance): Promise<Outcome> {
     const { registry, self, storage } = this.#deps;
     const driver = this.#driverOf(instance);
-    // After a restart this host may not know yet that it has come here: what it has of it would be all there is.
+    // A stale registry may not show yet that the instance moved here, and the local disks would be the only copy.
     if (instance.host !== null && hasOwnDisks(instance)) {
       await registry.readBarrier({ timeoutMs: BARRIER_MS });
       if (this.#instance !== instance) return AGAIN;
@@ -473,7 +480,7 @@ export class InstanceKeeper implements AsyncDisposable {
       return { state: "stopping", settled: false, waitMs: 0 };
     }
     if (instance.replica?.host === self) return STANDING_BY;
-    // Its disks have arrived elsewhere, if it has any.
+    // The instance's disks, if any, have arrived on its new host.
     if (host !== null && source !== self) {
       if (!DISK_TEMPLATES[diskTemplate].isShared) await storage.remove(this.#uuid, diskTemplate);
       await driver.remove(this.#uuid);
@@ -494,17 +501,17 @@ export class InstanceKeeper implements AsyncDisposable {
     return { state: "stopping", settled: false, waitMs: 0 };
   }
 
-  /** The registry does not know it. Its disks stay: nobody has said that they may go. */
+  /** Kills an instance that is not in the registry. Its disks are kept, since no deletion was requested. */
   async #abandon(): Promise<Outcome> {
     const { registry, drivers, leases, log } = this.#deps;
     for (const driver of Object.values(drivers)) {
       if ((await driver.see(this.#uuid)).state === "absent") continue;
       await registry.readBarrier({ timeoutMs: BARRIER_MS }).catch((error: unknown) => {
-        // A host that has left its cluster has nobody to ask, and runs nothing for it any more.
+        // A host that has left its cluster has no quorum to check with, and must stop the cluster's instances.
         if (!isKind(error, "not_in_cluster") || registry.state.cluster !== null) throw error;
       });
       if (this.#instance !== undefined) return { state: null, settled: false, waitMs: 0 };
-      log.warn({}, "an instance that the cluster does not know is ended; its disks are kept");
+      log.warn({}, "killing an instance that is not in the registry; its disks are kept");
       await driver.kill(this.#uuid);
       await driver.forget(this.#uuid);
     }
@@ -512,7 +519,7 @@ export class InstanceKeeper implements AsyncDisposable {
     return GONE;
   }
 
-  /** Ends it, if it runs: by force once its time is over. */
+  /** Requests a stop and kills the instance after its grace period. Returns whether it has stopped. */
   async #hasEnded(instance: Instance, driver: Driver): Promise<boolean> {
     const { clock } = this.#deps;
     const { graceS } = instance;
@@ -524,7 +531,7 @@ export class InstanceKeeper implements AsyncDisposable {
       }
       if (nowMs - this.#endsSinceMs < graceS * 1000) return false;
     }
-    // With what it may have left behind.
+    // Also kills any leftover processes.
     await driver.kill(this.#uuid);
     await this.#guard(instance);
     this.#endsSinceMs = null;
@@ -540,7 +547,7 @@ export class InstanceKeeper implements AsyncDisposable {
     return { state, settled: true, waitMs: IDLE_MS };
   }
 
-  /** A refusal says that it has changed since: the next round finds out how. */
+  /** Submits a command and ignores a refusal: the instance has changed, and the next iteration handles that. */
   async #say(command: Command): Promise<void> {
     await this.#deps.registry.submit(command, { by: "agent", timeoutMs: BARRIER_MS });
   }

@@ -13,24 +13,23 @@ import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { INSTANCE_FENCE_MS, INSTANCE_LEASE_MS } from "#shared/lib/limits.ts";
 
-/** The program that ends instances: see there. */
+/** The fence script, which kills instances whose leases have expired. */
 export const FENCE_FILE = fileURLToPath(new URL("./fence.sh", import.meta.url));
 
-/** Where it works, beside the folders of instances. */
+/** The fence script's working directory, next to the instance directories. */
 export const FENCE_FOLDER = "fence";
 
-/** Between two renewals. Milliseconds. */
 const RENEW_EVERY_MS = 4000;
-/** Until a renewal that has failed is tried again. Milliseconds. */
+/** Delay before a failed lease renewal is retried. */
 const RETRY_MS = 500;
-/** An instance is asked to end so long before the fence does it by force. Milliseconds. */
+/** A graceful stop is requested this long before the lease expires and the fence kills the instance. */
 const FAREWELL_MS = 4000;
-/** Longest that the fence may take to start, and how often it is looked whether it has. Milliseconds. */
+/** Time limit for the fence script to start. */
 const FENCE_START_MS = 5000;
 const FENCE_CHECK_MS = 20;
-/** All lines of an instance are equally long. */
+/** Expiry times are padded so that a renewal does not change the length of the lease file. */
 const UNTIL_CHARS = 15;
-/** Nothing is to be done before something changes. Milliseconds. */
+/** Loop interval while there are no leases. */
 const IDLE_MS = 60_000;
 
 interface Deps {
@@ -40,29 +39,30 @@ interface Deps {
   readonly uptimeMs: () => number;
   readonly office: Pick<LeaseOffice, "renew" | "restMs">;
   readonly supervisor: Pick<Supervisor, "run" | "end" | "pidOf">;
-  /** Its lease will end for want of a majority: it had better end by itself. */
+  /** Called when a lease is about to expire for lack of quorum, so that the instance can stop gracefully. */
   readonly onFading: (uuid: string) => void;
 }
 
 interface Options {
   readonly self: MemberId;
-  /** Of all instances. */
+  /** The parent of all instance directories. */
   readonly folder: string;
 }
 
 /**
- * The leases of the instances that another host could run, too. An instance may run until its lease ends; the fence, a process of its own, then ends it, though this agent
- * may hang. No lease is prolonged but for what the registry gives this host at that moment, as a majority knows it.
+ * Manages the leases of instances that another host could also run. When a lease expires, a separate fence process
+ * kills the instance, even if the agent hangs. A lease is renewed only while a quorum confirms that the instance is
+ * assigned to this host.
  */
 export class InstanceLeases implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #options: Options;
   readonly #rounds: Rounds;
-  /** When the lease of each ends, in milliseconds since the machine has started; 0: it has none yet. */
+  /** Lease expiry per instance, in milliseconds since boot. 0 until the first lease is granted. */
   readonly #untilMs = new Map<string, number>();
-  /** Those that this agent has renewed itself. */
+  /** Instances whose leases this agent run has renewed. */
   readonly #renewed = new Set<string>();
-  /** Those that were asked to end since a majority was last heard of. */
+  /** Instances that were sent a stop request since the last successful renewal. */
   readonly #told = new Set<string>();
   #isCutOff = false;
 
@@ -72,12 +72,12 @@ export class InstanceLeases implements AsyncDisposable {
     this.#rounds = new Rounds(deps, () => this.#round());
   }
 
-  /** Those of a former life of the agent go on until their ends. */
+  /** Starts renewing. Leases from the previous agent run stay valid until they expire. */
   start(): void {
     const latestMs = this.#deps.uptimeMs() + INSTANCE_LEASE_MS;
     for (const line of this.#read().split("\n")) {
       const [until, uuid] = line.trim().split(" ");
-      // The machine has been restarted since, and all instances have ended with it.
+      // An expiry too far in the future predates a reboot, which stopped all instances.
       if (uuid !== undefined && Number(until) <= latestMs) this.#untilMs.set(uuid, Number(until));
     }
     this.#rounds.start();
@@ -88,8 +88,8 @@ export class InstanceLeases implements AsyncDisposable {
   }
 
   /**
-   * Keeps up a lease for an instance from now on, and resolves with when the present one ends. Rejects when there is no majority that could grant one, the
-   * registry names another host, or the fence does not run.
+   * Acquires a lease, keeps renewing it, and returns its current expiry. Rejects if there is no quorum, the instance
+   * belongs to another host, or the fence is not running.
    */
   async take(uuid: string): Promise<number> {
     this.#fence();
@@ -104,7 +104,7 @@ export class InstanceLeases implements AsyncDisposable {
     return untilMs;
   }
 
-  /** It runs no more. */
+  /** Releases the lease of a stopped instance. */
   drop(uuid: string): void {
     this.#renewed.delete(uuid);
     if (!this.#untilMs.delete(uuid)) return;
@@ -112,13 +112,13 @@ export class InstanceLeases implements AsyncDisposable {
     if (this.#untilMs.size === 0) this.#rounds.wake();
   }
 
-  /** Instances go on, and so does the fence. */
+  /** Renews the leases one last time. The instances and the fence keep running. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#rounds[Symbol.asyncDispose]();
     if (this.#untilMs.size > 0) await this.#renew().catch(() => undefined);
   }
 
-  /** Rejects when what would end instances with their leases does not run. */
+  /** Rejects if the fence script does not start in time. */
   async #fenced(): Promise<void> {
     const { clock, supervisor } = this.#deps;
     const lateMs = clock.monotonicMs() + FENCE_START_MS;
@@ -153,7 +153,7 @@ export class InstanceLeases implements AsyncDisposable {
       return office.restMs(fromMs, RENEW_EVERY_MS);
     } catch (err) {
       const { log, onFading } = this.#deps;
-      if (!this.#isCutOff) log.warn({ err }, "the leases of instances could not be renewed yet");
+      if (!this.#isCutOff) log.warn({ err }, "failed to renew the instance leases; retrying");
       this.#isCutOff = true;
       for (const [uuid, untilMs] of this.#untilMs) {
         if (this.#told.has(uuid) || untilMs - uptimeMs() >= FAREWELL_MS) continue;
@@ -166,7 +166,7 @@ export class InstanceLeases implements AsyncDisposable {
 
   async #renew(): Promise<void> {
     const untilMs = await this.#deps.office.renew(INSTANCE_LEASE_MS - INSTANCE_FENCE_MS);
-    // From here to the file nothing may wait: what the registry says is true of this moment.
+    // Do not await before the lease file is written: the registry's assignments are only valid at this moment.
     for (const uuid of this.#untilMs.keys()) {
       if (!this.#isOwn(uuid)) continue;
       this.#untilMs.set(uuid, untilMs);
@@ -187,7 +187,10 @@ export class InstanceLeases implements AsyncDisposable {
     }
   }
 
-  /** Synchronous, and whole or not at all: the fence may read it at any time. Where the disk is full, the same room is used again. */
+  /**
+   * Writes the lease file synchronously and atomically, as the fence may read it at any time. Overwrites in place if
+   * the disk is full.
+   */
   #write(): void {
     const path = join(this.#options.folder, "leases");
     const lines = [...this.#untilMs].map(

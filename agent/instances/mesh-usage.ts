@@ -11,10 +11,10 @@ import { formed } from "./names.ts";
 import type { NamedUsage } from "./usage.ts";
 
 const METHOD = "instances.usage";
-/** A list waits so long for the slowest host. Milliseconds. */
+/** Limits how long an instance listing waits for the slowest host. */
 const ANSWER_MS_MAX = 3000;
 
-/** Null: of all. */
+/** A null `uuid` requests the usage of all instances. */
 const Question = Type.Object({ uuid: Type.Union([Type.String(), Type.Null()]) });
 const Answer = Type.Array(Type.Object({ uuid: Type.String(), usage: Usage }), {
   maxItems: INSTANCES_PER_HOST_MAX,
@@ -22,11 +22,11 @@ const Answer = Type.Array(Type.Object({ uuid: Type.String(), usage: Usage }), {
 
 interface Deps {
   readonly transport: Pick<Transport, "self" | "request" | "onRequest">;
-  /** What the instances of this host use, as it was measured last: so no question makes work for it. */
+  /** Returns the last measured usage of this host's instances, so that a request never triggers a measurement. */
   readonly own: () => readonly NamedUsage[];
 }
 
-/** What instances use changes all the time, so it is not gossiped: their host is asked when somebody wants to know. */
+/** Queries hosts for instance resource usage when it is needed. Usage changes too often to be gossiped. */
 export class MeshUsage implements Usages {
   readonly #deps: Deps;
 

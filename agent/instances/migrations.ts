@@ -22,21 +22,20 @@ import { wantedOf } from "./wanted.ts";
 
 const AWAIT = "instances.await";
 const SENT = "instances.sent";
-/** Machines that one host sends at a time: more share the same cable, and each takes longer. */
+/** Limit on outgoing migrations per host. More would share the same link and each take longer. */
 const AT_ONCE = 2;
-/** Longest that the other host may take to build a machine. Milliseconds. */
+/** Time limit for the target host to start the VM that receives a migration. */
 const AWAIT_MS_MAX = 60_000;
-/** And beyond that for each MiB of its volumes, which are zeroed first. */
+/** Extra preparation time allowed per MiB of LVM volumes, which are zeroed first. */
 const ZEROING_MS_MAX = 50;
-/** Longest that a majority may take to answer, and until it is asked again. Milliseconds. */
 const ANSWER_MS_MAX = 5000;
 const RETRY_MS = 200;
-/** How often a job is told how far it is. Milliseconds. */
+/** Interval between progress lines in the job log. */
 const TELL_EVERY_MS = 5000;
 
 const Order = Type.Object({ uuid: PlainUuid, mode: Type.Enum(["live", "non-live"]) });
 const Which = Type.Object({ uuid: PlainUuid, index: Type.Integer() });
-/** What the host of a machine asks of the one that it goes to. The mesh is encrypted: so the key goes with it. */
+/** The source host's request to a migration target. It can include the TLS key because the mesh is encrypted. */
 const Coming = Type.Object({
   ...Which.properties,
   machine: Machine,
@@ -55,7 +54,10 @@ interface Deps {
   readonly keeperOf: (uuid: string) => Pick<InstanceKeeper, "settled" | "wake" | "alone" | "primary">;
 }
 
-/** Sends virtual machines to other hosts while they run, and awaits them here. Which of the two goes on is for the registry to say, and for its keeper to do. */
+/**
+ * Sends and receives migrations of running VMs. The registry decides which host resumes the VM, and that host's
+ * reconciler resumes it.
+ */
 export class Migrations {
   readonly #deps: Deps;
   #sending = 0;
@@ -66,7 +68,7 @@ export class Migrations {
     deps.transport.onRequest(SENT, async (from, body) => this.#accept(from, formed(Which, body)));
   }
 
-  /** What a job asks of the host of a machine. */
+  /** Runs a job's migration task on the source host. */
   async send({ params, signal, tell }: HostTask): Promise<null> {
     const { registry, transport, keeperOf } = this.#deps;
     const { uuid, mode } = formed(Order, params);
@@ -74,7 +76,7 @@ export class Migrations {
     if (instance === undefined) throw new AppError("instance_not_found", { instance: uuid });
     const { name, migration } = instance;
     const refused = (reason: string) => new AppError("change_refused", { what: `migrate ${name}`, reason });
-    // The former life of this agent has ended it, one way or the other.
+    // The previous agent run may already have completed or canceled the migration.
     if (migration === undefined && instance.cameBy !== undefined && instance.former === transport.self)
       return null;
     if (migration === undefined) throw refused("it was broken off");
@@ -82,7 +84,7 @@ export class Migrations {
       () => null,
       (error: unknown) => (error instanceof Error ? error.message : String(error)),
     );
-    // Only the answer may have been lost.
+    // The migration may have succeeded with only its response lost, so the registry decides.
     if (failure !== null) await this.#stay(uuid, migration.index, signal);
     if (failure === null || registry.state.instances.get(uuid)?.cameBy === migration.index) return null;
     await keeperOf(uuid).settled(signal);
@@ -107,7 +109,7 @@ export class Migrations {
       const coming = { uuid, index, machine, key } as Wire;
       const timeoutMs = AWAIT_MS_MAX + inVolumesOf(instance) * ZEROING_MS_MAX;
       const answer = await transport.request(to, "bulk", AWAIT, coming, { timeoutMs, signal });
-      // What awaits it takes the writes to its replica from now on.
+      // From now on, the target VM receives the writes to the disk replica.
       if (instance.replica !== undefined)
         await keeperOf(uuid).primary.untilCaughtUp(signal, (done) => watch("disks", done));
       const { migration_downtime: downtime, migration_bandwidth: bandwidth } = parametersOf(
@@ -143,7 +145,7 @@ export class Migrations {
     };
   }
 
-  /** Until the log has it, or something else that has ended the migration: the guest may be waiting. */
+  /** Retries `instance.stays` until the registry has ended the migration, because the guest may be paused. */
   async #stay(uuid: string, migration: number, signal: AbortSignal): Promise<void> {
     const command = { type: "instance.stays", uuid, migration } as const;
     const { registry, clock } = this.#deps;
@@ -158,7 +160,7 @@ export class Migrations {
 
   async #await(from: string, coming: Static<typeof Coming>): Promise<Reception> {
     const { registry, transport, keeperOf } = this.#deps;
-    // Whoever asks may have heard of it before this host has.
+    // The source host's registry may be ahead of this host's.
     if (registry.state.index < coming.index) await registry.readBarrier({ timeoutMs: ANSWER_MS_MAX });
     this.#awaited(from, coming);
     return keeperOf(coming.uuid).alone(async () => {
@@ -170,7 +172,7 @@ export class Migrations {
     });
   }
 
-  /** This host says itself that it has all: one that has died in the last moment gets no machine. */
+  /** Commits the migration on the target, so that a target that died at the last moment is never given the VM. */
   async #accept(from: string, which: Static<typeof Which>): Promise<null> {
     const { registry, driver } = this.#deps;
     const { uuid, name } = this.#awaited(from, which);
@@ -204,7 +206,7 @@ export class Migrations {
     const { registry, transport, driver, storage, uptimeMs } = this.#deps;
     await driver.kill(uuid);
     const place = await storage.await(instance);
-    // It gets its lease before it runs; that one ends it only if the fence knows of it from its start.
+    // The VM acquires its lease before it resumes, but the fence only enforces leases of VMs started with a deadline.
     const untilMs = isPinned(instance) ? null : uptimeMs() + AWAIT_MS_MAX;
     const launch = { ...wantedOf(registry.state, transport.self, instance), ...place, untilMs };
     const part = { side: "destination", index, term: instance.term } as const;

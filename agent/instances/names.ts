@@ -5,18 +5,19 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { INSTANCE_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
 import { PLAIN_UUID } from "#shared/registry/records/fields.ts";
 
-// Folders and files are called by what other members say: by uuids of instances and disks, and by names of exports. All of it is checked here, whoever asks.
+// Paths are built from other members' input: instance and disk UUIDs, and export names. All of it is validated here,
+// whatever its source.
 
-/** Of an instance, or of a disk. */
+/** An instance or disk UUID that is safe to use in a path. */
 export const PlainUuid = Type.String({ pattern: PLAIN_UUID.source });
-/** As instances are called; no dot comes first, so it leads nowhere. */
+/** An instance name. It cannot start with a dot, which prevents path traversal. */
 export const PlainName = Type.String({ pattern: `^[\\w-][\\w.-]{0,${INSTANCE_NAME_CHARS_MAX - 1}}$` });
 
 export function isPlainUuid(text: string): boolean {
   return PLAIN_UUID.test(text);
 }
 
-/** What a job or another member says, in this form. Throws bad_request. */
+/** Validates input from a job or another member against a schema. Throws `bad_request`. */
 export function formed<S extends TSchema>(schema: S, given: unknown): Static<S> {
   if (Value.Check(schema, given)) return given;
   const [fault] = Value.Errors(schema, given);
@@ -24,7 +25,7 @@ export function formed<S extends TSchema>(schema: S, given: unknown): Static<S> 
   throw new AppError("bad_request", { field: field === "" ? "body" : field, rule: "is malformed" });
 }
 
-/** The uuid, which is about to be part of a path. */
+/** Validates a UUID before it is used in a path. */
 export function plainUuid(uuid: string): string {
   if (!isPlainUuid(uuid)) throw new AppError("bad_request", { field: "uuid", rule: "is malformed" });
   return uuid;

@@ -3,37 +3,36 @@ import { stripVTControlCharacters } from "node:util";
 import { INSTANCE_SAID_CHARS_MAX, type InstanceEnd, type InstanceReport } from "#shared/model/instances.ts";
 import type { Limits, Up } from "./drivers/driver.ts";
 
-/** How often it is looked whether one that runs still does. Of most an end is told at once. Milliseconds. */
+/** Interval between liveness checks of a running instance. Most exits are also signaled immediately. */
 const LOOK_EVERY_MS = 5000;
-/** The same of one that is to end. Milliseconds. */
 const END_CHECK_MS = 100;
-/** Until what has failed is tried again. Milliseconds. */
+/** Delay before a failed reconcile iteration is retried. */
 export const RETRY_MS = 1000;
-/** Nothing is to be done before something changes. Milliseconds. */
+/** Reconcile interval when there is nothing to do until something changes. */
 export const IDLE_MS = 600_000;
 
-/** What a round of a keeper has come to. */
+/** The result of one reconcile iteration for an instance. */
 export interface Outcome {
-  /** Null: nothing of it is here. */
+  /** Null if the instance is not on this host. */
   readonly state: InstanceReport["state"] | null;
   readonly why?: string;
   /** Uuids of disks that are lost. */
   readonly lost?: readonly string[];
-  /** It is as the registry wants it, or cannot be. */
+  /** True if the instance matches the registry, or reconciling it has failed. */
   readonly settled: boolean;
-  /** Until the next round. */
+  /** Delay until the next iteration. */
   readonly waitMs: number;
-  /** Of what runs; left out: those of the registry. */
+  /** The running instance's actual limits. Defaults to those in the registry. */
   readonly limits?: Limits;
-  /** It was started, and its program has ended: that is the program's own fault. */
+  /** True if the start succeeded and the program then exited, so the failure is the program's own. */
   readonly hasRun?: boolean;
-  /** Where what runs is told to answer. */
+  /** The port assigned to the running instance. */
   readonly port?: number;
-  /** This host has its replica: there is nothing to tell, but something to keep. */
+  /** Set if this host holds the disk replica: there is nothing to report, but the reconciler must stay. */
   readonly standsBy?: true;
 }
 
-/** Whole lines, as many as are told of it. */
+/** Returns the last whole lines of output that fit in an instance report, without control characters. */
 export function lastWords(printed: string): string {
   const lines = stripVTControlCharacters(printed)
     .replaceAll(/[^\P{Cc}\n]/gu, "")
@@ -42,7 +41,7 @@ export function lastWords(printed: string): string {
   return (end.length < lines.length ? end.slice(end.indexOf("\n") + 1) : end).toWellFormed();
 }
 
-/** With its last line, which mostly says it best. */
+/** Returns the exit reason followed by the last output line, which usually explains it best. */
 export function reasonOf({ why, said }: InstanceEnd): string {
   const last = said.split("\n").at(-1) ?? "";
   return last === "" ? why : `${why}: ${last}`;
@@ -55,7 +54,7 @@ export function runs({ port }: Up): Outcome {
 
 export const STOPPING: Outcome = { state: "stopping", settled: false, waitMs: END_CHECK_MS };
 export const AGAIN: Outcome = { state: "starting", settled: false, waitMs: 0 };
-/** The registry will tell. */
+/** Waiting for the registry to record the migration's outcome. */
 export const AWAITING: Outcome = { state: "starting", settled: false, waitMs: RETRY_MS };
 export const GONE: Outcome = { state: null, settled: true, waitMs: IDLE_MS };
 export const STANDING_BY: Outcome = { ...GONE, standsBy: true };

@@ -1,10 +1,10 @@
 import type { Clock } from "#agent/ports/clock.ts";
 import { inSeconds } from "#shared/lib/duration.ts";
 
-/** A start is worth telling of when it has taken so long. Milliseconds. */
+/** A start that takes at least this long is reported in the job log. */
 const SLOW_MS = 1000;
 
-/** What the start of an instance takes its time for. */
+/** Measures the phases of an instance's start. */
 export class StartTimes {
   readonly #clock: Pick<Clock, "monotonicMs">;
   readonly #parts = new Map<string, number>();
@@ -15,19 +15,18 @@ export class StartTimes {
     this.#sinceMs = clock.monotonicMs();
   }
 
-  /** This part is there, and the next one begins. */
+  /** Records the duration of a phase and starts timing the next. */
   done(part: string): void {
     const nowMs = this.#clock.monotonicMs();
     this.#parts.set(part, Math.round(nowMs - this.#sinceMs));
     this.#sinceMs = nowMs;
   }
 
-  /** Milliseconds, for logs. */
   get parts(): Readonly<Record<string, number>> {
     return Object.fromEntries(this.#parts);
   }
 
-  /** For whoever has waited for it; null when it was quick. */
+  /** A breakdown of the start time for the job log, or null if the start was fast. */
   get sentence(): string | null {
     const total = this.#parts.values().reduce((sum, ms) => sum + ms, 0);
     if (total < SLOW_MS) return null;

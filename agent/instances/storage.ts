@@ -17,30 +17,33 @@ import { plainUuid } from "./names.ts";
 
 const MIB = 1024 * 1024;
 const HOME = "home";
-/** Says of which installation the disks are (see Instance), and which ones were made: a line for each. */
+/** Marker file with the disks' installation number (see `Instance`), then one line per created disk. */
 const MARK = "installed";
 
-/** At the end of a folder's name: disks that are still on their way here. */
+/** Suffix of a directory whose disks are still being received. */
 export const ARRIVING = ".arriving";
 
 type Kept = Pick<Instance, "uuid" | "diskTemplate" | "diskFormat">;
 type Stored = Kept & Pick<Instance, "disks" | "installed" | "made">;
 
 interface Options {
-  /** Where this host keeps what no other one has. */
+  /** Directory for instances stored only on this host. */
   readonly local: string;
-  /** A folder that other hosts have, too. */
+  /** Directory shared with other hosts, if any. */
   readonly shared: string | null;
-  /** Left out: this host has no volume group. */
+  /** Omitted if this host has no volume group. */
   readonly volumes?: DiskStore | undefined;
-  /** Ends what takes long. */
+  /** Aborts long-running operations. */
   readonly stopped?: AbortSignal;
 }
 
-/** Is asked before a disk is removed that the instance does not name, and rejects unless that is what the cluster says now. */
+/** Called before removing a disk that the instance does not list. Rejects if the instance record is stale. */
 type Confirm = () => Promise<void>;
 
-/** Installs a system. Data disks that survive a reinstall are at their paths in `place` only after `exposeDataDisks`, which may have to copy them. */
+/**
+ * Installs a system. Data disks that survive a reinstall appear at `paths` only after `exposeDataDisks`, which may have
+ * to copy them.
+ */
 export type Install = (
   place: Place,
   exposeDataDisks: (signal: AbortSignal) => Promise<void>,
@@ -51,9 +54,9 @@ interface Mark {
   readonly disks: ReadonlySet<string>;
 }
 
-/** Disks that were there are missing. */
+/** Thrown when previously created disks are missing. */
 export class DisksLost extends Error {
-  /** Their uuids. */
+  /** UUIDs of the missing disks. */
   readonly disks: readonly string[];
 
   constructor(folder: string, disks: readonly string[]) {
@@ -62,7 +65,7 @@ export class DisksLost extends Error {
   }
 }
 
-/** The folders of instances, and which disks they have. Where those lie is for a DiskStore to know. */
+/** Manages instance directories and which disks they have. A `DiskStore` stores the disks themselves. */
 export class Storage {
   readonly local: string;
   readonly #shared: string | null;
@@ -76,9 +79,9 @@ export class Storage {
   }
 
   /**
-   * Makes what is missing, and makes disks as large as they are to be. Rejects with DisksLost when what was there is gone.
+   * Creates missing disks and grows undersized ones. Rejects with `DisksLostError` if a created disk is gone.
    *
-   * @param install is called for a new installation, with raw files; the disks count as made once it has resolved
+   * @param install Called with raw files for a new installation. The disks count as created once it resolves.
    */
   async make(instance: Stored, install?: Install, confirm?: Confirm): Promise<Place> {
     const { uuid, diskTemplate, disks, installed } = instance;
@@ -106,7 +109,7 @@ export class Storage {
     await retire(dirname(folder), instance, paths);
   }
 
-  /** Deletes what earlier reinstalls have kept of an instance. */
+  /** Deletes the files retained from an instance's earlier reinstalls. */
   async removeRetired(instance: Kept): Promise<void> {
     for (const entry of await retiredEntries(dirname(this.folderOf(instance))))
       if (basename(entry).startsWith(`${instance.uuid}.`)) await WorkloadPath.entry(entry).remove();
@@ -122,7 +125,7 @@ export class Storage {
         .finally(() => (this.#pruningShared = null));
   }
 
-  /** The same for one that runs. */
+  /** Like `ensure`, but for a running instance. */
   async change(instance: Stored, confirm?: Confirm): Promise<Place> {
     const mark = await readMark(this.folderOf(instance));
     if (mark !== null && mark.installed < instance.installed)
@@ -130,7 +133,7 @@ export class Storage {
     return this.#keep(instance, mark, true, confirm);
   }
 
-  /** For one that comes while it runs: empty disks to copy its own to; or those that it is writing to, which are left alone. */
+  /** Creates empty disks for an incoming live migration. Shared or mirrored disks are in use and left untouched. */
   async await(instance: Stored): Promise<Place> {
     const { isShared, isMirrored } = DISK_TEMPLATES[instance.diskTemplate];
     if (isShared || isMirrored) return this.placeOf(instance);
@@ -144,7 +147,7 @@ export class Storage {
     return form === "raw" ? place : { ...place, form };
   }
 
-  /** Its folder as an archive, with raw files for its disks. Nobody may write to them meanwhile. */
+  /** Streams an instance's directory as an archive with raw disk files. The disks must not be written meanwhile. */
   async pack(instance: Kept, signal: AbortSignal): Promise<Packing> {
     const [store, holder] = [this.#storeOf(instance), this.#holderOf(instance)];
     const { folder } = holder;
@@ -172,12 +175,12 @@ export class Storage {
     return { ...packing, isWhole: packing.isWhole.then((isWhole) => remove().then(() => isWhole)) };
   }
 
-  /** Makes disks that are lost anew, empty: all of them, or those that are named. Resolves with the uuids of those that it has made. */
+  /** Recreates lost disks as empty ones, either all or those in `only`, and returns their UUIDs. */
   async remake(instance: Stored, only: readonly string[] | null): Promise<readonly string[]> {
     const folder = this.folderOf(instance);
     const mark = await readMark(folder);
     const isNew = mark === null ? !instance.made : mark.installed < instance.installed;
-    if (isNew) return []; // They will be made anyhow.
+    if (isNew) return []; // The pending installation creates the disks anyway.
     const [store, holder] = [this.#storeOf(instance), this.#holderOf(instance)];
     const there = await store.list(holder);
     const lost = (await this.#lostOf(instance, mark, there)).filter((uuid) => only?.includes(uuid) !== false);
@@ -189,24 +192,24 @@ export class Storage {
     return lost;
   }
 
-  /** Uuids of all instances of which this host has a folder of its own. */
+  /** Returns the UUIDs of all instances with a local directory on this host. */
   async known(): Promise<readonly string[]> {
     const names = await readdir(this.local).catch(() => []);
     return names.filter((name) => name !== RETIRED && !name.endsWith(ARRIVING));
   }
 
-  /** Uuids of those whose disks have not all come. */
+  /** Returns the UUIDs of instances whose disks are only partially received. */
   async arriving(): Promise<readonly string[]> {
     const names = await readdir(this.local).catch(() => []);
     return names.flatMap((name) => (name.endsWith(ARRIVING) ? [name.slice(0, -ARRIVING.length)] : []));
   }
 
-  /** Removes what has come of its disks. */
+  /** Removes an instance's partially received disks. */
   async discard(uuid: string): Promise<void> {
     await WorkloadPath.entry(join(this.local, `${plainUuid(uuid)}${ARRIVING}`)).remove();
   }
 
-  /** What disks may take on this host together: what is free, and what they take already. MiB. */
+  /** Returns this host's total capacity for disks: free space plus what disks already occupy. */
   async room(): Promise<number> {
     let { freeBytes: bytes } = await spaceUnder(this.local);
     const own = (await this.known()).map((uuid) => join(this.local, uuid));
@@ -217,7 +220,7 @@ export class Storage {
     return Math.floor(bytes / MIB);
   }
 
-  /** What the disks of an instance take in its folder, of what they may. Bytes. */
+  /** Returns the space that an instance's disk files occupy, each capped at its configured size. */
   async onDisksOf(instance: Kept & Pick<Instance, "disks">): Promise<number> {
     const [store, holder] = [this.#stores[formOf(instance)], this.#holderOf(instance)];
     let bytes = 0;
@@ -228,7 +231,7 @@ export class Storage {
 
   async remove(uuid: string, diskTemplate: DiskTemplate): Promise<void> {
     const holder = this.#holderOf({ uuid, diskTemplate });
-    // Files go with the folder. That goes last: by it this host knows that it has volumes to remove.
+    // Remove the directory last: its presence is the only record that volumes remain to be removed.
     const isKnown = async (): Promise<boolean> => (await this.known()).includes(uuid);
     if (DISK_TEMPLATES[diskTemplate].inVolumes && (this.#stores.volume !== undefined || (await isKnown()))) {
       const store = this.#storeOf({ diskTemplate });
@@ -263,13 +266,16 @@ export class Storage {
     const paths = (await readdir(folder)).map((name) => join(folder, name));
     const system = paths.filter((path) => path === join(folder, HOME) || files.includes(path));
     await retire(dirname(folder), { uuid, installed }, system);
-    // A logical volume is no file of the directory, and cannot be retired.
+    // A logical volume is not a file in the directory, so it cannot be retired.
     if (first !== undefined) await store.remove(holder, first.uuid);
     await pruneRetired(dirname(folder), (first?.size ?? 0) * MIB);
     return [...(await store.list(holder)).keys(), ...(await RAW_FILES.list(holder)).keys()];
   }
 
-  /** A raw file later replaces its disk (see `takeIn`), so it gets its name only when it is complete and synced. */
+  /**
+   * A raw file later replaces its disk (see `importRawFiles`), so it is renamed into place only when complete and
+   * synced.
+   */
   async #copyToRaw(instance: Stored, disks: readonly string[], signal: AbortSignal): Promise<void> {
     const [store, holder] = [this.#storeOf(instance), this.#holderOf(instance)];
     if (store.raw === undefined) return;
@@ -283,7 +289,7 @@ export class Storage {
     }
   }
 
-  /** Of one whose disks were made before. */
+  /** Reconciles the disks of an instance that is already installed. */
   async #keep(instance: Stored, mark: Mark | null, isInUse: boolean, confirm?: Confirm): Promise<Place> {
     const { folder } = this.#holderOf(instance);
     if (mark !== null) return this.#complete(instance, mark, isInUse, confirm);
@@ -294,7 +300,7 @@ export class Storage {
     );
   }
 
-  /** @param mark null: a new installation, whose missing disks are not lost */
+  /** @param marker Null for a new installation, whose missing disks do not count as lost. */
   async #complete(instance: Stored, mark: Mark | null, isInUse: boolean, confirm?: Confirm): Promise<Place> {
     const [store, holder] = [this.#storeOf(instance), this.#holderOf(instance)];
     const { folder } = holder;
@@ -318,7 +324,11 @@ export class Storage {
     return this.placeOf(instance);
   }
 
-  /** Without its mark all of an instance is lost, unless it was never made. @param there what its store has */
+  /**
+   * Without a marker file, all disks count as lost unless they were never created.
+   *
+   * @param existing The disks in the instance's store.
+   */
   async #lostOf(
     instance: Stored,
     mark: Mark | null,
@@ -338,7 +348,10 @@ function placeIn(store: DiskStore, holder: Holder, disks: Instance["disks"]): Pl
   };
 }
 
-/** Makes disks of the raw files that were installed, or have arrived, and resolves with their uuids. Each file stays until its disk is whole. */
+/**
+ * Converts installed or received raw files into disks and returns their UUIDs. Each file is kept until its disk is
+ * complete.
+ */
 async function takeIn(
   store: DiskStore,
   holder: Holder,
@@ -348,19 +361,19 @@ async function takeIn(
   const taken: string[] = [];
   for (const uuid of (await RAW_FILES.list(holder)).keys()) {
     const [disk, file] = [disks.find((one) => one.uuid === uuid), rawFileOf(holder.folder, uuid)];
-    // Never a link: the file that it leads to is none of the instance's.
+    // Skip symlinks, whose targets do not belong to the instance.
     if (disk !== undefined && (await lstat(file)).isFile()) {
       await store.raw.read(holder, disk, file);
       taken.push(uuid);
     }
     await RAW_FILES.remove(holder, uuid);
-    // Back after a power cut, it would take the place of all that the guest has written since.
+    // If the raw file reappeared after a power loss, it would overwrite everything the guest has written since.
     await syncFolder(holder.folder);
   }
   return taken;
 }
 
-/** Gives disks in a folder that came from somewhere else the names of an instance's own; `before` has those of there, in the same order. */
+/** Renames received disk files to the instance's disk UUIDs. `before` lists the original UUIDs in the same order. */
 export async function renameDisks(
   folder: string,
   disks: Instance["disks"],
@@ -376,7 +389,7 @@ export async function renameDisks(
   }
 }
 
-/** Puts such a folder in the place of an instance's own. */
+/** Replaces an instance's directory with a received one. */
 export async function adopt(
   arrived: string,
   folder: string,
@@ -390,7 +403,7 @@ export async function adopt(
 }
 
 async function makeHome(folder: string): Promise<void> {
-  await makeFolder(folder, 0o711); // Its user has to get through.
+  await makeFolder(folder, 0o711); // The instance's user must be able to traverse the directory.
   const home = join(folder, HOME);
   await mkdir(home, { recursive: true, mode: 0o700 });
   if (!(await lstat(home)).isDirectory()) throw new Error(`${home} is a link, and has to be a folder`);

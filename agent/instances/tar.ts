@@ -1,27 +1,28 @@
 import { AppError } from "#shared/errors/app-error.ts";
 import { DISK_EXTENTS_MAX } from "#shared/lib/limits.ts";
 
-// The archives that `tar --format=gnu --sparse` writes (GNU tar manual, "Basic Tar Format" and "Old GNU Format"). Libraries for it do not know files with
-// holes, and disks are such. Texts have one character for each byte, so that no name changes on its way.
+// Reads the archives of `tar --format=gnu --sparse` (GNU tar manual, "Basic Tar Format" and "Old GNU Format"). Tar
+// libraries do not support sparse files, which disks are. Strings are decoded as Latin-1 to preserve file names byte
+// for byte.
 
 const BLOCK_BYTES = 512;
 const LONG_NAME_BYTES_MAX = 4096;
-/** Pieces of a file with holes: so many stand in the header, and in each block that follows it. */
+/** Number of sparse-file extents in the header, and in each extension block. */
 const EXTENTS_FIRST = 4;
 const EXTENTS_MORE = 21;
 const EXTENT_BYTES = 24;
 const NUMBER_BYTES = 12;
 
 export interface Entry {
-  /** `other`: what is neither, such as a device. */
+  /** `link` is a symlink, `twin` a hard link, and `other` a special file such as a device. */
   readonly kind: "file" | "folder" | "link" | "twin" | "other";
   readonly path: string;
-  /** Where a link leads, or the path of the file that this is a second name of. */
+  /** The target of a symlink or hard link. */
   readonly target: string;
   readonly mode: number;
-  /** Seconds. */
+  /** Modification time in Unix seconds. */
   readonly changedAt: number;
-  /** With its holes. Bytes. */
+  /** File size in bytes, including holes. */
   readonly size: number;
 }
 
@@ -38,21 +39,24 @@ const KINDS: Readonly<Record<string, Entry["kind"]>> = {
   "6": "other",
 };
 
-/** Reads an archive as it comes. */
+/** A streaming tar reader. */
 export class TarReader {
   readonly #source: AsyncIterator<Uint8Array>;
   #rest: Buffer = Buffer.alloc(0);
-  /** What is left of the present entry, and of the block that it ends in. */
+  /** Unread bytes of the current entry, and the padding that follows them. */
   #left = 0;
   #padding = 0;
-  /** Where its pieces belong: begin and length, in turn. */
+  /** The current entry's extents, as alternating offsets and lengths. */
   #extents: readonly number[] = [];
 
   constructor(source: AsyncIterable<Uint8Array>) {
     this.#source = source[Symbol.asyncIterator]();
   }
 
-  /** The next entry, whether the present one was read or not; null at the end. Rejects with change_refused what is no such archive. */
+  /**
+   * Returns the next entry, skipping unread content, or null at the end. Rejects with `change_refused` if the archive
+   * is malformed.
+   */
   async next(): Promise<Entry | null> {
     await this.#skip();
     const long = { path: "", target: "" };
@@ -84,7 +88,7 @@ export class TarReader {
     }
   }
 
-  /** What is in the present entry, and where in the file that belongs. */
+  /** Yields the current entry's data with its file offsets. */
   async *content(): AsyncGenerator<{ readonly at: number; readonly bytes: Buffer }> {
     for (let i = 0; i < this.#extents.length; i += 2) {
       let [at = 0, left = 0] = this.#extents.slice(i, i + 2);
@@ -98,7 +102,7 @@ export class TarReader {
     }
   }
 
-  /** Reads on until nothing more comes. */
+  /** Consumes the rest of the input. */
   async drain(): Promise<void> {
     for (let isOver = false; !isOver;) isOver = (await this.#source.next()).done === true;
   }
@@ -109,7 +113,7 @@ export class TarReader {
     this.#extents = [0, size];
   }
 
-  /** Answers with the size of the file with its holes. */
+  /** Reads a sparse file's extent map and returns the file size including holes. */
   async #readExtents(header: Buffer, stored: number): Promise<number> {
     const whole = numberIn(header, 483, NUMBER_BYTES);
     const extents: number[] = [];
@@ -138,7 +142,7 @@ export class TarReader {
     [this.#left, this.#padding, this.#extents] = [0, 0, []];
   }
 
-  /** At least one byte, and at most so many. */
+  /** Reads between 1 and `max` bytes. */
   async #some(max: number): Promise<Buffer> {
     while (this.#rest.length === 0) {
       const { done, value } = await this.#source.next();
@@ -161,11 +165,11 @@ export class TarReader {
   }
 }
 
-/** Octal digits; or binary, marked by the first bit. */
+/** Parses a numeric field: octal digits, or binary if the first bit is set. */
 function numberIn(block: Buffer, at: number, length: number): number {
   const field = block.subarray(at, at + length);
   const [first = 0] = field;
-  // Below zero: of all that is read here, only times before 1970.
+  // Negative values become 0. They occur only for times before 1970.
   if (first === 0xff) return 0;
   const value =
     first >= 0x80
@@ -180,7 +184,7 @@ function textIn(block: Buffer, at: number, length: number): string {
   return text;
 }
 
-/** Of a header, with blanks in the place of the sum itself. */
+/** The checksum field itself is summed as spaces. */
 function sumOf(header: Buffer): number {
   return header.reduce((sum, byte, at) => sum + (at >= 148 && at < 156 ? 0x20 : byte), 0);
 }

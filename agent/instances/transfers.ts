@@ -20,19 +20,19 @@ import { ARRIVING } from "./storage.ts";
 import { Unpacking } from "./unpacking.ts";
 
 const METHOD = "instances.disks";
-/** What one answer holds, before it is written as text. Bytes. */
+/** Payload size of one response, before base64 encoding. */
 const PIECE_BYTES = 512 * 1024;
 const ANSWER_MS_MAX = 30_000;
 const BEGIN_MS_MAX = ANSWER_MS_MAX / 2;
-/** That long this host waits for news of the registry before it refuses. Milliseconds. */
+/** How long this host waits for its registry to catch up before refusing a request. */
 const CATCH_UP_MS_MAX = 5000;
-/** How often a piece is asked for before the transfer begins anew, and the time between. Milliseconds. */
+/** Attempts per chunk before the whole transfer has to restart. */
 const TRIES = 10;
 const RETRY_MS = 1000;
-/** An archive that nobody asks for any more is given up after that time. Milliseconds. */
+/** An outgoing transfer is dropped after this long without a request. */
 const IDLE_MS = 60_000;
 
-/** What can be had of a host: the disks of an instance that leaves it, those of one that stays, for an export, or an export. */
+/** What a host can send: the disks of an instance that is moving or being exported, or an existing export. */
 const Wanted = Type.Union([
   Type.Object({ kind: Type.Enum(["move", "instance"]), of: PlainUuid }),
   Type.Object({ kind: Type.Literal("export"), of: PlainName }),
@@ -42,7 +42,7 @@ type Wanted = Readonly<Static<typeof Wanted>>;
 const Question = Type.Intersect([
   Wanted,
   Type.Object({
-    /** Drawn by whoever asks: tells one attempt from the next. */
+    /** Random ID chosen by the receiver to distinguish transfer attempts. */
     transfer: Type.String({ maxLength: 64 }),
     piece: Type.Integer({ minimum: 0 }),
   }),
@@ -55,36 +55,35 @@ interface Deps {
   readonly registry: Pick<Registry, "state" | "readBarrier">;
   readonly transport: Pick<Transport, "self" | "request" | "onRequest">;
   readonly clock: Clock;
-  /** Where this host has the disks of an instance. */
+  /** Returns an instance's directory on this host. */
   readonly folderOf: (uuid: string) => string;
-  /** The same as an archive. That may take long to begin. */
+  /** Streams an instance's directory as an archive. May be slow to start. */
   readonly pack: (uuid: string, signal: AbortSignal) => Promise<Packing>;
-  /** Where it has an export of that name. */
+  /** Returns the directory of the named export. */
   readonly exportOf: (name: string) => string;
-  /** Ends an instance until that is disposed of: its disks are to stand still. */
+  /** Keeps an instance stopped until the result is disposed, so that its disks do not change. */
   readonly hold: (uuid: string, signal: AbortSignal) => Promise<Disposable>;
-  /** As whom a system runs on this host. */
+  /** Returns the user that a system runs as on this host. */
   readonly ownerOf: (system: string) => Promise<SystemUser | null>;
 }
 
-/** What is to come: see Unpacking. */
 interface Arrival {
-  /** The folder that it goes to, which is made anew. */
+  /** The target directory, which is recreated. */
   readonly into: string;
   readonly disks: Instance["disks"];
   readonly owner?: SystemUser | null;
   readonly signal: AbortSignal;
-  /** Is called before each piece, and may throw. */
+  /** Called before each chunk. May throw to abort the download. */
   readonly check?: () => void;
 }
 
-/** An archive on its way out. */
+/** An archive being sent to another host. */
 interface Outgoing {
   readonly transfer: string;
   readonly archive: Promise<Archive>;
   readonly over: AbortController;
   piece: number;
-  /** The last answer may have been lost, or take longer than whoever asks has waited. */
+  /** Cached for retries, since a response may be lost or arrive after the receiver's timeout. */
   said: Promise<Piece>;
   isAsked: boolean;
 }
@@ -92,13 +91,13 @@ interface Outgoing {
 interface Archive {
   readonly isWhole: Packing["isWhole"];
   readonly chunks: AsyncIterator<Buffer>;
-  /** Lets go on what stands still for it. */
+  /** Releases the instance that was stopped for this archive. */
   readonly end: () => void;
 }
 
 type Piece = Static<typeof Answer>;
 
-/** Brings disks of instances from the host that has them, as an archive in pieces; holes in them cost nothing. */
+/** Copies instance disks between hosts as sparse archives, chunk by chunk. */
 export class Transfers implements Disposable {
   readonly #deps: Deps;
   readonly #outgoing = new Map<string, Outgoing>();
@@ -109,7 +108,10 @@ export class Transfers implements Disposable {
     deps.transport.onRequest(METHOD, (from, body) => this.#serve(from, body));
   }
 
-  /** Resolves once they are all here. Rejects when they cannot be had, the instance has another host meanwhile, or the signal is given. */
+  /**
+   * Fetches a moved instance's disks from its source host. Rejects on failure, on abort, or if the instance is
+   * reassigned meanwhile.
+   */
   async fetch(
     { uuid, term, source, disks, system }: Pick<Instance, "uuid" | "term" | "source" | "disks" | "system">,
     signal: AbortSignal,
@@ -132,13 +134,13 @@ export class Transfers implements Disposable {
     const arrival = { into: unfinished, disks, owner, signal, check };
     await this.bring({ kind: "move", of: uuid }, source, arrival);
     await new WorkloadPath(unfinished).below(ARRIVED).write(`${term}\n`);
-    // What is here from before is older.
+    // Any existing local copy is outdated.
     await WorkloadPath.entry(folder).remove();
     await WorkloadPath.entry(unfinished).moveTo(WorkloadPath.entry(folder));
     await syncFolder(dirname(folder));
   }
 
-  /** Resolves once everything is on the disk. */
+  /** Resolves once the whole archive is unpacked and synced to disk. */
   async bring(
     wanted: Wanted,
     source: string,
@@ -164,7 +166,6 @@ export class Transfers implements Disposable {
 
   async #ask(source: string, body: Static<typeof Question>, signal: AbortSignal): Promise<Piece> {
     const { transport, clock } = this.#deps;
-    // What this host has itself.
     if (source === transport.self) return this.#serve(source, body);
     for (let tries = 1; ; tries += 1) {
       try {
@@ -185,14 +186,14 @@ export class Transfers implements Disposable {
   async #serve(from: string, body: unknown): Promise<Piece> {
     if (!question.Check(body)) throw new AppError("bad_request", { field: "body", rule: "is malformed" });
     const { kind, of, transfer, piece } = body;
-    // Nobody else gets them. Whoever asks may have heard of it before this host has.
+    // Only the authorized host gets the disks. Its registry may be ahead, so catch up before refusing.
     if (!this.#mayHave(from, body)) await this.#catchUp();
     if (!this.#mayHave(from, body))
       throw new AppError("change_refused", {
         what: "hand over its disks",
         reason: "the registry names another host",
       });
-    // Several hosts may read an export at the same time; all else has one host that wants it.
+    // Several hosts may read an export concurrently. Other transfers have a single receiver.
     const key = kind === "export" ? transfer : `${kind} ${of}`;
     const known = this.#outgoing.get(key);
     const current = known?.transfer === transfer ? known : piece === 0 ? this.#begin(key, body) : null;
@@ -209,7 +210,7 @@ export class Transfers implements Disposable {
     return current.said;
   }
 
-  /** An empty piece while the archive has not begun: who asks would give up. */
+  /** Returns an empty chunk if the archive is slow to start, so that the receiver does not time out. */
   async #nextOf(archive: Promise<Archive>): Promise<Piece> {
     const over = new AbortController();
     const late = this.#deps.clock.sleep(BEGIN_MS_MAX, over.signal).then(() => null);
@@ -221,7 +222,7 @@ export class Transfers implements Disposable {
     await this.#deps.registry.readBarrier({ timeoutMs: CATCH_UP_MS_MAX }).catch(() => undefined);
   }
 
-  /** The host to which an instance has moved, or one that a job asks to make or to read an export. */
+  /** Allows only the host that an instance has moved to, or one with a job task to write or read the export. */
   #mayHave(from: string, { kind, of }: Wanted): boolean {
     const { registry, transport } = this.#deps;
     if (kind === "move") {
@@ -240,7 +241,7 @@ export class Transfers implements Disposable {
     this.#drop(key);
     const over = new AbortController();
     const archive = this.#open({ kind, of }, over.signal);
-    archive.catch(() => undefined); // It may fail between two questions.
+    archive.catch(() => undefined); // Opening the archive may fail while no request is awaiting it.
     const said = Promise.resolve({ data: "", last: false });
     const outgoing: Outgoing = { transfer, archive, over, piece: -1, said, isAsked: true };
     this.#outgoing.set(key, outgoing);

@@ -12,29 +12,29 @@ import { INSTANCE_FILES_MAX, ROOM_LEFT_BYTES, ROOM_LEFT_SHARE } from "#shared/li
 import { TarReader, type Entry } from "./tar.ts";
 
 const MIB = 1024 * 1024;
-/** How often it is looked how much room is left: after so many bytes. */
+/** Free space is checked each time this many bytes have been written. */
 const LOOK_BYTES = 32 * MIB;
-/** What an instance has beside its home: disks, and files that say what they are. */
+/** Files allowed outside the instance's home directory: disks and their metadata. */
 const FILES = /^(?:disk-[\w-]{1,128}|installed|instance\.json)$/;
 const HOME = "home";
 
 interface Options {
-  /** Largest that a disk may be. MiB. */
+  /** Maximum size of a disk, in MiB. */
   readonly diskMax: number;
-  /** Whose all in its home becomes; null: the agent's own user's. */
+  /** Owner of the extracted home directory and its contents. Null for the agent's user. */
   readonly owner?: SystemUser | null;
   /**
-   * Whether links in its home that lead out of it are kept. Within a cluster they are what its program has made there, and could make here as well;
-   * from elsewhere they would lead it to what is this host's.
+   * Whether to keep symlinks that point outside the home directory. Within a cluster the program could create them here
+   * anyway; from another cluster they would expose this host's files.
    */
   readonly keepsLinks: boolean;
-  /** How much room there is; left out: as the system says. */
+  /** Overrides the free-space query. */
   readonly space?: typeof spaceUnder;
 }
 
 /**
- * Writes the folder of an instance out of an archive. Only plain files and folders are made while it comes, where an instance has some, with modes and
- * owners of this host; links in its home come last, so that nothing is ever written through one.
+ * Extracts an instance's directory from an archive, only at expected paths and with this host's modes and owners.
+ * Symlinks are created last, so nothing is ever written through one.
  */
 export class Unpacking implements AsyncDisposable {
   readonly #folder: string;
@@ -44,7 +44,7 @@ export class Unpacking implements AsyncDisposable {
   #links: Pick<Entry, "path" | "target">[] = [];
   #leftOut: string[] = [];
   #entries = 0;
-  /** Bytes that may be written before the next look. */
+  /** Bytes that may be written before the next free-space check. */
   #credit = 0;
 
   private constructor(folder: string, options: Options) {
@@ -55,28 +55,28 @@ export class Unpacking implements AsyncDisposable {
       if (error instanceof AppError) throw error;
       throw new Error("the disks that came from elsewhere cannot be written", { cause: error });
     });
-    this.#over.catch(() => undefined); // Whoever writes hears of it.
+    this.#over.catch(() => undefined); // Errors surface through `write` and `finish`.
     this.#input.on("error", () => undefined);
   }
 
-  /** The folder is made anew. */
+  /** Starts extracting into a directory, which is emptied first. */
   static async into(folder: string, options: Options): Promise<Unpacking> {
     await rm(folder, { recursive: true, force: true });
     await mkdir(folder, { recursive: true, mode: 0o711 });
     return new Unpacking(folder, options);
   }
 
-  /** Rejects with change_refused when it is no such archive, or this host has no room for it. */
+  /** Rejects with `change_refused` if the archive is invalid or this host lacks the space. */
   async write(piece: Uint8Array): Promise<void> {
     if (this.#input.destroyed) return this.#over;
     if (!this.#input.write(piece)) await Promise.race([once(this.#input, "drain"), this.#over]);
   }
 
-  /** Resolves once everything is on the disk: with the links that were left out, as they lead out of its home. */
+  /** Syncs everything to disk and returns the symlinks skipped for pointing outside the home directory. */
   async finish(): Promise<readonly string[]> {
     this.#input.end();
     await this.#over;
-    // Whoever had it may remove it now.
+    // Sync now, because the sender may delete its copy afterwards.
     await runTool([
       "find",
       this.#folder,
@@ -131,14 +131,14 @@ export class Unpacking implements AsyncDisposable {
         throw refused(`${path} is another name of something outside its home`);
       await link(this.#at(first), this.#at(path));
     } else if (kind === "link") {
-      // No link is there yet, so none can have taken the place of a folder.
+      // No symlink has been created yet, so none can be posing as a parent directory.
       if (!(await lstat(this.#at(dirname(path)))).isDirectory()) throw refused(`${path} is in no folder`);
       this.#links.push(entry);
     }
   }
 
   async #write({ path, mode, size, changedAt }: Entry, archive: TarReader): Promise<void> {
-    // What its owner may run stays a program.
+    // Only the owner's execute bit is taken from the archive.
     await using file = await open(this.#at(path), "wx", 0o600 | (mode & 0o100));
     for await (const { at, bytes } of archive.content()) {
       await this.#spend(bytes.length);
@@ -164,7 +164,7 @@ export class Unpacking implements AsyncDisposable {
     if (owner !== null && path.startsWith(HOME)) await lchown(this.#at(path), owner.uid, owner.gid);
   }
 
-  /** Rejects when no more may be written here. */
+  /** Rejects if writing these bytes would leave too little free space. */
   async #spend(bytes: number): Promise<void> {
     this.#credit -= bytes;
     if (this.#credit > 0) return;
@@ -180,7 +180,7 @@ export class Unpacking implements AsyncDisposable {
   }
 }
 
-/** A path without detours; null: an instance has nothing there. Throws when it leads out. */
+/** Returns the normalized path, or null if it is not part of an instance. Throws on path traversal. */
 function pathIn(text: string): string | null {
   const names = text.split("/").filter((name) => name !== "" && name !== ".");
   if (text.startsWith("/") || names.includes("..")) throw refused(`a file in it is called ${text}`);
@@ -188,7 +188,10 @@ function pathIn(text: string): string | null {
   return names[0] === HOME || FILES.test(path) ? path : null;
 }
 
-/** Up only at first, where each step is a folder; then down, where each link obeys this, too. */
+/**
+ * Allows `..` only at the start of a symlink target, where it passes through real directories. Any symlinks further
+ * down obey the same rule.
+ */
 function staysIn(path: string, target: string): boolean {
   const names = target.split("/").filter((name) => name !== "" && name !== ".");
   const down = names.findIndex((name) => name !== "..");

@@ -7,12 +7,12 @@ import type { Drivers } from "./drivers/driver.ts";
 import type { Storage } from "./storage.ts";
 
 export interface NamedUsage extends InstanceUsage {
-  /** Of its instance; the uuid where the registry does not know that. */
+  /** The instance's name, or its UUID if it is not in the registry. */
   readonly name: string;
-  /** When it was measured: milliseconds since 1970, and by the monotonic clock. */
+  /** Measurement time: `at` in Unix milliseconds, `atMs` on the monotonic clock. */
   readonly at: number;
   readonly atMs: number;
-  /** How many processors it has kept busy since the measurement before. Left out: there was none since its start. */
+  /** Average number of busy CPUs since the previous sample. Omitted for the first sample after a start. */
   readonly busy?: number;
 }
 
@@ -22,7 +22,7 @@ interface Deps {
   readonly transport: { readonly self: string };
 }
 
-/** All that drivers and disks tell of each instance that runs here. What the driver of a guest tells goes before what its runner does. */
+/** Collects the usage of each instance running on this host. A guest driver's figures override its runner's. */
 export async function usageOnHost(
   drivers: Drivers,
   storage: Pick<Storage, "onDisksOf">,
@@ -37,16 +37,16 @@ export async function usageOnHost(
     for (const told of measured) {
       const { uuid } = told;
       const instance = registry.state.instances.get(uuid);
-      // What takes the writes to its replica is not the instance.
+      // Skip a process that only receives writes for the instance's disk replica.
       if (instance?.replica?.host === transport.self) continue;
       const known = all.get(uuid) ?? {
         name: instance?.name ?? uuid,
-        // A shared folder may hang, and each look would take another thread with it.
+        // Skip shared storage: it may hang, and each attempt would block another thread.
         ...(instance &&
           hasOwnDisks(instance) &&
           formOf(instance) !== "volume" && { stored: await storage.onDisksOf(instance) }),
       };
-      // Until a machine has told its own traffic there is only that of QEMU, and counters must not fall.
+      // Omit the QEMU process's I/O until the VM's own is known, or the counters would later decrease.
       const isUntold = instance && INSTANCE_KINDS[instance.kind].isMachine && driver.kind !== instance.kind;
       const taken = isUntold && !all.has(uuid) ? withoutTraffic(told) : told;
       all.set(uuid, { ...taken, ...known, ...when, ...busyOf(told, when.atMs, before.get(uuid)) });

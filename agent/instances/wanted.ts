@@ -6,7 +6,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { Wanted } from "./drivers/driver.ts";
 
-/** What a driver on this host is told of an instance. */
+/** Builds the instance description that is passed to a driver on this host. */
 export function wantedOf(state: Readonly<RegistryState>, self: MemberId, instance: Instance): Wanted {
   const { uuid, name, system, memory, vcpus, nics, installed, hvparams } = instance;
   const host = state.members.get(self) ?? null;

@@ -1,15 +1,15 @@
 import type { Machine } from "./machine.ts";
 
-// Limits of the control groups this process is in (kernel documentation: admin-guide/cgroup-v2 and cgroup-v1). A limit
-// binds on every level above the process, so each level up to the root is read. A level that is hidden is passed over.
+// Reads this process's cgroup limits (kernel documentation: admin-guide/cgroup-v2 and cgroup-v1). Limits of all
+// ancestors apply, so every visible level up to the root is read.
 
-/** Where the process sits: v2's one path, and v1's path by controller. */
+/** The process's cgroups: the single v2 path, and the v1 path per controller. */
 export interface Cgroups {
   readonly unified: string | null;
   readonly v1: ReadonlyMap<string, string>;
 }
 
-/** /proc/self/cgroup: `0::/user.slice` (v2) and `4:memory:/x` (v1). */
+/** Parses /proc/self/cgroup: `0::/user.slice` (v2) and `4:memory:/x` (v1). */
 export function parseCgroups(text: string): Cgroups {
   let unified: string | null = null;
   const v1 = new Map<string, string>();
@@ -23,13 +23,13 @@ export function parseCgroups(text: string): Cgroups {
   return { unified, v1 };
 }
 
-/** `/a/b` → `/a/b`, `/a`, and the root as the empty text. */
+/** Returns a cgroup path and its ancestors: `/a/b`, `/a`, and an empty string for the root. */
 export function levels(path: string): readonly string[] {
   const parts = path.split("/").filter((part) => part !== "" && part !== "..");
   return parts.map((_, i) => `/${parts.slice(0, parts.length - i).join("/")}`).concat("");
 }
 
-/** Cores by the tightest CPU quota, as a fraction; null without one. */
+/** Returns the tightest CPU quota in fractional cores; null if there is none. */
 export async function cpuQuota(machine: Machine): Promise<number | null> {
   const quotas: number[] = [];
   const cgroups = parseCgroups((await machine.text("/proc/self/cgroup")) ?? "");
@@ -46,20 +46,20 @@ export async function cpuQuota(machine: Machine): Promise<number | null> {
   return quotas.length === 0 ? null : Math.min(...quotas);
 }
 
-/** `150000 100000` → 1.5; `max 100000` → null. */
+/** Parses `cpu.max` into cores: `150000 100000` → 1.5; `max 100000` → null. */
 export function parseCpuMax(text: string): number | null {
   const [quota, period] = text.split(/\s+/, 2).map(Number);
   return quota !== undefined && period !== undefined && quota > 0 && period > 0 ? quota / period : null;
 }
 
 export interface MemoryLimit {
-  /** The tightest limit, bytes. */
+  /** The tightest cgroup memory limit, in bytes. */
   readonly total: number;
-  /** Least room left on any level: limit − use, where cache that can be dropped does not count as use. Bytes. */
+  /** Smallest headroom at any cgroup level, in bytes: limit minus usage, excluding reclaimable cache. */
   readonly free: number;
 }
 
-/** What the control groups leave this process; null when no level has a limit. */
+/** Returns this process's cgroup memory limit and headroom; null if no level has a limit. */
 export async function memoryLimit(machine: Machine): Promise<MemoryLimit | null> {
   const cgroups = parseCgroups((await machine.text("/proc/self/cgroup")) ?? "");
   const found: MemoryLimit[] = [];
@@ -86,10 +86,13 @@ export async function memoryLimit(machine: Machine): Promise<MemoryLimit | null>
   };
 }
 
-/** v1 says "no limit" with the largest page-aligned number; nothing real comes near. */
+/** cgroup v1 reports "no limit" as the largest page-aligned number, far above any real limit. */
 const NO_LIMIT_BYTES = 2 ** 60;
 
-/** Beside v1 in systemd's hybrid layout. A single v1 controller, which some program mounts for itself, does not make one. */
+/**
+ * The cgroup v2 mount in systemd's hybrid layout. A lone v1 controller mounted by some program does not imply that
+ * layout.
+ */
 const HYBRID = "/sys/fs/cgroup/unified";
 
 async function unifiedFolders(machine: Machine, cgroups: Cgroups): Promise<readonly string[]> {

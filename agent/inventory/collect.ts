@@ -19,23 +19,23 @@ import { StorageProbe } from "./probes/storage.ts";
 import { TimeSync } from "./probes/time-sync.ts";
 import { readSlowFacts, type SlowFacts } from "./slow-facts.ts";
 
-/** How long the agent's start waits for the first facts. Usually they are there in a few milliseconds. */
+/** How long agent startup waits for the first host facts. They usually take a few milliseconds. */
 const FIRST_FACTS_MS = 250;
 const LIVE_PERIOD_MS = 10_000;
-/** How often it is read what seldom changes. Milliseconds. */
+/** Polling interval for host facts that rarely change. */
 const STEADY_PERIOD_MS = 60_000;
 const PROBE_DEADLINE_MS = 5000;
-/** For the rest of the agent to start. Milliseconds. */
+/** Delays the slow probe so that the rest of the agent can start first. */
 const SLOW_AFTER_MS = 1000;
-/** Longest for the process that reads what is slow; on a busy machine it takes many times as long as elsewhere. Milliseconds. */
+/** Timeout for the slow-facts child process, which takes many times longer on a busy machine. */
 const SLOW_MS_MAX = 30_000;
 
 interface Deps {
   readonly log: Log;
   readonly clock: Clock;
-  /** The machine to look at; the real one unless told otherwise. */
+  /** The machine to inspect; defaults to the real one. */
   readonly machine?: Machine;
-  /** Reads what takes long; a process of its own unless told otherwise. */
+  /** Reads the expensive host facts; defaults to using a child process. */
   readonly slow?: () => Promise<SlowFacts>;
 }
 
@@ -43,13 +43,13 @@ type Probes = readonly { run(deadlineMs: number): Promise<void> }[];
 
 interface Options {
   readonly paths: StoragePaths;
-  /** The file in which the slow facts are kept until the machine starts anew. Default: they are read with each start of the agent. */
+  /** File that caches the slow facts until the next reboot. If unset, they are read at every agent start. */
   readonly keepIn?: string;
   readonly livePeriodMs?: number;
   readonly probeDeadlineMs?: number;
 }
 
-/** Facts about this host, gathered from /proc, /sys and the system; systeminformation adds what they do not tell. */
+/** Collects this host's facts from /proc, /sys and the OS; the `systeminformation` package adds the rest. */
 export class HostInventory implements Inventory {
   readonly #clock: Clock;
   readonly #livePeriodMs: number;
@@ -61,7 +61,7 @@ export class HostInventory implements Inventory {
   readonly #network: Probe<Network>;
   readonly #time: Probe<LiveFacts["clock"]>;
   readonly #slow: Probe<SlowFacts>;
-  /** Resolves when the process that reads what is slow may take the processor from the rest of a starting agent. */
+  /** Resolves once the slow-facts process may compete with the starting agent for CPU. */
   readonly #hasTime = Promise.withResolvers<void>();
   readonly #storage: StorageProbe;
   readonly #listeners = new Set<(facts: HostFacts) => void>();
@@ -95,7 +95,7 @@ export class HostInventory implements Inventory {
     this.#storage = new StorageProbe({ ...deps, machine }, { paths: options.paths });
   }
 
-  /** Reads what is cheap, then goes on by itself: the slow facts once in the background, the others every period of theirs. */
+  /** Reads the cheap facts, then continues in the background: slow facts once, the others periodically. */
   async start(): Promise<void> {
     await this.#read([...this.#steady, ...this.#lively], FIRST_FACTS_MS);
     this.#assemble();
@@ -115,7 +115,7 @@ export class HostInventory implements Inventory {
       else trying[Symbol.dispose]();
     });
     this.#running.use(trying);
-    // The clock's probe itself asks seldom what is dear.
+    // The clock probe rate-limits its own expensive queries.
     this.#running.use(again(this.#livePeriodMs, [...this.#lively, this.#time]));
   }
 
@@ -151,7 +151,7 @@ export class HostInventory implements Inventory {
   }
 
   async #measureAnew(): Promise<void> {
-    await this.#storage.run(this.#deadlineMs); // May be a reading of the old folders that was under way.
+    await this.#storage.run(this.#deadlineMs); // May join an in-flight measurement of the old paths.
     await this.#storage.run(this.#deadlineMs);
     this.#assemble();
   }

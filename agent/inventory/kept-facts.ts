@@ -8,7 +8,7 @@ import { checked } from "#shared/contract/check.ts";
 import type { Machine } from "./machine.ts";
 import type { SlowFacts } from "./slow-facts.ts";
 
-/** A new one with each start of the machine. */
+/** The kernel generates a new boot ID at every boot. */
 const BOOT_ID = "/proc/sys/kernel/random/boot_id";
 
 const Kept = Type.Object({
@@ -24,8 +24,8 @@ const Kept = Type.Object({
 type Kept = Static<typeof Kept>;
 
 /**
- * The slow facts, read once for each start of the machine and each version of the agent: to read them takes a third of the work of starting
- * an agent. A file that is missing, damaged or cannot be written only means that they are read again.
+ * Caches the slow facts per boot and agent version, because reading them is a third of the agent's startup work. If the
+ * cache file is missing, corrupt or unwritable, they are read again.
  */
 export async function oncePerBoot(
   read: () => Promise<SlowFacts>,

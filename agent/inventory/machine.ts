@@ -5,38 +5,38 @@ import os from "node:os";
 import { spaceUnder } from "#agent/files/space.ts";
 import { runTool } from "#agent/programs/tool.ts";
 
-/** What one filesystem has. Bytes. */
+/** Size and free space of a filesystem, in bytes. */
 export interface Space {
   readonly size: number;
-  /** What an unprivileged process may still use (bavail). */
+  /** Bytes available to an unprivileged process (`bavail`). */
   readonly free: number;
 }
 
-/** The little that probes need of the machine they run on; a recorded tree stands in for it in tests. */
+/** The OS access that inventory probes need. Tests substitute a recorded file tree. */
 export interface Machine {
-  /** A file of /proc, /sys, /etc or /run, without the last newline; null when it is missing or cannot be read. */
+  /** Reads a file under /proc, /sys, /etc or /run, without its final newline; null if unreadable. */
   text(path: string): Promise<string | null>;
-  /** Names in a folder; none when it is missing. */
+  /** Lists a directory; empty if it is missing. */
   names(path: string): Promise<readonly string[]>;
   exists(path: string): Promise<boolean>;
-  /** How long ago a file was written last, by the wall clock; null when it is missing. Milliseconds. */
+  /** Returns the wall-clock time since a file was last modified; null if it is missing. */
   ageMs(path: string): Promise<number | null>;
-  /** May never answer: a dead network mount blocks it in the kernel. */
+  /** May never resolve: a dead network mount blocks the call in the kernel. */
   space(path: string): Promise<Space>;
-  /** May never answer, like `space`. Rejects when the path does not exist. */
+  /** May hang forever on a dead network mount. Rejects if the path does not exist. */
   realPath(path: string): Promise<string>;
-  /** Output of a command; null when it is missing, fails, or takes longer than the deadline. */
+  /** Returns a command's output; null if the command is missing, fails or times out. */
   run(file: string, args: readonly string[], deadlineMs: number): Promise<string | null>;
   addresses(): Readonly<Record<string, readonly os.NetworkInterfaceInfo[] | undefined>>;
   /** Logical cores under this process's affinity. */
   cores(): number;
-  /** As `uname -m` says it. */
+  /** CPU architecture as printed by `uname -m`. */
   architecture(): string;
 }
 
 /**
- * What the kernel answers from its memory, in microseconds: less than it takes to hand the question to another thread and back. Not
- * what a driver may first have to ask its device for, nor what lies on a disk.
+ * Whether the kernel serves this path from memory, so that a synchronous read beats a thread pool round trip. Excludes
+ * files on disk and those for which a driver may query its device.
  */
 function isInMemory(path: string): boolean {
   return /^\/(proc|run|sys)\//.test(path) && !path.endsWith("/speed");

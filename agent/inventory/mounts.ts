@@ -3,20 +3,20 @@ import type { Machine } from "./machine.ts";
 /** One line of /proc/self/mountinfo (proc(5)). */
 export interface Mount {
   readonly mountPoint: string;
-  /** What of its filesystem is mounted there: `/`, or a folder. */
+  /** The part of the filesystem that is mounted: `/` or a subdirectory. */
   readonly root: string;
   /** `major:minor` of the device; `0:…` for filesystems without one (btrfs, overlay, network). */
   readonly device: string;
   readonly filesystem: string;
-  /** Device file or what stands for it (`server:/export`). */
+  /** Device file or other mount source, such as `server:/export`. */
   readonly source: string;
 }
 
-/** Blanks in paths are written as octal escapes there: `\040`. */
+/** Parses /proc/self/mountinfo, where spaces in paths are octal escapes (`\040`). */
 export function parseMountInfo(text: string): readonly Mount[] {
   const mounts: Mount[] = [];
   for (const line of text.split("\n")) {
-    // Optional fields of any number stand before the lone dash.
+    // A variable number of optional fields precedes the " - " separator.
     const [left, right] = line.split(" - ", 2).map((half) => half.split(" "));
     const [device, root, mountPoint] = [left?.[2], left?.[3], left?.[4]];
     const [filesystem, source] = [right?.[0], right?.[1]];
@@ -39,7 +39,10 @@ export function parseMountInfo(text: string): readonly Mount[] {
   return mounts;
 }
 
-/** The mount a path lies on: the longest mount point that contains it; of two on the same point the later one hides the earlier. */
+/**
+ * Returns the mount with the longest mount point that contains `path`. A later mount shadows an earlier one at the same
+ * point.
+ */
 export function mountOf(path: string, mounts: readonly Mount[]): Mount | null {
   let best: Mount | null = null;
   for (const mount of mounts) {
@@ -51,8 +54,8 @@ export function mountOf(path: string, mounts: readonly Mount[]): Mount | null {
 }
 
 /**
- * The mount as the host sees it. A unit of systemd gets its writable folders mounted over themselves (ProtectSystem=strict): such a
- * mount shows a folder at the very place where another mount of the same filesystem has it.
+ * Resolves a directory bind-mounted onto itself to the host's original mount. systemd creates such mounts for a unit's
+ * writable directories (ProtectSystem=strict).
  */
 export function unfolded(mount: Mount, mounts: readonly Mount[]): Mount {
   const at = (one: Mount): string | null => {
@@ -64,13 +67,13 @@ export function unfolded(mount: Mount, mounts: readonly Mount[]): Mount {
   return same.toSorted((a, b) => a.mountPoint.length - b.mountPoint.length)[0] ?? mount;
 }
 
-/** Whether the disk behind a mount turns; null where no disk can be named (network, memory, overlay). */
+/** Whether a mount is on a spinning disk; null if it has no disk (network, memory, overlay). */
 export async function isRotational(machine: Machine, mount: Mount): Promise<boolean | null> {
   const folders = [`/sys/dev/block/${mount.device}`];
   const name = /^\/dev\/([^/]+)$/.exec(mount.source)?.[1];
   if (name !== undefined) folders.push(`/sys/class/block/${name}`);
   for (const folder of folders) {
-    // A partition has no queue of its own; its folder (behind the link) lies in its disk's.
+    // A partition has no `queue` in sysfs; use that of its parent directory, the disk.
     for (const queue of [`${folder}/queue`, `${folder}/../queue`]) {
       const flag = await machine.text(`${queue}/rotational`);
       if (flag === "0" || flag === "1") return flag === "1";

@@ -2,10 +2,10 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 
 /**
- * One thing that is read again and again, with a deadline, remembering the last good answer.
+ * Reads a value repeatedly with a deadline and caches the last successful result.
  *
- * Invariant: never two readings at once. A reading that hangs in the kernel holds a thread of the pool for good, and the
- * log and the password checks share that pool; a second one would only take another thread.
+ * Invariant: at most one read is in flight. A read that hangs in the kernel permanently occupies a thread of the pool
+ * that the Raft log and password checks share.
  */
 export class Probe<T> {
   readonly name: string;
@@ -16,14 +16,14 @@ export class Probe<T> {
   readonly #onLate: () => void;
   #current: Promise<void> | null = null;
 
-  /** `fallback` is the answer until the first reading succeeds. */
+  /** `fallback` is the probe's value until the first read succeeds. */
   constructor(
     deps: { readonly clock: Clock; readonly log: Log },
     options: {
       readonly name: string;
       readonly fallback: T;
       readonly read: () => Promise<T>;
-      /** Called when an answer comes after its deadline. */
+      /** Called when a read finishes after its deadline. */
       readonly onLate?: () => void;
     },
   ) {
@@ -34,24 +34,24 @@ export class Probe<T> {
     this.#onLate = options.onLate ?? (() => undefined);
   }
 
-  /** The last good answer. */
+  /** The result of the last successful read. */
   get value(): T {
     return this.#value;
   }
 
-  /** Whether the last reading failed or is late; the value is then an older one. */
+  /** Whether the last read failed or is overdue, so that `value` is outdated. */
   get stale(): boolean {
     return this.#stale;
   }
 
-  /** Whether a reading is under way; a hung one is for ever. */
+  /** Whether a read is in flight; stays true forever if it hangs. */
   get running(): boolean {
     return this.#current !== null;
   }
 
   /**
-   * Reads anew, or joins the reading under way. Resolves when it is read, has failed, or its deadline has passed (at once
-   * while an overdue one hangs), and never rejects. A late answer still counts when it comes.
+   * Starts a read or joins the one in flight. Resolves on success, failure or timeout (immediately if a read is already
+   * overdue), and never rejects. A late result is still used.
    */
   run(deadlineMs: number): Promise<void> {
     this.#current ??= this.#start(deadlineMs);
@@ -75,7 +75,7 @@ export class Probe<T> {
       return;
     }
     this.#stale = true;
-    this.#deps.log.warn({ probe: this.name, deadlineMs }, "inventory probe is late");
+    this.#deps.log.warn({ probe: this.name, deadlineMs }, "inventory probe timed out");
     void this.#waitForLate(reading);
   }
 

@@ -3,9 +3,9 @@ import { system } from "systeminformation/linux/system";
 
 import type { SlowFacts } from "./slow-facts.ts";
 
-// A process of its own, asked once: systeminformation blocks its thread with child processes, and a thread of the agent's process
-// would leave behind, for as long as the agent lives, most of the memory that it took.
-// Of its calls only these two: osInfo() waits for DNS (`hostname -f`), and networkInterfaces() loses second addresses.
+// Runs `systeminformation` in a one-shot process: it blocks its thread on child processes, and a worker thread would
+// leave most of its memory allocated for the agent's lifetime. Avoid `osInfo()`, which waits for DNS (`hostname -f`),
+// and `networkInterfaces()`, which drops secondary addresses.
 
 const [processor, machine] = await Promise.all([cpu(), system()]);
 const model = [processor.manufacturer, processor.brand].filter((part) => part !== "").join(" ");

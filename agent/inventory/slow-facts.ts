@@ -3,7 +3,7 @@ import { fileURLToPath } from "node:url";
 import type { Clock } from "#agent/ports/clock.ts";
 import { runTool } from "#agent/programs/tool.ts";
 
-/** What is asked once, by a process of its own: it takes tenths of a second and starts processes. */
+/** Host facts read once in a child process, as reading takes tenths of a second and spawns processes. */
 export interface SlowFacts {
   readonly model: string | null;
   readonly physicalCores: number | null;
@@ -12,15 +12,14 @@ export interface SlowFacts {
   readonly virtualization: string | null;
 }
 
-/** The one place that knows where the child's code is. */
 const CHILD = fileURLToPath(new URL("./slow-child.ts", import.meta.url));
 
-/** Runs the child once. Rejects when it fails or the deadline passes; it is killed then. */
+/** Runs the child process once. Rejects if it fails, or kills it and rejects on timeout. */
 export async function readSlowFacts(clock: Clock, deadlineMs: number): Promise<SlowFacts> {
   const done = new AbortController();
   const deadline = clock.sleep(deadlineMs, done.signal).then(
     () => done.abort(new Error(`the inventory's child took longer than ${deadlineMs} ms`)),
-    () => undefined, // Answered in time.
+    () => undefined, // The child finished before the deadline.
   );
   try {
     return JSON.parse(await output(done.signal)) as SlowFacts;

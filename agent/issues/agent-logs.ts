@@ -11,7 +11,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { LOG_LINES_MAX } from "#shared/lib/limits.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 
-/** Longest that a host waits for its next line on somebody's behalf, and that an answer may take beyond that. Milliseconds. */
+/** Maximum long-poll wait for the next log line, and the extra time allowed for the response. */
 const QUIET_MS_MAX = 20_000;
 const ANSWER_MS_MAX = 5000;
 
@@ -24,11 +24,11 @@ interface Deps {
   readonly transport: Pick<Transport, "self" | "request" | "onRequest">;
   readonly registry: Pick<Registry, "state">;
   readonly clock: Clock;
-  /** Null: nothing is kept. */
+  /** Null if log lines are not retained in memory. */
   readonly keptLog: KeptLog | null;
 }
 
-/** Asks other agents what they have logged, and answers them. */
+/** Fetches other agents' logs over the mesh, and serves this agent's log to them. */
 export class MeshAgentLogs implements AgentLogs {
   readonly #deps: Deps;
 

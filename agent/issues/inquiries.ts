@@ -21,7 +21,7 @@ import { nameOf } from "#shared/registry/queries/members.ts";
 import { knockAt, syncTime } from "./measures.ts";
 import { readOutput, type Piece } from "./output.ts";
 
-/** Each method with the longest that its answer may take, in milliseconds. */
+/** Response timeout of each mesh method. */
 const WAITS_MS = { "host.applied": 1000, "host.knock": 4000, "host.output": 10_000 } as const;
 const SYNC_MS_MAX = 10_000;
 
@@ -42,7 +42,7 @@ interface Deps {
   readonly inventory: Pick<Inventory, "current">;
   readonly clock: Clock;
   readonly certificate: () => Measured["certificate"];
-  /** Where a program of this host prints, and what its unit would be called; null: it is not here. */
+  /** Returns a workload's output directory and systemd unit name, or null if it is not on this host. */
   readonly programOf: (wish: LogWish) => { readonly folder: string; readonly unit: string } | null;
 }
 
@@ -52,11 +52,11 @@ interface Options {
   readonly database: { readonly backups: DatabaseBackupSetting };
 }
 
-/** Asks other hosts what is not gossiped, when an operator wants to know; and answers them. */
+/** Fetches and serves diagnostic data that is not gossiped, when an operator requests it. */
 export class MeshInquiries implements Inquiries {
   readonly #deps: Deps;
   readonly #options: Options;
-  /** Under way: whoever asks meanwhile shares them. */
+  /** In-flight probes, shared by concurrent callers. */
   #lags: Promise<ReadonlyMap<MemberId, number>> | null = null;
   #sync: Promise<number | string> | null = null;
   #backupProbe: Promise<string | null> | null = null;
@@ -69,7 +69,7 @@ export class MeshInquiries implements Inquiries {
   start(): void {
     const { transport, registry } = this.#deps;
     transport.onRequest("host.applied", async () => ({ applied: registry.state.index }));
-    // At the caller's own addresses only.
+    // Probe only the caller's own addresses.
     transport.onRequest("host.knock", async (from) => {
       const member = registry.state.members.get(from);
       return { knocks: member === undefined ? [] : await knockAt(member) };
@@ -132,7 +132,7 @@ export class MeshInquiries implements Inquiries {
     });
   }
 
-  /** The voters, and as many of these as there is room for. */
+  /** Returns the voters, followed by as many of `peers` as the limit allows. */
   #some(peers: readonly MemberId[]): MemberId[] {
     const { transport, registry } = this.#deps;
     const all = new Set([...registry.status().config.voters, ...peers]);

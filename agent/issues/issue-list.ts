@@ -7,7 +7,7 @@ import type { Known } from "#shared/issues/found.ts";
 import { issuesOf } from "#shared/issues/issues.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** What was listed longer ago may have ended and begun anew meanwhile, so its date counts no more. Milliseconds. */
+/** Start times from an older issue list are discarded, since an issue may have ended and recurred. */
 const REMEMBERED_MS = 300_000;
 
 interface Deps {
@@ -16,15 +16,15 @@ interface Deps {
   readonly membership: Pick<Membership, "view">;
   readonly clock: Pick<Clock, "now" | "monotonicMs">;
   readonly split: () => Known["split"];
-  /** Lets this host say how it is now, rather than at its last look. */
+  /** Refreshes this host's own issues without waiting for the next poll. */
   readonly refresh?: () => void;
 }
 
-/** Applies the rules of shared/issues whenever somebody asks, and never otherwise. */
+/** Evaluates the rules in shared/issues on request only. */
 export class IssueList implements Issues {
   readonly #deps: Deps;
   #last: readonly Issue[] = [];
-  /** Monotonic. */
+  /** Monotonic time of the last listing. */
   #lastMs = 0;
 
   constructor(deps: Deps) {

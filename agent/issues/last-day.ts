@@ -22,15 +22,18 @@ import { nameOf } from "#shared/registry/queries/members.ts";
 const MINUTE_MS = 60_000;
 const DAY_MS = CURVE_POINTS_MAX * MINUTE_MS;
 const ANSWER_MS_MAX = 2000;
-/** While the two clocks drift apart by less, a point keeps its time from one answer to the next, and is not sent again. Milliseconds. */
+/**
+ * Drift between wall and monotonic clocks below this limit is ignored, so data points keep their timestamps and are not
+ * resent.
+ */
 const DRIFT_MS_MAX = 1000;
-/** Of a point: monotonic time, load, memory, disk. NaN: not known. */
+/** Each point holds monotonic time, load, memory use and disk use. NaN means unknown. */
 const NUMBERS = 4;
 
 const Peers = Type.Object({ peers: Type.Array(Type.String(), { maxItems: ROUND_TRIP_HOSTS_MAX }) });
 const Trips = Type.Object({ rtt_ms: Type.Array(Type.Union([Type.Number(), Type.Null()])) });
 
-/** What is compared of a host from one minute to the next. */
+/** Host facts that are checked for changes every minute. */
 const WATCHED: Readonly<Record<string, (facts: StaticFacts) => string>> = {
   cores: ({ cpu }) => String(cpu.cores),
   memory: ({ memory_total }) => `${(memory_total / 2 ** 30).toFixed(1)} GiB`,
@@ -48,19 +51,19 @@ interface Deps {
 }
 
 /**
- * Notes once a minute what this agent knows anyway, and keeps a day of it in memory: 46 KB for its host's curves. Times are kept by the
- * monotonic clock, so they stay in order when the wall clock jumps.
+ * Samples data that the agent already has once a minute and keeps 24 hours in memory (46 KB for the host's time
+ * series). Timestamps are monotonic, so they stay ordered if the wall clock jumps.
  */
 export class DayRecord implements LastDay, Disposable {
   readonly #deps: Deps;
-  /** A ring. */
+  /** Ring buffer of samples. */
   readonly #points = new Float64Array(CURVE_POINTS_MAX * NUMBERS);
   #noted = 0;
   #facts = new Map<MemberId, StaticFacts>();
   #changes: { peer: MemberId; ms: number; what: string; from: string; to: string }[] = [];
   #sizes = new Map<string, readonly { readonly ms: number; readonly nodes: number }[]>();
   #beat: Disposable | null = null;
-  /** What the wall clock is ahead of the monotonic one. Milliseconds. */
+  /** Wall clock minus monotonic clock. */
   #aheadMs = -Infinity;
 
   constructor(deps: Deps) {
@@ -114,7 +117,7 @@ export class DayRecord implements LastDay, Disposable {
   async roundTrips(host: MemberId): Promise<RoundTrips> {
     const { transport, registry } = this.#deps;
     const { state } = registry;
-    // Those to whom there is a link come first: the others would have to be called.
+    // Prefer connected peers, since the others would have to be dialed.
     const near = new Set([host, transport.self, ...transport.connected(), ...state.members.keys()]);
     const uidOf = (peer: MemberId): number => state.members.get(peer)?.uid ?? 0;
     const peers = [...near].slice(0, ROUND_TRIP_HOSTS_MAX).toSorted((a, b) => uidOf(a) - uidOf(b));
@@ -140,7 +143,7 @@ export class DayRecord implements LastDay, Disposable {
     return [this.#deps.clock.monotonicMs(), live.load[0], memory, Math.max(...disks)];
   }
 
-  /** With a last point of this moment. */
+  /** Returns this host's time series, ending with a sample taken now. */
   #ownCurves(): Curves {
     const kept = Math.min(this.#noted, CURVE_POINTS_MAX);
     const points: ArrayLike<number>[] = Array.from({ length: kept }, (_, n) => {

@@ -8,11 +8,11 @@ import { errorCode } from "#shared/lib/error-code.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
 const KNOCK_MS_MAX = 2000;
-/** Of each kind of address that a member has told. */
+/** Maximum number of a member's addresses probed per kind (API, mesh). */
 const ADDRESSES_TRIED = 4;
 const SYNCS = 5;
 
-/** Opens a connection to each address that the registry has of a member, and closes it at once. Never rejects. */
+/** Tests a TCP connection to a member's registered addresses. Never rejects. */
 export function knockAt({ api_urls, mesh_addrs }: Member): Promise<Knock[]> {
   const api = api_urls.flatMap((text) => {
     const url = /^https?:/.test(text) ? URL.parse(text) : null;
@@ -40,7 +40,7 @@ function knock({ host, port }: { readonly host: string; readonly port: number })
   });
 }
 
-/** The median of some small writes that are synced, in milliseconds; or why there are none. */
+/** Returns the median latency of a few small synced writes in milliseconds, or an error string. */
 export async function syncTime(folder: string, clock: Pick<Clock, "monotonicMs">): Promise<number | string> {
   const path = join(folder, "doctor.probe");
   try {

@@ -7,13 +7,13 @@ import { errorCode } from "#shared/lib/error-code.ts";
 import { LOG_BYTES_MAX } from "#shared/lib/limits.ts";
 
 const LINE_END = 0x0a;
-/** Of a file: which one, and how far it was read. Cursors of the journal look otherwise. */
+/** A file cursor is `inode.offset`. Journal cursors have a different format. */
 const IN_FILE = /^(\d+)\.(\d+)$/;
 
 export type Piece = { readonly text: string; readonly cursor: string };
 type Part = Pick<LogWish, "lines" | "cursor">;
 
-/** What a program of this host has printed: in the journal where it runs as a unit, else in its folder. */
+/** Reads a workload's output from the journal if it runs as a systemd unit, otherwise from its directory. */
 export async function readOutput(
   { folder, unit }: { readonly folder: string; readonly unit: string },
   { lines, cursor }: Part,
@@ -29,7 +29,7 @@ export async function readOutput(
     if (next !== "") return { text: output, cursor: next };
   }
   const piece = await readFile(outputIn(folder), { lines, cursor });
-  // It may yet turn out to print to the journal.
+  // Return no file cursor while there is no output, since the workload may yet log to the journal.
   return privileged !== null && cursor === "" && piece.text === "" ? { text: "", cursor } : piece;
 }
 
@@ -49,13 +49,13 @@ async function readFile(path: string, { lines, cursor }: Part): Promise<Piece> {
 
   const [, inode, offset] = IN_FILE.exec(cursor) ?? [];
   const isFirst = inode === undefined;
-  // A file that was moved aside or emptied is read from its beginning.
+  // A rotated or truncated file is read from the start.
   const known = Number(inode) === stats.ino && Number(offset) <= stats.size ? Number(offset) : 0;
   const from = isFirst ? Math.max(0, stats.size - LOG_BYTES_MAX) : known;
   const length = Math.min(LOG_BYTES_MAX, stats.size - from);
   const { buffer, bytesRead } = await file.read(Buffer.alloc(length), 0, length, from);
   const read = buffer.subarray(0, bytesRead);
-  // More is there than one answer takes: it ends with a line, and so with a whole character.
+  // If more data remains, cut at a line end so that no character is split.
   const taken = from + bytesRead < stats.size ? read.lastIndexOf(LINE_END) + 1 || bytesRead : bytesRead;
   const text = read.toString("utf8", 0, taken);
   return { text: isFirst ? lastLines(text, lines) : text, cursor: `${stats.ino}.${from + taken}` };

@@ -15,9 +15,9 @@ import { TROUBLES_PER_HOST_MAX } from "#shared/lib/limits.ts";
 import type { Trouble } from "#shared/model/troubles.ts";
 
 const LOOK_EVERY_MS = 5000;
-/** While something is wrong: how soon after a job it is looked whether that has helped. */
+/** While there are issues, the delay between a job change and checking whether they are resolved. */
 const AFTER_JOB_MS = 1000;
-/** How often backups that somebody has asked for are listed, at most and at least. Only a job makes one. */
+/** Minimum and maximum intervals for listing manual backups, which only jobs create. */
 const LIST_EVERY_MS = { afterJob: 900, idle: 3_600_000 };
 
 interface Deps {
@@ -35,21 +35,24 @@ interface Deps {
 }
 
 /**
- * Looks at this host now and then. Others hear of it by gossip, and only when something begins or ends: so each of 300 agents can make the
- * whole list for whoever asks, without asking 300 hosts.
+ * Periodically checks this host for issues and gossips them only when one starts or ends. Any agent can then list the
+ * cluster's issues without querying every host.
  */
 export class TroubleWatch implements LocalTroubles, Disposable {
   readonly #deps: Deps;
-  /** Whether this host backs up its databases by itself. */
+  /** Whether this host has automatic database backups enabled. */
   readonly #backsUp: boolean;
   readonly #listeners = new Set<() => void>();
   #timer: Beat | null = null;
-  /** Of the last regular look, and of the jobs at the last look of any kind. */
+  /** Time of the last scheduled poll, and the jobs topic version at the last tick. */
   #lookedMs = 0;
   #jobs = 0;
   #isLooking = false;
   #ofAgent: readonly Trouble[] = [];
-  /** Of databases and instances: what the last look has found, and what the one before has, too. A start or a failover is over sooner. */
+  /**
+   * Database and instance issues from the last poll, and those also present in the poll before. Requiring two polls
+   * filters out startups and failovers.
+   */
   #seen: readonly Trouble[] = [];
   #lasting: readonly Trouble[] = [];
   #listed: { readonly atMs: number; readonly jobs: number; readonly newest: Map<string, number> } | null =
@@ -73,7 +76,7 @@ export class TroubleWatch implements LocalTroubles, Disposable {
     return { [Symbol.dispose]: () => void this.#listeners.delete(listener) };
   }
 
-  /** Looks at what the agent has in memory. */
+  /** Recomputes the agent's own issues from in-memory state. */
   refresh(): void {
     const { registry, inventory, logins, backups, certificate, clock } = this.#deps;
     const { halted, diskFull = null, ageMs } = registry.status();
@@ -102,7 +105,7 @@ export class TroubleWatch implements LocalTroubles, Disposable {
     if (isDue && this.#seen.length === 0) this.#timer?.rest(LOOK_EVERY_MS);
   }
 
-  /** A look out of turn only finds what is over. */
+  /** An unscheduled poll only clears resolved issues and never adds new ones. */
   async #look(isDue: boolean): Promise<void> {
     if (this.#isLooking) return this.refresh();
     this.#isLooking = true;
@@ -119,7 +122,7 @@ export class TroubleWatch implements LocalTroubles, Disposable {
       if (isDue) this.#seen = found;
       this.#lasting = found.filter(({ kind, of }) => has(before, kind, of));
     } catch (err) {
-      log.warn({ err }, "this host cannot look at its databases and instances");
+      log.warn({ err }, "failed to check this host's databases and instances");
     } finally {
       this.#isLooking = false;
     }

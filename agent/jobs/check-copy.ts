@@ -3,14 +3,13 @@ import type { Registry } from "#agent/ports/registry.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { reviewOf } from "#shared/registry/fingerprint.ts";
 
-/** Longest that this host takes to catch up. Milliseconds. */
 const CATCH_UP_MS_MAX = 30_000;
-/** Records that are checked between two pauses. */
+/** Records verified between yields to the event loop. */
 const RECORDS_AT_ONCE = 256;
 
 /**
- * `registry.check`: this host catches up with all that was committed before, and looks whether every record of its copy still is what was
- * written. Answers with the index of its copy and the number of records.
+ * Handles `registry.check`: catches up with all committed entries, then verifies the integrity of every local record.
+ * The result holds the log index and the record count.
  */
 export function checkCopy({ registry }: { readonly registry: Registry }): HostWork {
   return {

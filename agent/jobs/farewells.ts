@@ -9,10 +9,10 @@ import { TELL, type TellParams } from "#shared/elastic/plans/farewell.ts";
 import type { Departure } from "#shared/registry/records/departure.ts";
 import { post } from "./post.ts";
 
-/** Calls under way at once, and the longest that one may take. Milliseconds. */
+/** Concurrency limit and timeout for webhook calls. */
 const CALLS_MAX = 8;
 const CALL_MS_MAX = 10_000;
-/** Between two tries for one node; doubles up to the longest. Milliseconds. */
+/** Retry delay for one node's webhook call. Doubles up to `BACKOFF_MS_MAX`. */
 const FIRST_WAIT_MS = 500;
 const LONGEST_WAIT_MS = 8000;
 
@@ -23,8 +23,8 @@ interface Deps {
 }
 
 /**
- * Tells the webhook of a deletion policy which nodes are to go, one call for each. What it answers is shown to nobody; a status below 300 means that it
- * knows. After a restart it is told again of those that still wait.
+ * Calls a deletion policy's webhook once for each node about to be deleted. A 2xx status acknowledges the call; the
+ * response body is never exposed. After a restart, nodes that still wait are sent again.
  */
 export function farewells(
   { registry, clock, log }: Deps,
@@ -32,7 +32,7 @@ export function farewells(
 ): HostWork {
   const isOpen = openAddresses(allowed);
 
-  /** Whether the webhook knows of the node, or need not know any more. */
+  /** Retries until the webhook acknowledges the node or the node no longer waits. */
   const told = async (url: URL, { id, node }: Departure, { job, signal }: HostTask): Promise<true> => {
     const body = { lifecycle_action_token: id, node_id: node, lifecycle_transition_type: "termination" };
     for (let waitMs = FIRST_WAIT_MS; ; waitMs = Math.min(waitMs * 2, LONGEST_WAIT_MS)) {
@@ -41,11 +41,11 @@ export function farewells(
       try {
         const status = await post(url, body, { isOpen, signal: call });
         if (status >= 200 && status < 300) return true;
-        log.warn({ job, status }, "a webhook does not take what it is told");
+        log.warn({ job, status }, "webhook rejected the notification");
       } catch (error) {
         signal.throwIfAborted();
         if (error instanceof ClosedAddress) throw error;
-        log.warn({ job, code: (error as NodeJS.ErrnoException).code }, "a webhook does not answer");
+        log.warn({ job, code: (error as NodeJS.ErrnoException).code }, "webhook did not respond");
       }
       await clock.sleep(waitMs, signal);
     }

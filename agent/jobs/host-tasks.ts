@@ -7,7 +7,7 @@ import { awaitedStep } from "#shared/registry/queries/jobs.ts";
 import type { Job } from "#shared/registry/records/job.ts";
 import { TaskRun, type TaskPlace } from "./task-run.ts";
 
-/** Tasks carried out at once on one host; the others begin as these end. */
+/** Limit on concurrent tasks per host. Further tasks are queued. */
 const TASKS_MAX = 32;
 
 interface Deps {
@@ -17,15 +17,15 @@ interface Deps {
 }
 
 /**
- * Carries out what steps of jobs ask of this host. All it knows is in the registry: after a restart it begins again what has no outcome yet, and
- * which agent leads is nothing to it.
+ * Runs the job tasks assigned to this host. All state is in the registry: tasks without an outcome are rerun after a
+ * restart, and leader changes have no effect.
  */
 export class HostTasks implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #self: MemberId;
   readonly #works: ReadonlyMap<string, HostWork>;
   readonly #runs = new Map<string, TaskRun>();
-  /** Of jobs that have a task for this host which has not begun. */
+  /** Ids of jobs with a queued task for this host. */
   readonly #waiting = new Set<number>();
   #subscriptions: readonly Disposable[] = [];
 
@@ -60,7 +60,7 @@ export class HostTasks implements AsyncDisposable {
     for (const id of jobs.keys()) this.#look(id);
   }
 
-  /** Begins what the job asks of this host, and ends what it asks no more. */
+  /** Starts the job's pending tasks on this host and abandons those no longer needed. */
   #look(id: number): void {
     const job = this.#deps.registry.state.jobs.get(id);
     const wanted = job === undefined ? new Map<string, TaskPlace>() : tasksOf(job, this.#self);
@@ -87,7 +87,7 @@ export class HostTasks implements AsyncDisposable {
     void this.#end(key, run);
   }
 
-  /** Makes room for the next one. */
+  /** Frees the task's slot when it finishes and starts the next queued task. */
   async #end(key: string, run: TaskRun): Promise<void> {
     await run.over;
     if (this.#runs.get(key) === run) this.#runs.delete(key);
@@ -96,7 +96,7 @@ export class HostTasks implements AsyncDisposable {
   }
 }
 
-/** The tasks of this host that have no outcome yet, by names that no other task ever has. */
+/** Returns this host's unfinished tasks in a job, under keys that are never reused. */
 function tasksOf(job: Job, self: MemberId): Map<string, TaskPlace> {
   const step = awaitedStep(job);
   const tasks = new Map<string, TaskPlace>();

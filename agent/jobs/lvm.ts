@@ -7,11 +7,11 @@ import { runTool } from "#agent/programs/tool.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { JOB_ANSWER_CHARS_MAX } from "#shared/registry/limits.ts";
 
-/** Longest that one of its programs may take. Milliseconds. */
+/** Timeout for one LVM command. */
 const PROGRAM_MS_MAX = 60_000;
 const MIB = 1024 * 1024;
 
-/** Where its programs are, also for an agent that was started with less. */
+/** Search path for the LVM tools, independent of the agent's own PATH. */
 const PATHS = ["/usr/sbin", "/sbin", "/usr/bin", "/bin"];
 
 /** How each kind of storage is listed: the program, the key of its report, and the columns for name, size, free space and attributes. */
@@ -22,7 +22,7 @@ const KINDS = {
 
 type Kind = keyof typeof KINDS;
 type Column = string | number | boolean;
-/** What a task of `storage.list` says: the node's name, as it stands in the list, and which part of it is wanted. */
+/** Parameters of a `storage.list` task. `node` is the name shown in the list; `part` selects the page. */
 interface ListParams {
   readonly kind: Kind;
   readonly node: string;
@@ -31,9 +31,9 @@ interface ListParams {
 }
 
 interface Options {
-  /** Where its programs are. */
+  /** Search path for the LVM tools. */
   readonly paths?: readonly string[];
-  /** Runs them as root; null: this agent does it itself, and has to be root. */
+  /** Runs LVM commands through the root helper. If null, the agent runs them itself and must be root. */
   readonly privileged?: ((order: LvmOrder) => Promise<PrivilegedAnswer>) | null;
 }
 
@@ -41,8 +41,9 @@ interface Options {
 type Unit = Readonly<Record<string, Column>>;
 
 /**
- * LVM on this host, where lvm2 is installed. `storage.list` answers with one part of the list, for a long one does not fit into an answer;
- * `storage.allow` says whether a physical volume may be used; `storage.repair` takes lost volumes out of a group.
+ * Returns the LVM task handlers, which need lvm2. `storage.list` returns one page, since a long list exceeds the result
+ * size limit. `storage.allow` sets whether a physical volume is allocatable. `storage.repair` removes missing volumes
+ * from a group.
  */
 export function lvmWorks({ paths = PATHS, privileged = null }: Options = {}): readonly HostWork[] {
   const run = async (program: string, args: readonly string[], { signal }: HostTask): Promise<string> => {
@@ -59,7 +60,7 @@ export function lvmWorks({ paths = PATHS, privileged = null }: Options = {}): re
       throw new AppError("change_refused", { what, reason: reason.slice(0, 256) });
     }
   };
-  /** All tasks of a job are about the same list. */
+  /** Cached so that all tasks of a job page through the same listing. */
   let latest: { readonly job: number; readonly units: Promise<readonly Unit[]> } | null = null;
   return [
     {
@@ -118,7 +119,7 @@ async function unitsOf(
   );
 }
 
-/** Rows in parts that fit into one answer each. */
+/** Splits rows into pages that each fit in one task result. */
 function partsOf(rows: readonly unknown[]): readonly (readonly unknown[])[] {
   const parts: unknown[][] = [[]];
   for (const row of rows) {

@@ -5,14 +5,14 @@ import { guardedLookup } from "#agent/outbound/guard.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 
 interface Options {
-  /** See openAddresses. */
+  /** Whether the agent may connect to an address. See `openAddresses`. */
   readonly isOpen: (address: string) => boolean;
   readonly signal: AbortSignal;
 }
 
 /**
- * Sends a body in JSON and answers with the status. Nothing else of the answer is read, and a redirection is not followed.
- * Rejects with ClosedAddress, or with what went wrong.
+ * POSTs a JSON body and returns the status, without reading the response or following redirects. Rejects with
+ * `ClosedAddress` or the request error.
  */
 export async function post(url: URL, body: object, { isOpen, signal }: Options): Promise<number> {
   const lookup = guardedLookup(url, isOpen);

@@ -14,9 +14,9 @@ import {
 } from "#shared/registry/limits.ts";
 import type { TaskOutcome } from "#shared/registry/records/job.ts";
 
-/** The level of the registry's rules by which jobs keep how long hosts were at work on them. */
+/** First rules level at which jobs record how long their host tasks ran. */
 const TIMED_SINCE = 3;
-/** Between two tries to tell the registry how a task ended. Milliseconds. */
+/** Retry delay for reporting a task's outcome to the registry. */
 const RETRY_MS = 1000;
 
 interface Deps {
@@ -25,7 +25,7 @@ interface Deps {
   readonly log: Log;
 }
 
-/** Where in the registry a task stands, and what it asks for. */
+/** Identifies a task in the registry, and holds its type and parameters. */
 export interface TaskPlace {
   readonly id: number;
   readonly turn: number;
@@ -34,22 +34,22 @@ export interface TaskPlace {
   readonly params: Readonly<Record<string, unknown>>;
 }
 
-/** One task of this host from its beginning until the registry knows how it ended. */
+/** Runs one task on this host, until its outcome is recorded in the registry. */
 export class TaskRun {
   readonly place: TaskPlace;
-  /** Resolves when nothing of it goes on any more. Never rejects. */
+  /** Resolves when the task and its reporting have finished. Never rejects. */
   readonly over: Promise<void>;
   readonly #deps: Deps;
   readonly #work: HostWork | null;
-  /** For the work itself. */
+  /** Aborts the task handler. */
   readonly #stop = new AbortController();
-  /** Nobody wants to hear of it any more. */
+  /** Aborts reporting, once the outcome is no longer needed. */
   readonly #abandoned = new AbortController();
   readonly #over = Promise.withResolvers<void>();
   readonly #lines: string[] = [];
   #telling: Promise<void> | null = null;
 
-  /** @param work null when this program has none of the name */
+  /** @param work The task's handler, or null if this agent version has none. */
   constructor(deps: Deps, place: TaskPlace, work: HostWork | null) {
     this.#deps = deps;
     this.place = place;
@@ -61,7 +61,7 @@ export class TaskRun {
     void this.#run().finally(() => this.#over.resolve());
   }
 
-  /** The work is to stop; how it ended is told all the same. */
+  /** Aborts the task. Its outcome is still reported. */
   cancel(): void {
     this.#stop.abort();
   }
@@ -103,11 +103,11 @@ export class TaskRun {
   #incident(error: unknown): Refusal {
     const { id, work } = this.place;
     const incident = randomUUID();
-    this.#deps.log.error({ err: error, incident, job: id, work }, "a step of a job failed here");
+    this.#deps.log.error({ err: error, incident, job: id, work }, "job task failed unexpectedly");
     return { kind: "internal_error", facts: { incident } };
   }
 
-  /** Lines that come while others are on their way go together. */
+  /** Appends a line to the job log. Lines added while a report is in flight are batched. */
   #tell(line: string): void {
     this.#lines.push(line.slice(0, JOB_LOG_CHARS_MAX));
     if (this.#lines.length > JOB_LOG_LINES_MAX) this.#lines.shift();
@@ -116,7 +116,7 @@ export class TaskRun {
     });
   }
 
-  /** Sends the lines, and with the last of them the outcome. Tries until the registry has them or nobody wants them. */
+  /** Submits the log lines, with the outcome in the last batch. Retries until committed or abandoned. */
   async #report(end: { readonly outcome: TaskOutcome; readonly ran: number } | null): Promise<void> {
     const { registry, clock, log } = this.#deps;
     const { id, turn, task } = this.place;
@@ -127,7 +127,7 @@ export class TaskRun {
       const isLast = this.#lines.length === 0 && end !== null;
       const command = { type: "job.report", id, turn, task, log: lines } as const;
       try {
-        // Older members drop how long it took, so it is told only where all keep it.
+        // Older members drop the duration, so send it only once all members store it.
         const { ran, ...outcome } = end ?? {};
         const told = registry.state.level < TIMED_SINCE ? outcome : { ...outcome, ran };
         await registry.submit(isLast ? { ...command, ...told } : command, { by: "agent", signal });
@@ -135,17 +135,17 @@ export class TaskRun {
       } catch (error) {
         if (signal.aborted) return;
         this.#lines.unshift(...lines);
-        log.warn({ job: id, err: error }, "could not tell yet how a step of a job goes");
+        log.warn({ job: id, err: error }, "failed to report task progress");
         await clock.sleep(RETRY_MS, signal).catch(() => undefined);
       }
     }
   }
 }
 
-/** Without an error: it was told to stop. */
+/** Outcome of an aborted task, which carries no error. */
 const STOPPED: TaskOutcome = { ok: false, error: null };
 
-/** Null when it is longer than the registry takes. */
+/** Returns the outcome, or null if it exceeds the registry's size limit. */
 function fitting(outcome: TaskOutcome): TaskOutcome | null {
   return JSON.stringify(outcome).length > JOB_ANSWER_CHARS_MAX ? null : outcome;
 }

@@ -1,6 +1,6 @@
 import { fstatSync } from "node:fs";
 
-/** How the journal calls the levels of a line: syslog(3). */
+/** Maps log levels to the syslog(3) priorities that journald uses. */
 const PRIORITIES: Readonly<Record<string, number>> = {
   trace: 7,
   debug: 7,
@@ -10,7 +10,10 @@ const PRIORITIES: Readonly<Record<string, number>> = {
   fatal: 2,
 };
 
-/** Whether what this process prints (2: its errors) goes straight into systemd's journal, which then names the device and inode (systemd.exec(5)). */
+/**
+ * Returns whether stdout (or stderr, for fd 2) is connected to the systemd journal, by comparing its device and inode
+ * with `JOURNAL_STREAM` (systemd.exec(5)).
+ */
 export function printsToJournal(stream: string | undefined, fd: 1 | 2 = 1): boolean {
   if (stream === undefined) return false;
   try {
@@ -21,7 +24,7 @@ export function printsToJournal(stream: string | undefined, fd: 1 | 2 = 1): bool
   }
 }
 
-/** The line with its priority in front, which the journal takes off again: `journalctl -p warning` finds it then. */
+/** Prefixes a log line with its syslog priority, which journald strips and uses for `journalctl -p`. */
 export function withPriority(line: string): string {
   const [, level = ""] = /^\{"level":"(\w+)"/.exec(line) ?? [];
   const priority = PRIORITIES[level];

@@ -5,31 +5,31 @@ import { LOG_BYTES_MAX } from "#shared/lib/limits.ts";
 import { visible } from "#shared/lib/visible.ts";
 
 const LINE_END = 0x0a;
-/** Longer lines are cut. Characters, each of which takes three bytes at most. */
+/** Longer log lines are truncated. Each character takes at most three bytes. */
 const LINE_CHARS_MAX = 8 * 1024;
-/** A value that needs no quotes. */
+/** Matches log field values that can be printed without quotes. */
 const BARE = /^[\w./:@+-]+$/;
 
 /**
- * The newest lines of the agent's log, as they were written: their secrets are masked already. When it is full the older half goes, so a
- * line costs one copy and leaves nothing to collect.
+ * In-memory buffer of the agent's latest log lines, with secrets already masked. When full it drops the older half, so
+ * each line costs one copy and creates no garbage.
  */
 export class KeptLines implements KeptLog {
   readonly #bytes = Buffer.alloc(LOG_BYTES_MAX);
   #length = 0;
-  /** Bytes that have gone. */
+  /** Total bytes evicted from the buffer. */
   #dropped = 0;
-  /** Tells this process's cursors from those of the one before. */
+  /** Distinguishes this process's log cursors from those issued before a restart. */
   readonly #life = randomBytes(4).toString("hex");
   readonly #waiting = new Set<() => void>();
   readonly #host: string;
 
-  /** @param host stands on every line, and is not shown */
+  /** @param host This host's name, which is on every log line and is omitted from the output. */
   constructor(host: string) {
     this.#host = host;
   }
 
-  /** A line of JSON with its end. */
+  /** Appends a JSON log line, which must include its trailing newline. */
   add(line: string): void {
     const kept = line.length > LINE_CHARS_MAX ? `${line.slice(0, LINE_CHARS_MAX)}…\n` : line;
     if (this.#length + 3 * kept.length > LOG_BYTES_MAX) {
@@ -70,7 +70,10 @@ export class KeptLines implements KeptLog {
   }
 }
 
-/** `2026-01-01T00:00:00.000Z INFO api: request status=201`. A line that was cut stays as it is. */
+/**
+ * Formats a JSON log line as `2026-01-01T00:00:00.000Z INFO api: request status=201`. Truncated lines are returned
+ * unchanged.
+ */
 function readable(line: string, host: string): string {
   let fields: Record<string, unknown>;
   try {

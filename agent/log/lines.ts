@@ -2,16 +2,16 @@ import type { DestinationStream, LogFn, Logger } from "pino";
 
 import { isPlain } from "./mask.ts";
 
-/** Longest that a line waits for others. Milliseconds. */
+/** Maximum time that a log line waits to be batched with others. */
 const COMPANY_MS = 50;
-/** Characters that are written without waiting any longer. */
+/** A batch of log lines is flushed as soon as it reaches this size. */
 const CHARS_MAX = 32 * 1024;
-/** About what a line has beside the texts in its fields. Characters. */
+/** Approximate length of a log line, excluding its string fields. */
 const FRAME_CHARS = 200;
-/** From pino's level 40 (warn) on, a line is written at once, and what waits before it. */
+/** A line at pino level 40 (warn) or above flushes the batch immediately. */
 const URGENT = 40;
 
-/** A line that somebody logged and that pino has not spelled out yet. */
+/** A log call that pino has not serialized yet. */
 interface Call {
   readonly logger: Logger;
   readonly spell: LogFn;
@@ -20,18 +20,18 @@ interface Call {
 }
 
 /**
- * Lines of the log on their way out, several in one write: each write wakes the journal, and a busy agent has a line for every
- * request that changed something. They are spelled out together, too: one after the other they cost a fraction of what each does
- * between other work, which leaves nothing of pino in the processor's caches. What is urgent does not wait.
+ * Batches log lines into one write, because each write wakes journald and a busy agent logs every mutating request.
+ * Serialization is batched too, which is much cheaper while pino stays in the CPU caches. Warnings and errors are
+ * written immediately.
  */
 export class Lines implements DestinationStream {
   readonly #out: DestinationStream;
   #calls: Call[] = [];
-  /** About how long those will be. */
+  /** Estimated serialized length of the deferred log calls. */
   #callChars = 0;
-  /** What is spelled out already, all of it logged before those. */
+  /** Serialized lines awaiting the write. All were logged before the calls in `#calls`. */
   #text = "";
-  /** When the line that is being spelled out was logged; null: now. */
+  /** Timestamp of the deferred call being serialized; null means the current time. */
   #atMs: number | null = null;
   #timer: NodeJS.Timeout | null = null;
 
@@ -39,12 +39,12 @@ export class Lines implements DestinationStream {
     this.#out = out;
   }
 
-  /** The time of the line that pino is at. Milliseconds since the epoch. */
+  /** Timestamp for the line that pino is serializing, in epoch milliseconds. */
   get timeMs(): number {
     return this.#atMs ?? Date.now();
   }
 
-  /** Pino's hook: each call of a logger comes here first, if its level is logged at all. */
+  /** Implements pino's `logMethod` hook, which receives every log call at an enabled level. */
   log(logger: Logger, spell: LogFn, args: Parameters<LogFn>, level: number): void {
     const fields: unknown = args[0];
     const chars = charsOf(fields);
@@ -52,7 +52,7 @@ export class Lines implements DestinationStream {
       this.#spellAll();
       spell.apply(logger, args);
     } else {
-      args[0] = { ...(fields as object) }; // Whose fields they are may change them.
+      args[0] = { ...(fields as object) }; // Copy the fields: the caller may mutate them later.
       this.#calls.push({ logger, spell, args, atMs: Date.now() });
       this.#callChars += chars;
     }
@@ -60,12 +60,12 @@ export class Lines implements DestinationStream {
     else this.#timer ??= setTimeout(() => this.flush(), COMPANY_MS).unref();
   }
 
-  /** To be called by pino only, with a line it has spelled out. */
+  /** Receives a serialized line. Only pino may call this. */
   write(line: string): void {
     this.#text += line;
   }
 
-  /** Writes what waits. To be called when the process ends. */
+  /** Writes all pending log lines. Must be called on process exit. */
   flush(): void {
     if (this.#timer !== null) clearTimeout(this.#timer);
     this.#timer = null;
@@ -89,8 +89,8 @@ export class Lines implements DestinationStream {
 }
 
 /**
- * About how long a line with these fields is; null when it has to be spelled out at once, because a field is more than a text or a
- * number and may be something else a moment later.
+ * Estimates the length of a log line with these fields. Returns null if it must be serialized immediately, because a
+ * non-primitive field could be mutated later.
  */
 function charsOf(fields: unknown): number | null {
   if (!isPlain(fields)) return null;

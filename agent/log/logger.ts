@@ -11,7 +11,7 @@ import { isoTime } from "./time.ts";
 
 /** The agent's log: one event per line on stdout, which systemd hands to the journal. */
 export interface RootLog extends Log {
-  /** The last words of a process that cannot go on. */
+  /** Logs a fatal error just before the process exits. */
   fatal(fields: object, text: string): void;
   readonly kept: KeptLog;
 }
@@ -19,18 +19,18 @@ export interface RootLog extends Log {
 export interface LogOptions {
   readonly level: "trace" | "debug" | "info" | "warn" | "error";
   readonly format: "auto" | "json" | "pretty";
-  /** Name of this host, on every line. */
+  /** This host's name, included in every log line. */
   readonly host: string;
 }
 
 /**
- * Makes the root logger; each part of the agent gets a `child({ part })`. Warnings and worse are written before the call
- * returns, the rest a moment later (lines.ts); neither is lost when the process ends in any way that it notices. Worker threads of
- * pino are not used: they do not survive bundling, and lose the last lines of a crash.
+ * Creates the root logger; each component gets a `child({ part })`. Warnings and errors are written synchronously,
+ * other lines are batched (agent/log/lines.ts) and flushed on any exit that the process can observe. Pino's worker
+ * threads are not used: they break when bundled and lose the last lines in a crash.
  */
 export async function createLog(options: LogOptions, destination?: DestinationStream): Promise<RootLog> {
   const readable = options.format === "pretty" || (options.format === "auto" && process.stdout.isTTY);
-  // Loaded for people only: in a service it would be memory for nothing.
+  // Load pino-pretty only for human-readable output, to save memory in the service.
   const stdout = destination ?? toStdout();
   const people = readable ? await forPeople(stdout) : null;
   const lines = new Lines(stdout);
@@ -59,7 +59,7 @@ export async function createLog(options: LogOptions, destination?: DestinationSt
     },
     { write },
   );
-  // Pino formats the fields of a line but not those of a child; children inherit this method from their parent.
+  // Pino's formatters skip a child logger's bindings, so mask secrets there too. Children inherit this override.
   // oxlint-disable-next-line typescript/unbound-method -- called with the right `this` below
   const makeChild = logger.child;
   logger.child = function (this: Logger, fields: object, ...rest: never[]) {
@@ -68,17 +68,19 @@ export async function createLog(options: LogOptions, destination?: DestinationSt
   return Object.assign(logger, { kept });
 }
 
-/** Characters that wait while stdout takes none; further lines are dropped. */
+/** Maximum characters buffered while stdout is not writable; further lines are dropped. */
 const WAITING_CHARS_MAX = 1024 * 1024;
 
-/** A line that cannot be written, as when stdout is a file on a full disk, is no reason to end. It is tried again with the next one. */
+/**
+ * Returns a stdout destination that ignores write errors, such as a full disk. A failed line is retried with the next.
+ */
 function toStdout(): DestinationStream {
   const stdout = pino.destination({ dest: 1, sync: true, maxLength: WAITING_CHARS_MAX });
   stdout.on("error", () => undefined);
   return stdout;
 }
 
-/** Lines as people read them, on a terminal that obeys nothing in them. */
+/** Returns a destination that pretty-prints log lines, with terminal control characters escaped. */
 async function forPeople(destination: DestinationStream): Promise<DestinationStream> {
   const { default: pretty } = await import("pino-pretty");
   const out = pretty({ sync: true, destination, ignore: "pid,host", colorize: process.stdout.isTTY });

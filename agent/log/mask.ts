@@ -1,4 +1,4 @@
-/** Names of fields whose value never reaches the log, at whatever depth. Compared in lower case, `-` and `_` left out. */
+/** Field names whose values are never logged, at any depth. Matching ignores case, `-` and `_`. */
 const SECRET_NAMES: ReadonlySet<string> = new Set(
   [
     "authorization",
@@ -25,13 +25,15 @@ const SECRET_NAMES: ReadonlySet<string> = new Set(
 );
 
 const MASK = "[secret]";
-/** Join tokens know themselves: they are found wherever they stand. */
+/** Join tokens have a recognizable prefix, so they are masked in any string. */
 const JOIN_TOKEN = /\bmuster1\.[A-Za-z0-9_-]{16,}/g;
 const TOKEN_BEGIN = "muster1.";
-/** Deeper fields are not for a log line; they are left out, so that nothing unchecked gets through. */
+/** Log fields nested deeper than this are omitted, so that nothing is logged unchecked. */
 const DEPTH_MAX = 6;
 
-/** The fields with every secret replaced. A field is known by its name, so a secret never travels under another one. */
+/**
+ * Returns the log fields with all secrets masked. Detection is by field name, so never log a secret under another name.
+ */
 export function maskSecrets(fields: object): Record<string, unknown> {
   return masked(fields, 0) as Record<string, unknown>;
 }
@@ -43,10 +45,10 @@ function masked(value: unknown, depth: number): unknown {
   if (Array.isArray(value)) {
     return depth >= DEPTH_MAX ? "[deep]" : value.map((item) => masked(item, depth + 1));
   }
-  if (!isPlain(value)) return value; // An Error, a buffer, a class of a library: pino's serializers know what to do.
+  if (!isPlain(value)) return value; // Errors, buffers and class instances are left to pino's serializers.
   if (depth >= DEPTH_MAX) return "[deep]";
   const fields = value as Readonly<Record<string, unknown>>;
-  // Most lines have nothing to hide and are written as they are: a copy is made for the first field that differs.
+  // Most log lines contain no secrets, so copy the object only when a field needs masking.
   let copy: Record<string, unknown> | null = null;
   for (const name of Object.keys(fields)) {
     const inner = fields[name];
@@ -56,14 +58,13 @@ function masked(value: unknown, depth: number): unknown {
   return copy ?? fields;
 }
 
-/** Whether it is an object of fields, and not one of a class. */
 export function isPlain(value: unknown): value is object {
   if (typeof value !== "object" || value === null) return false;
   const prototype: unknown = Object.getPrototypeOf(value);
   return prototype === Object.prototype || prototype === null;
 }
 
-/** Names that were looked at before. The agent's own are few; what others make up is not remembered beyond a bound. */
+/** Caches whether a field name is secret. Bounded, because field names can come from external input. */
 const judged = new Map<string, boolean>();
 const JUDGED_MAX = 1000;
 

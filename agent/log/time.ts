@@ -1,10 +1,10 @@
-/** Of the last time that was asked for: the second it was in, in milliseconds since the epoch, and how that begins in a line. */
+/** The most recently formatted second, in epoch milliseconds, and its cached timestamp prefix. */
 let second = -1;
 let begin = "";
 
 /**
- * A time (milliseconds since the epoch) as pino puts it into a line: `,"time":"2026-01-01T00:00:00.000Z"`. To spell out a date costs
- * as much as the rest of a short line, and a busy agent has thousands of lines within a second.
+ * Formats epoch milliseconds as pino's time field: `,"time":"2026-01-01T00:00:00.000Z"`. Cached per second, because
+ * formatting a date costs as much as the rest of a short line and a busy agent logs thousands per second.
  */
 export function isoTime(atMs: number): string {
   const ms = atMs % 1000;

@@ -8,9 +8,9 @@ import type { News } from "#shared/sentinel/news.ts";
 import { encode, type Reply } from "#shared/sentinel/reply.ts";
 import { answer, heard, isListening, type Scene, type Session } from "#shared/sentinel/session.ts";
 
-/** A client that wants nothing for this long is hung up on, unless it waits for news. Milliseconds. */
+/** Idle clients are disconnected after this long, unless they are subscribed to events. */
 const IDLE_MS_MAX = 15 * 60_000;
-/** How long a client may take to complete a command, or to close after its last reply. Milliseconds. */
+/** How long a client may take to complete a command, or to close after its last reply. */
 const COMMAND_MS_MAX = 10_000;
 /** Events that may wait for one subscriber before it is disconnected. */
 const EVENTS_MAX = 4096;
@@ -20,7 +20,7 @@ interface Deps {
   readonly work: WorkQueue;
 }
 
-/** One client that takes this agent for a Sentinel. */
+/** One client connection to the agent's Redis Sentinel endpoint. */
 export class Caller {
   readonly #deps: Deps;
   readonly #socket: Socket;
@@ -41,7 +41,7 @@ export class Caller {
     });
     // Commands may still be queued when the client closes its side.
     socket.allowHalfOpen = true;
-    // One byte in each character.
+    // latin1 maps each byte to one character.
     socket.setEncoding("latin1");
     socket.on("data", (bytes: string) => {
       if (!socket.writable) return;
@@ -54,7 +54,7 @@ export class Caller {
     socket.on("close", () => this.#clearDeadline());
   }
 
-  /** A subscriber that does not keep up is disconnected. */
+  /** Queues an event for a subscriber, and disconnects it if it falls too far behind. */
   tell(news: News): void {
     if (!isListening(this.#session)) return;
     if (this.#events.push(news) > EVENTS_MAX) this.#socket.destroy();

@@ -8,11 +8,11 @@ import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import { Shares } from "#shared/lib/shares.ts";
 import { sourceOfAddress } from "#shared/lib/source.ts";
 
-/** How long a client may take to say its first word. Milliseconds. */
+/** How long a new client may take to send its first byte. */
 const FIRST_MS_MAX = 10_000;
-/** How often the system looks whether a silent client is still there. Milliseconds. */
+/** TCP keepalive interval for idle clients. */
 const KEEP_ALIVE_MS = 60_000;
-/** The first byte of a TLS handshake; no command and no request begins with it. */
+/** The first byte of a TLS handshake. No Redis command or HTTP request starts with it. */
 const HANDSHAKE = 0x16;
 
 export interface Certificate {
@@ -22,18 +22,18 @@ export interface Certificate {
 
 interface Deps {
   readonly log: Log;
-  /** Takes over a client, who has said something already. Over TLS it is the decrypted connection. */
+  /** Handles a connection once the client has sent data. With TLS, receives the decrypted socket. */
   readonly serve: (socket: Socket) => void;
 }
 
 interface Options {
   readonly listen: readonly SocketAddress[];
   readonly connectionsMax: number;
-  /** What is missed where a port cannot be opened; completes "…, so clients of Redis …". */
+  /** The warning to log if a port cannot be bound. */
   readonly missed: string;
 }
 
-/** Ports that open and close while the agent runs. On each, clients speak TLS or do not, as they like. */
+/** TCP ports that can be opened and closed at runtime. Each accepts both TLS and plaintext clients. */
 export class Door {
   readonly #deps: Deps;
   readonly #options: Options;
@@ -42,7 +42,7 @@ export class Door {
   readonly #places: Shares;
   readonly #tls = createTlsServer({ minVersion: "TLSv1.2", handshakeTimeout: FIRST_MS_MAX });
   #hasCertificate = false;
-  /** Told once: most likely another program has the port for good. */
+  /** Addresses that failed to bind. Each is logged once, because the conflict is probably permanent. */
   readonly #failed = new Set<SocketAddress>();
   #isWanted = false;
 
@@ -54,24 +54,24 @@ export class Door {
     this.#tls.on("tlsClientError", (_error, socket) => socket.destroy());
   }
 
-  /** Shows this certificate from now on. Until there is one, clients that speak TLS are hung up on. */
+  /** Sets the TLS certificate. TLS clients are disconnected until there is one. */
   secure({ certificate, key }: Certificate): void {
     this.#tls.setSecureContext({ cert: certificate, key, minVersion: "TLSv1.2" });
     this.#hasCertificate = true;
   }
 
-  /** Where it listens now. */
+  /** The addresses currently bound. */
   get places(): readonly SocketAddress[] {
     return this.#options.listen.filter((at) => this.#open.has(at));
   }
 
-  /** Opens what is not open yet; may be called again and again. */
+  /** Binds any address that is not bound yet. Idempotent. */
   async open(): Promise<void> {
     this.#isWanted = true;
     for (const at of this.#options.listen) if (this.#isWanted && !this.#open.has(at)) await this.#openOne(at);
   }
 
-  /** Hangs up on everybody, too: they ask elsewhere. */
+  /** Closes the ports and all connections, so that clients try another host. */
   close(): void {
     this.#isWanted = false;
     for (const server of this.#open.values()) server.close();
@@ -86,7 +86,7 @@ export class Door {
       await listenAt(server, at);
     } catch (error) {
       const code = errorCode(error);
-      // A host without IPv6.
+      // Do not warn on a host without IPv6.
       const isSpare = at.address === "::" && (code === "EAFNOSUPPORT" || code === "EADDRNOTAVAIL");
       if (!isSpare && !this.#failed.has(at)) {
         const place = `${hostInUrl(at.address)}:${at.port}`;
@@ -96,7 +96,7 @@ export class Door {
       this.#failed.add(at);
       return;
     }
-    server.on("error", (err) => log.error({ err, listen: at }, "a port for clients"));
+    server.on("error", (err) => log.error({ err, listen: at }, "discovery listener error"));
     if (this.#isWanted) this.#open.set(at, server);
     else server.close();
   }
@@ -119,7 +119,7 @@ export class Door {
     socket.setTimeout(FIRST_MS_MAX, hangUp);
     socket.once("readable", () => {
       const first = socket.read() as Buffer | null;
-      // It has hung up.
+      // The client closed the connection without sending data.
       if (first === null) return;
       socket.unshift(first);
       socket.setTimeout(0, hangUp);

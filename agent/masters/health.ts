@@ -19,36 +19,39 @@ import { appliedConfiguration } from "#shared/registry/queries/configuration.ts"
 import { setCalled, watchedSets } from "#shared/sentinel/watched-sets.ts";
 import { Door, type Certificate } from "./door.ts";
 
-/** How often databases are asked while somebody wants to know. Milliseconds. */
+/** Interval between database polls while health checks are being requested. */
 const ASK_EVERY_MS = 500;
-/** What one has said counts for this long. Milliseconds. */
+/** How long a cached database status stays valid. */
 const COUNTS_MS = 3000;
-/** Nobody has asked for this long: nobody wants to know. Milliseconds. */
+/** Polling stops after this long without a health check request. */
 const WANTED_MS = 60_000;
-/** How often it is tried to open ports that another program had. Milliseconds. */
+/** Interval between attempts to bind ports that were in use. */
 const OPEN_EVERY_MS = 30_000;
-/** Longest request. Milliseconds, bytes. */
+/** Time and size limits of a health check request. */
 const REQUEST_MS_MAX = 10_000;
 const REQUEST_BYTES_MAX = 8192;
-/** A client that does not read its response is disconnected after this long. Milliseconds. */
+/** A client that does not read its response is disconnected after this long. */
 const IDLE_MS_MAX = 60_000;
 
 interface Deps {
   readonly registry: Registry;
   readonly membership: Pick<Membership, "isAlive">;
   readonly reports: EngineReports;
-  /** This host. */
+  /** This host's member id. */
   readonly self: MemberId;
   readonly clock: Clock;
   readonly log: Log;
 }
 
-/** Tells load balancers, and whoever else asks over HTTP, how the databases of this host are. It answers from memory, however busy they are. */
+/**
+ * Serves HTTP health checks of this host's databases for load balancers. Responds from a cache, so busy databases cause
+ * no delay.
+ */
 export class HealthChecks implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #door: Door;
   readonly #server = createServer({
-    // Old probes, and those to an address, send none.
+    // Older probes, and probes to an IP address, send no Host header.
     requireHostHeader: false,
     maxHeaderSize: REQUEST_BYTES_MAX,
     requestTimeout: REQUEST_MS_MAX,
@@ -63,7 +66,7 @@ export class HealthChecks implements AsyncDisposable {
     statuses: [],
     atMs: -Infinity,
   };
-  /** How far the master of each set was when it answered last. */
+  /** The last reported position of each replica set's primary. */
   readonly #positions = new Map<string, string>();
   #asking: Promise<void> | null = null;
 
@@ -142,7 +145,7 @@ export class HealthChecks implements AsyncDisposable {
     return checkHealth(path, parsed.searchParams, this.#databases());
   }
 
-  /** Who takes writes, in the form in which cartridge-java asks a cluster of Cartridge. */
+  /** Returns the primary in the Cartridge discovery format that cartridge-java expects. */
   #endpoints([name, ...more]: readonly string[]): Answer {
     const { registry, membership } = this.#deps;
     const sets = watchedSets(registry.state, (peer) => membership.isAlive(peer), EngineKind.enum);
@@ -155,7 +158,7 @@ export class HealthChecks implements AsyncDisposable {
     return { status: 200, body: Object.fromEntries(endpoints) as object };
   }
 
-  /** Never two at once. Never rejects. */
+  /** Refreshes the status cache. Concurrent calls share one refresh. Never rejects. */
   #ask(): Promise<void> {
     this.#asking ??= this.#askAll().finally(() => {
       this.#asking = null;
@@ -165,7 +168,7 @@ export class HealthChecks implements AsyncDisposable {
 
   async #askAll(): Promise<void> {
     const { reports, self, clock } = this.#deps;
-    // First the masters, so that a replica does not seem to lack what came meanwhile.
+    // Poll the primaries first, so that writes made between the two polls do not count as replica lag.
     if (clock.monotonicMs() - this.#lagWantedMs <= WANTED_MS) await this.#askMasters();
     const statuses = await reports.of(self).catch(() => []);
     this.#known = { statuses, atMs: clock.monotonicMs() };
@@ -224,7 +227,7 @@ export class HealthChecks implements AsyncDisposable {
   }
 }
 
-/** What is not encoded well is taken as it is. */
+/** Percent-decodes a path segment, leaving a malformed one unchanged. */
 function decode(part: string): string {
   try {
     return decodeURIComponent(part);

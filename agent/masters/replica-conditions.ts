@@ -7,7 +7,7 @@ import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { isStreaming, type EngineStatus } from "#shared/model/engines.ts";
 import type { ReplicaCondition } from "#shared/sentinel/sentinel-command.ts";
 
-/** How old an answer may be before its host is asked again, and before it counts for nothing. Milliseconds. */
+/** Ages at which a host's cached status is refreshed, and at which it is ignored. */
 const FRESH_MS = 5000;
 const COUNTS_MS = 60_000;
 
@@ -17,7 +17,7 @@ interface Deps {
   readonly clock: Clock;
 }
 
-/** How replicas are, as their hosts have said. Nobody waits for them: who asks gets what is known, and the next one what has come since. */
+/** Caches replica status by host. Reads never block: they return the cached value and refresh in the background. */
 export class ReplicaConditions {
   readonly #deps: Deps;
   readonly #known = new Map<
@@ -45,7 +45,9 @@ export class ReplicaConditions {
     };
   }
 
-  /** A host that is gone is asked no more often than others, and what it said last is forgotten. */
+  /**
+   * Caches a failure as an empty status, so that a dead host is not polled more often and its old status is dropped.
+   */
   async #ask(peer: MemberId): Promise<void> {
     if (this.#asked.has(peer)) return;
     this.#asked.add(peer);

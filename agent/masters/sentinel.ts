@@ -27,26 +27,26 @@ import { Caller } from "./caller.ts";
 import { Door, type Certificate } from "./door.ts";
 import { ReplicaConditions } from "./replica-conditions.ts";
 
-/** What replica sets, and who takes their writes, are known by. */
+/** The registry topics that determine replica sets and their primaries. */
 const TOPICS: readonly Topic[] = ["configVersions", "masters", "members"];
-/** How often it is looked whether this agent still knows a majority. Milliseconds. */
+/** Interval between checks that this agent still has a quorum. */
 const LOOK_EVERY_MS = 1000;
-/** … while there is nothing to tell of; a change of the registry ends that. Milliseconds. */
+/** Check interval while there are no Redis replica sets. A registry change triggers a check earlier. */
 const REST_MS = 60_000;
-/** A copy of the registry older than this is that of an agent which has lost the others. Milliseconds. */
+/** If the local registry is staler than this, the agent is considered cut off from the cluster. */
 const AGE_MS_MAX = 10_000;
-/** One older than this is catching up: what it learns may be over by now. Milliseconds. */
+/** A local registry staler than this is still catching up, so its changes are not published as events. */
 const FRESH_MS_MAX = 3000;
 
 interface Deps {
   readonly registry: Registry;
   readonly membership: Membership;
   readonly reports: EngineReports;
-  /** This host. */
+  /** This host's member id. */
   readonly self: MemberId;
   readonly clock: Clock;
   readonly log: Log;
-  /** Where other hosts reach this one: an IP address. */
+  /** Returns the IP address at which other hosts reach this host. */
   readonly reachedAt: () => string | null;
 }
 
@@ -56,8 +56,8 @@ interface Options {
 }
 
 /**
- * Speaks Sentinel's protocol, so that clients of Redis find who takes writes without knowing of muster. Only while there are replica sets of
- * Redis, and a majority: whoever cannot know who takes writes is silent, and clients ask the next one.
+ * Implements the Redis Sentinel protocol, so that unmodified clients can find the primary. Listens only while there are
+ * Redis replica sets and a quorum; otherwise clients move on to the next Sentinel.
  */
 export class Sentinel implements LocalSentinel, AsyncDisposable {
   readonly #deps: Deps;
@@ -70,7 +70,7 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
   readonly #throttle = new PasswordThrottle();
   readonly #refusedLogins: RefusedLogins;
   #beat: Beat | null = null;
-  /** Whether the registry, or who is alive, has changed since the sets were made of them. */
+  /** Whether the registry or host liveness has changed since `#sets` was computed. */
   #hasChanged = true;
   #passwordDigest: Buffer | null = null;
   #sets: readonly WatchedSet[] = [];
@@ -105,7 +105,7 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
     );
   }
 
-  /** Shows this certificate to clients that speak TLS. */
+  /** Sets the certificate for TLS clients. */
   secure(certificate: Certificate): void {
     this.#door.secure(certificate);
   }
@@ -118,10 +118,7 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
       try {
         this.#passwordDigest = hash("sha256", textOf(await readFile(passwordFile)).trim(), "buffer");
       } catch (err) {
-        log.error(
-          { err },
-          "clients of Redis cannot ask here who takes writes: the password for it cannot be read",
-        );
+        log.error({ err }, "sentinel disabled: cannot read its password file");
         return;
       }
     }
@@ -151,7 +148,7 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
     this.#door.close();
   }
 
-  /** Several changes in a row are one: what is over already is no news. */
+  /** Coalesces consecutive changes, so that superseded states are not published. */
   #look(): void {
     if (this.#isDue) return;
     this.#isDue = true;
@@ -161,7 +158,7 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
         this.#isDue = false;
         return this.#isStopped ? undefined : this.#judge();
       })
-      .catch((err: unknown) => this.#deps.log.error({ err }, "clients of Redis are told nothing"));
+      .catch((err: unknown) => this.#deps.log.error({ err }, "failed to update sentinel state"));
   }
 
   async #judge(): Promise<void> {
@@ -187,7 +184,7 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
     this.#announce();
   }
 
-  /** Others tell it to their clients. It stays when the port closes for a while. */
+  /** Publishes this Sentinel's address for other agents to list. It stays published while the port is closed. */
   #announce(): void {
     const [place] = this.#door.places;
     if (place === undefined) return;
@@ -231,7 +228,7 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
   }
 }
 
-/** While voters elect a leader nothing can have changed: there, too, a client finds who takes writes. */
+/** A leader election counts as having a quorum, because no primary can change during it. */
 function knowsMajority({ quorum, electing, ageMs, halted, quarantined }: RegistryStatus): boolean {
   const isKnown = ageMs !== null && ageMs <= AGE_MS_MAX;
   return (quorum || electing) && isKnown && halted === null && !quarantined;

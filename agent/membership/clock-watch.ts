@@ -4,18 +4,17 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { RoundTrip } from "./round-trips.ts";
 
 /**
- * Apart by so much, two clocks are no longer set by the same source: NTP on a LAN keeps them within 10 ms, over the internet
- * within 100 ms. Nothing in the protocol depends on clocks, but times in the registry are the leader's, and joins are refused
- * at 5 s. Counted is only what is certain: a measured offset may be wrong by half the round trip (RFC 5905, section 8), which on a busy host
- * is long. Milliseconds.
+ * Clock offset that indicates different time sources: NTP stays within 10 ms on a LAN and 100 ms over the internet. The
+ * protocol does not depend on clocks, but registry timestamps come from the leader and joins are refused at 5 s. The
+ * measurement error of half the round trip (RFC 5905, section 8), which is large on a busy host, is subtracted first.
  */
 const ALARM_MS = 250;
-/** Back below this the alarm ends, so that one that wavers about the limit is told once. Milliseconds. */
+/** Offset below which the clock alarm clears. The hysteresis prevents repeated warnings. */
 const CALM_MS = 200;
-/** One answer that waited in a queue for 500 ms looks like an offset of 250 ms; so many do not by chance. */
+/** Samples required for a clock alarm, since one response queued for 500 ms appears as a 250 ms offset. */
 const SAMPLES_MIN = 3;
 
-/** Tells an operator when another host's clock and this one's are far apart, and when that is over. */
+/** Logs when the clock skew to a peer exceeds the threshold, and when it recovers. */
 export class ClockWatch {
   readonly #log: Log;
   readonly #alarming = new Set<MemberId>();
@@ -36,17 +35,13 @@ export class ClockWatch {
     if (this.#alarming.has(who.peer)) {
       if (Math.abs(offsetMs) >= CALM_MS) return;
       this.#alarming.delete(who.peer);
-      this.#log.info(fields, "the clocks of that host and this one agree again");
+      this.#log.info(fields, "clock skew to a peer is back within the limit");
     } else if (samples >= SAMPLES_MIN && Math.abs(offsetMs) - rttMs / 2 >= ALARM_MS) {
       this.#alarming.add(who.peer);
-      this.#log.warn(
-        fields,
-        "the clocks of that host and this one are far apart; check time synchronization on both",
-      );
+      this.#log.warn(fields, "large clock skew to a peer; check time synchronization on both hosts");
     }
   }
 
-  /** Forgets all but these. */
   keep(peers: ReadonlySet<MemberId>): void {
     for (const peer of this.#alarming) if (!peers.has(peer)) this.#alarming.delete(peer);
   }

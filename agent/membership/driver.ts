@@ -14,27 +14,27 @@ import { Newcomers } from "./newcomers.ts";
 import { type RoundTrip, RoundTrips } from "./round-trips.ts";
 import { swimFrame, type SwimFrame } from "./wire.ts";
 
-/** Room between two lives of an agent for the refutations of one. */
+/** SWIM incarnation numbers reserved per agent start, for refuting suspicions during that run. */
 const INCARNATIONS_PER_START = 2 ** 20;
 
 /**
- * How much later than it is due a probe may begin when nothing is under way, so that it shares a wake-up: once, to get from any moment
- * to the whole seconds at which others wake up, and then it is on time there. Milliseconds.
+ * How long an idle agent may delay a probe to share a wake-up with other timers. The delay happens once, to align with
+ * whole seconds; later probes are on time.
  */
 const COMPANY_MS = 500;
 
-/** Of those who may give the registry to this agent, how many are called first: its sponsor, then the voters. */
+/** Number of registry sources dialed first after a join: the admitting member, then the voters. */
 const SOURCES_CALLED = 6;
 
 interface Deps {
   readonly transport: Transport;
   readonly clock: Clock;
   readonly log: Log;
-  /** A number in [0, 1). */
+  /** Returns a random number in [0, 1). */
   readonly random: () => number;
 }
 
-/** Runs SWIM and the exchange of host facts over the mesh, and answers for both. */
+/** Runs SWIM and host facts gossip over the mesh, and exposes their state. */
 export class MembershipDriver implements Membership {
   readonly #deps: Deps;
   readonly #swim: Swim;
@@ -44,19 +44,22 @@ export class MembershipDriver implements Membership {
   readonly #loopDelay = new LoopDelay();
   readonly #newcomers = new Newcomers();
   readonly #names = new Map<MemberId, string>();
-  /** Who is to give the registry to this agent, and who of them is called first; null once it is here. */
+  /** Peers that can supply the registry, and those dialed first. Null once the registry has arrived. */
   #sources: { readonly all: readonly MemberId[]; readonly first: ReadonlySet<MemberId> } | null = null;
-  /** What the mesh was told last. */
+  /** The peer set last passed to `transport.setLinks`. */
   #links: ReadonlySet<MemberId> | null = null;
   readonly #search: Search;
-  /** When a neighbour was heard last. Monotonic. */
+  /** Monotonic time of the last message from any neighbor. */
   #newsMs: number | null = null;
   readonly #listeners = new Set<(peer: MemberId) => void>();
   readonly #running = new DisposableStack();
   #ticking: Beat | null = null;
   #stopped = false;
 
-  /** `starts`: how many times this agent has started, this time included; a restart outranks what was said of its last life. */
+  /**
+   * @param options.starts The agent's start count, including this run, so that a restart supersedes gossip about
+   *   earlier runs.
+   */
   constructor(deps: Deps, options: { readonly starts: number }) {
     this.#deps = deps;
     const { transport, random } = deps;
@@ -77,7 +80,7 @@ export class MembershipDriver implements Membership {
     });
   }
 
-  /** Begins to take part. Called once. */
+  /** Starts probing and gossiping. Call once. */
   start(): void {
     const { transport, clock } = this.#deps;
     transport.onMessage("swim", (from, body) => this.#receive(from, body));
@@ -86,7 +89,7 @@ export class MembershipDriver implements Membership {
       transport.onPeer((event) => {
         const { type, peer } = event;
         if (type === "up") this.#connected(peer);
-        // A link that somebody let go of says nothing about the one at its other end.
+        // A link closed as unused is no evidence that the peer has failed.
         else if (type !== "down" || event.reason !== "unused")
           this.#step({ type: "disconnected", peer, nowMs: clock.monotonicMs() });
       }),
@@ -102,26 +105,26 @@ export class MembershipDriver implements Membership {
     );
   }
 
-  /** Falls silent. Others will find this agent dead, not gone: stopping is not leaving. */
+  /** Stops gossiping without announcing a leave, so other members will mark this agent dead. */
   stop(): void {
     this.#stopped = true;
     this.#facts.stop();
     this.#running.dispose();
   }
 
-  /** Tells all that this member leaves the cluster for good; spread by the ticks that follow. */
+  /** Announces that this member is leaving permanently; subsequent ticks gossip the update. */
   leave(): void {
     this.#step({ type: "leave" });
   }
 
-  /** Takes the goodbye back: the cluster did not let this member go. */
+  /** Withdraws the leave announcement after the removal failed. */
   stay(): void {
     this.#step({ type: "stay" });
   }
 
   /**
-   * Who belongs to the cluster, by the registry, and who of them votes. Others are neither probed nor listened to. Without members, as long as
-   * the registry is not here: from whom it is to come.
+   * Sets the members and voters from the registry; other peers are neither probed nor accepted. Until the registry
+   * arrives, `members` is empty and `voters` lists the peers to fetch it from.
    */
   setMembers(
     members: readonly { readonly peer: MemberId; readonly name: string }[],
@@ -148,7 +151,7 @@ export class MembershipDriver implements Membership {
     }
   }
 
-  /** Whether a member was heard of and is not known to be dead. A suspect still counts. */
+  /** Returns whether the member has been seen and is alive or suspect. */
   isAlive(peer: MemberId): boolean {
     const liveness = livenessOf(this.#swim.view(peer));
     return liveness === "alive" || liveness === "suspect";
@@ -189,18 +192,21 @@ export class MembershipDriver implements Membership {
     return this.#swim.neighbourhood.near?.has(peer) ?? true;
   }
 
-  /** Who is watched by others was there when one of them was heard last: they would have told. */
+  /**
+   * Returns when the peer was last known alive. For a live non-neighbor, any neighbor's message counts, since a failure
+   * would have been gossiped.
+   */
   #heardMs(peer: MemberId, held: MemberView | null): number | null {
     const heardMs = held?.heardMs ?? null;
     if (held?.status !== "alive" || heardMs === null || this.#isNear(peer)) return heardMs;
     return Math.max(heardMs, this.#newsMs ?? 0);
   }
 
-  /** Tells the mesh to whom links are to be kept. */
+  /** Updates the set of peers to which the mesh maintains links. */
   #keepLinks(nowMs: number): void {
     const { transport } = this.#deps;
     const wanted = this.#sources?.first ?? this.#swim.neighbourhood.links;
-    if (wanted === null && this.#links === null) return; // As always in a small cluster.
+    if (wanted === null && this.#links === null) return; // Still a full mesh, as in every small cluster.
     const connected = new Set(transport.connected());
     const members = this.#sources?.all ?? this.#names.keys();
     const links = wanted === null ? null : this.#search.links(wanted, { members, connected, nowMs });
@@ -211,7 +217,7 @@ export class MembershipDriver implements Membership {
   }
 
   #connected(peer: MemberId): void {
-    // One of which nobody has heard may still wait for the registry, and answers no member until then.
+    // A peer not yet seen by any member may still be waiting for the registry, and ignores probes until then.
     if (livenessOf(this.#swim.view(peer)) !== "unknown") this.#newcomers.met(peer);
     this.#roundTrips.forget(peer);
     this.#step({ type: "connected", peer, nowMs: this.#deps.clock.monotonicMs() });
@@ -238,7 +244,9 @@ export class MembershipDriver implements Membership {
     if (message.type === "ping" && facts !== undefined) this.#facts.compare(from, facts, nowMs);
   }
 
-  /** `receivedMs`: when the message behind the event came in, by the wall clock. */
+  /**
+   * Feeds an event to SWIM and runs its effects. `receivedMs` is the wall-clock arrival time of the event's message.
+   */
   #step(event: SwimEvent, receivedMs: number | null = null): void {
     if (this.#stopped) return;
     const { transport, clock } = this.#deps;
@@ -251,7 +259,7 @@ export class MembershipDriver implements Membership {
       if (message.type === "ping" && message.seq > 0) {
         this.#roundTrips.asked(to, { seq: message.seq, monotonicMs: clock.monotonicMs() });
       }
-      // Whole parts of a table are large; they must not delay probes.
+      // Member table syncs are large, so they use the bulk lane and do not delay probes.
       transport.send(
         to,
         message.type === "sync" ? "bulk" : "control",
@@ -262,7 +270,7 @@ export class MembershipDriver implements Membership {
     this.#restWhileQuiet();
   }
 
-  /** An agent is idle most of its life: ticks that bring nothing are not waited for. */
+  /** Skips ticks that have no work, since an agent is idle most of the time. */
   #restWhileQuiet(): void {
     const restMs = this.#facts.quiet ? this.#swim.restMs : 0;
     if (restMs > TICK_MS) this.#ticking?.rest(restMs + COMPANY_MS, COMPANY_MS);
@@ -289,15 +297,15 @@ export class MembershipDriver implements Membership {
   #tellChange(peer: MemberId): void {
     const liveness = livenessOf(this.#swim.view(peer));
     const { transport, clock } = this.#deps;
-    // Others have met it.
+    // Other members report the peer alive; allow time for this agent's link to it to come up.
     if (liveness === "alive" && !transport.connected().includes(peer)) {
       this.#newcomers.came(peer, clock.monotonicMs());
     }
-    this.#deps.log.info({ peer, member: this.#names.get(peer), liveness }, "member liveness");
+    this.#deps.log.info({ peer, member: this.#names.get(peer), liveness }, "member liveness changed");
     this.#changed(peer);
   }
 
-  /** This host's own or another's, which the next ticks pass on. */
+  /** Handles a new local or remote host report by waking the ticker to gossip it. */
   #heardFacts(peer: MemberId): void {
     this.#ticking?.rouse();
     this.#changed(peer);
@@ -308,7 +316,7 @@ export class MembershipDriver implements Membership {
   }
 }
 
-/** One of which nobody has heard anything is not alive, nor is it suspected of having been. */
+/** Maps SWIM status to liveness. A member never seen by any peer is `unknown`, not alive or suspect. */
 function livenessOf(held: MemberView | null): Liveness {
   if (held === null) return "unknown";
   const unheard = held.incarnation === 0 && (held.status === "alive" || held.status === "suspect");

@@ -3,7 +3,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { isNewer } from "./fact-versions.ts";
 import type { Version } from "./wire.ts";
 
-/** Who has said that it has a host's report, in the newest version that was told of: nobody has to tell it of that. */
+/** Tracks which peers have advertised the newest version of each host report, to avoid gossiping it to them. */
 export class FactHolders {
   readonly #held = new Map<MemberId, { readonly version: Version; readonly peers: Set<MemberId> }>();
 
@@ -14,7 +14,7 @@ export class FactHolders {
     else if (!isNewer(held.version, version)) held.peers.add(peer);
   }
 
-  /** Whether it has this version or a newer one. */
+  /** Returns whether the peer has this version of the host's report or a newer one. */
   has(peer: MemberId, host: MemberId, version: Version): boolean {
     const held = this.#held.get(host);
     return held !== undefined && !isNewer(version, held.version) && held.peers.has(peer);

@@ -8,20 +8,19 @@ import type { Version } from "./wire.ts";
 
 const PULL_TIMEOUT_MS = 5000;
 
-/** What pulls ask of the one that keeps the reports. */
 interface Keeper {
-  /** Whether that report would be kept if it were here. */
+  /** Returns whether this version of the host's report would be stored. */
   wants(host: MemberId, version: Version): boolean;
-  /** Keeps what is sound and newer of an answer; returns whose reports those were. */
+  /** Stores the valid, newer reports from a response and returns their hosts. */
   take(from: MemberId, answer: Wire): ReadonlySet<MemberId>;
 }
 
-/** Fetches reports that peers told of: at most one question to each peer at a time, and no report from two at once. */
+/** Fetches advertised host reports, with one request per peer at a time and no report from two peers at once. */
 export class FactPulls {
   readonly #deps: { readonly transport: Transport; readonly log: Log; readonly keeper: Keeper };
-  /** What each peer said that it has, and was not asked for yet. A peer is here as long as it is being asked. */
+  /** Report versions advertised by each peer. A peer has an entry while it is being fetched from. */
   readonly #offers = new Map<MemberId, Map<MemberId, Version>>();
-  /** What is on its way here, so that the same is not pulled from two. */
+  /** Reports being fetched, so that none is requested from two peers. */
   readonly #coming = new Map<MemberId, Version>();
 
   constructor(deps: { readonly transport: Transport; readonly log: Log; readonly keeper: Keeper }) {
@@ -38,7 +37,7 @@ export class FactPulls {
     void this.#pullAll(from).finally(() => this.#offers.delete(from));
   }
 
-  /** Asks until nothing that was offered, also meanwhile, is lacking, or the peer gives no more. */
+  /** Fetches until no advertised report is missing, including ones advertised meanwhile, or the peer returns none. */
   async #pullAll(from: MemberId): Promise<void> {
     for (;;) {
       const wanted = [...(this.#offers.get(from) ?? [])].filter(([host, version]) =>
@@ -55,7 +54,7 @@ export class FactPulls {
     }
   }
 
-  /** Returns how many of the wanted reports came. */
+  /** Fetches host reports and returns how many of the requested ones arrived. */
   async #pull(from: MemberId, wanted: readonly MemberId[]): Promise<number> {
     const { transport, log, keeper } = this.#deps;
     try {
@@ -65,7 +64,7 @@ export class FactPulls {
       return wanted.filter((host) => got.has(host)).length;
     } catch (error) {
       if (!(error instanceof AppError)) throw error;
-      log.debug({ from, err: error }, "host facts could not be pulled");
+      log.debug({ from, err: error }, "failed to pull host facts");
       return 0;
     }
   }

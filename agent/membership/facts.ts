@@ -24,27 +24,27 @@ import {
 } from "./wire.ts";
 
 /**
- * Peers told of what is new, per round, and rounds in which each agent passes it on, where everybody is linked to everybody: one round misses
- * a host in twenty (e⁻³), three one in 8,000 (e⁻⁹). Where agents have neighbours, one round to all of them costs the same and misses nobody.
+ * Peers notified per gossip round, and rounds per update, in a full mesh: one round misses one host in 20 (e⁻³), three
+ * miss one in 8,000 (e⁻⁹). In a partial mesh, one round to all neighbors costs the same and misses none.
  */
 const FANOUT = 3;
 const ROUNDS = 3;
 const ROUND_PERIOD_MS = 200;
-/** Reports in one answer, encoded. A larger rest is asked for anew. */
+/** Maximum encoded size of the reports in one response. The rest needs another request. */
 const BATCH_BYTES_MAX = 1024 * 1024;
 
 interface Kept {
   readonly record: FactsRecord;
-  /** As it came, for others that may know more of it. */
+  /** The report as received, forwarded unchanged to peers that may understand more of its fields. */
   readonly told: Wire;
   readonly bytes: number;
 }
 
 /**
- * What every host says of itself, on every host. One writer each; the newest version wins. Only versions travel unasked;
- * whoever lacks a report pulls it from the one who told of it.
+ * Replicates each host's own report to all hosts. Each report has one writer, and the newest version wins. Only
+ * versions are pushed; a peer pulls a missing report from the advertiser.
  *
- * A report says who wrote it, and members believe each other in that: reports are passed on by third parties and carry no signature.
+ * Members trust a report's stated author: reports are relayed by third parties and are unsigned.
  */
 export class FactsExchange {
   readonly #deps: { readonly transport: Transport; readonly log: Log; readonly random: () => number };
@@ -53,7 +53,7 @@ export class FactsExchange {
   readonly #near: () => ReadonlySet<MemberId> | null;
   readonly #kept = new Map<MemberId, Kept>();
   #members: ReadonlySet<MemberId> = new Set();
-  /** Hosts whose newest report is still passed on, and for how many rounds. */
+  /** Remaining gossip rounds for each host's newest report. */
   readonly #news = new Map<MemberId, number>();
   readonly #holders = new FactHolders();
   readonly #hashes = new BucketHashes();
@@ -68,7 +68,7 @@ export class FactsExchange {
     options: {
       readonly starts: number;
       readonly onNews: (peer: MemberId) => void;
-      /** To whom this agent passes news on; null: to anybody. */
+      /** Returns the peers to gossip to, or null for any peer. */
       readonly near: () => ReadonlySet<MemberId> | null;
     },
   ) {
@@ -116,7 +116,7 @@ export class FactsExchange {
     return this.#kept.get(peer)?.record.version ?? null;
   }
 
-  /** Makes this host's own report known. One that breaks the rules of the wire would be dropped everywhere, so it stays here. */
+  /** Publishes this host's report. A report that violates the wire schema is not sent, as all peers would drop it. */
   publish(report: HostReport): void {
     const { log, transport } = this.#deps;
     const record = {
@@ -127,7 +127,7 @@ export class FactsExchange {
     if (!factsRecord.Check(record) || bytes > HOST_FACTS_BYTES_MAX || report.peer !== transport.self) {
       log.error(
         { bytes, errors: factsRecord.Errors(record).slice(0, 3) },
-        "own report is not fit to be published",
+        "local host report is invalid and was not published",
       );
       return;
     }
@@ -137,30 +137,30 @@ export class FactsExchange {
     this.#onNews(transport.self);
   }
 
-  /** Whether there is nothing to pass on. */
+  /** Whether no updates are waiting to be gossiped. */
   get quiet(): boolean {
     return this.#news.size === 0;
   }
 
-  /** Passes on what is new. */
+  /** Gossips pending updates if a round is due. */
   tick(nowMs: number): void {
     if (nowMs < this.#nextRoundMs || this.#news.size === 0) return;
     this.#nextRoundMs = nowMs + ROUND_PERIOD_MS;
     this.#tellNews();
   }
 
-  /** Fingerprint of which reports are here. */
+  /** Hash of the versions of all stored host reports. */
   get fingerprint(): number {
     return this.#hashes.whole;
   }
 
-  /** A peer has said which fingerprint it has. */
+  /** Compares a peer's report fingerprint with the local one, and starts a sync if they keep differing. */
   compare(peer: MemberId, fingerprint: number, nowMs: number): void {
     if (this.#stopped || !this.#members.has(peer)) return;
     if (this.#disagreement.seen(fingerprint === this.#hashes.whole, nowMs)) this.#askToCompare(peer);
   }
 
-  /** A peer has come (back): what it has newer is asked for, and the other way round. */
+  /** Starts a two-way sync of host reports with a peer that has connected or reconnected. */
   greet(peer: MemberId, nowMs: number): void {
     if (this.#disagreement.returned(nowMs)) this.#askToCompare(peer);
   }
@@ -169,7 +169,10 @@ export class FactsExchange {
     this.#deps.transport.send(peer, "control", "facts.compare", { table: this.#hashes.buckets });
   }
 
-  /** Tells the versions in all parts that differ; the peer answers with what it has newer, and pulls what it lacks. */
+  /**
+   * Sends the report versions of all differing buckets. The peer responds with its newer versions and pulls what it
+   * lacks.
+   */
   #onCompare(from: MemberId, body: Wire): void {
     if (this.#stopped || !this.#members.has(from)) return;
     if (!factsCompare.Check(body)) {
@@ -241,7 +244,10 @@ export class FactsExchange {
     if (newer.length > 0) this.#sendDigest(from, newer, []);
   }
 
-  /** The mesh remembers a newer report of this host than it ever made: its count of starts was lost with its disk. */
+  /**
+   * Republishes with a higher version if peers hold a newer report of this host, as after its start count was lost with
+   * its disk.
+   */
   #outrank(seen: Version): void {
     if (!isNewer(seen, this.#version)) return;
     this.#version = seen;
@@ -255,7 +261,7 @@ export class FactsExchange {
     return held === null || isNewer(version, held);
   }
 
-  /** Keeps what is sound and newer; returns whose reports those were. */
+  /** Stores the valid, newer reports from a response and returns their hosts. */
   #take(from: MemberId, answer: Wire): ReadonlySet<MemberId> {
     const got = new Set<MemberId>();
     if (!factsBatch.Check(answer)) {

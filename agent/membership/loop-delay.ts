@@ -1,13 +1,12 @@
-/** How long a late timer is remembered at least; twice that at most. Milliseconds. */
+/** Length of a measurement window. A delay is retained for one to two windows. */
 const REMEMBERED_MS = 10_000;
 
-/** How late this agent's event loop is, seen from a timer. */
+/** Measures event loop delay from how late a timer fires. */
 export class LoopDelay {
   #windowEndMs = 0;
   #worstMs = 0;
   #worstBeforeMs = 0;
 
-  /** The timer came, and so much later than it should have. */
   ticked(nowMs: number, lateMs: number): void {
     if (nowMs >= this.#windowEndMs) {
       this.#windowEndMs = nowMs + REMEMBERED_MS;
@@ -17,7 +16,7 @@ export class LoopDelay {
     this.#worstMs = Math.max(this.#worstMs, lateMs);
   }
 
-  /** The latest that the timer came within the last ten to twenty seconds. Milliseconds. */
+  /** Largest timer delay in the last 10 to 20 seconds. */
   get worstMs(): number {
     return Math.max(this.#worstMs, this.#worstBeforeMs);
   }

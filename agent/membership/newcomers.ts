@@ -1,25 +1,24 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** How long the links of a member may take to come up: at least, and for each one that this agent keeps. Milliseconds. */
+/** Grace period for a member's links to come up: a base time, an addition per local link, and a cap. */
 const LINKS_MS = 5000;
 const LINKS_MS_EACH = 250;
 const LINKS_MS_MAX = 30_000;
 
 /**
- * Members that came, or came back, and have not been met since. That such a one is silent here says nothing about it, for a while: where many
- * come at once, links and copies of the registry take their time, and if everybody accused everybody meanwhile, those that are well would be
- * found dead.
+ * Temporarily exempts new or returning members from suspicion until first contact. When many join at once, links and
+ * registry transfers are slow, and healthy members would otherwise be declared dead.
  */
 export class Newcomers {
-  /** Since when each is waited for. Monotonic. */
+  /** Monotonic start time of each peer's grace period. */
   readonly #sinceMs = new Map<MemberId, number>();
 
-  /** It is there, as others say or as it is supposed, and there is no link to it. */
+  /** Starts the grace period for a peer that is reported or presumed alive but has no link yet. */
   came(peer: MemberId, nowMs: number): void {
     this.#sinceMs.set(peer, nowMs);
   }
 
-  /** It speaks, or there is a link to one that has spoken to others. */
+  /** Ends the grace period: the peer sent a message, or is linked and has been seen by other members. */
   met(peer: MemberId): void {
     this.#sinceMs.delete(peer);
   }
@@ -33,7 +32,6 @@ export class Newcomers {
     return false;
   }
 
-  /** Forgets all but these. */
   keep(peers: ReadonlySet<MemberId>): void {
     for (const peer of this.#sinceMs.keys()) if (!peers.has(peer)) this.#sinceMs.delete(peer);
   }

@@ -1,18 +1,18 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** Measurements that the median is taken of: enough to outvote a few that waited in some queue. */
+/** Samples per median; enough to discard a few outliers caused by queuing. */
 const SAMPLES = 8;
 
 interface Sample {
   readonly rttMs: number;
-  /** What the peer's clock is ahead of this agent's monotonic one: so it still holds when this host's clock is set. */
+  /** Offset of the peer's clock from the local monotonic clock, so it stays valid when the local wall clock is set. */
   readonly aheadMs: number;
 }
 
 export interface RoundTrip {
   readonly rttMs: number;
   readonly offsetMs: number;
-  /** How many measurements these are the medians of. */
+  /** Number of samples behind the medians. */
   readonly samples: number;
 }
 
@@ -21,20 +21,22 @@ interface Question {
   readonly monotonicMs: number;
 }
 
-/** Round trip and clock offset to each peer, from probes and their answers (four time stamps, RFC 5905, section 8). */
+/**
+ * Estimates each peer's round-trip time and clock offset from pings and acks (four timestamps, RFC 5905, section 8).
+ */
 export class RoundTrips {
-  /** The last question to each peer; an answer to an older one tells less anyway. */
+  /** The latest ping to each peer. Acks of older pings are less accurate and are ignored. */
   readonly #asked = new Map<MemberId, Question>();
   readonly #samples = new Map<MemberId, Sample[]>();
 
-  /** Asked again under one number: streams keep order, so what is answered first is the first question. */
+  /**
+   * Records a sent ping. A resend keeps the original time: streams are ordered, so the first ack is for the first ping.
+   */
   asked(peer: MemberId, question: Question): void {
     if (this.#asked.get(peer)?.seq !== question.seq) this.#asked.set(peer, question);
   }
 
-  /**
-   * `peerReceivedMs` and `peerSentMs` are by the peer's wall clock. Returns whether the answer could be used.
-   */
+  /** Records an ack and returns whether it was usable. `peerReceivedMs` and `peerSentMs` use the peer's wall clock. */
   answered(
     peer: MemberId,
     answer: Question & { readonly peerReceivedMs: number; readonly peerSentMs: number },
@@ -51,7 +53,9 @@ export class RoundTrips {
     return true;
   }
 
-  /** Null before the first answer. A positive offset: the peer's clock is ahead of this agent's, which says `now`. */
+  /**
+   * Returns the peer's estimates, or null before its first ack. A positive offset means that the peer's clock is ahead.
+   */
   of(peer: MemberId, now: { readonly monotonicMs: number; readonly wallMs: number }): RoundTrip | null {
     const samples = this.#samples.get(peer);
     if (samples === undefined) return null;
@@ -62,13 +66,12 @@ export class RoundTrips {
     };
   }
 
-  /** It may be another life of its host, with another clock, or another way to it. */
+  /** Discards a peer's samples; after a reconnect its clock or network route may have changed. */
   forget(peer: MemberId): void {
     this.#asked.delete(peer);
     this.#samples.delete(peer);
   }
 
-  /** Forgets all but these. */
   keep(peers: ReadonlySet<MemberId>): void {
     for (const map of [this.#asked, this.#samples]) {
       for (const peer of map.keys()) if (!peers.has(peer)) map.delete(peer);

@@ -19,38 +19,40 @@ import { Trouble } from "#shared/model/troubles.ts";
 const Peer = Type.String({ minLength: 1, maxLength: 128 });
 const Count = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 
-/** Body of topic `swim`: a message, and what rides along with probes. Absent keys cost nothing; probes are most of the traffic. */
+/**
+ * Body of topic `swim`: a message plus piggybacked data. The extras are optional because probes dominate the traffic.
+ */
 const SwimFrame = Type.Object({
   message: SwimMessage,
-  /** With a ping: fingerprint of the sender's table of report versions. */
+  /** Hash of the sender's table of host report versions. Sent with pings. */
   facts: Type.Optional(Fingerprint),
   /**
-   * With the answer to a ping: when that came in and when this was sent, by the sender's wall clock in milliseconds since
-   * the epoch. From these offsets are measured (RFC 5905, section 8).
+   * Sent with acks: when the ping arrived and the ack left, in epoch milliseconds by the sender's clock. Used to
+   * measure clock offsets (RFC 5905, section 8).
    */
   clock: Type.Optional(Type.Tuple([Type.Number(), Type.Number()])),
 });
 export type SwimFrame = Static<typeof SwimFrame>;
 export const swimFrame = checkerOf(SwimFrame);
 
-/** Order of one host's reports: starts of its agent, then count since. */
+/** Version of a host report: the agent's start count, then a counter within that run. */
 export const Version = Type.Tuple([Count, Count]);
 export type Version = Static<typeof Version>;
 
-/** Body of topic `facts.compare`: "our tables of versions differ; these are the fingerprints of mine." */
+/** Body of topic `facts.compare`: the sender's bucket hashes, sent when two version tables differ. */
 const FactsCompare = Type.Object({ table: Fingerprints });
 export const factsCompare = checkerOf(FactsCompare);
 
 /** Body of topic `facts.digest`: which report of each host the sender has. */
 const FactsDigest = Type.Object({
   versions: Type.Record(Peer, Version, { maxProperties: MEMBERS_MAX }),
-  /** Parts of the table in which these are all that it has, so that what is missing here is missing there. */
+  /** Buckets that `versions` covers completely: the sender has no report for any other host in them. */
   buckets: BucketNumbers,
 });
 export type FactsDigest = Static<typeof FactsDigest>;
 export const factsDigest = checkerOf(FactsDigest);
 
-/** Request `facts.pull`. */
+/** Body of a `facts.pull` request: the hosts whose reports to return. */
 const FactsPull = Type.Object({ peers: Type.Array(Peer, { maxItems: MEMBERS_MAX }) });
 export const factsPull = checkerOf(FactsPull);
 
@@ -74,12 +76,14 @@ const FactsRecord = Type.Object({
   }),
 });
 export type FactsRecord = Static<typeof FactsRecord>;
-/** One host's report with its version. Each is judged by itself, so that one bad one does not cost the others. */
+/**
+ * Validates one versioned host report. Reports are checked individually so that a bad one does not discard the batch.
+ */
 export const factsRecord = checkerOf(FactsRecord);
 
 /**
- * A report as far as this program knows it: hosts with a newer one may run, offer or watch what is of no kind known here, and that alone is left out.
- * Null where more is wrong.
+ * Parses a host report, dropping list items of unknown kinds, which newer agents may send. Returns null if it is still
+ * invalid.
  */
 export function understood(record: unknown): FactsRecord | null {
   if (factsRecord.Check(record)) return record;
@@ -87,7 +91,7 @@ export function understood(record: unknown): FactsRecord | null {
   return factsRecord.Check(known) ? known : null;
 }
 
-/** Without what does not fit in lists of objects. */
+/** Recursively removes the items that fail the schema from arrays of objects. */
 function knownPart(schema: TSchema, value: unknown): unknown {
   const { items, properties } = schema as {
     readonly items?: TSchema;
@@ -103,6 +107,6 @@ function knownPart(schema: TSchema, value: unknown): unknown {
   return Object.fromEntries(parts) as unknown;
 }
 
-/** Answer to `facts.pull`: as many of the wanted records as fit into a batch. */
+/** Response to `facts.pull`: as many of the requested records as fit in one batch. */
 const FactsBatch = Type.Object({ records: Type.Array(Type.Unknown(), { maxItems: MEMBERS_MAX }) });
 export const factsBatch = checkerOf(FactsBatch);

@@ -13,7 +13,9 @@ export function listenMultiaddr({ address, port }: SocketAddress): string {
   return `/ip${isIP(address)}/${address}/tcp/${port}`;
 }
 
-/** A peer's mesh address as something to dial; null if it is not of the form `/ip4/…/tcp/…` or `/ip6/…/tcp/…`. */
+/**
+ * Converts a peer's mesh address to a dialable multiaddr. Returns null unless it is `/ip4/…/tcp/…` or `/ip6/…/tcp/…`.
+ */
 export function dialMultiaddr(text: string, peer: string): Multiaddr | null {
   const match = MESH_ADDRESS.exec(text);
   if (match === null || isIP(match[2] ?? "") === 0) return null;
@@ -25,8 +27,8 @@ export function dialMultiaddr(text: string, peer: string): Multiaddr | null {
 }
 
 /**
- * Where others can reach a listener: of what a wildcard stands for, everything but loopback, unless there is nothing else.
- * `bound` are the multiaddrs it was told to listen on, `actual` those it has.
+ * Returns the listen addresses that other hosts can reach, omitting a wildcard's loopback addresses unless there are no
+ * others. `bound` lists the configured multiaddrs, `actual` the resolved ones.
  */
 export function reachableAddrs(bound: readonly string[], actual: readonly string[]): readonly string[] {
   const hosts = new Set(bound.map(hostOf));
@@ -36,8 +38,8 @@ export function reachableAddrs(bound: readonly string[], actual: readonly string
 }
 
 /**
- * Of the addresses that were to be listened on those that are not. libp2p says nothing of IPv6 ones that fail as long as all on IPv4 work; of
- * a host without IPv6 that is right for the wildcard alone.
+ * Returns the configured hosts that failed to bind. libp2p ignores IPv6 failures if all IPv4 binds succeed, which is
+ * acceptable only for the wildcard on a host without IPv6.
  */
 export function notListening(bound: readonly string[], actual: readonly string[]): readonly string[] {
   const there = new Set(actual.map(hostOf));
@@ -45,7 +47,7 @@ export function notListening(bound: readonly string[], actual: readonly string[]
   return wanted.filter((host) => host !== "0.0.0.0" && host !== "::" && !there.has(host));
 }
 
-/** Of multiaddrs those on IPv4 that other hosts can reach, as address and port. */
+/** Returns the address and port of each non-loopback IPv4 multiaddr. */
 export function ipv4Places(
   actual: readonly string[],
 ): readonly { readonly address: string; readonly port: number }[] {
@@ -55,7 +57,7 @@ export function ipv4Places(
   });
 }
 
-/** Where a connection comes from, for limits: see sourceOfAddress. */
+/** Returns the connection's source address as a rate-limit key; see `sourceOfAddress`. */
 export function sourceOfCaller({ remoteAddr }: { readonly remoteAddr: Multiaddr }): string {
   const text = remoteAddr.toString();
   return sourceOfAddress(/\/ip[46]\/([^/]+)/.exec(text)?.[1] ?? text);

@@ -1,15 +1,15 @@
 import type { Prng } from "#shared/lib/prng.ts";
 
-/** First wait after a failed dial, and the longest. Milliseconds. */
+/** Initial and maximum delay after a failed dial. */
 const FIRST_MS = 50;
 const LONGEST_MS = 30_000;
 const SOON_MS = 10_000;
-/** How long the side that is not the first to call leaves it to the other: many times what a handshake takes. Milliseconds. */
+/** Time that one peer of a pair waits for the other to dial first; many times the duration of a handshake. */
 const COURTESY_MS = 500;
 
 /**
- * Waits between dials to one member: doubling, with jitter in the upper half so that a thousand agents that lost the same
- * peer do not call it in step. It never gives up: a member is dialled for life.
+ * Exponential backoff for dialing one member, jittered in the upper half so that many agents do not redial a lost peer
+ * in lockstep. It never gives up.
  */
 export class BackOff {
   readonly #prng: Prng;
@@ -19,29 +19,32 @@ export class BackOff {
     this.#prng = deps.prng;
   }
 
-  /** Milliseconds to wait after one more failure. `busyMs`: how long the peer had been there without an answer; it is not asked again sooner. */
+  /**
+   * Returns the delay in ms after another failure. `busyMs`, the time the peer was connected but unresponsive, is the
+   * minimum before jitter.
+   */
   next(busyMs = 0): number {
     const full = Math.min(LONGEST_MS, Math.max(busyMs, FIRST_MS * 2 ** Math.min(this.#failures, 16)));
     this.#failures += 1;
     return this.#jitter(full);
   }
 
-  /** Milliseconds to wait when the peer refused for a reason that seldom passes by itself. */
+  /** Returns the redial delay in ms after a refusal that rarely resolves itself. */
   longest(): number {
     return this.#jitter(LONGEST_MS);
   }
 
-  /** Milliseconds to wait when the peer refused for a reason that ends as soon as somebody notices it. */
+  /** Returns the redial delay in ms after a refusal that ends as soon as its cause is noticed. */
   soon(): number {
     return this.#jitter(SOON_MS);
   }
 
-  /** Milliseconds to leave the first call to the other side. */
+  /** Returns how many ms to wait for the peer to dial first. */
   courtesy(): number {
     return this.#jitter(COURTESY_MS);
   }
 
-  /** The peer was heard of: the next failure counts as the first. */
+  /** Resets the backoff after contact with the peer. */
   reset(): void {
     this.#failures = 0;
   }

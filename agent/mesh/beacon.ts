@@ -6,11 +6,11 @@ import { createSocket, type RemoteInfo, type Socket } from "node:dgram";
 import { once } from "node:events";
 import { Type } from "typebox";
 
-/** Administratively scoped (RFC 2365, section 6.1): routers do not pass it on. */
+/** Administratively scoped multicast group (RFC 2365, section 6.1), which routers do not forward. */
 const GROUP = "239.255.94.44";
-/** The port of the mesh by default; this is the UDP side of it, whatever port the mesh itself listens on. */
+/** UDP port for discovery. It equals the default mesh port, regardless of the port actually configured. */
 const PORT = 9444;
-/** To hosts on the same wire only. */
+/** A TTL of 1 confines announcements to the local network segment. */
 const HOPS = 1;
 const BYTES_MAX = 512;
 
@@ -18,7 +18,7 @@ const telling = checkerOf(
   Type.Object({
     muster: Type.Literal(1),
     peer: Type.String({ minLength: 1, maxLength: 128 }),
-    /** Where its mesh listens, at the address that the datagram comes from. */
+    /** The sender's mesh port, at the datagram's source address. */
     port: Type.Integer({ minimum: 1, maximum: 65_535 }),
   }),
 );
@@ -32,21 +32,21 @@ export interface Place {
 interface Deps {
   readonly log: Log;
   readonly self: MemberId;
-  /** Where it listens now; loopback left out. */
+  /** Returns the current non-loopback listen addresses. */
   readonly places: () => readonly Place[];
-  /** This peer is said to be at this address. Nothing is proven. */
+  /** Called with a peer's announced address, which is unauthenticated. */
   readonly heard: (peer: MemberId, address: string) => void;
 }
 
 /**
- * Calls out "I am here" to everybody on the same wire, and listens to others doing so. A peer id and its place are no secrets
- * (the API tells them to joiners), and what is heard grants nothing: it is one more address to dial, where the handshake
- * proves who is there. A host without multicast finds nobody this way, and that is all.
+ * Announces this agent by multicast on the local network and listens for others. Peer ids and addresses are public (the
+ * API gives them to joiners), and an announcement only adds an address to dial; the handshake authenticates the peer.
+ * Without multicast it simply finds no peers.
  */
 export class Beacon implements Search {
   readonly #deps: Deps;
   #ear: Socket | null = null;
-  /** Addresses whose interfaces the ear listens on. */
+  /** Addresses of the interfaces that have joined the multicast group. */
   readonly #joined = new Set<string>();
 
   constructor(deps: Deps) {
@@ -80,7 +80,7 @@ export class Beacon implements Search {
   }
 
   async #open(): Promise<Socket> {
-    // Several agents of one machine may listen; bound to the group, it hears nothing that was sent to this host alone.
+    // `reuseAddr` lets several agents on one host listen. Binding to the group address excludes unicast datagrams.
     const ear = createSocket({ type: "udp4", reuseAddr: true });
     ear.on("message", (bytes, from) => this.#hear(bytes, from));
     ear.bind({ address: GROUP, port: PORT });
@@ -90,7 +90,7 @@ export class Beacon implements Search {
       ear.close();
       throw error;
     }
-    ear.on("error", (error) => this.#deps.log.debug({ err: error }, "beacon"));
+    ear.on("error", (error) => this.#deps.log.debug({ err: error }, "multicast socket error"));
     ear.unref();
     this.#ear = ear;
     return ear;
@@ -108,7 +108,7 @@ export class Beacon implements Search {
         mouth.send(bytes, PORT, GROUP, (error) => (error === null ? resolve() : reject(error)));
       });
     } catch (error) {
-      this.#deps.log.debug({ address, err: error }, "the beacon could not call out");
+      this.#deps.log.debug({ address, err: error }, "failed to send a multicast announcement");
     } finally {
       mouth.close();
     }

@@ -3,23 +3,23 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { byText } from "#shared/lib/order.ts";
 
 /**
- * Handshakes with members that this agent begins at once. Each costs both sides milliseconds of a core: after a power cut, where every agent
- * calls all others, more of them only make each other late.
+ * Maximum concurrent outbound handshakes. Each costs both sides milliseconds of CPU, so when all agents dial at once
+ * after a power outage, more would only delay each other.
  */
 const CALLS_MAX = 4;
-/** How long a call keeps its place while no machine answers at the address: there is no handshake yet. Milliseconds. */
+/** How long a dial holds its queue slot while the TCP connection is not yet established. */
 const UNANSWERED_MS = 250;
 
 /**
- * Which side of a pair calls first; the other one does when that has not come about in time. Alike on both sides, and each agent in about
- * half of its pairs, so that the work is shared.
+ * Returns whether this peer dials first; the other dials only after a delay. Both sides agree on the result, and each
+ * agent dials first in about half of its pairs, which spreads the work.
  */
 export function callsFirst(self: MemberId, other: MemberId): boolean {
   const [a = 0, b = 0] = [self, other].map((id) => id.codePointAt(id.length - 1));
   return byText(self, other) < 0 === ((a + b) % 2 === 0);
 }
 
-/** Where calls to members wait for their turn; each member is here once at most. */
+/** Limits concurrent dials to members. Each member is queued at most once. */
 export class CallLine {
   readonly #clock: Clock;
   #free = CALLS_MAX;
@@ -30,7 +30,7 @@ export class CallLine {
     this.#clock = deps.clock;
   }
 
-  /** Resolves when it is this call's turn. Those to whom this side calls first come first: the others may have called by then. */
+  /** Waits for a dial slot. Peers that this side dials first have priority, as the others may connect meanwhile. */
   async enter(isFirst: boolean): Promise<Turn> {
     if (this.#free > 0) this.#free -= 1;
     else await new Promise<void>((resolve) => (isFirst ? this.#first : this.#second).push(resolve));
@@ -44,7 +44,6 @@ export class CallLine {
   }
 }
 
-/** One call's place in the line. */
 export class Turn implements Disposable {
   readonly #clock: Clock;
   #leave: (() => void) | null;
@@ -58,13 +57,13 @@ export class Turn implements Disposable {
     this.#unanswered.unref();
   }
 
-  /** A machine is there: the handshake begins. */
+  /** Records that TCP has connected and the handshake is starting. */
   answered(): void {
     clearTimeout(this.#unanswered);
     this.#answeredMs ??= this.#clock.monotonicMs();
   }
 
-  /** How long ago that was; 0 if it was not. Milliseconds. */
+  /** Time since TCP connected, or 0 if it has not. */
   get busyMs(): number {
     return this.#answeredMs === null ? 0 : this.#clock.monotonicMs() - this.#answeredMs;
   }

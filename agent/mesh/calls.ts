@@ -14,8 +14,8 @@ interface Call {
 }
 
 /**
- * Requests over one link that wait for their answers. A call ends once: with the answer, at its deadline, when its caller
- * gives up (with its signal's reason), or with the link. Whether it may have reached the peer is told apart: peer_unreachable says certainly not.
+ * In-flight requests on one link. Each settles once: on response, timeout, abort (with the signal's reason) or link
+ * closure. `peer_unreachable` guarantees that the request never reached the peer.
  */
 export class Calls {
   readonly #peer: MemberId;
@@ -27,12 +27,11 @@ export class Calls {
     this.#peer = options.peer;
   }
 
-  /** How many there are. */
   get size(): number {
     return this.#calls.size;
   }
 
-  /** As Transport.request, over this lane. */
+  /** Sends a request on the given stream; behaves like `Transport.request`. */
   async start(
     lane: Lane,
     method: string,
@@ -63,7 +62,7 @@ export class Calls {
     }
   }
 
-  /** The peer answered. An answer that nobody waits for any more is dropped. */
+  /** Settles a request with the peer's response. Drops the response if the request is no longer pending. */
   settle(
     answer: { readonly a: number; readonly b: Wire } | { readonly a: number; readonly e: object },
   ): void {
@@ -74,7 +73,7 @@ export class Calls {
     else call.resolve(answer.b);
   }
 
-  /** The link is gone. Call before the lanes forget what they have not sent. */
+  /** Rejects all pending requests when the link ends. Call before the lanes discard their unsent frames. */
   close(): void {
     this.#closed = true;
     for (const call of this.#calls.values()) call.reject(this.#failure(call));

@@ -7,16 +7,16 @@ const ALGORITHM = "chacha20-poly1305";
 const TAG_BYTES = 16;
 const OPTIONS = { authTagLength: TAG_BYTES } as const;
 
-/** Noise never changes a key in place, it takes another one. */
+/** Caching by buffer identity is safe because Noise replaces keys instead of mutating them. */
 const keys = new WeakMap<Uint8Array, KeyObject>();
 
 /**
- * Noise's own crypto, but for the messages of a link, which OpenSSL seals. Node looks long at a key that comes as plain bytes, each
- * time, longer than sealing takes; not at one that it knows. Each call costs more than a small message does, so its pieces are joined
- * first, and associated data is given only where there is some: in the handshake. The bytes on the wire are the same.
+ * Noise's default crypto, with message encryption done by OpenSSL; the wire format is unchanged. Keys are cached as
+ * `KeyObject`s because Node takes longer to import raw key bytes than to encrypt. Per-call overhead dominates for small
+ * messages, so buffers are concatenated first and associated data is set only when present (in the handshake).
  *
- * Noise would seal small ones with WebAssembly. That saves some microseconds, and costs megabytes: the package goes without it
- * (packaging/bundle.ts).
+ * Noise would encrypt small messages with WebAssembly, which saves microseconds but costs megabytes, so
+ * packaging/bundle.ts omits it.
  */
 export const meshCrypto: typeof defaultCrypto = {
   ...defaultCrypto,
@@ -25,11 +25,11 @@ export const meshCrypto: typeof defaultCrypto = {
     const cipher = createCipheriv(ALGORITHM, keyObject(key), nonce, OPTIONS);
     if (ad.length > 0) cipher.setAAD(ad, { plaintextLength: plaintext.byteLength });
     const sealed = cipher.update(plaintext.subarray());
-    cipher.final(); // A stream cipher has nothing left to say.
+    cipher.final(); // A stream cipher's `final` produces no output.
     return new Uint8ArrayList(sealed, cipher.getAuthTag());
   },
 
-  /** Throws when a bit of it was changed. */
+  /** Decrypts a message. Throws if it has been tampered with. */
   chaCha20Poly1305Decrypt(ciphertext, nonce, ad, key) {
     const sealed = ciphertext.subarray();
     const end = sealed.byteLength - TAG_BYTES;

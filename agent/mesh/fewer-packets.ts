@@ -2,23 +2,22 @@ import type { ConnectionEncrypter, MessageStream, SecuredConnection, Stream } fr
 import type { Uint8ArrayList } from "uint8arraylist";
 import { StreamState, YamuxStream } from "@libp2p/yamux/stream";
 
-// A consensus message is small, and what it costs is what surrounds it: libp2p as it comes sends four packets for one, and
-// throws an error for each that it reads. None of this changes what is on the wire for the other side to understand.
+// Reduces per-message overhead without changing the wire protocol. Stock libp2p sends four packets per small consensus
+// message and throws an exception for each one it reads.
 //
-// It leans on how the pinned versions work inside: an update of noise or yamux must pass the tests of packets in test/mesh.
+// This relies on internals of the pinned versions: an upgrade of noise or yamux must pass the packet tests in
+// test/mesh.
 
-/** Bytes read before the sender is told of room: half of the smallest window there is, as in the specification's own yamux. */
+/** Bytes read before sending a window update: half the minimum window, as in the reference yamux. */
 const WINDOW_NEWS_BYTES = 128 * 1024;
 
 /**
- * What a peer may send on one stream before it hears of room. js-yamux begins with 256 KiB and gives more only where it pings, which it does
- * not here; between sites that is one such piece for each round trip. Less than the 4 MiB that a paused stream holds.
+ * Receive window per stream. js-yamux starts at 256 KiB and grows it only when pings are enabled, which would limit WAN
+ * links here to 256 KiB per round trip. Below the 4 MiB that a paused stream buffers.
  */
 const WINDOW_BYTES = 2 * 1024 * 1024;
 
-/**
- * Noise hands over a frame's length and its body as two pieces, and each becomes a packet of its own. Joined they are one.
- */
+/** Combines a Noise frame's length and body into one write; they would otherwise be sent as two packets. */
 export function inOnePiece<T>(encrypter: ConnectionEncrypter<T>): ConnectionEncrypter<T> {
   const { protocol } = encrypter;
   return {
@@ -31,9 +30,9 @@ export function inOnePiece<T>(encrypter: ConnectionEncrypter<T>): ConnectionEncr
 }
 
 /**
- * Noise's decoder learns that it has read everything from an error, which it catches. An empty frame, of which the two bytes of
- * its length are not there yet, tells it the same for a fraction of the time. The decoder is not part of libp2p's interface: if it is not
- * there, all stays as it is.
+ * Noise's decoder detects the end of its input by throwing and catching an error. Returning length 0 for an incomplete
+ * two-byte header has the same effect much faster. The decoder is a libp2p internal; if it is missing, nothing is
+ * patched.
  */
 function withoutErrors<T>(secured: SecuredConnection<T>): SecuredConnection<T> {
   const { decoder } = secured.connection as {
@@ -52,8 +51,8 @@ function joined(connection: MessageStream): MessageStream {
 }
 
 /**
- * js-yamux answers every frame of data with news of the window, however much room is left. This stream tells it only when
- * half of the window is used up, so that a small message is no more than itself.
+ * Sends a yamux window update only after `WINDOW_UPDATE_BYTES` have been read. js-yamux sends one per data frame, an
+ * extra packet for every small message.
  */
 export function sparingOfWindowNews(stream: Stream): void {
   if (!(stream instanceof YamuxStream)) return;
@@ -65,17 +64,18 @@ export function sparingOfWindowNews(stream: Stream): void {
     handleData(frame);
   };
   stream.sendWindowUpdate = () => {
-    // In every other state the update also says something else: that the stream opens, or that reading goes on.
+    // In other stream states the window update also signals an open or a resume, so it must be sent.
     if (stream.state === StreamState.Established && untold < WINDOW_NEWS_BYTES) return;
-    if (stream.state !== StreamState.Paused) untold = 0; // While it is paused the update is held back.
+    if (stream.state !== StreamState.Paused) untold = 0; // A paused stream withholds the window update.
     sendWindowUpdate();
   };
   widen(stream);
 }
 
 /**
- * Tells the peer of more room than a stream begins with, as the specification has it: an agent of any version understands that. The option
- * `initialStreamWindowSize` would have both sides believe in it, and an older one would hang up on what is beyond its own.
+ * Enlarges the receive window with a standard window update, which every agent version supports.
+ * `initialStreamWindowSize` would assume the size for both sides, and an older agent would disconnect when its own
+ * window is exceeded.
  */
 function widen(stream: YamuxStream): void {
   const inner = stream as unknown as { recvWindow?: number };

@@ -2,19 +2,19 @@ import type { Beat, Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Prng } from "#shared/lib/prng.ts";
 
-/** How soon it is noticed that somebody is missing. Milliseconds. */
+/** Interval between checks for disconnected members. */
 const WATCH_MS = 500;
-/** How often it is looked all the same while nobody tells that somebody is. Milliseconds. */
+/** Fallback check interval while no member is reported disconnected. */
 const REST_MS = 10_000;
-/** First wait between two attempts to find somebody, and the longest; doubles in between. Milliseconds. */
+/** Bounds of the exponential backoff between discovery attempts. */
 const FIRST_MS = 1000;
 const LONGEST_MS = 30_000;
 
-/** One way to find members at addresses that nobody told. */
+/** A way to discover members at unknown addresses. */
 export interface Search {
-  /** Looks once. What it finds it tells by itself, now or later. */
+  /** Runs one discovery attempt. Results are reported through a callback, possibly later. */
   look(): Promise<void>;
-  /** Everybody is there: nothing is held open until the next look. */
+  /** Releases resources until the next attempt. Called when all members are connected. */
   rest(): void;
 }
 
@@ -22,13 +22,13 @@ interface Deps {
   readonly clock: Clock;
   readonly log: Log;
   readonly prng: Prng;
-  /** Whether there is a member to which a link is kept, and there is none. */
+  /** Whether any member that should have a persistent link is disconnected. */
   readonly isAnybodyMissing: () => boolean;
 }
 
 /**
- * Looks for missing members as long as there are any: for hosts that came back at addresses nobody knows. Whoever has just
- * started looks often; whoever has missed somebody for long looks seldom, since it is found by those that start.
+ * Searches for disconnected members, which may have restarted at new addresses. A newly started agent searches often
+ * and then backs off, since peers that start later will find it.
  */
 export class Finder implements Disposable {
   readonly #deps: Deps;
@@ -56,7 +56,7 @@ export class Finder implements Disposable {
     });
   }
 
-  /** Somebody may be missing from now on. */
+  /** Resumes frequent checks because a member may have disconnected. */
   rouse(): void {
     this.#watching?.rouse();
   }
@@ -67,11 +67,11 @@ export class Finder implements Disposable {
     for (const search of this.#searches) search.rest();
   }
 
-  /** Until nobody is missing. Never rejects. */
+  /** Repeats discovery until no member is missing. Never rejects. */
   async #search(): Promise<void> {
     const { clock, prng, isAnybodyMissing } = this.#deps;
     const { signal } = this.#stop;
-    // Jitter keeps a rack that got its power back from speaking in chorus.
+    // Jitter prevents hosts that power on together from announcing at the same time.
     await clock.sleep(prng.next() * WATCH_MS, signal).catch(() => undefined);
     for (let waitMs = FIRST_MS; isAnybodyMissing();) {
       if (signal.aborted) return;
@@ -86,7 +86,7 @@ export class Finder implements Disposable {
     try {
       await search.look();
     } catch (error) {
-      this.#deps.log.debug({ err: error }, "looking for missing members failed");
+      this.#deps.log.debug({ err: error }, "discovery of missing members failed");
     }
     if (this.#stop.signal.aborted) search.rest();
   }

@@ -21,14 +21,14 @@ export function encodeFrame(text: string, bytesMax: number): Uint8Array {
   return frame;
 }
 
-/** An empty frame says nothing but "still here": the heartbeat. */
+/** Returns an empty frame, which serves as the heartbeat. */
 export function heartbeatFrame(): Uint8Array {
   return new Uint8Array(FRAME_HEADER_BYTES);
 }
 
 /**
- * Cuts a stream of bytes, in whatever pieces it comes, into JSON values. Frames that lie whole in one piece are parsed
- * in place; only one that is cut is copied, into a buffer of exactly its size.
+ * Splits a byte stream into JSON values. A frame within one chunk is parsed in place; one that spans chunks is copied
+ * into an exactly sized buffer.
  */
 export class FrameDecoder {
   readonly #bytesMax: number;

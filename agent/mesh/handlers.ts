@@ -9,7 +9,7 @@ import { assert } from "#shared/lib/assert.ts";
 type MessageHandler = (from: MemberId, body: Wire) => void;
 type RequestHandler = (from: MemberId, body: Wire, signal: AbortSignal) => Promise<Wire>;
 
-/** Who handles which topic and which method. One for the whole agent: handlers do not know links. */
+/** Maps mesh topics and methods to their handlers. One instance serves all links. */
 export class Handlers {
   readonly #log: Log;
   readonly #self: MemberId;
@@ -31,7 +31,7 @@ export class Handlers {
     this.#methods.set(method, handler);
   }
 
-  /** A topic that nobody handles is dropped: an older agent may be spoken to by a newer one. */
+  /** Dispatches a message. Unknown topics are dropped, since the sender may run a newer version. */
   deliver(from: MemberId, topic: string, body: Wire): void {
     const handler = this.#topics.get(topic);
     if (handler === undefined) {
@@ -45,7 +45,7 @@ export class Handlers {
     }
   }
 
-  /** Never rejects: what the handler throws becomes a refusal. */
+  /** Dispatches a request. Never rejects: a handler's exception becomes an error response. */
   async answer(
     from: MemberId,
     method: string,

@@ -4,8 +4,8 @@ import { Shares } from "#shared/lib/shares.ts";
 import { sourceOfCaller } from "./addresses.ts";
 
 /**
- * Callers whose peer id is not known yet. They may be members, so they are many, and each address has a share: one that is silent takes no
- * place from others. libp2p ends each after a time.
+ * Limits inbound connections that are not yet authenticated. They may be members, so the limit is high, and each source
+ * address gets a share so that a stalled one cannot starve others. libp2p times out each handshake.
  */
 export class Handshakes {
   readonly #places: Shares;
@@ -15,7 +15,7 @@ export class Handshakes {
     this.#places = new Shares(max);
   }
 
-  /** A caller has come. False: there is no place for it. */
+  /** Reserves a handshake slot for a new connection. Returns false if none is free. */
   begin(caller: MultiaddrConnection): boolean {
     const release = this.#places.take(sourceOfCaller(caller));
     if (release === null) return false;
@@ -24,7 +24,7 @@ export class Handshakes {
     return true;
   }
 
-  /** It is known now. */
+  /** Releases the handshake slot once the peer is authenticated. */
   end(caller: MultiaddrConnection): void {
     this.#held.get(caller)?.();
   }

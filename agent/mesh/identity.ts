@@ -10,16 +10,16 @@ import { writeWhole } from "#agent/files/whole-file.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 
-/** Who this agent is on the mesh. The peer id is made of the public key, so it needs no authority and cannot be taken. */
+/** This agent's mesh identity. The peer id derives from the public key, so it needs no CA and cannot be spoofed. */
 export interface MeshIdentity {
   readonly peerId: MemberId;
   readonly privateKey: PrivateKey;
 }
 
 const FILE = "peer-key.json";
-/** Where a key goes whose peer id was removed from its cluster for good; it opens nothing any more. */
+/** File that receives the key of a peer permanently removed from its cluster; that key grants no access. */
 const RETIRED_FILE = "peer-key.retired.json";
-/** Never the key alone: what is stored beside it belongs to the peer that has this key. */
+/** Never advise replacing only the key: the rest of the data directory is tied to its peer id. */
 const ANEW = "or move the whole data folder away and join anew";
 const MODE = 0o600;
 const OTHERS = 0o077;
@@ -32,10 +32,10 @@ const KeyFile = Type.Object({
 });
 
 /**
- * The agent's own key from that directory; made on the first start. A damaged file, or one that others may read, is
- * refused with path_error and never replaced: a new key would be another member. So is a missing or another key when the
- * directory is known to belong to the peer `owner`: its members would turn the stranger away for ever. The key of the peer
- * `retired`, which its cluster has removed for good, is put aside and replaced.
+ * Loads the agent's key, creating it on first start. A key file that is damaged or readable by others causes
+ * `path_error` and is never replaced, since a new key means a different member. So does a missing or different key when
+ * the directory belongs to the peer `owner`: the cluster would refuse it forever. The key of the permanently removed
+ * peer `retired` is moved aside and replaced.
  */
 export async function loadIdentity(
   dir: string,
@@ -90,7 +90,7 @@ function decodeKey(path: string, text: string): PrivateKey {
     const key = privateKeyFromProtobuf(Buffer.from(stored.private_key, "base64"));
     if (key.type === "Ed25519") return key;
   } catch {
-    // Told below: what the parser says would quote the key.
+    // Throw a generic error below; the parser's message could quote the private key.
   }
   throw new AppError("path_error", {
     path,

@@ -6,12 +6,12 @@ import { JOIN_CONVERSATION_MS_MAX, JOIN_FRAME_BYTES_MAX } from "#shared/lib/limi
 import { sourceOfCaller } from "./addresses.ts";
 import { encodeFrame, FrameDecoder } from "./frames.ts";
 
-/** Messages that may lie unread: the conversation goes to and fro, so more than a few are an attack. */
+/** Maximum unread messages. The protocol alternates request and response, so a backlog indicates an attack. */
 const UNREAD_MAX = 16;
-/** Longest for the other side to take what was said last. Milliseconds. */
+/** Time allowed for flushing the last message when closing. */
 const CLOSE_MS_MAX = 2000;
 
-/** One conversation over the join protocol, on a connection of its own. */
+/** One join protocol exchange, on a dedicated connection. */
 export class JoinChannel implements StrangerChannel {
   readonly remote: MemberId;
   readonly source: string;
@@ -40,7 +40,7 @@ export class JoinChannel implements StrangerChannel {
     });
     this.#stream.addEventListener("close", () => this.#end());
     this.#stream.addEventListener("remoteCloseWrite", () => this.#end());
-    // It may have ended while it was being opened; what came before that is delivered first.
+    // The stream may have closed while opening; deliver its buffered data before ending.
     if (this.#stream.status !== "open") setImmediate(() => this.#end());
   }
 

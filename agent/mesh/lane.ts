@@ -9,13 +9,13 @@ const HEARTBEAT = heartbeatFrame();
 
 interface LaneEvents {
   readonly onEnvelope: (envelope: Envelope) => void;
-  /** Any bytes have come, a heartbeat included. */
+  /** Called whenever bytes arrive, including heartbeats. */
   readonly onHeard: () => void;
   /** The stream has ended, or the peer broke the protocol on it. Called at most once. */
   readonly onEnd: (why: { readonly violation: string | null }) => void;
 }
 
-/** One stream of a link: envelopes in both directions. */
+/** One bidirectional stream (control or bulk) of a peer link, carrying message envelopes. */
 export class Lane {
   readonly #stream: Stream;
   readonly #events: LaneEvents;
@@ -37,7 +37,7 @@ export class Lane {
     this.#stream.addEventListener("remoteCloseWrite", () => this.#end(null));
   }
 
-  /** Starts to read. What came before was kept by the stream. */
+  /** Starts reading, beginning with any data that the stream has buffered. */
   open(): void {
     this.#stream.addEventListener("message", ({ data }) => {
       if (this.#ended) return;
@@ -51,7 +51,7 @@ export class Lane {
     });
   }
 
-  /** Reads no further until `resume`; what was being read is still handed over, the rest waits in the stream. */
+  /** Pauses reading until `resume`. The current chunk is still delivered; the stream buffers the rest. */
   pause(): void {
     this.#stream.pause();
   }
@@ -60,7 +60,7 @@ export class Lane {
     if (!this.#ended) this.#stream.resume();
   }
 
-  /** Null: it was dropped, because the buffer is full or the stream is gone. Throws too_large. */
+  /** Queues an envelope. Returns null if the buffer is full or the stream is closed. Throws `too_large`. */
   send(envelope: Envelope): Ticket | null {
     this.#spoke = true;
     return this.#outbox.push(encodeFrame(JSON.stringify(envelope), MESH_FRAME_BYTES_MAX));
@@ -70,12 +70,12 @@ export class Lane {
     return this.#outbox.takeBack(ticket);
   }
 
-  /** Keeps the stream from looking idle; needless while other data waits. */
+  /** Sends a heartbeat so that the stream does not appear idle, unless other data is queued. */
   beat(): void {
     if (this.#outbox.waitingBytes === 0) this.#outbox.push(HEARTBEAT);
   }
 
-  /** Whether anything but beats was given to it to be sent since this was last asked. */
+  /** Returns whether anything other than heartbeats was queued since the previous call. */
   spokeSinceAsked(): boolean {
     const spoke = this.#spoke;
     this.#spoke = false;
@@ -86,7 +86,7 @@ export class Lane {
     this.#outbox.flush();
   }
 
-  /** Nothing is read or sent any more; what was queued stays unsent. The stream ends with its connection. */
+  /** Stops reading and sending, and discards queued frames. The stream itself closes with its connection. */
   close(): void {
     this.#ended = true;
     this.#outbox.close();

@@ -11,41 +11,40 @@ import { Calls } from "./calls.ts";
 import { Lane } from "./lane.ts";
 import { HANDSHAKE_MS_MAX } from "./node.ts";
 
-/** Longest that the other side may take to close a connection after a bye. Milliseconds. */
+/** Time allowed for the peer to close the connection after a `bye`. */
 const CLOSE_MS_MAX = 1000;
 /**
- * How often each side looks whether it has said something, and does if it has not, so that it is never silent for twice as long. Well
- * below what firewalls call idle. On the control stream only: both are on one connection, streams may be idle for a day, and what
- * beats cost grows with the number of peers. Whether a peer is alive others find out sooner (Transport.doubt). Milliseconds.
+ * Interval at which each side sends a heartbeat if it sent nothing else, so a link is never idle for two intervals,
+ * well below firewall timeouts. Only the control stream is used: both share a connection, streams may idle for a day,
+ * and the cost grows with the peer count. Dead peers are detected sooner elsewhere (`Transport.doubt`).
  */
 const BEAT_MS = 30_000;
 /**
- * Beats without a byte from the peer after which the connection is given up, so that a healed network is not waited for
- * through TCP's own back-off. Counted in beats of our own timer, not in time: after a pause of this process it must first read.
+ * Heartbeat intervals without data before the connection is dropped, to avoid waiting out TCP backoff after a partition
+ * heals. Counts timer ticks, not time, so a paused process can read pending data first.
  */
 const SILENT_BEATS_MAX = 3;
 
 export interface LinkOwner {
-  /** The peer's hello has come: accept the link or end it. */
+  /** Called when the peer's hello arrives. The owner must accept or end the link. */
   heard(link: Link, hello: WireHello): void;
-  /** Both hellos are through and both streams are open. */
+  /** Called when both hellos have been exchanged and both streams are open. */
   up(link: Link): void;
-  /** The link is gone, whether it was up or not. `told`: the peer said so. Called once. */
+  /** Called once when the link ends, even if it never came up. `byPeer` is true if the peer sent a `bye`. */
   ended(link: Link, reason: string, told: boolean): void;
 }
 
-/** How a link came to be, and what it needs to know of it. */
 interface LinkOptions {
   readonly peer: MemberId;
-  /** Whether this side dialled; the dialer opens the streams and speaks first. */
+  /** Whether this side dialed. The dialer opens the streams and sends the first hello. */
   readonly dialed: boolean;
-  /** Whether this side decides which of several links to this peer stays. Then its hello is the acceptance. */
+  /** Whether this side chooses among duplicate links to the peer. If so, its hello signals acceptance. */
   readonly judge: boolean;
 }
 
 /**
- * One connection to one member: a control and a bulk stream. The dialer says hello, the other side answers hello, the
- * dialer says go. Until then nothing but the handshake is read, so a link that is refused never carried anything.
+ * A connection to one member, with a control and a bulk stream. The dialer sends `hello`, the peer replies `hello`, and
+ * the dialer sends `go`. Only handshake frames are processed until then, so a refused link never delivers traffic.
  */
 export class Link {
   readonly peer: MemberId;
@@ -64,14 +63,14 @@ export class Link {
   #lanes: { control: Lane | null; bulk: Lane | null } = { control: null, bulk: null };
   #state: "handshake" | "accepted" | "up" | "ended" = "handshake";
   #goHeard = false;
-  /** What the peer, which is through with the handshake, sent before this side is. */
+  /** Envelopes received after the peer finished the handshake but before this side did. */
   #early: Envelope[] = [];
   #hello: { readonly wire: WireHello; readonly hello: Hello } | null = null;
   #beat: Disposable | null = null;
   #silentBeats = 0;
-  /** When bytes came last. Monotonic. */
+  /** Monotonic time at which data last arrived. */
   #heardMs = -Infinity;
-  /** When anything but beats and questions whether it is alive was last sent or received. Monotonic. */
+  /** Monotonic time of the last traffic other than heartbeats and pings. */
   #usedMs: number;
   readonly #sinceMs: number;
   #lastProbe = 0;
@@ -104,32 +103,32 @@ export class Link {
     this.#connection.addEventListener("close", () => this.abort("connection lost"));
   }
 
-  /** What the peer said of itself; null before. */
+  /** The peer's hello, or null until it arrives. */
   get hello(): Hello | null {
     return this.#hello?.hello ?? null;
   }
 
-  /** Which start of the peer's agent this link talks to; null before its hello. */
+  /** Random id of the peer's current process run, or null until its hello arrives. */
   get boot(): string | null {
     return this.#hello?.wire.boot ?? null;
   }
 
-  /** Resolves once the handshake is over: null when the link is up, else why it is not. */
+  /** Resolves when the handshake ends: with null if the link is up, otherwise with the failure reason. */
   get settled(): Promise<string | null> {
     return this.#settled.promise;
   }
 
-  /** How long ago its connection was there. Milliseconds. */
+  /** Time since the connection was established. */
   get ageMs(): number {
     return this.#clock.monotonicMs() - this.#sinceMs;
   }
 
-  /** How long ago bytes came last; Infinity before the first. Milliseconds. */
+  /** Time since data last arrived, or Infinity if none has. */
   get heardMsAgo(): number {
     return this.#clock.monotonicMs() - this.#heardMs;
   }
 
-  /** How long nobody has had a use for it. Milliseconds. */
+  /** Time since the link last carried traffic; 0 while requests are in flight. */
   get idleMs(): number {
     return this.#serving.size + this.#calls.size > 0 ? 0 : this.#clock.monotonicMs() - this.#usedMs;
   }
@@ -154,15 +153,15 @@ export class Link {
     this.#lanes[kind] = lane;
     if (kind === "control") lane.open();
     if (stream.status === "open") this.#maybeUp();
-    else this.abort("connection lost"); // It ended while it was being opened; its event has passed.
+    else this.abort("connection lost"); // The stream closed while opening, so its close event was missed.
   }
 
-  /** Says hello: the dialer at once, the other side when it accepts. */
+  /** Sends this side's hello: immediately as the dialer, otherwise on accepting the link. */
   greet(hello: WireHello): void {
     this.#lanes.control?.send({ hello });
   }
 
-  /** The owner takes this link. `hello` is this side's own. */
+  /** Accepts the link. `hello` is the local hello. */
   accept(hello: WireHello): void {
     if (this.#state !== "handshake") return;
     if (this.dialed) this.#lanes.control?.send({ go: 1 });
@@ -171,7 +170,7 @@ export class Link {
     this.#maybeUp();
   }
 
-  /** False: dropped. */
+  /** Sends a one-way message. Returns false if it was dropped. */
   send(kind: StreamClass, topic: string, body: Wire): boolean {
     const lane = this.#lanes[kind];
     if (this.#state !== "up" || lane === null) return false;
@@ -185,7 +184,7 @@ export class Link {
     }
   }
 
-  /** As Transport.request. */
+  /** Sends a request over this link; behaves like `Transport.request`. */
   async request(
     kind: StreamClass,
     method: string,
@@ -198,7 +197,7 @@ export class Link {
     return this.#calls.start(lane, method, body, options);
   }
 
-  /** Whether the agent at the other end answers within that time: the proof that an old link is alive. */
+  /** Pings the peer to test an existing link. Returns whether it responded in time. */
   async probe(timeoutMs: number): Promise<boolean> {
     if (this.#state === "ended") return false;
     const id = (this.#lastProbe += 1);
@@ -215,7 +214,7 @@ export class Link {
     }
   }
 
-  /** Says why and closes. */
+  /** Sends a `bye` with the reason and closes the connection. */
   end(reason: ByeReason): void {
     if (this.#state === "ended") return;
     const { control } = this.#lanes;
@@ -228,7 +227,7 @@ export class Link {
     });
   }
 
-  /** Cuts the connection without a word. */
+  /** Aborts the connection without sending a `bye`. */
   abort(reason: string): void {
     if (this.#state === "ended") return;
     this.#finish(reason, false);
@@ -276,8 +275,8 @@ export class Link {
   }
 
   /**
-   * Whether the peer may be up already: it has said hello and all that this side must hear before that. Then what it sends
-   * is in order, and waits until this side has admitted it and has both streams.
+   * Whether the peer may already have completed the handshake. If so, its traffic is legitimate and is buffered until
+   * this side has accepted the link and has both streams.
    */
   get #peerMayBeUp(): boolean {
     return this.#state !== "up" && this.#hello !== null && (this.dialed || this.#goHeard);
@@ -324,10 +323,10 @@ export class Link {
     if (controller.signal.aborted) return;
     try {
       if (lane.send({ a: id, ...answer }) === null) {
-        this.#log.warn({ peer: this.peer, method }, "answer dropped: the peer does not read");
+        this.#log.warn({ peer: this.peer, method }, "dropped a response because the peer is not reading");
       }
     } catch (error) {
-      this.#log.error({ peer: this.peer, method, err: error }, "answer does not fit a frame");
+      this.#log.error({ peer: this.peer, method, err: error }, "response is too large for a frame");
       const what = "the answer";
       const refusal = new AppError("too_large", { what, limit_bytes: MESH_FRAME_BYTES_MAX }).toRefusal();
       lane.send({ a: id, e: refusal });
@@ -361,7 +360,7 @@ export class Link {
   }
 }
 
-/** Whether it belongs to a link that is up, not to the handshake. */
+/** Returns whether the envelope is application traffic rather than part of the handshake. */
 function isTraffic(envelope: Envelope): boolean {
   return "t" in envelope || "q" in envelope || "a" in envelope || "c" in envelope;
 }

@@ -3,30 +3,30 @@ import { JOIN_CONVERSATION_MS_MAX, JOIN_STRANGERS_MAX } from "#shared/lib/limits
 import { Shares } from "#shared/lib/shares.ts";
 import { sourceOfCaller } from "./addresses.ts";
 
-/** How long a caller may take to say what it wants. Milliseconds. */
+/** Time allowed for an inbound connection to open its first stream. */
 const SILENCE_MS_MAX = 5000;
 
 interface Visit {
-  /** Gives a stranger's place back; a member needs none. */
+  /** Releases a non-member's connection slot. Null for members, which need none. */
   readonly release: (() => void) | null;
   timer: NodeJS.Timeout;
   isJoining?: true;
 }
 
 /**
- * Inbound connections that are no link of a member: not yet, or never. Each has a deadline, and strangers are few, so that
- * whoever can reach the port cannot fill the agent, nor one address keep all others out.
+ * Tracks inbound connections that are not (yet) member links. Each has a deadline and non-members are capped, so that
+ * clients cannot exhaust the agent and one address cannot lock out the rest.
  */
 export class Lobby {
   readonly #visits = new Map<Connection, Visit>();
   readonly #strangers = new Shares(JOIN_STRANGERS_MAX);
 
-  /** Whether another stranger from there is let in now. */
+  /** Returns whether another non-member connection from this source would be accepted. */
   hasRoom(source: string): boolean {
     return this.#strangers.hasRoom(source);
   }
 
-  /** A caller has come. `stranger`: it is not a member. */
+  /** Tracks a new inbound connection, aborting it if the non-member limit is reached. */
   enter(connection: Connection, stranger: boolean): void {
     const release = stranger ? this.#strangers.take(sourceOfCaller(connection)) : null;
     if (stranger && release === null) {
@@ -39,7 +39,7 @@ export class Lobby {
     });
   }
 
-  /** It opened the join protocol: it has the time of one conversation, however many streams it opens. */
+  /** Extends the deadline when the connection opens the join protocol; only once, however many streams it opens. */
   converse(connection: Connection): void {
     const visit = this.#visits.get(connection);
     if (visit === undefined || visit.isJoining) return;
@@ -48,7 +48,7 @@ export class Lobby {
     visit.timer = this.#deadline(connection, JOIN_CONVERSATION_MS_MAX, "the conversation took too long");
   }
 
-  /** It is a member's link now, or gone. */
+  /** Stops tracking a connection that has closed or become a member link. */
   leave(connection: Connection): void {
     const visit = this.#visits.get(connection);
     if (visit === undefined) return;

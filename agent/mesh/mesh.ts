@@ -35,9 +35,8 @@ import { unreachable } from "./unreachable.ts";
 
 /** Addresses of one peer that a single dial tries. */
 const DIAL_ADDRESSES_MAX = 16;
-/** How long a machine may take to accept a connection. Milliseconds. */
 const ANSWER_MS_MAX = 3000;
-/** Longest for one dial over all addresses, waiting in libp2p's queue included. Milliseconds. */
+/** Total timeout for dialing all of a peer's addresses, including time in libp2p's queue. */
 const DIAL_MS_MAX = 30_000;
 
 const PROTOCOLS = { control: CONTROL_PROTOCOL, bulk: BULK_PROTOCOL } as const satisfies Record<
@@ -53,17 +52,17 @@ interface MeshDeps {
 
 interface MeshOptions extends SearchOptions {
   readonly listen: readonly SocketAddress[];
-  /** Told to others in place of where it listens; for hosts behind address translation. */
+  /** Addresses advertised instead of the listen addresses, for hosts behind NAT. */
   readonly advertise?: readonly SocketAddress[];
   /** This agent's software version, for its hello. */
   readonly software: string;
-  /** Callers that may be in their handshake at once. Default: MESH_HANDSHAKES_MAX. */
+  /** Maximum concurrent inbound handshakes. Defaults to `MESH_HANDSHAKES_MAX`. */
   readonly handshakesMax?: number;
 }
 
 /**
- * The mesh over libp2p. One instance lives from the first start through every cluster: before the first, and after being
- * removed, it has no members and only the join protocol is served.
+ * The libp2p mesh transport. One instance lasts for the whole process; while the host is not in a cluster it has no
+ * members and serves only the join protocol.
  */
 export class Mesh implements Transport, StrangerTransport {
   readonly self: MemberId;
@@ -75,13 +74,13 @@ export class Mesh implements Transport, StrangerTransport {
   readonly #peers = new Map<MemberId, Peer>();
   readonly #listeners = new Set<(event: PeerEvent) => void>();
   readonly #boot = randomUUID();
-  /** Connections that somebody dialled and uses. */
+  /** Outbound connections already claimed by a dial. */
   readonly #dialled = new WeakSet<Connection>();
   #bound: readonly string[] = [];
   #node: MeshNode | null = null;
   #finder: Finder | null = null;
   #cluster: Parameters<Transport["setCluster"]>[0] = null;
-  /** To whom a link is kept; null: to all. */
+  /** Peers with a persistent link; null means all members. */
   #kept: ReadonlySet<MemberId> | null = null;
   #joinHandler: ((channel: StrangerChannel) => Promise<void>) | null = null;
 
@@ -148,12 +147,12 @@ export class Mesh implements Transport, StrangerTransport {
       throw new AppError("config_error", { field: "mesh_listen", rule });
     }
     this.#node = node;
-    this.#deps.log.info({ peer: this.self, addresses: this.listenAddrs() }, "mesh listens");
+    this.#deps.log.info({ peer: this.self, addresses: this.listenAddrs() }, "mesh is listening");
     for (const peer of this.#peers.values()) peer.kick();
     this.#finder = this.#lookForMissing();
   }
 
-  /** Says goodbye to all members and stops listening. */
+  /** Sends a `bye` to all members and stops listening. */
   async close(): Promise<void> {
     const node = this.#node;
     this.#node = null;
@@ -266,7 +265,10 @@ export class Mesh implements Transport, StrangerTransport {
         throw error;
       }
     } catch (error) {
-      this.#deps.log.info({ peer: target.peer, addresses: target.meshAddrs, err: error }, "join call failed");
+      this.#deps.log.info(
+        { peer: target.peer, addresses: target.meshAddrs, err: error },
+        "failed to open a join channel",
+      );
       throw unreachable(target.peer, error);
     }
   }
@@ -297,7 +299,10 @@ export class Mesh implements Transport, StrangerTransport {
     };
   }
 
-  /** A link for the moment, to a member to whom none is kept. Null when none comes about in time. Rejects with the signal's reason. */
+  /**
+   * Opens a temporary link to a member that has no persistent one. Returns null on failure or timeout; rejects on
+   * abort.
+   */
   async #reach(
     to: MemberId,
     { timeoutMs, signal }: { readonly timeoutMs: number; readonly signal?: AbortSignal },
@@ -318,7 +323,7 @@ export class Mesh implements Transport, StrangerTransport {
     }
   }
 
-  /** A connection of its own, never one that something else uses. */
+  /** Dials the peer and returns a dedicated connection, never a shared one. */
   async #dial(
     peer: MemberId,
     addresses: readonly string[],
@@ -344,7 +349,7 @@ export class Mesh implements Transport, StrangerTransport {
     throw failure;
   }
 
-  /** An address where no machine answers does not keep the next one waiting for long. */
+  /** Dials one address with a short connect timeout, so that a dead address does not delay the next. */
   async #dialOne(
     node: MeshNode,
     target: Multiaddr,
@@ -365,7 +370,8 @@ export class Mesh implements Transport, StrangerTransport {
             onAnswer?.();
           },
         });
-        // To those who dial one peer at the same moment libp2p gives one connection, which the first to end would close for all.
+        // libp2p shares one connection among concurrent dials to a peer, and the first user to finish would close it
+        // for all.
         if (this.#dialled.has(connection)) continue;
         this.#dialled.add(connection);
         return connection;
@@ -393,7 +399,7 @@ export class Mesh implements Transport, StrangerTransport {
             hint: (id, address) => {
               const peer = this.#peers.get(id);
               peer?.hint(address);
-              // Any member knows where the others are.
+              // With no links at all, connect to any member found: it has the addresses of the others.
               if (this.connected().length === 0) void peer?.reach();
             },
           },
@@ -414,9 +420,9 @@ export class Mesh implements Transport, StrangerTransport {
     this.#lobby.leave(connection);
     const { remotePeer } = connection;
     if (this.#peers.has(remotePeer.toString())) return;
-    // libp2p would remember every stranger that ever called.
+    // libp2p would otherwise retain every non-member that ever connected.
     this.#node?.peerStore.delete(remotePeer).catch((error: unknown) => {
-      this.#deps.log.debug({ err: error }, "could not forget a stranger");
+      this.#deps.log.debug({ err: error }, "failed to remove a non-member from the peer store");
     });
   }
 
@@ -441,7 +447,7 @@ export class Mesh implements Transport, StrangerTransport {
     try {
       await handler(channel);
     } catch (error) {
-      this.#deps.log.info({ peer: channel.remote, err: error }, "join conversation failed");
+      this.#deps.log.info({ peer: channel.remote, err: error }, "join protocol exchange failed");
     }
   }
 
@@ -451,13 +457,13 @@ export class Mesh implements Transport, StrangerTransport {
       try {
         listener(event);
       } catch (error) {
-        this.#deps.log.error({ peer: event.peer, err: error }, "peer listener failed"); // The link is not to blame.
+        this.#deps.log.error({ peer: event.peer, err: error }, "peer listener failed"); // A listener's error must not break the link.
       }
     }
   }
 }
 
-/** The system's own words (`listen EADDRINUSE: address already in use 10.0.0.1:9444`) out of libp2p's long ones. */
+/** Extracts the OS error (`listen EADDRINUSE: address already in use 10.0.0.1:9444`) from libp2p's message. */
 function listenCause(error: unknown): string {
   const text = error instanceof Error ? error.message : String(error);
   return /\blisten E[^\n]*/.exec(text)?.[0] ?? text;

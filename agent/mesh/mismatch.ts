@@ -1,6 +1,6 @@
 import type { ByeReason, WireHello } from "./wire.ts";
 
-/** Why the two hellos do not belong together; null if they do. */
+/** Returns why two peers' hello messages are incompatible, or null if they match. */
 export function mismatch(ours: WireHello, theirs: WireHello): ByeReason | null {
   if (ours.protocol !== theirs.protocol) return "other_protocol";
   if (ours.cluster_id !== theirs.cluster_id) return "other_cluster";

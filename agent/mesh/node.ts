@@ -13,19 +13,19 @@ import { limitStranger } from "./stranger-budget.ts";
 
 const DAY_MS = 86_400_000;
 
-/** Two per pair while both sides dial at once, and some for strangers. */
+/** Allows two connections per member, for simultaneous dials, plus some for non-members. */
 const CONNECTIONS_MAX = 2 * MEMBERS_MAX + 256;
 /** Streams one peer may have open on a connection: control, bulk, join, and those still being negotiated. */
 const STREAMS_MAX = 8;
 /**
- * Longest from an accepted socket to a known peer id, and for naming a stream's protocol. When many agents start on one machine, or call one
- * at the same time, a handshake waits for its turn: whoever gives up begins anew, and all work so far was for nothing. Milliseconds.
+ * Timeout for authenticating a connection and for negotiating a stream's protocol. It is generous because handshakes
+ * queue up when many agents start or dial at once, and a retry wastes the work done so far.
  */
 export const HANDSHAKE_MS_MAX = 15_000;
 
 /**
- * libp2p makes loggers for each connection and stream and calls them some twenty times for each message, whether anybody listens or not. What an
- * operator has to know of a connection the mesh says itself.
+ * libp2p creates loggers per connection and stream and calls them about 20 times per message, even when disabled. The
+ * mesh logs the relevant connection events itself.
  */
 const SILENT: Logger = Object.assign(() => undefined, {
   enabled: false,
@@ -34,18 +34,18 @@ const SILENT: Logger = Object.assign(() => undefined, {
   newScope: () => SILENT,
 });
 
-/** libp2p, and what the mesh asks of it beyond its interface. */
+/** A libp2p node with the extra service that the mesh needs. */
 export type MeshNode = Libp2p<{
   /**
-   * Where the listeners are: `/ip4/10.0.0.1/tcp/9444`, wildcards resolved. `getMultiaddrs` leaves out every public address until other
-   * peers have confirmed it, which nobody does here.
+   * Returns the listen multiaddrs with wildcards resolved, e.g. `/ip4/10.0.0.1/tcp/9444`. `getMultiaddrs` omits public
+   * addresses until peers confirm them, which never happens here.
    */
   readonly listening: () => readonly string[];
 }>;
 
 /**
- * libp2p as the mesh needs it, not started. What is set here are the defaults that would close, limit or delay what a mesh
- * of long-lived streams behind few addresses does; membership alone judges who is alive, so nothing else may hang up.
+ * Creates the libp2p node without starting it. Overrides the defaults that would close, limit or delay long-lived
+ * streams from few addresses: only the membership protocol decides whether a peer is alive.
  */
 export async function createNode(options: {
   readonly identity: MeshIdentity;
@@ -53,7 +53,7 @@ export async function createNode(options: {
   readonly listen: readonly string[];
   readonly handshakesMax: number;
   readonly isMember: (peer: string) => boolean;
-  /** Asked once the peer id of a caller is proven; true cuts it off. `source`: see sourceOfAddress. */
+  /** Called once an inbound peer is authenticated; true rejects the connection. For `source`, see `sourceOfAddress`. */
   readonly refuses: (peer: string, source: string) => boolean;
 }): Promise<MeshNode> {
   const handshakes = new Handshakes(options.handshakesMax);
@@ -78,7 +78,7 @@ export async function createNode(options: {
         maxInboundStreams: STREAMS_MAX,
         maxOutboundStreams: STREAMS_MAX,
         streamOptions: { inactivityTimeout: DAY_MS },
-        // Links beat by themselves, and only where nothing else is said. Yamux would ping each peer from both ends.
+        // Links send their own heartbeats, only when idle. Yamux keep-alive would ping from both ends.
         enableKeepAlive: false,
       }),
     ],
@@ -87,7 +87,7 @@ export async function createNode(options: {
       maxConnections: CONNECTIONS_MAX,
       // All agents of a site may come from one address at once: behind NAT, or after a power cut.
       inboundConnectionThreshold: Number.POSITIVE_INFINITY,
-      // Handshakes counts them by address.
+      // `HandshakeLimiter` limits pending connections per address instead.
       maxIncomingPendingConnections: Number.POSITIVE_INFINITY,
       maxParallelDials: 128,
       maxDialQueueLength: CONNECTIONS_MAX,
@@ -95,7 +95,7 @@ export async function createNode(options: {
       inboundUpgradeTimeout: HANDSHAKE_MS_MAX,
       inboundStreamProtocolNegotiationTimeout: HANDSHAKE_MS_MAX,
       outboundStreamProtocolNegotiationTimeout: HANDSHAKE_MS_MAX,
-      // The mesh dials its members by itself, for life; libp2p's own attempts give up.
+      // The mesh redials members indefinitely itself; libp2p's retries eventually stop.
       reconnectRetries: 0,
       // The caller has put the addresses in order.
       addressSorter: () => 0,

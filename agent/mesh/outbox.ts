@@ -3,23 +3,22 @@ import type { Stream } from "@libp2p/interface";
 /** Most bytes handed to the stream at a time: what fits one noise frame (65,519) beside the muxer's header. */
 const CHUNK_BYTES = 65_000;
 
-/** One frame on its way. `sent` turns true when its first byte is handed to the stream: from then on it may arrive. */
+/** A queued frame. `sent` becomes true when its first byte is written, after which the peer may receive it. */
 export interface Ticket {
   readonly bytes: Uint8Array;
   sent: boolean;
 }
 
 /**
- * What waits to be written to one stream. Frames pushed together leave together, because the encryption
- * costs by the write rather than by the byte. Obeys the stream's `send() === false`, so that what waits, waits here,
- * where it is counted, can be refused, and is known not to have been sent.
+ * Write queue for one stream. Batches frames because encryption cost is mostly per write. Honors backpressure
+ * (`send() === false`), so pending frames stay here, where they can be counted, refused and known to be unsent.
  */
 export class Outbox {
   readonly #stream: Stream;
   readonly #bytesMax: number;
   #queue: Ticket[] = [];
   #bytes = 0;
-  /** The part of a large frame that is still to be handed over. */
+  /** Unwritten remainder of a large frame. */
   #rest: Uint8Array | null = null;
   #scheduled = false;
   #closed = false;
@@ -40,7 +39,7 @@ export class Outbox {
     return ticket;
   }
 
-  /** Takes a frame back that has not been sent. False: too late. */
+  /** Removes a frame from the queue. Returns false if it has already been sent. */
   takeBack(ticket: Ticket): boolean {
     if (ticket.sent) return false;
     const at = this.#queue.indexOf(ticket);
@@ -56,12 +55,12 @@ export class Outbox {
     return this.#bytes + this.#stream.writeBufferLength;
   }
 
-  /** Hands over what it can now, without waiting for the end of the turn: before a stream is closed. */
+  /** Writes as much as possible synchronously. Used before closing the stream. */
   flush(): void {
     while (!this.#closed && this.#hasWork() && !this.#stream.writableNeedsDrain) this.#sendChunk();
   }
 
-  /** Nothing is accepted or sent any more. What was queued stays unsent. */
+  /** Stops accepting and sending frames, and discards those queued. */
   close(): void {
     this.#closed = true;
     this.#queue = [];
@@ -79,7 +78,7 @@ export class Outbox {
     queueMicrotask(() => this.#turn());
   }
 
-  /** One chunk a turn of the event loop: a large frame of this stream must not keep a small one of another waiting. */
+  /** Writes one chunk per event loop iteration, so that a large frame does not delay other streams. */
   #turn(): void {
     this.#scheduled = false;
     if (this.#closed || !this.#hasWork() || this.#stream.writableNeedsDrain) return;
@@ -93,7 +92,7 @@ export class Outbox {
     try {
       this.#stream.send(this.#nextChunk());
     } catch {
-      this.close(); // The stream is closing: its close event tells the rest.
+      this.close(); // The stream is closing; its close event triggers the cleanup.
     }
   }
 

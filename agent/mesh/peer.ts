@@ -15,19 +15,18 @@ import { mismatch } from "./mismatch.ts";
 import { isLasting, Refusals } from "./refusals.ts";
 import { type Twin, Twins } from "./twins.ts";
 
-/** How long a link has to prove that it is alive when somebody asks, as when a second one comes. Milliseconds. */
+/** Ping timeout when testing an existing link, e.g. because a second connection arrived. */
 const PROBE_MS = 1000;
-/** How long a link has to prove it when its peer was found dead: less than it takes to call anew. Milliseconds. */
+/** Ping timeout for the link of a peer declared dead; shorter than redialing takes. */
 const DOUBT_MS = 3000;
-/** How long another host with the peer's key is looked for at its addresses. Shorter than the caller waits for an answer. Milliseconds. */
+/** Timeout for dialing another host that has the peer's key. Shorter than the connecting peer's handshake timeout. */
 const LOOK_MS_MAX = 2000;
-/** Addresses heard of by hints that are kept, and how often one may cause a call. Milliseconds. */
+/** Number of discovered addresses retained, and the minimum interval between the dials they trigger. */
 const HINTS_MAX = 4;
 const HINT_MS = 1000;
-/** How long a link to which nothing holds is kept for the next one who has a use for it. Milliseconds. */
+/** How long an idle temporary link stays open for reuse. */
 const UNUSED_MS = 30_000;
 
-/** What a member's links need of the mesh. */
 export interface PeerDeps {
   readonly self: MemberId;
   readonly clock: Clock;
@@ -37,7 +36,7 @@ export interface PeerDeps {
   readonly line: CallLine;
   /** This agent's hello now; null while it belongs to no cluster. */
   readonly hello: () => WireHello | null;
-  /** Opens a connection of its own to one of the addresses. Rejects if none answers. `onAnswer`: a machine is there, the handshake begins. */
+  /** Opens a dedicated connection to one of the addresses, or rejects. Calls `onConnected` when TCP connects. */
   readonly dial: (
     peer: MemberId,
     addresses: readonly string[],
@@ -49,14 +48,14 @@ export interface PeerDeps {
 }
 
 /**
- * One member, reached over one link at a time. If a link to it is kept it is dialled for life, else when somebody has something to say to it;
- * then whoever called lets go once nobody has a use for the link. The other side calls if that one keeps it.
+ * Maintains at most one active link to a member. A persistent link is redialed indefinitely. Other links are opened
+ * when needed and closed by the dialer when idle; the peer redials if the link is persistent on its side.
  *
- * One side of each pair calls first, the other one only when that has not come about in time.
+ * One side of each pair dials first; the other dials only after a delay.
  *
- * When both sides dial at once there are two candidates. The side with the smaller peer id is the judge of the pair and the
- * only one that refuses: it keeps the link it has if that answers a probe. The other side takes what the judge accepts, so
- * both always end with the same one, and the first to be ready is used at once.
+ * Simultaneous dials produce two candidates. The side with the smaller peer id is the arbiter and the only one that
+ * refuses: it keeps its current link if that responds to a ping. The other side follows, so both end up on the same
+ * link, and the first one ready is used immediately.
  */
 export class Peer implements LinkOwner {
   readonly id: MemberId;
@@ -68,9 +67,8 @@ export class Peer implements LinkOwner {
   #closed = false;
   #isKept: boolean;
   #isRefusing = false;
-  /** The dial for somebody who needs the link now. */
   #reaching: Promise<void> | null = null;
-  /** The link that ends once it is unused. */
+  /** The link scheduled to be closed when idle. */
   #loose: Link | null = null;
   readonly #candidates = new Map<string, Link>();
   #addresses: readonly string[] = [];
@@ -78,11 +76,10 @@ export class Peer implements LinkOwner {
   #hinted: readonly string[] = [];
   #nextHintMs = 0;
   #link: Link | null = null;
-  /** The link this side has accepted last, up or about to be. Only the judge decides by it. */
+  /** The most recently accepted link, which may not be up yet. Only the side that arbitrates duplicates uses it. */
   #chosen: Link | null = null;
-  /** The link that is being asked whether it is alive. */
+  /** The link currently being pinged because its peer was declared dead. */
   #doubted: Link | null = null;
-  /** The dial under way. */
   #call: AbortController | null = null;
   #wait: AbortController | null = null;
   #admitting: Promise<void> = Promise.resolve();
@@ -104,17 +101,16 @@ export class Peer implements LinkOwner {
     return this.#link;
   }
 
-  /** A link is kept, and there is none now. */
+  /** Whether the peer should have a persistent link but is disconnected. */
   get isMissing(): boolean {
     return this.#isKept && this.#link === null;
   }
 
-  /** It was there when it was called last, and let no link come up; not that it had no time. */
+  /** Whether the peer was reachable on the last dial but refused the link. Timeouts do not count. */
   get isRefusing(): boolean {
     return this.#isRefusing && this.#link === null;
   }
 
-  /** Whether a link is to be kept from now on. */
   keep(isKept: boolean): void {
     if (isKept === this.#isKept) return;
     this.#isKept = isKept;
@@ -122,7 +118,7 @@ export class Peer implements LinkOwner {
     else if (this.#link === null) this.kick();
   }
 
-  /** The link for somebody who needs it now: one that is not kept is made for the moment. Null when there is none. */
+  /** Returns the link, dialing first if it is not a persistent one. Returns null if no link is up. */
   async reach(): Promise<Link | null> {
     const isIdle = this.#link === null && this.#call === null && !this.#isKept && !this.#closed;
     if (isIdle) this.#reaching = this.#dial().finally(() => (this.#reaching = null));
@@ -130,7 +126,7 @@ export class Peer implements LinkOwner {
     return this.#link;
   }
 
-  /** Where the registry says it is. A change is tried at once. */
+  /** Sets the peer's addresses from the registry. A change triggers a dial. */
   setAddresses(addresses: readonly string[]): void {
     if (addresses.length === this.#addresses.length && addresses.every((a, i) => a === this.#addresses[i])) {
       return;
@@ -140,7 +136,7 @@ export class Peer implements LinkOwner {
     this.kick();
   }
 
-  /** Somebody claims that it is there, and there only its handshake can prove it. Called at once, while it has no link. */
+  /** Adds a discovered address, unverified until the handshake, and dials it if the peer has no link. */
   hint(address: string): void {
     const nowMs = this.#deps.clock.monotonicMs();
     if (this.#link !== null || nowMs < this.#nextHintMs) return;
@@ -150,19 +146,23 @@ export class Peer implements LinkOwner {
     this.kick();
   }
 
-  /** Dials now, or soon if the other side is to call first, unless there is a link, a dial under way, or no cluster to speak for. */
+  /**
+   * Dials now, or after a delay if the peer dials first. Does nothing if linked, already dialing or not in a cluster.
+   */
   kick(): void {
     this.#cancelWait();
     if (this.#callsFirst) this.#dialUnlessLinked();
     else if (this.#call === null) this.#dialIn(this.#backOff.courtesy());
   }
 
-  /** Whether the agent at the other end of the link is there now. */
+  /** Returns whether the peer responds to a ping. */
   async answers(): Promise<boolean> {
     return (await (await this.reach())?.probe(PROBE_MS)) ?? false;
   }
 
-  /** The peer was found dead: a link that is cut would else wait for TCP's own back-off when the network is whole again. */
+  /**
+   * Pings a peer declared dead and drops the link on timeout, to avoid waiting out TCP backoff after a partition heals.
+   */
   async doubt(): Promise<void> {
     const link = this.#link;
     if (link === null || this.#doubted === link) return;
@@ -171,15 +171,15 @@ export class Peer implements LinkOwner {
     if (this.#doubted === link) this.#doubted = null;
   }
 
-  /** The peer called and opened this stream. */
+  /** Attaches a stream that the peer opened on an inbound connection. */
   takeStream(connection: Connection, kind: StreamClass, stream: Stream): void {
     this.#backOff.reset();
-    this.#cancelWait(); // Whatever becomes of this call decides when to dial next.
+    this.#cancelWait(); // The outcome of this inbound connection determines the next dial.
     const link = this.#candidates.get(connection.id) ?? this.#candidate(connection, false);
     link.attach(kind, stream);
   }
 
-  /** Ends all links and starts anew: the cluster has changed. */
+  /** Ends all links and redials after the cluster identity has changed. */
   restart(reason: ByeReason): void {
     this.#endAll(reason);
     this.#refusals.clear();
@@ -187,7 +187,7 @@ export class Peer implements LinkOwner {
     this.kick();
   }
 
-  /** No member any more, or the mesh stops. */
+  /** Ends all links permanently, when the peer is removed or the mesh stops. */
   close(reason: ByeReason): void {
     this.#closed = true;
     this.#call?.abort();
@@ -253,7 +253,7 @@ export class Peer implements LinkOwner {
     return link;
   }
 
-  /** One candidate at a time, in the order of their hellos. */
+  /** Accepts or refuses a candidate link. Runs for one candidate at a time, in order of hello arrival. */
   async #admit(link: Link, theirs: WireHello): Promise<void> {
     const ours = this.#deps.hello();
     if (ours === null) {
@@ -274,7 +274,7 @@ export class Peer implements LinkOwner {
     }
   }
 
-  /** What becomes of a candidate in view of the link that is there already. */
+  /** Decides whether a candidate link replaces the existing one or is refused. */
   async #compare(candidate: Link): Promise<"take" | "duplicate" | "identity_in_use"> {
     if (this.#twins.areKnown && (await this.#twins.hasOther(twinAt(candidate)))) return "identity_in_use";
     const current = this.#judge ? this.#chosen : this.#link;
@@ -282,7 +282,7 @@ export class Peer implements LinkOwner {
     const sameBoot = current.boot === candidate.boot;
     if (sameBoot && !this.#judge) return "take";
     if (!(await current.probe(PROBE_MS))) {
-      if (current !== this.#link) current.end("replaced"); // One that is up goes once the new one is.
+      if (current !== this.#link) current.end("replaced"); // An active link is closed only once its replacement is up.
       return "take";
     }
     if (sameBoot) return "duplicate";
@@ -302,7 +302,7 @@ export class Peer implements LinkOwner {
     this.#link?.end("identity_in_use");
   }
 
-  /** Whether a host that has the peer's key answers at one of these addresses. */
+  /** Returns whether a host with the peer's key responds at one of the addresses. */
   async #isAt(addresses: readonly string[]): Promise<boolean> {
     try {
       const connection = await this.#deps.dial(this.id, addresses, AbortSignal.timeout(LOOK_MS_MAX));
@@ -328,19 +328,19 @@ export class Peer implements LinkOwner {
     let reason: string | null = null;
     using turn = await line.enter(this.#callsFirst);
     try {
-      // Meanwhile the other side may have called, or nobody may need the link any more.
+      // While the dial was queued, the peer may have connected or the link may have become unnecessary.
       const isCalled = this.#link !== null || this.#candidates.size > 0;
       const isWanted = this.#isKept || this.#reaching !== null;
       if (isWanted && !isCalled) reason = await this.#callOnce(turn, call.signal);
-      if (reason !== null) log.debug({ peer: this.id, reason }, "call did not come through");
+      if (reason !== null) log.debug({ peer: this.id, reason }, "dial failed");
     } catch (error) {
-      log.debug({ peer: this.id, err: error }, "call did not come through");
+      log.debug({ peer: this.id, err: error }, "dial failed");
     }
     this.#call = null;
     this.#retry(reason ?? "", turn.busyMs);
   }
 
-  /** Dials, opens both streams, says hello. Null: a link is up; else why this one is not. */
+  /** Dials, opens both streams and sends the hello. Returns null on success, otherwise the failure reason. */
   async #callOnce(turn: Turn, signal: AbortSignal): Promise<string | null> {
     signal.throwIfAborted();
     const addresses = [...new Set([...this.#hinted, ...this.#addresses, ...this.#learnt])];
@@ -369,7 +369,7 @@ export class Peer implements LinkOwner {
     return reason;
   }
 
-  /** `busyMs`: how long the peer had been there without an answer. */
+  /** Schedules the next dial. `busyMs` is how long the peer was connected without completing the handshake. */
   #retry(reason: string, busyMs: number): void {
     if (this.#wait !== null) return;
     this.#dialIn(this.#waitAfter(reason, busyMs) + (this.#callsFirst ? 0 : this.#backOff.courtesy()));
@@ -395,7 +395,7 @@ export class Peer implements LinkOwner {
     this.#wait = null;
   }
 
-  /** Whoever was called leaves it to the other side, so that no link comes and goes that one of the two keeps. */
+  /** Closes a temporary link once it is idle. Only the dialer does so, or a link persistent on one side would flap. */
   #letGoOnceUnused(): void {
     const link = this.#link;
     if (this.#isKept || link === null || !link.dialed || this.#loose === link) return;

@@ -4,7 +4,7 @@ import type { Log } from "#agent/ports/log.ts";
 import type { PeerEvent } from "#agent/ports/transport.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** Reasons that seldom pass by themselves: not worth asking again soon. */
+/** Refusal reasons that rarely resolve themselves, so a quick redial is pointless. */
 const LASTING: readonly string[] = [
   "other_cluster",
   "other_incarnation",
@@ -25,8 +25,8 @@ interface Deps {
 }
 
 /**
- * Tells of the links to one peer that were refused. What is refused is refused again with every call: the log is told once, until
- * something has changed; whoever waits for an event, each time.
+ * Reports refused links to one peer. Refusals repeat on every dial, so each reason is logged once until `clear`; events
+ * are emitted every time.
  */
 export class Refusals {
   readonly #deps: Deps;
@@ -38,12 +38,15 @@ export class Refusals {
     this.#peer = options.peer;
   }
 
-  /** Something has changed: what is refused from now on is news. */
+  /** Resets log deduplication, so the next refusal is logged again. */
   clear(): void {
     this.#told.clear();
   }
 
-  /** Ends a link whose other side is not in our cluster. Where it is in another life of it, both sides hear which: the earlier one is over. */
+  /**
+   * Ends a link to a peer of a different cluster. If only the incarnation or lineage differs, sends the hello first so
+   * that both sides can determine which is outdated.
+   */
   refuse(link: Link, reason: ByeReason, ours: WireHello, theirs: WireHello): void {
     const { log, emit } = this.#deps;
     const peer = this.#peer;
@@ -61,7 +64,7 @@ export class Refusals {
     if (reason === "other_lineage") emit({ type: "apart", peer, incarnation });
   }
 
-  /** The other side has refused a link, or ended it. */
+  /** Handles the peer refusing or ending a link. */
   heard(link: Link, reason: string): void {
     const { log, self } = this.#deps;
     const fields = { peer: this.#peer, remote: link.remoteAddr, reason };
@@ -69,7 +72,7 @@ export class Refusals {
       const text = "refused: another live host has this agent's key (a cloned disk?)";
       this.#once(reason, () => log.error({ ...fields, self }, text));
     } else if (isLasting(reason)) {
-      // Whoever has heard the hello of another cluster refuses it as well, and says more of it.
+      // If the peer's hello arrived, this side refuses the link too and logs more detail.
       if (link.hello !== null && reason !== "violation") return;
       this.#once(reason, () => log.warn(fields, "refused by a member"));
     }

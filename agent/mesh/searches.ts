@@ -8,22 +8,21 @@ import { Beacon } from "./beacon.ts";
 import { Seeds, type Seed } from "./seeds.ts";
 
 export interface SearchOptions {
-  /** Where to ask for members that are not where they were. */
+  /** Seed addresses for finding members whose address has changed. */
   readonly seeds?: readonly Seed[];
-  /** Whether to call out to hosts on the same wire as long as members are missing. */
+  /** Whether to use multicast discovery on the local network while members are missing. */
   readonly beacon?: boolean;
 }
 
 interface Deps {
   readonly log: Log;
   readonly self: MemberId;
-  /** Null before it is started, and once it stops. */
+  /** Returns the libp2p node, or null while it is not running. */
   readonly node: () => MeshNode | null;
-  /** This peer may be at this address. */
+  /** Reports a possible address of a peer. */
   readonly hint: (peer: MemberId, address: string) => void;
 }
 
-/** The ways in which a mesh that is configured so looks for members. */
 export function searchesOf({ log, self, node, hint }: Deps, options: SearchOptions): readonly Search[] {
   const { seeds = [], beacon = false } = options;
   const searches: Search[] = [];

@@ -5,12 +5,12 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { Search } from "./finder.ts";
 import { lookup } from "node:dns/promises";
 
-/** Addresses of one name that are tried. */
+/** Maximum IP addresses tried per seed name. */
 const ADDRESSES_MAX = 4;
-/** Longest for one address to answer and prove who it is. Milliseconds. */
+/** Timeout for connecting to and authenticating one seed address. */
 const ANSWER_MS_MAX = 5000;
 
-/** A place where some member may be: a name or an IP address, and a port. */
+/** Host name or IP address, and port, at which a member may be found. */
 export interface Seed {
   readonly host: string;
   readonly port: number;
@@ -18,15 +18,15 @@ export interface Seed {
 
 interface Deps {
   readonly log: Log;
-  /** Opens a connection, to whomever is there. */
+  /** Connects to the address, accepting any peer id. */
   readonly dial: (address: Multiaddr, signal: AbortSignal) => Promise<Connection>;
-  /** This peer proved to be at this address. */
+  /** Called with the peer that authenticated at an address. */
   readonly found: (peer: MemberId, address: string) => void;
 }
 
 /**
- * Asks who is at places that an operator has named; names are resolved at each look, so a record in DNS that follows a host
- * is enough. The handshake proves the peer id, and nothing else is asked: a stranger is hung up on.
+ * Identifies the peers at operator-configured seed addresses. Names are resolved on every attempt, so dynamic DNS
+ * works. The connection is closed as soon as the handshake has authenticated the peer id.
  */
 export class Seeds implements Search {
   readonly #deps: Deps;
@@ -37,7 +37,7 @@ export class Seeds implements Search {
     this.#seeds = options.seeds;
   }
 
-  /** One after the other: each resolution takes one of the few threads that the disk needs, too. */
+  /** Tries the seeds sequentially, because DNS lookups share a small thread pool with disk I/O. */
   async look(): Promise<void> {
     for (const seed of this.#seeds) {
       for (const address of await this.#resolve(seed)) await this.#ask(address);
@@ -45,7 +45,7 @@ export class Seeds implements Search {
   }
 
   rest(): void {
-    // Nothing stays open between two looks.
+    // Nothing stays open between discovery attempts.
   }
 
   async #resolve({ host, port }: Seed): Promise<readonly string[]> {
@@ -55,7 +55,7 @@ export class Seeds implements Search {
         .slice(0, ADDRESSES_MAX)
         .map(({ address, family }) => `/ip${family === 6 ? 6 : 4}/${address}/tcp/${port}`);
     } catch (error) {
-      this.#deps.log.debug({ host, err: error }, "a mesh seed's name has no address");
+      this.#deps.log.debug({ host, err: error }, "failed to resolve a mesh seed");
       return [];
     }
   }
@@ -67,7 +67,7 @@ export class Seeds implements Search {
       connection.abort(new Error("only asked who is there"));
       this.#deps.found(peer, address);
     } catch (error) {
-      this.#deps.log.debug({ address, err: error }, "nobody answers at a mesh seed");
+      this.#deps.log.debug({ address, err: error }, "mesh seed is unreachable");
     }
   }
 }

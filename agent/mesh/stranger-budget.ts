@@ -1,10 +1,13 @@
 import type { MultiaddrConnection } from "@libp2p/interface";
 
-/** One unit is one write, or one KiB received. A join takes a few dozen, and 64 more for each frame of the largest size. */
+/**
+ * Traffic budget per connection; a unit is one write or one KiB received. A join uses a few dozen, plus 64 per
+ * maximum-size frame.
+ */
 const UNITS_MAX = 512;
 const KIB = 1024;
 
-/** Where the TCP transport delivers bytes. Not part of libp2p's interface; a `message` listener would take them from the handshake. */
+/** libp2p's internal hook for incoming TCP data. A public `message` listener would steal bytes from the handshake. */
 interface Receiver {
   onData: (data: Uint8Array) => void;
 }
@@ -20,7 +23,7 @@ export function limitStranger(connection: MultiaddrConnection, isMember: () => b
   const spend = (units: number): void => {
     left -= units;
     if (left >= 0) return;
-    // Closing may write, too.
+    // Lift the limit first, because closing the connection may also write.
     left = Infinity;
     if (!isMember()) connection.abort(new Error("a stranger has used up its budget"));
   };

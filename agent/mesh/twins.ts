@@ -1,13 +1,13 @@
 import type { Clock } from "#agent/ports/clock.ts";
 
-/** How long a host may be silent until it counts as gone: longer than an agent of any version waits between two calls. Milliseconds. */
+/** Time without contact after which a host counts as gone; longer than any agent version's redial interval. */
 const SILENCE_MS_MAX = 35_000;
 
-/** One of several live hosts that have the same key, as its link shows it. */
+/** One of several live hosts that share a peer key. */
 export interface Twin {
-  /** Which start of its agent this is. */
+  /** Random id of the host's current agent run. */
   readonly boot: string;
-  /** Where it says that it listens. */
+  /** The host's advertised listen addresses. */
   readonly meshAddrs: readonly string[];
   /** The address at the other end of the connection: `/ip4/10.0.0.1/tcp/40000`. */
   readonly remoteAddr: string;
@@ -15,13 +15,13 @@ export interface Twin {
 
 interface Deps {
   readonly clock: Clock;
-  /** Whether a host with that key is at one of these addresses. */
+  /** Returns whether a host with the duplicated key responds at one of the addresses. */
   readonly isAt: (addresses: readonly string[]) => Promise<boolean>;
 }
 
 /**
- * Live hosts that were found to have one peer's key. Nobody can tell which of them is the true one, so none is let in before all others are
- * gone. Each time one calls, the others are looked for where they said that they listen.
+ * Tracks live hosts that share one peer key. The original cannot be identified, so all are refused until only one
+ * remains. Whenever one connects, the others are probed at their advertised addresses.
  */
 export class Twins {
   readonly #deps: Deps;
@@ -31,18 +31,18 @@ export class Twins {
     this.#deps = deps;
   }
 
-  /** Whether several hosts had the key when one called last. */
+  /** Whether several hosts shared the key at the last connection attempt. */
   get areKnown(): boolean {
     return this.#known.size > 0;
   }
 
-  /** This one is alive. */
+  /** Records a host as alive. */
   add(twin: Twin): void {
     const { boot, meshAddrs, remoteAddr } = twin;
     this.#known.set(boot, { boot, meshAddrs, remoteAddr, heardMs: this.#deps.clock.monotonicMs() });
   }
 
-  /** Whether another one than this, which calls now, is still there. Forgets all that are gone. */
+  /** Returns whether a host other than `caller` still uses the key. Removes the hosts that are gone. */
   async hasOther(caller: Twin): Promise<boolean> {
     for (const twin of this.#known.values()) {
       if (twin.boot !== caller.boot && !(await this.#isThere(twin, caller))) this.#known.delete(twin.boot);
@@ -57,7 +57,7 @@ export class Twins {
     if (this.#deps.clock.monotonicMs() - twin.heardMs >= SILENCE_MS_MAX) return false;
     const elsewhere = twin.meshAddrs.filter((address) => !caller.meshAddrs.includes(address));
     if (elsewhere.length > 0) return this.#deps.isAt(elsewhere);
-    // The same addresses on the same host: the caller's agent has started anew.
+    // Identical addresses from the same host mean that the agent merely restarted.
     return hostOf(twin) !== hostOf(caller);
   }
 }

@@ -2,12 +2,12 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** How libp2p's noise says that the other side has another key than the one that was dialled. */
+/** Matches libp2p's Noise error for a remote key that differs from the dialed peer id. */
 const OTHER_KEY = /does not match expected remote identity key/;
 
-/** Why a peer could not be called, in words, as far as libp2p tells. */
+/** Converts a libp2p dial error to `peer_unreachable`, with a readable cause if one is known. */
 export function unreachable(peer: MemberId, error: unknown): AppError<"peer_unreachable"> {
-  // Several addresses, all tried: one of another agent tells more than one that nobody has.
+  // If several addresses failed, reaching the wrong agent is the most informative cause.
   const causes: unknown[] = error instanceof AggregateError ? error.errors : [error];
   const why = causes.map(wordsFor);
   const told = why.find((one) => one === ANOTHER) ?? why.find((one) => one !== null);

@@ -13,23 +13,23 @@ export const JOIN_PROTOCOL = "/muster/join/1";
 const WireHello = Type.Object({
   cluster_id: Type.String({ minLength: 1, maxLength: 64 }),
   incarnation: Type.Integer({ minimum: 1 }),
-  /** Absent in a cluster that was never recovered. */
+  /** Id of the recovery that created this incarnation. Absent if the cluster was never recovered. */
   lineage: Type.Optional(Type.String({ minLength: 1, maxLength: 64 })),
   protocol: Type.Integer({ minimum: 1 }),
   software: Type.String({ maxLength: 64 }),
   clock_ms: Type.Integer(),
   mesh_addrs: Type.Array(Type.String({ maxLength: 128 }), { maxItems: HOST_ADDRESSES_MAX }),
-  /** Drawn anew at each start of the agent: two of them at once under one peer id are two hosts with one key. */
+  /** Random id generated at each agent start. Two live values for one peer id mean that two hosts share a key. */
   boot: Type.String({ minLength: 1, maxLength: 64 }),
 });
 
-/** What each side says first on a control stream. */
+/** The first message that each side sends on a control stream. */
 export type WireHello = Static<typeof WireHello>;
 
 /**
- * Why a link ends. `duplicate`: there is another one already. `replaced`: the other side has no use for the old one.
- * `identity_in_use`: a second live host has the same key. `other_lineage`: two recoveries of one cluster were made apart. `unused`:
- * whoever called needs it no longer. Unknown words of a later version are allowed.
+ * Why a link ends. `duplicate`: another link exists. `replaced`: a newer link supersedes it. `identity_in_use`: a
+ * second live host has the same key. `other_lineage`: the peers come from independent recoveries. `unused`: the dialer
+ * no longer needs it. Unknown values from newer versions are accepted.
  */
 export type ByeReason =
   | "duplicate"
@@ -58,10 +58,10 @@ export type Envelope =
   | { readonly t: string; readonly b: Wire }
   /** A request: id, method and body. */
   | { readonly q: number; readonly m: string; readonly b: Wire }
-  /** An answer to the request of that id: a body, or a refusal. */
+  /** Response to the request with this id: a body or an error. */
   | { readonly a: number; readonly b: Wire }
   | { readonly a: number; readonly e: object }
-  /** The request of that id is no longer waited for. */
+  /** Cancels the request with this id. */
   | { readonly c: number };
 
 const Handshake = checkerOf(
@@ -74,7 +74,10 @@ const Handshake = checkerOf(
   ]),
 );
 
-/** Checks what came off the wire; null if it is none of the envelopes. Messages first, by hand: they are the hot path. */
+/**
+ * Validates a received envelope, returning null if invalid. Messages are the hot path, so they are checked first and by
+ * hand.
+ */
 export function readEnvelope(value: unknown): Envelope | null {
   if (value === null || typeof value !== "object" || Array.isArray(value)) return null;
   const fields = value as Record<string, unknown>;
@@ -95,7 +98,6 @@ function isId(value: unknown): value is number {
   return Number.isSafeInteger(value);
 }
 
-/** The wire's hello as the rest of the agent knows it. */
 export function toHello(wire: WireHello, heardAt: EpochMs): Hello {
   return {
     clusterId: wire.cluster_id,
@@ -109,14 +111,14 @@ export function toHello(wire: WireHello, heardAt: EpochMs): Hello {
   };
 }
 
-/** An error that a peer's handler threw. What is no refusal of a known kind is told as one that the peer gave. */
+/** Converts a peer's error response to an `AppError`. Unknown error kinds become `peer_refused`. */
 export function readRefusal(peer: string, value: object): AppError {
   const { kind, facts } = value as { readonly kind?: unknown; readonly facts?: unknown };
   if (typeof kind === "string" && isErrorKind(kind) && facts !== null && typeof facts === "object") {
     try {
       return AppError.of({ kind, facts } as Parameters<typeof AppError.of>[0]);
     } catch {
-      // Facts of another shape: told below.
+      // The error's fields have an unexpected shape; fall back to `peer_refused`.
     }
   }
   return new AppError("peer_refused", { peer, reason: "an error this version does not know" });

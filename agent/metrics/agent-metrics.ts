@@ -15,11 +15,11 @@ import { LEVEL_KNOWN } from "#shared/registry/level.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import { heldBackBy } from "#shared/registry/queries/level.ts";
 
-/** Upper bounds of the histogram of answers. An agent answers most reads within a millisecond, most writes within ten. */
+/** Request latency buckets. Most reads take under 1 ms, most writes under 10 ms. */
 const SECONDS_BUCKETS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10];
-/** Few, for there are hundreds of routes. */
+/** Per-route histograms use few buckets, because there are hundreds of routes. */
 const ROUTE_BUCKETS = [0.005, 0.025, 0.1, 0.5, 2.5];
-/** So many answered requests are counted at once. */
+/** Number of completed requests buffered before the metrics are updated. */
 const ANSWERED_MAX = 100;
 const BOOTSTRAP_STATES = ["idle", "initiated", "running", "error", "completed"] as const;
 const JOB_STATUSES = ["queued", "waiting", "running", "canceling"] as const;
@@ -34,13 +34,13 @@ interface Deps {
   readonly databaseBackups: Pick<DatabaseBackups, "told">;
   readonly certificate: ServedCertificate;
   readonly split: { readonly current: Split | null };
-  /** Metrics of other parts, which they keep themselves. */
+  /** Metrics maintained by other components. */
   readonly others: readonly Metric[];
 }
 
 /**
- * Numbers in the text format of Prometheus (OpenMetrics' names: unit at the end, counters in `_total`). They are taken when somebody
- * asks; nothing is measured for nobody, but for the answered requests.
+ * Prometheus metrics with OpenMetrics names (unit last, counters ending in `_total`). Values are collected at scrape
+ * time, except for the request metrics.
  */
 export class AgentMetrics implements Metrics {
   readonly #deps: Deps;
@@ -60,7 +60,7 @@ export class AgentMetrics implements Metrics {
     labelNames: ["method", "route", "class"],
     registers: [this.#all],
   });
-  /** Not counted yet: one after the other they cost a fraction of what each does between other work. */
+  /** Completed requests not yet counted. Counting in batches is much cheaper than one at a time. */
   #answered: AnsweredRequest[] = [];
 
   constructor(deps: Deps, options: { readonly version: string }) {
@@ -130,7 +130,7 @@ export class AgentMetrics implements Metrics {
         registers: [],
         collect() {
           const now = value();
-          // What is not known is left out rather than told as 0.
+          // Omit an unknown value instead of reporting 0.
           if (now === null) this.remove();
           else this.set(now);
         },
@@ -225,7 +225,7 @@ export class AgentMetrics implements Metrics {
     gauge("nodes", "Registered nodes.", () => registry.state.nodes.size);
   }
 
-  /** Who is to be upgraded: gone as soon as nobody is. */
+  /** Registers a gauge with one series per member that still needs an upgrade. */
   #heldBack(): void {
     const { registry } = this.#deps;
     this.#all.registerMetric(
@@ -264,7 +264,7 @@ export class AgentMetrics implements Metrics {
     );
   }
 
-  /** Of each replica set that this host has a part of, unless its backups are switched off. */
+  /** Registers backup gauges for each replica set on this host that has backups enabled. */
   #databaseBackups(): void {
     const { databaseBackups } = this.#deps;
     const each = (name: string, help: string, value: (told: SetBackupTold) => number | null): void =>
@@ -357,7 +357,7 @@ export class AgentMetrics implements Metrics {
     );
   }
 
-  /** Of each other member, under its host's name. */
+  /** Registers gauges for every other member, labelled by host name. */
   #peers(): void {
     const each = (name: string, help: string, value: (peer: MemberId) => number | null): void => {
       const { registry, transport } = this.#deps;

@@ -2,7 +2,7 @@ import { Counter, Gauge, type Metric } from "prom-client";
 
 import type { LocalPorts } from "#agent/ports/forwarding.ts";
 
-/** What goes through the ports of replica sets on this host, as their forwarder has told last. It counts anew when it is started anew. */
+/** Returns traffic metrics for replica set ports, as last reported by the proxy. A proxy restart resets them. */
 export function forwardingMetrics(local: Pick<LocalPorts, "ports">): readonly Metric[] {
   const labelNames = ["replicaset", "port"] as const;
   const now = new Gauge({

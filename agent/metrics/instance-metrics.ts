@@ -14,7 +14,10 @@ const METRICS: Readonly<Record<Figure, readonly [name: string, help: string]>> =
   sent: ["muster_instance_network_sent_bytes_total", "What it has sent to the network."],
 };
 
-/** What the instances use that run on this host, as it was measured last. Prometheus has the label `instance` for itself. */
+/**
+ * Returns metrics for the last measured usage of this host's instances. The label is `name` because Prometheus reserves
+ * `instance`.
+ */
 export function instanceMetrics(
   usage: () => readonly (InstanceUsage & { readonly name: string })[],
 ): readonly Metric[] {

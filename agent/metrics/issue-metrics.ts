@@ -3,7 +3,7 @@ import { Gauge, type Metric } from "prom-client";
 import type { Issues } from "#agent/ports/issues.ts";
 import { ISSUE_KINDS } from "#shared/issues/found.ts";
 
-/** One series for each kind, also while it is 0, however many hosts there are. */
+/** Exports one series per issue kind, even when it is 0, regardless of the number of hosts. */
 export function issueMetrics(issues: Issues): readonly Metric[] {
   return [
     new Gauge({

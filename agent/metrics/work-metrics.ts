@@ -6,15 +6,15 @@ import type { Registry } from "#agent/ports/registry.ts";
 import type { LogStore } from "#agent/ports/store.ts";
 import { hasEnded } from "#shared/registry/records/job.ts";
 
-/** Upper bounds. Steps that change the registry alone take no time; copies of disks take hours. */
+/** Job duration buckets. Registry-only steps are instant, while disk copies take hours. */
 const JOB_BUCKETS = [0.1, 0.5, 1, 2.5, 5, 10, 30, 60, 300, 1800, 7200];
-/** The leader does nothing else during a run. */
+/** Controller run buckets. A run blocks all other work on the leader. */
 const RUN_BUCKETS = [0.001, 0.005, 0.025, 0.1, 0.5];
 const CALL_BUCKETS = [0.01, 0.1, 0.5, 1, 5, 30, 120];
-/** A fast disk syncs in a fraction of a millisecond; a write is given up after some seconds. */
+/** Write latency buckets, from a sub-millisecond fsync to the write timeout of a few seconds. */
 const WRITE_BUCKETS = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5];
 
-/** How long writes, jobs, the duties of the leader, and the drivers of databases and instances take. */
+/** Duration metrics for writes, jobs, controllers, and database and instance drivers. */
 export class WorkMetrics implements Timings {
   readonly #commits = histogram({
     name: "muster_registry_commit_duration_seconds",
@@ -72,12 +72,12 @@ export class WorkMetrics implements Timings {
     return [this.#commits, this.#syncs, ...own, ...this.#others];
   }
 
-  /** Those that another part keeps. */
+  /** Adds metrics maintained by another component. */
   add(metrics: readonly Metric[]): void {
     this.#others.push(...metrics);
   }
 
-  /** Counts each job once in the cluster, but for those that end while the leader changes. */
+  /** Counts each finished job once per cluster, except jobs that end during a leader change. */
   watchJobs(registry: Pick<Registry, "watch" | "state" | "status">): Disposable {
     return registry.watch(["jobs"], (changes) => {
       for (const { id, op } of changes ?? []) {
@@ -90,7 +90,7 @@ export class WorkMetrics implements Timings {
     });
   }
 
-  /** The same store, whose synced batches are timed. */
+  /** Wraps a log store to time its synced appends. */
   timedLog(log: LogStore, clock: Pick<Clock, "monotonicMs">): LogStore {
     return {
       load: () => log.load(),

@@ -13,11 +13,11 @@ interface Deps {
   readonly membership: Membership;
   readonly clock: Pick<Clock, "now">;
   readonly services: Pick<LocalServices, "reports">;
-  /** Those of this host; none when they do not answer in time. Never rejects. */
+  /** Returns the status of this host's databases, or an empty list on timeout. Never rejects. */
   readonly databases: () => Promise<readonly EngineStatus[]>;
 }
 
-/** Undefined: it is not known, and left out. */
+/** Extracts a metric value. Undefined means unknown, and the series is omitted. */
 type Figure = (status: EngineStatus) => number | boolean | undefined;
 
 const OF_DATABASES: readonly (readonly [name: string, help: string, figure: Figure])[] = [
@@ -52,7 +52,10 @@ const INSTANCE_STATES = {
   ERROR_nodeoffline: "host_down",
 } as const satisfies Record<InstanceView["status"], string>;
 
-/** What the cluster runs and watches. Labels with names are of this host alone, which has a limited number of each kind. */
+/**
+ * Returns metrics for databases, instances and services. Series labelled by name cover only this host, which bounds
+ * their cardinality.
+ */
 export function workloadMetrics(deps: Deps): readonly Metric[] {
   const { registry, membership, clock, services } = deps;
   return [
@@ -104,7 +107,7 @@ function databaseMetrics({ registry, databases }: Deps): readonly Metric[] {
       .find(({ nodes }) => nodes.some(({ uuid }) => uuid === node));
     return { database: set?.name ?? set?.uuid ?? "", replicaset: set?.uuid ?? "", node };
   };
-  // All metrics of one scrape are collected at the same moment, and share one question.
+  // All metrics of a scrape are collected together and share one database query.
   let asked: Promise<readonly (readonly [ReturnType<typeof labelsOf>, EngineStatus])[]> | null = null;
   const ask = () =>
     (asked ??= databases().then((all) => {

@@ -20,13 +20,14 @@ const DECODERS = new Map([
 
 interface Download {
   readonly body: Readable;
-  /** Null: the server does not declare the size. */
+  /** Download size, or null if the server does not declare it. */
   readonly bytes: number | null;
 }
 
 /**
- * Starts to download a URL from this host's settings. The operator chose that URL, but a server chooses its redirects: so these may lead only
- * to open addresses, and to the first server's own. Rejects with a message that completes "URL cannot be fetched: …".
+ * Starts downloading a URL from this host's settings. The URL is trusted but its redirects are not: they may lead only
+ * to allowed outbound addresses or the original server's address. Rejects with a message that completes "URL cannot be
+ * fetched: …".
  */
 export async function download(source: string, signal: AbortSignal): Promise<Download> {
   let url = new URL(source);

@@ -1,12 +1,13 @@
 import { lookup } from "node:dns";
 import { isIP, type LookupFunction } from "node:net";
 
-/** The address is not one that this agent may call. */
+/** An outbound request targets an address that the agent may not connect to. */
 export class ClosedAddress extends Error {}
 
 /**
- * The `lookup` option of a request that may reach open addresses only. The address that was checked is the one that is called, whatever the
- * name resolves to a moment later. Throws ClosedAddress for a literal address; for a name, the request fails with it.
+ * Returns a DNS `lookup` function that restricts a request to allowed addresses. The checked address is the one
+ * connected to, which prevents DNS rebinding. Throws `BlockedAddressError` for a blocked IP literal; for a hostname,
+ * the request fails with it.
  */
 export function guardedLookup(url: URL, isOpen: (address: string) => boolean): LookupFunction {
   const host = url.hostname.replaceAll(/^\[|\]$/g, "");

@@ -1,6 +1,6 @@
 import { BlockList, isIPv4 } from "node:net";
 
-/** All addresses whose first `prefixLength` bits are those of `address`. */
+/** An IP subnet in CIDR form. */
 export interface Network {
   readonly family: "ipv4" | "ipv6";
   readonly address: string;
@@ -8,8 +8,8 @@ export interface Network {
 }
 
 /**
- * Where nobody but the host itself, its neighbours on the link or its cloud is (RFC 6890), also in the forms in which IPv6 holds IPv4; and where clouds
- * tell hosts their secrets.
+ * Ranges blocked for outbound requests: loopback, link-local and other special-purpose addresses (RFC 6890), IPv6
+ * ranges that embed IPv4, and cloud metadata endpoints.
  */
 const CLOSED: readonly (readonly [address: string, prefixLength: number])[] = [
   ["0.0.0.0", 8],
@@ -35,7 +35,10 @@ const closed = listOf(
   CLOSED.map(([address, prefixLength]) => ({ family: familyOf(address), address, prefixLength })),
 );
 
-/** Whether an agent may call this address because somebody else wants it. `allowed`: what the operator opens beside the rest. */
+/**
+ * Returns a predicate for whether the agent may connect to an address chosen by an untrusted party. `allowed` lists the
+ * operator's exceptions to the blocked ranges.
+ */
 export function openAddresses(allowed: readonly Network[]): (address: string) => boolean {
   const open = listOf(allowed);
   return (address) => {

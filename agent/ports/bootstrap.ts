@@ -10,7 +10,7 @@ import type { SubmitOptions } from "#agent/ports/registry.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { RecentChanges } from "#shared/registry/queries/changes.ts";
 
-/** What came of a rehearsal. `recovery` tells of recover_cluster what it would do. */
+/** Result of a bootstrap dry run. For `recover_cluster`, `recovery` describes what it would do. */
 export type Validation =
   | { readonly ok: true; readonly recovery?: RecoveryPlan }
   | { readonly ok: false; readonly failure: BootstrapFailure };
@@ -20,53 +20,57 @@ export interface Bootstrap {
   readonly state: BootstrapState;
   /** This host's uid in the cluster; null before it has one. */
   readonly uid: number | null;
-  /** The parts of the attempt under way, or else of the last one, in the order in which they began. */
+  /** Steps of the current or most recent bootstrap attempt, in start order. */
   readonly steps: readonly BootstrapStepRecord[];
   /**
-   * Accepts an attempt and returns once `initiated` is on disk; the action runs on its own. Throws AppError
-   * bootstrap_in_progress or already_in_cluster, config_error when the request contradicts itself or the host.
+   * Starts a bootstrap attempt in the background and resolves once `initiated` is on disk. Throws
+   * `bootstrap_in_progress`, `already_in_cluster`, or `config_error` if the request is inconsistent with itself or the
+   * host.
    */
   start(action: BootstrapAction, request: BootstrapRequest): Promise<void>;
   /**
-   * Runs every check that the action would, other agents asked included, and changes nothing here or there. Throws as `start` does
-   * for what `start` would refuse; everything else is in the answer.
+   * Runs all of the action's checks, including those on other agents, without changing anything. Throws where `start`
+   * would; other failures are returned.
    */
   validate(action: BootstrapAction, request: BootstrapRequest, signal: AbortSignal): Promise<Validation>;
-  /** Called when the state has changed, or the steps have. */
+  /** Subscribes to changes of the bootstrap state or steps. */
   onChange(listener: (state: BootstrapState) => void): Disposable;
 }
 
-/** What became of an incarnation of the cluster that gave way to another one. */
+/** Result of dissolving a cluster incarnation in favour of another. */
 export interface Yielded {
-  /** The incarnation that goes on. */
+  /** The surviving incarnation. */
   readonly to: number;
-  /** Hosts that gave way, each with the path of its backup and with what the other incarnation has not (null: not known). */
+  /** Hosts that left, each with its backup path and the changes that the survivor lacks (null if unknown). */
   readonly hosts: readonly {
     readonly host: string;
     readonly backup: string;
     readonly onlyHere: RecentChanges | null;
   }[];
-  /** Names of hosts that could not be told. */
+  /** Names of hosts that could not be notified. */
   readonly notReached: readonly string[];
 }
 
-/** The ways out of a cluster. */
+/** Operations that remove hosts from a cluster. */
 export interface Departure {
   /**
-   * Takes this host out of its cluster: leadership and vote are handed on first, registered nodes stay. Resolves when the
-   * bootstrap is `idle`. Rejects with change_refused (the last member, unless forced: the cluster ends then, and a backup stays; those who would
-   * vote then do not answer) and as Registry.submit does; then it is a member as before, but may have no vote for half a minute.
+   * Removes this host from its cluster after handing over leadership and its vote. Registered nodes remain. Resolves
+   * when bootstrap is `idle`.
+   *
+   * Rejects like `Registry.submit`, or with `change_refused` if the remaining voters are unresponsive or this is the
+   * last member (`force` then dissolves the cluster and keeps a backup). After a rejection the host is still a member,
+   * but may have no vote for 30 s.
    */
   leave(options: SubmitOptions & { readonly force?: boolean }): Promise<void>;
   /**
-   * Takes a member out for good, its vote first. One that is alive only when forced; this host itself leaves. Rejects like
-   * leave.
+   * Permanently removes a member, revoking its vote first. A live member requires `force`. Removing this host means
+   * leaving. Rejects like `leave`.
    */
   remove(peer: MemberId, options: SubmitOptions & { readonly force: boolean }): Promise<void>;
   /**
-   * Takes all hosts of this incarnation out of the cluster, in favour of another one that lives. Needs no majority. Resolves when this host
-   * is `idle`. Rejects with change_refused while no other incarnation is known to live, and with path_error when this host can write no
-   * backup; nothing has changed then.
+   * Removes all hosts of this incarnation in favour of another live incarnation. Needs no quorum. Resolves when this
+   * host is `idle`. Rejects without changes with `change_refused` if no other live incarnation is known, or
+   * `path_error` if this host cannot write a backup.
    */
   giveWay(): Promise<Yielded>;
 }

@@ -9,37 +9,38 @@ export interface Credentials {
   readonly password: string;
 }
 
-/** Somebody whom a file on this host names. */
+/** A user defined in a file on this host. */
 export interface FileUser {
   readonly name: string;
-  /** `write`: anything; `ask`: look, and ask questions that cost more; `look`: the rest. */
+  /** `write`: full access. `ask`: reads, including expensive queries. `look`: other reads only. */
   readonly may: "write" | "ask" | "look";
 }
 
-/** Users that an operator keeps in a file on this host, beside those of the registry. What the file says now counts. */
+/** Users from an operator-managed file, in addition to the registry's. Edits take effect immediately. */
 export interface FileUsers {
-  /** Who has this name and password; null: nobody. */
+  /** Returns the user with these credentials, or null. */
   find(credentials: Credentials): Promise<FileUser | null>;
 }
 
 /**
- * Password work. Hashes run one at a time: the thread pool is shared with the log (docs/DECISIONS.md). Both reject with overloaded when too many wait;
- * `caller` names whose share of the places is taken (see Shares), the agent's own when nobody is named.
+ * Password hashing. Hashes run one at a time, because the log shares the thread pool (docs/DECISIONS.md). Both methods
+ * reject with `overloaded` if the queue is full. `caller` selects whose share of the queue is used (see `Shares`) and
+ * defaults to the agent's.
  */
 export interface Passwords {
   /** Makes a verifier with a fresh salt. */
   derive(password: string, caller?: string): Promise<PasswordVerifier>;
-  /** Constant-time. `null` stands for an unknown user and takes as long. */
+  /** Verifies in constant time. A null verifier means an unknown user and takes equally long. */
   verify(password: string, verifier: PasswordVerifier | null, caller?: string): Promise<boolean>;
 }
 
-/** How the client opens: who it says it is, and its nonce (base64). */
+/** The SCRAM client's first message: its user name and base64 nonce. */
 export interface ScramFirst {
   readonly username: string;
   readonly nonce: string;
 }
 
-/** What the server answers: its own nonce and how to make the key of the password. Binary values in base64. */
+/** The SCRAM server's response: its nonce and the key derivation parameters. Binary values are base64. */
 export interface ScramChallenge {
   readonly nonce: string;
   readonly salt: string;
@@ -49,13 +50,13 @@ export interface ScramChallenge {
 }
 
 /**
- * Texts that both sides know for themselves and that the proof must cover beside the exchange itself: the two proven peer
- * ids, the cluster id, and all they have said. It takes the place of channel binding: a proof relayed to another
- * agent, or made for another cluster, does not verify.
+ * Values that both sides know independently and that the proof must cover: both authenticated peer ids, the cluster id
+ * and the transcript. Replaces channel binding: a proof relayed to another agent or made for another cluster does not
+ * verify.
  */
 export type ScramBinding = readonly string[];
 
-/** The side that knows the password. */
+/** The SCRAM party that has the password. */
 export interface ScramClient {
   readonly first: ScramFirst;
   /** Rejects with access_denied when the challenge is too weak or too costly, with overloaded when too many hashes wait. */
@@ -63,16 +64,16 @@ export interface ScramClient {
 }
 
 export interface ScramProof {
-  /** For the server; base64. */
+  /** Base64 client proof to send to the server. */
   readonly proof: string;
-  /** Whether the server proved that it knows the verifier. Nothing it says may be trusted before. */
+  /** Checks the server's proof that it has the verifier. Trust nothing from the server until this passes. */
   readonly confirmedBy: (serverSignature: string) => boolean;
 }
 
-/** The side that knows the verifier. */
+/** The SCRAM party that has the verifier. */
 export interface ScramServer {
   readonly challenge: ScramChallenge;
-  /** The server's signature (base64) when the proof is right, else null. Constant-time; costs no hash. */
+  /** Returns the base64 server signature if the proof is valid, else null. Constant-time, with no slow hash. */
   check(proof: string, binding: ScramBinding): string | null;
 }
 
@@ -80,25 +81,26 @@ export interface ScramServer {
 export interface Scram {
   client(credentials: Credentials): ScramClient;
   /**
-   * `user` null: nobody of that name; the conversation looks the same to the end and fails. `reference` is a real verifier, the
-   * same on all agents of a cluster: it gives an unknown user's cost parameters and the secret for a lasting salt.
+   * Starts the server side. For an unknown user (null) the exchange looks normal but fails at the end. `reference` is a
+   * real verifier, identical on all agents, that supplies an unknown user's cost parameters and the secret for a stable
+   * salt.
    */
   server(first: ScramFirst, user: PasswordVerifier | null, reference: PasswordVerifier): ScramServer;
 }
 
-/** Somebody whose wrong guesses are counted, and how many are allowed before each one has to wait. */
+/** A source of login attempts. `free` failures are allowed before its attempts are delayed. */
 export interface Guesser {
   readonly name: string;
   readonly free: number;
 }
 
-/** Makes guessing at secrets slow, and keeps nobody out who knows them. */
+/** Slows down brute-force attacks without locking out callers who have the right secret. */
 export interface GuessLimit {
-  /** Whether this one has guessed wrong so often that it has to wait. */
+  /** Returns whether the source has failed often enough to be delayed. */
   slows(guesser: Guesser): boolean;
   /**
-   * Checks a secret when it is its turn; answers with what `check` does. `by`: all under whose names a wrong one counts, the one who asks
-   * first. Rejects when too many wait before it: with too_many_attempts where there were too many wrong ones, else with overloaded.
+   * Queues `check` and returns its result. A failure counts against every source in `by`, which lists the caller first.
+   * If the queue is full, rejects with `too_many_attempts` after too many failures, otherwise with `overloaded`.
    */
   judge<T>(
     by: readonly [Guesser, ...Guesser[]],
@@ -107,9 +109,9 @@ export interface GuessLimit {
   ): Promise<T>;
 }
 
-/** A fresh join token, and what the cluster keeps of it. */
+/** A new join token, and the derived keys that the cluster stores. */
 export interface DrawnToken {
-  /** Names it in lists; no secret. */
+  /** Public identifier of the token, shown in lists. */
   readonly id: string;
   /** 256 random bits, base64url. */
   readonly secret: string;
@@ -122,34 +124,37 @@ export interface DrawnToken {
  */
 export interface TokenSecrets {
   draw(): DrawnToken;
-  /** Whether it is the secret of these keys, for who has both. Constant-time. */
+  /** Checks in constant time whether the secret matches the keys. */
   fits(secret: string, keys: TokenKeys): boolean;
-  /** The side that has the secret. */
+  /** Client side: proves possession of the secret. */
   prove(secret: string, binding: ScramBinding): ScramProof;
   /**
-   * The side that has the keys: its signature (base64) when the proof is right, else null. Constant-time. `null` stands for a
-   * token that is not known; it takes as long.
+   * Server side: returns the base64 signature if the proof is valid, else null. Constant-time, also for an unknown
+   * token (null `keys`).
    */
   check(keys: TokenKeys | null, proof: string, binding: ScramBinding): string | null;
 }
 
-/** A certificate and its key, ready to be shown. */
+/** A certificate and its private key, ready for authentication. */
 export interface CertificateHolder {
-  /** The certificate and those of its issuers that came with it, in PEM and with nothing else in it. */
+  /** PEM containing only the certificate and the issuer certificates supplied with it. */
   readonly chain: string;
-  /** Signs with the key; base64. */
+  /** Returns a base64 signature made with the private key. */
   readonly sign: (binding: ScramBinding) => string;
 }
 
 /** Proof by X.509 certificates (RFC 5280) with RSA, EC or Ed25519 keys. */
 export interface Certificates {
-  /** Throws config_error naming credentials.client_cert or credentials.client_key when they cannot be read or do not fit. */
+  /**
+   * Throws `config_error` if `credentials.client_cert` or `credentials.client_key` is unreadable or they do not match.
+   */
   holder(pem: { readonly certificate: string; readonly key: string }): CertificateHolder;
-  /** Throws config_error naming credentials.trusted_ca when there is no certificate in it. */
+  /** Throws `config_error` for `credentials.trusted_ca` if the PEM holds no certificate. */
   demandAuthorities(pem: string): void;
   /**
-   * The common name of whoever signed the binding with the key of this chain's first certificate. Rejects with access_denied and the
-   * reason when the signature is wrong, or when a TLS server that trusts `trustedCa` would refuse a client with this chain.
+   * Verifies the signature over the binding and returns the leaf certificate's common name. Rejects with
+   * `access_denied` and a reason if the signature is invalid or a TLS server trusting `trustedCa` would refuse the
+   * chain.
    */
   holderOf(shown: {
     readonly chain: string;
@@ -159,22 +164,25 @@ export interface Certificates {
   }): Promise<string>;
 }
 
-/** The ways to prove that one may join, beside a password. */
+/** Ways to authenticate a join other than by password. */
 export interface JoinProofs {
-  /** 192 random bits, base64: what makes one conversation unlike any other. */
+  /** Returns 192 random bits in base64, to make each exchange unique. */
   nonce(): string;
   readonly tokens: TokenSecrets;
   readonly certificates: Certificates;
 }
 
-/** The certificate that the REST API shows. */
+/** The certificate that the REST API serves. */
 export interface ServedCertificate {
-  /** When it expires; null while none is served. */
+  /** Expiry time, or null while no certificate is served. */
   readonly notAfter: EpochMs | null;
 }
 
 /** Certificate authorities for the cluster. */
 export interface Authorities {
-  /** As the registry keeps it. Null: a new one. Rejects with bad_request for one that cannot be used. */
+  /**
+   * Returns the CA in the encrypted form that the registry stores, generating one if `given` is null. Rejects with
+   * `bad_request` if it is unusable.
+   */
   sealed(given: { readonly certificate: string; readonly key: string } | null): Promise<Authority>;
 }

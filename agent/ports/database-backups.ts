@@ -2,28 +2,28 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import type { EngineStatus } from "#shared/model/engines.ts";
 
-/** A bucket of a store that speaks the protocol of S3. */
+/** A bucket in an S3-compatible store. */
 export interface BucketSetting {
   readonly endpoint: URL;
   readonly region: string;
   readonly bucket: string;
-  /** Of all names there. */
+  /** Prefix of all object keys. */
   readonly prefix: string;
-  /** Whether the bucket stands in the host's name instead of the path. */
+  /** Whether to use virtual-hosted-style instead of path-style URLs. */
   readonly inHostName: boolean;
-  /** Holds `ACCESS_KEY:SECRET_KEY`. */
+  /** File containing `ACCESS_KEY:SECRET_KEY`. */
   readonly keyFile: string;
 }
 
 /** Where backups of databases are kept, and how often they are made. */
 export interface DatabaseBackupSetting {
-  /** A folder, which may be a mounted one. */
+  /** Backup directory, which may be a mount. */
   readonly place: string;
-  /** In place of the folder; absent: none. */
+  /** If set, backups go to this bucket instead of the directory. */
   readonly bucket?: BucketSetting;
-  /** Holds the keys that encrypt backups; absent: they are not encrypted. */
+  /** File with the backup encryption keys. If absent, backups are not encrypted. */
   readonly encryptionKeyFile?: string;
-  /** Between two backups of a replica set; 0: none but those that are asked for. */
+  /** Interval between a replica set's backups. 0 means manual backups only. */
   readonly intervalMs: number;
   readonly keepMs: number;
 }
@@ -33,17 +33,17 @@ export interface FoundBackup extends Omit<DatabaseBackup, "files"> {
   readonly peer: MemberId;
 }
 
-/** What a host says of the backups of a replica set. */
+/** A replica set's backup status, as reported by a host. */
 export type SetBackupTold = NonNullable<EngineStatus["backup"]>;
 
-/** Asks hosts which backups of databases they can reach. */
+/** Queries hosts for the database backups that they can access. */
 export interface DatabaseBackups {
-  /** Those of all these hosts, each once, the newest first. Hosts that do not answer in time are left out. Never rejects. */
+  /** Returns the hosts' backups, deduplicated and newest first. Skips hosts that time out. Never rejects. */
   of(peers: readonly MemberId[]): Promise<readonly FoundBackup[]>;
-  /** The same, and the hosts that are left out: also those that cannot read their place for backups. */
+  /** Lists backups like `of`, plus the hosts that timed out or cannot read their backup location. */
   survey(
     peers: readonly MemberId[],
   ): Promise<{ readonly backups: readonly FoundBackup[]; readonly silent: readonly MemberId[] }>;
-  /** By replica set, of those that this host has a part of and backs up. */
+  /** Backup status of each replica set that this host is part of and backs up. */
   readonly told: ReadonlyMap<string, SetBackupTold>;
 }

@@ -4,32 +4,32 @@ import type { RegistryState } from "#shared/registry/state.ts";
 /** The cluster as its leader sees it at one moment. */
 export interface ClusterView {
   readonly state: Readonly<RegistryState>;
-  /** Members that answer this leader, itself included. A suspect still counts. */
+  /** Members that respond to this leader, including itself and suspects. */
   readonly alive: ReadonlySet<MemberId>;
-  /** Monotonic. */
+  /** Monotonic time. */
   readonly nowMs: number;
 }
 
-/** What only some duties need beside it. */
+/** The cluster view plus the fields that only some controllers need. */
 export interface DutyView extends ClusterView {
   /** The consensus term in which this agent leads. */
   readonly term: number;
   /**
-   * When this member may have asked last what is committed (Registry.readBarrier), as of the call: to no question that it began later has
-   * this leader, or one of an earlier term, given an answer. Monotonic.
+   * Returns a monotonic upper bound on the start of the member's last read barrier. Neither this leader nor an earlier
+   * one has served a barrier that the member started later.
    */
   readonly askedMs: (peer: MemberId) => number;
-  /** Runs the duties again in that many milliseconds, although it would not be their time yet. */
+  /** Schedules an extra run of the controllers after `inMs`. */
   readonly runAgain: (inMs: number) => void;
 }
 
 /**
- * Work that the leader does for the whole cluster, by submitting commands. A leader that was just replaced may not know it yet, so for
- * a moment two agents may do the same work: its commands must allow for that.
+ * A control loop that runs on the leader and submits commands. A deposed leader may briefly run alongside its
+ * successor, so the commands must tolerate duplicates.
  */
 export interface Duty {
-  /** Called a few times a second on the leader. Returns at once; what takes time continues in the background. */
+  /** Called a few times a second on the leader. Must return at once and do slow work in the background. */
   run(view: DutyView): void;
-  /** This agent no longer leads: forget what was observed, for the next leader starts from its own observations. */
+  /** Discards all observations when this agent loses leadership. Each leader starts from its own. */
   reset(): void;
 }

@@ -4,31 +4,34 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { RedisFile } from "#shared/lib/redis-files.ts";
 import type { EngineStatus } from "#shared/model/engines.ts";
 
-/** Asks hosts how the databases on them are. */
+/** Queries hosts for the status of their databases. */
 export interface EngineReports {
-  /** All of one host, this one or another, as they are now. Rejects with AppError when the host does not answer in time. */
+  /** Returns the current status of all databases on a local or remote host. Rejects with `AppError` on timeout. */
   of(peer: MemberId): Promise<readonly EngineStatus[]>;
 }
 
-/** Options of the operator for a database. */
+/** Operator-supplied options for a database. */
 export interface EngineCfg {
   readonly uuid: string;
   readonly cfg: Readonly<Record<string, unknown>>;
 }
 
-/** A database that would not take its options, and why. */
+/** A database that would reject its options, and the reason. */
 export interface EngineFault {
   readonly uuid: string;
   readonly reason: string;
 }
 
-/** Asks hosts whether the databases on them would take options. Nothing is changed. */
+/** Validates options against the databases on a host, without changing anything. */
 export interface EngineJudges {
-  /** What is wrong on one host, as far as its databases answer. Rejects when the host does not, or is too old to know. */
+  /**
+   * Returns validation errors from the host's responsive databases. Rejects if the host is unresponsive or its agent is
+   * too old.
+   */
   judge(peer: MemberId, cfgs: readonly EngineCfg[]): Promise<readonly EngineFault[]>;
 }
 
-/** Where the operator tells how to get into a Redis: paths by the names of their settings. They are read anew for each connection. */
+/** Paths of operator-supplied Redis credential files, by setting name. Reread for each connection. */
 export type RedisFiles = Readonly<Partial<Record<RedisFile, string>>>;
 
 /** A database as this host's configuration declares it. */
@@ -36,16 +39,15 @@ export interface EngineSetting {
   readonly engine: EngineKind;
   /** Unique on its host. */
   readonly name: string;
-  /** Null: the one that it has, or else a new one. */
+  /** If null, the database keeps its existing uuid or gets a new one. */
   readonly uuid: string | null;
-  /** Its own folder. */
   readonly workDir: string;
   readonly listen: SocketAddress;
-  /** What the agent starts; null: the engine as its package installs it. */
+  /** Command that starts the database. If null, the engine's packaged binary is used. */
   readonly command: readonly [string, ...string[]] | null;
-  /** Whether the agent keeps it running. */
+  /** Whether the agent keeps the database running. */
   readonly managed: boolean;
-  /** False: it runs as the agent's user, not in a unit of its own. Left out: true. */
+  /** If false, the database runs as the agent's user instead of in its own systemd unit. Defaults to true. */
   readonly isolated?: boolean;
   readonly files?: RedisFiles;
 }

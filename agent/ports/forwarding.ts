@@ -5,6 +5,6 @@ import type { PortReport } from "#shared/forwarding/messages.ts";
 export interface LocalPorts {
   readonly ports: readonly PortReport[];
   readonly closed: readonly ClosedPort[];
-  /** Calls back when others are closed than before. */
+  /** Subscribes to changes in the set of closed ports. */
   onChange(listener: () => void): Disposable;
 }

@@ -2,60 +2,63 @@ import type { Usage } from "#shared/contract/instances.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { HostInstances, InstanceKind } from "#shared/model/instances.ts";
 
-/** What the first disk of a new guest gets: raw or qcow2 for a virtual machine, an archive of files for a container. */
+/** Initial content of a guest's first disk: raw or qcow2 for a VM, a file archive for a container. */
 export interface Image {
   /** A path, or a URL. */
   readonly source: string;
-  /** SHA-256 or SHA-512, in hex. Null: of a file, which is taken as it is. */
+  /** SHA-256 or SHA-512 in hex. Null for a local file, which is used unverified. */
   readonly checksum: string | null;
 }
 
-/** How a virtual machine comes up; with neither it has what somebody has put on its disks. */
+/** How a VM boots. With neither image nor kernel, it boots whatever is already on its disks. */
 export interface Boot {
   readonly image: Image | null;
-  /** Files of the host. Null: it boots from its first disk. */
+  /** Host files for direct kernel boot. If null, the VM boots from its first disk. */
   readonly kernel: { readonly path: string; readonly initrd: string | null; readonly args: string } | null;
 }
 
 /** One of Ganeti's OS definitions. */
 export interface DefinitionSetting {
   readonly folder: string;
-  /** Longest that its scripts may take for one instance. */
+  /** Timeout for the definition's scripts, per instance. */
   readonly timeoutMs: number;
 }
 
-/** Something that this host's configuration lets instances run. */
+/** A program or OS that this host's configuration allows instances to run. */
 export interface SystemSetting {
-  /** Unique on its host; hosts that can run the same call it the same. */
+  /** Unique per host. Hosts that offer the same system use the same name. */
   readonly name: string;
   readonly kind: InstanceKind;
-  /** The program and its arguments; no shell reads them. Null: there is nothing to run. */
+  /** Program and arguments, run without a shell. Null if there is nothing to run. */
   readonly command: readonly [string, ...string[]] | null;
-  /** Who it runs as; null: the agent's own user. */
+  /** User to run as. Null means the agent's user. */
   readonly user: string | null;
-  /** Of virtual machines and containers alone. */
+  /** VMs and containers only. */
   readonly boot?: Boot;
-  /** What fills the disks of a virtual machine in place of an image. */
+  /** OS definition that populates a VM's disks instead of an image. */
   readonly definition?: DefinitionSetting;
 }
 
 /** `output`: what a program or a container prints. */
 export type ConsoleKind = "serial" | "vnc" | "output";
 
-/** See ConsolePiece. */
+/** A chunk of console output. See `ConsolePiece`. */
 export type ConsoleOutput = { readonly data: string; readonly next: number; readonly ended: string | null };
 
 /** Consoles of the instances on any host. Bytes are in base64. All reject with an AppError. */
 export interface Consoles {
-  /** Answers with the name of a session. Whoever had that console loses it. */
+  /** Opens a console session, disconnecting any existing one, and returns its id. */
   open(host: MemberId, uuid: string, kind: ConsoleKind): Promise<string>;
-  /** What has come after so many bytes; waits for a while where that is nothing. */
+  /** Returns the output after byte offset `from`. Long-polls if there is none yet. */
   read(host: MemberId, session: string, from: number): Promise<ConsoleOutput>;
   write(host: MemberId, session: string, data: string): Promise<void>;
   close(host: MemberId, session: string): Promise<void>;
 }
 
-/** What an instance uses that runs. Bytes; the processor in seconds. All but `memory` and `stored` are sums since its start. Left out: nobody can tell. */
+/**
+ * Resource usage of a running instance, in bytes (`processor` in seconds). All fields except `memory` and `stored` are
+ * cumulative since its start. Absent means unknown.
+ */
 export interface InstanceUsage {
   readonly uuid: string;
   readonly memory?: number;
@@ -67,19 +70,18 @@ export interface InstanceUsage {
   readonly sent?: number;
 }
 
-/** By the uuids of its instances. `older`: its agent does not know the question. */
+/** A host's resource usage by instance uuid. `older` means that its agent does not support the query. */
 export type HostUsage = ReadonlyMap<string, Usage> | "older" | "silent";
 
-/** What instances use, on any host. */
+/** Queries the resource usage of instances on any host. */
 export interface Usages {
-  /** Resolves within seconds, and never rejects. @param uuid null: of all that run there */
+  /** Resolves within seconds and never rejects. A null `uuid` selects all running instances on the host. */
   on(host: MemberId, uuid: string | null): Promise<HostUsage>;
 }
 
-/** The instances on this host. */
 export interface LocalInstances {
-  /** What others are told. */
+  /** Returns the instance status that is published to other hosts. */
   reports(): HostInstances;
-  /** Called when that has changed, but for the memory in use. */
+  /** Subscribes to report changes, except changes in memory usage. */
   onChange(listener: () => void): Disposable;
 }

@@ -1,21 +1,21 @@
 import type { HostFacts } from "#shared/model/hardware.ts";
 
-/** Storage folders the host offers; paths are absolute. */
+/** Absolute paths of the host's storage directories. */
 export interface StoragePaths {
   readonly persistent: string;
   readonly ephemeral: string;
   readonly bigstore: string | null;
 }
 
-/** What this host is. Never blocks the agent: a probe that hangs leaves its last good answer, marked stale. */
+/** This host's facts. Never blocks the agent: if a probe hangs, its last good result is marked stale. */
 export interface Inventory {
   /** The newest facts; available once `start` of the implementation has resolved. */
   current(): HostFacts;
-  /** Collects everything anew (static facts too) and answers with it. */
+  /** Collects all facts again, including the static ones, and returns them. */
   refresh(): Promise<HostFacts>;
-  /** Called after a collection that found something worth telling others, and every hour whatever it found. */
+  /** Fires when a collection finds a change worth publishing, and hourly regardless. */
   onChange(listener: (facts: HostFacts) => void): Disposable;
-  /** Bootstrap may choose other folders than the default ones. */
+  /** Lets bootstrap override the default storage directories. */
   setPaths(paths: StoragePaths): void;
   paths(): StoragePaths;
 }

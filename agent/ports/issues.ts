@@ -5,19 +5,19 @@ import type { Trouble } from "#shared/model/troubles.ts";
 
 import type { LogPart, LogText } from "./log.ts";
 
-/** What is wrong in the cluster, as far as this agent knows. */
+/** The cluster's issues, as seen by this agent. */
 export interface Issues {
-  /** Made when it is asked for, of what is in memory. */
+  /** Computes the list on each call, from in-memory state. */
   list(): readonly Issue[];
 }
 
-/** What this host finds wrong with itself. */
+/** Issues that this host has detected on itself. */
 export interface LocalTroubles {
   readonly current: readonly Trouble[];
   onChange(listener: () => void): Disposable;
 }
 
-/** Whose output is wanted. `cursor`: of the answer before; empty: the last `lines`. */
+/** Selects a workload's output. `cursor` continues a previous response; if empty, selects the last `lines`. */
 export type LogWish = {
   readonly kind: "database" | "instance";
   readonly uuid: string;
@@ -25,30 +25,30 @@ export type LogWish = {
   readonly cursor: string;
 };
 
-/** What agents have logged last, through any of them. Both reject with an AppError. */
+/** Reads any agent's recent log. Both methods reject with `AppError`. */
 export interface AgentLogs {
   read(host: MemberId, part: LogPart): Promise<LogText>;
-  /** Resolves once that host has logged more than that cursor's answer had; after some seconds, or at the signal, in any case. */
+  /** Resolves when the host has logged past `cursor`, after some seconds, or on abort. */
   beyond(host: MemberId, cursor: string, signal: AbortSignal): Promise<void>;
 }
 
-/** What agents have measured and keep in memory. */
+/** The last 24 hours of measurements, which agents keep in memory. */
 export interface LastDay {
-  /** Asks that host. Rejects with an AppError. */
+  /** Fetches a host's resource usage time series. Rejects with `AppError`. */
   curves(host: MemberId): Promise<Curves>;
   changes(host: MemberId): HostChanges;
-  /** Of the elastic cluster with this id. */
+  /** Returns the size history of the elastic cluster with this id. */
   sizes(cluster: string): Sizes;
-  /** Between that host and some others. Never rejects. */
+  /** Returns round-trip times between the host and a sample of others. Never rejects. */
   roundTrips(host: MemberId): Promise<RoundTrips>;
 }
 
-/** What has to be asked of the hosts themselves. */
+/** Diagnostics that require querying hosts directly. */
 export interface Inquiries {
-  /** How many entries of the log they lack, of some hosts to which there is a link. Never rejects. */
+  /** Returns how many log entries each of a sample of connected hosts is behind. Never rejects. */
   lags(): Promise<ReadonlyMap<MemberId, number>>;
-  /** Rejects with an AppError. */
+  /** Reads a workload's output from its host. Rejects with `AppError`. */
   logs(host: MemberId, wish: LogWish): Promise<{ readonly text: string; readonly cursor: string }>;
-  /** Measures this host, and the ways between it and some others. Never rejects. */
+  /** Checks this host and its connectivity with a sample of others. Never rejects. */
   examine(): Promise<readonly Finding[]>;
 }

@@ -1,23 +1,23 @@
-/** What a step of a job asks of this host. */
+/** The part of a job step that is assigned to this host. */
 export interface HostTask {
   /** The job's number, for logs. */
   readonly job: number;
-  /** What is to be so when it is done. */
+  /** The state that the task must establish. */
   readonly params: Readonly<Record<string, unknown>>;
   /** Fires when the job was canceled, has taken too long, or the agent stops. */
   readonly signal: AbortSignal;
-  /** Adds a line to the job's log, which callers read. Never a secret. */
+  /** Adds a line to the job log. API callers can read it, so never include secrets. */
   readonly tell: (line: string) => void;
 }
 
-/** A part of the agent that carries out steps of jobs on this host. */
+/** Executes one type of job task on this host. */
 export interface HostWork {
-  /** By which steps ask for it: `work` of a step for hosts. */
+  /** Matches the `work` field of a `hosts` step. */
   readonly name: string;
   /**
-   * Makes true what the task describes, and answers with what the job's caller is told of it: small, without secrets. It may be called again for
-   * a task that is half done or done, when this agent was restarted or its answer was lost: it goes on from what is there. Rejects with an AppError
-   * when it cannot be done, and soon after `signal` has fired.
+   * Runs the task and returns a small result without secrets for the job's caller. Must be idempotent: after a restart
+   * or a lost report, it is called again for a partly or fully completed task. Rejects with `AppError` on failure, and
+   * promptly on abort.
    */
   carryOut(task: HostTask): Promise<unknown>;
 }

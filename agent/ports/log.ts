@@ -1,4 +1,4 @@
-/** Structured log, as far as the parts of the agent need it (pino's shape). Fields first, then a short constant text. */
+/** The subset of pino's logger that the agent uses: fields first, then a short constant message. */
 export interface Log {
   trace(fields: object, text: string): void;
   debug(fields: object, text: string): void;
@@ -8,13 +8,13 @@ export interface Log {
   child(fields: Record<string, unknown>): Log;
 }
 
-/** Which part of a log is wanted. `cursor`: of the answer before, for what has come since; empty: the last `lines`. */
+/** Selects log lines: those after a previous response's `cursor` or, if it is empty, the last `lines`. */
 export type LogPart = { readonly lines: number; readonly cursor: string };
 export type LogText = { readonly text: string; readonly cursor: string };
 
-/** What this process has logged last, for people to read. */
+/** This process's most recent log lines, in human-readable form. */
 export interface KeptLog {
   read(part: LogPart): LogText;
-  /** Resolves once there is more than that cursor's answer had, or at the signal. */
+  /** Resolves when there are lines after `cursor`, or on abort. */
   beyond(cursor: string, signal: AbortSignal): Promise<void>;
 }

@@ -3,11 +3,11 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { OpenLogins } from "#shared/registry/queries/logins.ts";
 import type { LoginField, RegisteredNode, SealedLogin } from "#shared/registry/records/node.ts";
 
-/** Whether this agent can read the logins of nodes. */
+/** Whether this agent can decrypt node logins. */
 export interface LoginsStatus {
-  /** Whether logins are encrypted before they are stored. False while an agent of the cluster is older than that. */
+  /** Whether logins are stored encrypted. False while any agent is too old to support that. */
   readonly encrypted: boolean;
-  /** Why some cannot be read here; null while all can. */
+  /** Why some logins cannot be decrypted on this host, or null if all can. */
   readonly reason: string | null;
   /** Names of the registered nodes whose logins cannot be read here. */
   readonly unreadable: readonly string[];
@@ -15,42 +15,49 @@ export interface LoginsStatus {
 
 /** The logins of registered nodes. The registry holds them encrypted; callers and database engines need them in clear text. */
 export interface Logins {
-  /** Throws AppError logins_unavailable. A login that could not be read is never given as another one, nor left out. */
+  /** Decrypts a node's logins. Throws `logins_unavailable` rather than omit or substitute one. */
   readonly open: OpenLogins;
-  /** Submits the command with its logins encrypted. Rejects as Registry.submit does, and with logins_unavailable: nothing was submitted. */
+  /**
+   * Submits the command with its logins encrypted. Rejects like `Registry.submit`, or with `logins_unavailable` before
+   * submitting.
+   */
   readonly submit: Registry["submit"];
   /** The application's login, encrypted for a node that is about to be registered. Rejects with logins_unavailable. */
   readonly seal: (login: string, node: string, signal?: AbortSignal) => Promise<SealedLogin>;
   status(): LoginsStatus;
 }
 
-/** Other secrets of the cluster, encrypted with the same keys. `what` says which: one cannot be passed off as another. */
+/** Encrypts other cluster secrets with the login keys. `what` binds a ciphertext to its purpose. */
 export interface Secrets {
   /** Whether this host has the key that is in use. */
   canSeal(): boolean;
   /** Rejects with logins_unavailable. */
   seal(secret: string, what: string): Promise<string>;
-  /** Null while its key is not here; the other members are asked for that. */
+  /** Decrypts a secret. If the key is missing, returns null and requests it from the other members. */
   open(sealed: string, what: string): string | null;
-  /** Whether it was sealed with the key that is in use. */
+  /** Returns whether the ciphertext uses the active key. */
   isCurrent(sealed: string): boolean;
-  /** Calls back when this host has got a key. */
+  /** Fires when this host receives a key. */
   onKey(listener: () => void): Disposable;
 }
 
-/** Logins of one node, encrypted anew. */
 export type SealedLogins = { readonly [F in LoginField]?: SealedLogin };
 
-/** The keys for logins, as the leader takes care of them. */
+/** Management of the login encryption keys, used by the leader. */
 export interface LoginKeys {
   /** Ids of the keys that are on this host's disk. */
   readonly held: Pick<ReadonlySet<string>, "has" | "size">;
-  /** Whether every member that is not marked as failed was asked for the key and has none. */
+  /** Returns whether all non-failed members were queried for the key and none has it. */
   isLost(id: string): boolean;
-  /** A key that was never in use, on the disks of this host and of those of `peers` that the answer names. Rejects when this host's disk does not take it. */
+  /**
+   * Stores a never-used key on this host and on `peers`, and returns who holds it. Rejects if the local write fails.
+   */
   spread(
     peers: Iterable<MemberId>,
   ): Promise<{ readonly id: string; readonly holders: ReadonlySet<MemberId> }>;
-  /** The node's logins that are not encrypted with this key, or for another node, encrypted so. Those that cannot be read here are left out. */
+  /**
+   * Re-encrypts those of the node's logins that do not use key `id` or are bound to another node. Omits logins that
+   * this host cannot decrypt.
+   */
   reseal(node: RegisteredNode, id: string): SealedLogins;
 }

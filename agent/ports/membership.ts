@@ -7,54 +7,54 @@ import type { Trouble } from "#shared/model/troubles.ts";
 
 export type Liveness = "alive" | "suspect" | "dead" | "left" | "unknown";
 
-/** What one host says of itself beside its hardware; host-owned, gossiped. */
+/** A host's self-description, written only by that host and gossiped. */
 export interface HostReport {
   readonly peer: MemberId;
   readonly name: string;
   readonly facts: HostFacts;
   readonly apiUrls: readonly string[];
   readonly meshAddrs: readonly string[];
-  /** Absent: it does not tell (yet). */
+  /** Absent if the host has not reported its services. */
   readonly services?: readonly ServiceReport[];
   readonly instances?: HostInstances;
-  /** Where clients of Redis may ask it who takes writes: `HOST:PORT`. */
+  /** `HOST:PORT` of the host's Sentinel endpoint, where Redis clients look up the primary. */
   readonly sentinel?: string;
-  /** Database engines that are installed there: see EngineKind. */
+  /** Database engines installed on the host. See `EngineKind`. */
   readonly engines?: readonly string[];
-  /** Ports that would be given to databases next, and that other programs have there. */
+  /** Ports next in line for database allocation that other programs on the host already use. */
   readonly takenPorts?: readonly number[];
-  /** Ports of replica sets that applications do not find there. */
+  /** Replica set ports that are unavailable to applications on the host. */
   readonly closedPorts?: readonly ClosedPort[];
-  /** What it finds wrong with itself. Absent: its agent is too old to tell. */
+  /** Issues that the host has detected on itself. Absent if its agent is too old to report them. */
   readonly troubles?: readonly Trouble[];
 }
 
 export interface HostView {
   readonly report: HostReport | null;
   readonly liveness: Liveness;
-  /** Order of reports of one host: (starts of its agent, count since). */
+  /** Orders a host's reports: by agent start count, then by report count since that start. */
   readonly version: { readonly incarnation: number; readonly count: number } | null;
   /** Monotonic milliseconds since this agent last had direct or gossiped proof of life; null if never. */
   readonly lastSeenMsAgo: number | null;
   /** Round trip and clock offset as measured from here (positive: the peer's clock is ahead). */
   readonly rttMs: number | null;
   readonly clockOffsetMs: number | null;
-  /** Its clock and this agent's are so far apart that an operator should look; false while that is not known. */
+  /** Whether the peer's clock skew needs an operator's attention. False if the skew is unknown. */
   readonly clockAlarm: boolean;
 }
 
-/** How well this agent itself is, as its own membership protocol judges. */
+/** This agent's own health, as measured by the membership protocol. */
 export interface OwnHealth {
-  /** 0 (well) to 8 (very slow): by so many times, and once more, its own timeouts are stretched (Lifeguard, section IV-A). */
+  /** 0 (healthy) to 8 (very slow). Timeouts are multiplied by score + 1 (Lifeguard, section IV-A). */
   readonly score: number;
-  /** The latest that any timer of it came within the last ten to twenty seconds. Milliseconds. */
+  /** Largest timer delay within the last 10 to 20 seconds. */
   readonly loopDelayMs: number;
 }
 
-/** Liveness of all members and the facts they publish. It elects nobody. */
+/** Tracks the liveness of all members and the facts they publish. Plays no part in elections. */
 export interface Membership {
   view(peer: MemberId): HostView;
-  /** Whether a member was heard of and is not known to be dead. A suspect still counts. */
+  /** Returns whether a member has been seen and is not known to be dead. Suspects count as alive. */
   isAlive(peer: MemberId): boolean;
   self(): OwnHealth;
   /** Publishes this host's own facts to all agents. */

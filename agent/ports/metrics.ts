@@ -1,31 +1,30 @@
-/** What is measured of one answered HTTP request. */
+/** Measurements of one completed HTTP request. */
 export interface AnsweredRequest {
-  /** `redis`, `orchestrator`, `native`, …; `none` where no route was meant. */
+  /** API dialect, such as `redis`, `orchestrator` or `native`. `none` if no route matched. */
   readonly dialect: string;
   readonly method: string;
-  /** The pattern of its path, as the code has it; undefined where none was meant. */
+  /** Path pattern of the route, or undefined if none matched. */
   readonly route?: string | undefined;
   readonly status: number;
   readonly seconds: number;
 }
 
-/** Is told how long the parts of the agent take for what they do for the cluster. Names come from the code, never from callers. */
+/** Records the durations of agent operations. Labels must come from code, never from API callers. */
 export interface Timings {
-  /** A command of this agent is over. `refused`: the registry said no; `failed`: no answer came. */
+  /** Records a finished command. `refused`: the registry rejected it. `failed`: there was no response. */
   committed(outcome: "done" | "refused" | "failed", seconds: number): void;
-  /** A duty of the leader has looked at the cluster. */
   ran(duty: string, seconds: number): void;
-  /** The registry has answered a change that the duty had asked for. */
+  /** Records how long the registry took to respond to a controller's command. */
   changed(duty: string, seconds: number): void;
-  /** A driver of a kind of databases or instances has done what it was called for, or failed. */
+  /** Records a successful or failed call to a database or instance driver. */
   called(driver: string, call: string, how: { readonly seconds: number; readonly ok: boolean }): void;
 }
 
-/** This agent in numbers, for a monitoring system that asks now and then. */
+/** The agent's metrics, for a monitoring system to scrape. */
 export interface Metrics {
-  /** Media type of what `render` gives. */
+  /** Media type of the output of `render`. */
   readonly contentType: string;
-  /** All numbers as of now, in the text format of Prometheus. */
+  /** Returns all current metrics in the Prometheus text format. */
   render(): Promise<string>;
   answered(request: AnsweredRequest): void;
 }

@@ -1,129 +1,136 @@
-/** A folder of the agent's user that a program may write to. */
+/** A directory owned by the agent's user that a workload may write to. */
 export interface SharedFolder {
   readonly path: string;
-  /** What in it is the program's; left out: all but what the agent itself keeps there. */
+  /** Directory entries that belong to the workload. Defaults to all except the agent's own files. */
   readonly names?: readonly string[];
 }
 
-/** What all processes of a unit may use together. Memory in MiB. */
+/** Resource limits for all processes of a systemd unit combined. Memory is in MiB. */
 export interface UnitLimits {
   readonly memory: number;
   readonly vcpus: number;
 }
 
-/** Where a card leads on its host. */
+/** The host bridge and VLAN that a NIC attaches to. */
 export interface BridgePort {
   readonly bridge: string;
   readonly vlan: number | null;
 }
 
 export interface ContainerCard extends BridgePort {
-  /** Of its end on the host, as of a tap device. */
+  /** Name of the host-side interface, in the same format as a tap device name. */
   readonly name: string;
   readonly mac: string;
-  /** With the length of its network's prefix. Null: it sees to that itself. */
+  /** Address with prefix length. If null, the container configures its own address. */
   readonly address: string | null;
   readonly gateway: string | null;
 }
 
-/** What a program is shut into. */
+/** The container in which a program runs. */
 export interface Container {
   readonly runtime: "runc" | "crun";
   readonly hostname: string;
-  /** Files with ext4 in them; the first is its root. */
+  /** Paths of ext4 image files. The first is the root file system. */
   readonly disks: readonly string[];
-  /** Without any it is on its host's network. */
+  /** NICs. With none, the container uses the host's network. */
   readonly cards: readonly ContainerCard[];
-  /** Without any it has those of its host. */
+  /** If empty, the container uses the host's name servers. */
   readonly nameServers: readonly string[];
-  /** When it must not begin any more: seconds since the machine has started. */
+  /** Deadline for starting the container, in seconds since host boot. */
   readonly untilS: number | null;
 }
 
-/** A program that runs apart from the agent: as a unit of systemd, with a user of its own. */
+/** Starts a program isolated from the agent, as a systemd unit with its own user. */
 export interface StartOrder {
   readonly do: "start";
-  /** What the unit is called after `muster-`. A `sandbox-…` has no network, and starts in its first directory, which it sees under another path. */
+  /**
+   * Unit name without the `muster-` prefix. A `sandbox-…` unit has no network and starts in its first directory, which
+   * is mounted under a different path.
+   */
   readonly unit: string;
   readonly command: readonly string[];
-  /** Where it starts. */
   readonly workDir: string;
-  /** All that it may write, `workDir` among it. The rest of the host is read-only, and what is the agent's cannot be seen. */
+  /**
+   * All writable directories, including `workDir`. The rest of the host is read-only, and the agent's files are hidden.
+   */
   readonly folders: readonly SharedFolder[];
   readonly variables: Readonly<Record<string, string>>;
-  /** Left out: as much as there is, but for what an operator has put into a drop-in. */
+  /** If omitted, only the limits from an operator's systemd drop-in apply. */
   readonly limits?: UnitLimits;
   /**
-   * What its user may keep on each file system that it can write to, MiB; 0: as much as there is. Refused where one has no quotas for users. Left out: as it
-   * was before.
+   * Disk quota of the unit's user per writable file system, in MiB. 0 is unlimited; omitted keeps the current quota.
+   * Rejected if a file system lacks user quotas.
    */
   readonly room?: number;
-  /** Whether it may listen on ports below 1024. */
+  /** Whether the unit may listen on ports below 1024. */
   readonly lowPorts?: boolean;
-  /** Whether it may use KVM, and tap devices that are its own. */
+  /** Whether the unit may use KVM and its own tap devices. */
   readonly isMachine?: boolean;
-  /** Devices of its own volumes, which such a one may open. */
+  /** Block devices of a VM's own volumes, which the unit may open. */
   readonly volumes?: readonly string[];
-  /** Command and variables count in there. */
+  /** If set, `command` and `variables` apply inside this container. */
   readonly container?: Container;
 }
 
-/** To all processes of a unit; a container is asked to end by its first one. */
+/** Signals all processes of a unit. A container is stopped gracefully through its init process. */
 interface SignalOrder {
   readonly do: "signal";
   readonly unit: string;
   readonly signal: "SIGTERM" | "SIGKILL";
 }
 
-/** What a program that has ended leaves in its folders is the agent's again. One that still runs keeps all, and the answer names its process. */
+/**
+ * Returns ownership of an exited program's files to the agent. If the program still runs, nothing changes and the
+ * response holds its pid.
+ */
 interface TakeOrder {
   readonly do: "take";
   readonly unit: string;
   readonly folders: readonly SharedFolder[];
-  /** Nobody will ask how it has ended: the host has no failed unit for it any more. */
+  /** Also clears the unit's failed state, when its exit status is no longer needed. */
   readonly forget?: boolean;
 }
 
-/** How a unit has ended, and what it said. */
+/** Queries a unit's exit status and output. */
 interface TellOrder {
   readonly do: "tell";
   readonly unit: string;
-  /** The `cursor` of an earlier answer: only what it has said since. Empty, or left out: its last lines. */
+  /** Returns only output after this `cursor` from an earlier response. If empty or omitted, the last lines. */
   readonly after?: string;
-  /** How many last lines; left out: a few. */
+  /** Number of trailing lines to return. Defaults to a few. */
   readonly lines?: number;
 }
 
-/** What the user of a unit has on the disks of these folders, and in places for temporary files. */
+/** Measures the disk usage of a unit's user on these directories' disks and in temporary directories. */
 interface WeighOrder {
   readonly do: "weigh";
   readonly unit: string;
   readonly folders: readonly SharedFolder[];
 }
 
-/** Gives a unit that runs other limits. */
+/** Changes the resource limits of a running unit. */
 interface LimitOrder {
   readonly do: "limit";
   readonly unit: string;
   readonly limits: UnitLimits;
 }
 
-/** Ends instances with their leases from now on, whatever becomes of the agent. */
+/** Starts the unit that stops instances when their leases expire, even if the agent is down. */
 interface FenceOrder {
   readonly do: "fence";
   readonly unit: "fence-instances";
-  /** It has the file `leases`: see agent/instances/leases.ts. */
+  /** Directory containing the `leases` file. See agent/instances/leases.ts. */
   readonly folder: string;
 }
 
-/** Asks LVM for its volumes, or changes one of them. */
+/** Lists or modifies LVM volumes. */
 export interface LvmOrder {
   readonly do: "lvm";
-  /** Program and arguments; only a few forms are taken: see agent/privileged/orders.ts. */
+  /** Program and arguments, restricted to the forms allowed in agent/privileged/orders.ts. */
   readonly command: readonly string[];
 }
 
-/** Looks after the disks of virtual machines in a volume group that root has allowed: see agent/privileged/volume.sh. Sizes in MiB. */
+/** Manages VM disks in a volume group that root has allowed. Sizes are in MiB. See agent/privileged/volume.sh. */
 export type VolumeOrder = { readonly do: "volume"; readonly group: string } & (
   | { readonly to: "room" }
   | { readonly to: "list"; readonly instance: string }
@@ -132,7 +139,7 @@ export type VolumeOrder = { readonly do: "volume"; readonly group: string } & (
   | (Volume & { readonly to: "fill" | "dump"; readonly file: string; readonly from: number })
 );
 
-/** By uuids. */
+/** Identifies a volume by instance uuid and disk uuid. */
 interface Volume {
   readonly instance: string;
   readonly disk: string;
@@ -141,35 +148,35 @@ interface Volume {
 /** Makes a tap device on a bridge of the host, or removes one. */
 export interface TapOrder {
   readonly do: "tap";
-  /** Only a few are taken: see agent/privileged/taps.ts. */
+  /** Device name, restricted by agent/privileged/taps.ts. */
   readonly name: string;
-  /** Null: it is removed. */
+  /** Null removes the tap device. */
   readonly to: BridgePort | null;
-  /** Whose user may open it; left out: the agent's. */
+  /** Unit whose user may open the device. Defaults to the agent's user. */
   readonly unit?: string;
 }
 
 /**
- * Has one of Ganeti's OS definitions put a system on disks. What its scripts print comes back, and then the answer; they are ended when the agent's side of the
- * connection is.
+ * Installs an OS onto disks with a Ganeti OS definition. Script output is streamed back before the response. The
+ * scripts are killed if the agent closes the connection.
  */
 export interface InstallOrder {
   readonly do: "install";
-  /** Of the definition. */
+  /** Directory of the OS definition. */
   readonly folder: string;
-  /** Empty: it has none. */
+  /** Empty if the OS definition has no variants. */
   readonly variant: string;
-  /** By the names that the definition lists. */
+  /** OS parameters, keyed by the names that the definition declares. */
   readonly parameters: Readonly<Record<string, string>>;
-  /** Variables that tell of the instance; only a few are taken: see agent/privileged/definitions.ts. */
+  /** Environment variables describing the instance, restricted by agent/privileged/definitions.ts. */
   readonly facts: Readonly<Record<string, string>>;
-  /** Files that the agent's user may write; MiB. Null: the parameters are verified, and no more. */
+  /** Disk files writable by the agent's user, with sizes in MiB. If null, only the parameters are verified. */
   readonly disks: readonly { readonly path: string; readonly size: number }[] | null;
-  /** Longest that it may take. */
+  /** Installation timeout. */
   readonly seconds: number;
 }
 
-/** All else that the part of muster with the rights of root does for the agent. */
+/** Any request to the root helper other than an OS installation. */
 export type PrivilegedOrder =
   | StartOrder
   | SignalOrder
@@ -183,17 +190,17 @@ export type PrivilegedOrder =
   | LvmOrder;
 
 export interface PrivilegedAnswer {
-  /** Why the order was not carried out. */
+  /** Why the request failed. */
   readonly error?: string;
-  /** Of what was started, or still runs. */
+  /** Id of the process that was started or is still running. */
   readonly pid?: number;
-  /** In words. */
+  /** Human-readable exit status. */
   readonly ended?: string;
-  /** When; milliseconds since 1970. */
+  /** Exit time in milliseconds since the epoch. */
   readonly at?: number;
   readonly output?: string;
-  /** Where that ends in the journal. */
+  /** Journal cursor at the end of `output`. */
   readonly cursor?: string;
-  /** What was weighed. */
+  /** Measured disk usage. */
   readonly bytes?: number;
 }

@@ -18,20 +18,20 @@ export interface RegistryStatus {
   readonly commit: number;
   readonly config: VoterConfig;
   /**
-   * Age of what is served here: monotonic milliseconds since this agent last knew that it had everything the leader had
-   * committed. 0 on a leader with a live quorum; null when it never knew.
+   * Staleness of the local state: monotonic time since this agent was last known to have all committed entries. 0 on a
+   * leader with a live quorum; null if it never was.
    */
   readonly ageMs: number | null;
-  /** Whether writes can succeed now, as far as this agent knows; else which voters are missing. */
+  /** Whether writes can currently succeed, in this agent's view. If not, `missing` lists the absent voters. */
   readonly quorum: boolean;
   readonly missing: readonly MemberId[];
-  /** Nobody is known to lead, but an election can end that soon: as far as this agent knows, voters enough are there. */
+  /** True if no leader is known but enough voters appear reachable to elect one. */
   readonly electing: boolean;
-  /** Set when apply has stopped: what happened and what to do, if anything. Stale reads go on. */
+  /** Cause and remedy if entries are no longer being applied. Stale reads are still served. */
   readonly halted: string | null;
-  /** Set while consensus stands still here for want of room on the disk; `halted` says so in words. It goes on by itself. */
+  /** Set, along with `halted`, while a full disk pauses consensus on this host. Clears automatically. */
   readonly diskFull?: ErrorFacts["disk_full"];
-  /** What is held here is not what the others hold: it must not be served until it has been replaced. `halted` says why. */
+  /** True if the local state has diverged and must not be served until replaced. `halted` has the reason. */
   readonly quarantined: boolean;
 }
 
@@ -43,12 +43,12 @@ export interface Submitted<C extends Command = Command> {
 
 export interface SubmitOptions {
   readonly by: string;
-  /** With which `by` asked for it; it takes effect only while that is good and their role allows it. */
+  /** The requesting user's login. The command applies only while it is valid and the user's role permits. */
   readonly login?: Login;
-  /** With it, the change is noted in the audit. */
+  /** If set, the change is recorded in the audit log. */
   readonly via?: Via;
   readonly key?: string;
-  /** The change takes place only while this record has this version; else it is refused as precondition_failed. */
+  /** Applies the change only if the record has this version, otherwise fails with `precondition_failed`. */
   readonly expect?: Expectation;
   readonly timeoutMs?: number;
   readonly signal?: AbortSignal;
@@ -56,14 +56,16 @@ export interface SubmitOptions {
 
 /** The replicated registry as the rest of the agent sees it. */
 export interface Registry {
-  /** Live, read-only. Valid between two awaits; records in it may be kept. */
+  /** Live read-only state, consistent only between two awaits. Individual records may be retained. */
   readonly state: Readonly<RegistryState>;
   status(): RegistryStatus;
   /**
-   * Proposes a command (on the leader, wherever it is) and answers once it is applied HERE. Rejects with AppError:
-   * quorum_lost and disk_full (certainly not in the log), outcome_unknown (may be), overloaded, not_in_cluster, idempotency_key_reused,
-   * upgrade_required (some member does not know the command yet).
-   * A reducer's refusal is a result, not a rejection.
+   * Proposes a command through the leader and resolves once it is applied locally. A reducer's refusal is a result, not
+   * a rejection.
+   *
+   * Rejects with `quorum_lost` or `disk_full` (definitely not in the log), `outcome_unknown` (possibly in the log),
+   * `overloaded`, `not_in_cluster`, `idempotency_key_reused`, or `upgrade_required` (a member does not support the
+   * command).
    */
   submit<C extends Command>(command: C, options: SubmitOptions): Promise<Submitted<C>>;
   /** Waits until everything committed anywhere before the call is applied here (ReadIndex). Rejects with quorum_lost. */
@@ -75,34 +77,33 @@ export interface Registry {
   ): Promise<number>;
   /** Called synchronously after each applied entry that changed something; the changes are those of one index. */
   onChange(listener: (changes: readonly Change[]) => void): Disposable;
-  /**
-   * Calls back with each change of these topics, synchronously; and with null when anything may have changed, as the whole state was replaced by a snapshot.
-   */
+  /** Calls back synchronously on each change to these topics, or with null if a snapshot replaced the state. */
   watch(topics: readonly Topic[], look: (changes: readonly Change[] | null) => void): Disposable;
-  /** Called when the whole state was replaced by a snapshot: incremental followers must start anew. */
+  /** Fires when a snapshot replaces the whole state. Incremental consumers must then resynchronize. */
   onReset(listener: (index: number) => void): Disposable;
   /** Leader only: hands leadership over before this agent stops. Resolves when done, impossible, or after timeoutMs. */
   handOver(timeoutMs: number): Promise<void>;
 }
 
-/** Requests about who leads and who votes. Any agent takes them; the leader carries them out. */
+/** Leadership and voter changes. Any agent accepts them and the leader executes them. */
 export interface Voting {
   /**
-   * Hands leadership to this member, or to the voter that is best suited, and answers who leads now. Rejects with
-   * change_refused (it does not vote, does not answer, is too far behind, or nobody else could), quorum_lost without a leader.
+   * Transfers leadership to `to`, or to the best voter if null, and returns the new leader. Rejects with
+   * `change_refused` if the target is a non-voter, unresponsive or too far behind, or there is no candidate, and with
+   * `quorum_lost` if there is no leader.
    */
   lead(to: MemberId | null): Promise<MemberId>;
   /**
-   * Takes the member's vote before it is removed; for half a minute it is given none again. Resolves once that is committed.
-   * Rejects with change_refused when too few of those who would vote then answer, quorum_lost without a leader.
+   * Revokes a member's vote before its removal and withholds it for 30 s. Resolves once committed. Rejects with
+   * `change_refused` if too few remaining voters respond, or `quorum_lost` if there is no leader.
    */
   voteOut(peer: MemberId): Promise<void>;
 }
 
-/** What a host holds of a cluster. */
+/** A host's local copy of the cluster identity and registry. */
 export interface HeldCopy {
   readonly identity: ClusterIdentity;
-  /** After every entry of its log, whether that was known to be committed or not: what a majority acknowledged may be among them. */
+  /** State after all log entries, even those not known to be committed, as a quorum may have acknowledged them. */
   readonly state: RegistryState;
 }
 
@@ -113,13 +114,13 @@ export interface ClusterRuntime {
   found(cluster: ClusterIdentity): Promise<void>;
   /** Becomes a member that pulls the registry from the contacts. Durable; resolves once started, not once caught up. */
   follow(cluster: ClusterIdentity): Promise<void>;
-  /** What this host itself holds, read from its disk; null without a cluster. Rejects with StoreDamaged. */
+  /** Reads this host's registry copy from disk, or null without a cluster. Rejects with `StoreDamaged`. */
   copy(): Promise<HeldCopy | null>;
   /**
-   * Puts this state in the place of everything held here, with this host as its only voter, and goes on from there: writable when it
-   * resolves. Durable and atomic: after a crash either the former cluster or this one is on the disk, whole.
+   * Replaces all local cluster state with `state` and makes this host the only voter. The registry is writable on
+   * return. Durable and atomic: a crash leaves either the old or the new cluster intact.
    */
   recover(cluster: ClusterIdentity, state: RegistryState): Promise<void>;
-  /** Undoes found or follow: stops, and removes log, snapshots and cluster identity from the disk. */
+  /** Reverses creating or joining a cluster: stops, then deletes the log, snapshots and cluster identity. */
   forget(): Promise<void>;
 }

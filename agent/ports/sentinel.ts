@@ -1,6 +1,6 @@
-/** What this host does as a Sentinel for clients of Redis. */
+/** This host's Redis Sentinel endpoint. */
 export interface LocalSentinel {
-  /** Where they can ask it: `HOST:PORT`. Null: nowhere so far. */
+  /** `HOST:PORT` that Redis clients query, or null if not available yet. */
   readonly address: string | null;
   onChange(listener: () => void): Disposable;
 }

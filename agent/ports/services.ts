@@ -1,19 +1,18 @@
 import type { ServiceReport } from "#shared/model/services.ts";
 import type { Verdict } from "#shared/services/health.ts";
 
-/** The services of this host. */
+/** The monitored services on this host. */
 export interface LocalServices {
-  /** All of them, as others are told. */
+  /** Returns the status of all services, as published to other hosts. */
   reports(): readonly ServiceReport[];
-  /** Called when that has changed. */
   onChange(listener: () => void): Disposable;
   /**
-   * Watches a service from now on, also after a restart of the agent; one with this name is replaced. `described`: as in a configuration file. Rejects
-   * with bad_request, with service_exists when the configuration has it, and with limit_reached.
+   * Registers a service persistently, replacing any of the same name. `definition` has the configuration file's format.
+   * Rejects with `bad_request`, `limit_reached`, or `change_refused` if the configuration defines the name.
    */
   register(name: string, described: Readonly<Record<string, unknown>>): Promise<ServiceReport>;
-  /** Forgets one that was registered. Rejects with service_not_found. */
+  /** Removes a registered service. Rejects with `not_found` if it is unknown. */
   deregister(name: string): Promise<void>;
-  /** A service says how it is. Throws service_not_found, or bad_request for one that does not report itself. */
+  /** Records a service's self-reported status. Throws `not_found`, or `change_refused` if it has no heartbeat check. */
   beat(name: string, verdict: Verdict): ServiceReport;
 }

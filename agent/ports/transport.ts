@@ -21,15 +21,15 @@ export interface PeerAddresses {
   readonly meshAddrs: readonly string[];
 }
 
-/** What a peer said of itself when its stream opened. */
+/** The handshake that a peer sends when its stream opens. */
 export interface Hello {
   readonly clusterId: string;
   readonly incarnation: number;
-  /** See ClusterIdentity.lineage. */
+  /** Random id of the cluster's latest recovery. See `ClusterIdentity.lineage`. */
   readonly lineage?: string;
   readonly protocol: number;
   readonly software: string;
-  /** Its wall clock when it spoke, and our clock when we heard it. Milliseconds since the epoch. */
+  /** The peer's wall clock on sending and the local wall clock on receipt, in epoch milliseconds. */
   readonly clockMs: number;
   readonly heardAtMs: number;
   readonly meshAddrs: readonly string[];
@@ -37,23 +37,30 @@ export interface Hello {
 
 export type PeerEvent =
   | { readonly type: "up"; readonly peer: MemberId; readonly hello: Hello }
-  /** The connection is gone. A hint, no verdict: only membership decides who is dead. `unused`: one of the two has let go of it. */
+  /**
+   * The connection closed. Only a hint, since membership decides who is dead. The reason `unused` means that one side
+   * released the link.
+   */
   | { readonly type: "down"; readonly peer: MemberId; readonly reason: string }
-  /** A member said hello from a later incarnation of this cluster: it was recovered without this host. */
+  /** A member connected from a later incarnation: the cluster was recovered without this host. */
   | { readonly type: "outlived"; readonly peer: MemberId; readonly incarnation: number }
-  /** A member said hello from a recovery of this cluster that was made apart from the one that this host lives in. */
+  /** A member connected from a recovery of this cluster that is independent of this host's. */
   | { readonly type: "apart"; readonly peer: MemberId; readonly incarnation: number };
 
 /** The mesh among members. */
 export interface Transport {
   readonly self: MemberId;
-  /** Sends one message without answer. False: it was dropped (no connection, or the buffer is full); protocols repeat by themselves. */
+  /**
+   * Sends a one-way message. Returns false if it was dropped (no connection or a full buffer); protocols do their own
+   * retries.
+   */
   send(to: MemberId, stream: StreamClass, topic: string, body: Wire): boolean;
   /** One handler per topic; registering twice is a defect. Handlers do not throw for bad input; they drop and log it. */
   onMessage(topic: string, handler: (from: MemberId, body: Wire) => void): void;
   /**
-   * Asks and waits for the answer. A member to whom no link is kept is called for it. Rejects with AppError: peer_unreachable (not sent), peer_timeout (sent, no answer),
-   * peer_refused (no such method), or the very AppError that the peer's handler threw.
+   * Sends a request and awaits the response, dialing the member if needed. Rejects with `peer_unreachable` (not sent),
+   * `peer_timeout` (sent, no response), `peer_refused` (unknown method), or the `AppError` that the peer's handler
+   * threw.
    */
   request(
     to: MemberId,
@@ -69,30 +76,30 @@ export interface Transport {
   ): void;
   /** Members with a working control stream now. */
   connected(): readonly MemberId[];
-  /** How long ago anything came from it over the connection in use; Infinity when nothing has. Milliseconds. */
+  /** Returns the time since data last arrived on the peer's current connection, or Infinity if none has. */
   heardMsAgo(peer: MemberId): number;
-  /** Members that were there when they were called last, and let no link come up. */
+  /** Returns members that were reachable at the last dial but refused the link. */
   refusing(): readonly MemberId[];
-  /** Whether the member's agent answers, within a second once there is a link. One to whom no link is kept is called for it. */
+  /** Returns whether the member's agent responds within a second of being connected. Dials it if needed. */
   answers(peer: MemberId): Promise<boolean>;
-  /** Somebody has found this member dead: its connection is given up, unless it answers at once. It is dialled all the same. */
+  /** Closes the connection to a member declared dead, unless it responds at once. Redialing continues. */
   doubt(peer: MemberId): void;
   onPeer(listener: (event: PeerEvent) => void): Disposable;
-  /** Who belongs to the cluster: nobody else gets past the join protocol. */
+  /** Sets the cluster's members. Other peers can use only the join protocol. */
   setMembers(members: readonly PeerAddresses[]): void;
-  /** To which members a link is kept: they are dialled until there is one. Null, as at first: to all. Others may call, and are let in. */
+  /** Sets the members to stay connected to; null, the default, means all. Other members may still dial in. */
   setLinks(peers: ReadonlySet<MemberId> | null): void;
-  /** Before a cluster: null. Streams of another cluster or incarnation are refused on hello. */
+  /** Sets the cluster identity, or null for none. The handshake rejects other clusters and incarnations. */
   setCluster(
     cluster: { readonly clusterId: string; readonly incarnation: number; readonly lineage?: string } | null,
   ): void;
 }
 
-/** A conversation with an agent that is not (yet) a member: encrypted, both peer ids proven, nothing else trusted. */
+/** An encrypted channel to a non-member. Both peer ids are authenticated, but nothing else is trusted. */
 export interface StrangerChannel extends AsyncDisposable {
   /** The other side's proven peer id. */
   readonly remote: MemberId;
-  /** Where the other side is, for limits: see sourceOfAddress. Peer ids cost nothing, addresses do. */
+  /** Remote address used for rate limits, since peer ids are free to create. See `sourceOfAddress`. */
   readonly source: string;
   /** Rejects with peer_unreachable when the channel is closed. */
   send(body: Wire): Promise<void>;
@@ -100,7 +107,7 @@ export interface StrangerChannel extends AsyncDisposable {
   receive(options: { readonly timeoutMs: number; readonly signal?: AbortSignal }): Promise<Wire>;
 }
 
-/** The one protocol that strangers reach. */
+/** Transport for the join protocol, the only protocol open to non-members. */
 export interface StrangerTransport {
   /** Dials one of the addresses and opens the join protocol; the peer id must match. Rejects with peer_unreachable. */
   openJoin(target: PeerAddresses, signal: AbortSignal): Promise<StrangerChannel>;

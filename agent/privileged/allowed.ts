@@ -1,10 +1,10 @@
 import { demandRoots, linesOf } from "./definitions.ts";
 
-// In these files root names what the agent may use, one on each line.
+// Root-owned allowlists of the resources that the agent may use, one name per line.
 export const BRIDGES = "/etc/muster/allow-bridges";
 /** Volume groups that may hold disks of instances. */
 export const VOLUME_GROUPS = "/etc/muster/allow-volume-groups";
-/** Further groups that may be repaired, and whose physical volumes may be taken out of use. */
+/** Additional volume groups that may be repaired, and whose physical volumes may be taken out of use. */
 export const MAINTAINED_GROUPS = "/etc/muster/allow-lvm-maintenance";
 
 /** Throws unless the name is in one of the lists, and only root can change that list. */

@@ -1,21 +1,23 @@
 #!/bin/bash
-# Runs a container, as root. Its arguments: when it must not begin any more (whole seconds since the machine has started; -: never), the runtime, the user who
-# has to own the disks (-: any), the disks. MUSTER_CONTAINER is its config.json, MUSTER_HOSTS and MUSTER_RESOLVER are its files in /etc.
-# MUSTER_IDS is the first id on its disks and their count. See containers.ts.
+# Runs a container, as root. See containers.ts.
+# Arguments: start deadline (whole seconds since boot, or - for none), runtime, required owner of the disks (- for
+# any), disks.
+# MUSTER_CONTAINER holds config.json; MUSTER_HOSTS and MUSTER_RESOLVER hold the files for /etc. MUSTER_IDS holds the
+# first ID used on the disks and the number of IDs.
 set -uo pipefail
 childOf() { cat /proc/"$1"/task/*/children 2>/dev/null | cut -d ' ' -f 1; }
 
 if [ $$ != 1 ]; then
 	asked=
 	trap asked=yes HUP INT TERM
-	# The rest is the first process of namespaces of its own: however that ends, its processes, mounts and loop devices go with it.
+	# Re-run this script as PID 1 of new namespaces, so that any exit removes its processes, mounts and loop devices.
 	setsid unshare --mount --pid --fork --kill-child --mount-proc "$BASH" "$0" "$@" &
 	apart=$!
 	[ -n "$asked" ] || wait $apart
 	code=$?
 	[ -n "$asked" ] || exit $code
 	trap '' HUP INT TERM
-	# Its program is asked once. One that has not begun has nothing to lose.
+	# Send one SIGTERM to the container's program. If it has not started yet, killing it is safe.
 	init=$(childOf "$(childOf "$(childOf $apart)")")
 	if grep -qszx /dev/init "/proc/$init/cmdline" && [ -n "$(childOf "$init")" ]; then kill -TERM "$init"; else kill -KILL $apart; fi
 	wait $apart
@@ -38,7 +40,7 @@ unset MUSTER_CONTAINER
 
 place=0
 for disk; do
-	# Here nobody can put another one in its place once it was looked at.
+	# Pin the disk with a bind mount, so that it cannot be swapped after the check.
 	held=/run/held-${disk##*/}
 	: >"$held"
 	mount --bind "$disk" "$held"
@@ -66,7 +68,7 @@ case $mapped in
 esac
 printf '%s\n' "$config" >config.json
 
-# It stays in the control groups that limit and end it: the runtime can make no others.
+# Make cgroups read-only, so that the container stays in the ones used to limit and kill it.
 findmnt --noheadings --list --output TARGET --types cgroup,cgroup2 | while read -r groups; do mount -o remount,bind,ro "$groups"; done
 case $runtime in
 runc) runc --root /run/state --rootless=true run --no-new-keyring guest ;;

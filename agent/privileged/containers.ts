@@ -3,37 +3,40 @@ import { fileURLToPath } from "node:url";
 import type { Container, ContainerCard, StartOrder } from "#agent/ports/privileged.ts";
 import { portCommands } from "./taps.ts";
 
-// A container in the words of the OCI Runtime Specification 1.0. Root writes these itself: nothing that the agent says runs outside of it.
+// Builds a container's configuration (OCI Runtime Specification 1.0). The root helper generates it, so that no command
+// from the agent runs outside the container.
 
 const LAUNCHER = fileURLToPath(new URL("./container.sh", import.meta.url));
 export const RUNTIMES = ["runc", "crun"] as const;
-/** Where the host has the first process of each: it passes signals on, and waits for orphans. */
+/** Host path of the containers' init process, which forwards signals and reaps orphans. */
 export const INIT = "/usr/bin/catatonit";
-/** Root says by this file that containers may run: its kernel mounts disks that the agent's user has written. */
+/**
+ * Root must create this file to allow containers, because the kernel mounts disks that the agent's user has written.
+ */
 export const CONSENT = "/etc/muster/allow-containers";
 /** The ids that a container's users have on its disks, its root first. The same on all hosts, as disks move. container.sh maps them to a range of its own. */
 export const IDS = { first: 0x6f_ff_00_00, count: 0x1_00_00 } as const;
 const PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/** Over its own files, users and processes. */
+/** Capabilities that a container has over its own files, users and processes. */
 const RIGHTS =
   "CHOWN DAC_OVERRIDE FOWNER FSETID KILL SETGID SETUID SETPCAP SETFCAP SYS_CHROOT NET_BIND_SERVICE";
 const RIGHTS_ON_CARDS = "NET_ADMIN NET_RAW";
-/** Parts of the kernel that are open to every user, and that programs can do without. */
+/** Unprivileged system calls that expose kernel attack surface and that programs can do without. */
 const BARRED =
   "add_key bpf clone3 io_uring_enter io_uring_register io_uring_setup keyctl perf_event_open request_key userfaultfd";
 const [EPERM, ENOSYS] = [1, 38];
 const CLONE_NEWUSER = 0x10_00_00_00;
 
-/** Where it finds a disk. */
+/** Returns a disk's mount point inside the container. */
 export const mountPointOf = (place: number): string => (place === 0 ? "/" : `/mnt/disk${place}`);
 
 type Run = Pick<StartOrder, "command" | "variables">;
 
 /**
- * What root runs so that a command runs in a container.
+ * Returns the command that root executes to run `inside` in a container.
  *
- * @param owner the user whose disks these have to be; null: the agent is root itself
+ * @param owner The user that must own the disks, or null if the agent itself is root.
  */
 export function launcherOf(container: Container, inside: Run, owner: number | null): Run {
   const { runtime, untilS, disks, hostname, nameServers } = container;
@@ -94,7 +97,7 @@ function mountsOf({ disks, cards }: Container): readonly object[] {
     fresh("devpts", "/dev/pts", "noexec", "newinstance", "ptmxmode=0666", "mode=0620"),
     fresh("tmpfs", "/dev/shm", "nodev", "mode=1777"),
     fresh("tmpfs", "/run", "nodev", "mode=755"),
-    // Only who has a network of his own may have one of his own.
+    // Only a container with its own network namespace may mount its own sysfs.
     cards.length > 0
       ? fresh("sysfs", "/sys", "nodev", "noexec", "ro")
       : bound("/sys", "/sys", "noexec", "ro"),
@@ -105,7 +108,7 @@ function mountsOf({ disks, cards }: Container): readonly object[] {
   ];
 }
 
-/** With a user namespace of its own making it would have all rights over that, and much more of the kernel to try. */
+/** Also blocks new user namespaces, which would grant full capabilities and expose much more of the kernel. */
 function refusedCalls(): readonly object[] {
   const args = [{ index: 0, value: CLONE_NEWUSER, valueTwo: CLONE_NEWUSER, op: "SCMP_CMP_MASKED_EQ" }];
   return [
@@ -114,10 +117,10 @@ function refusedCalls(): readonly object[] {
   ];
 }
 
-/** A hook reads the state of the container, with its first process. */
+/** An OCI hook receives the container's state, including its PID, on stdin. */
 const IN_ITS_NETWORK = String.raw`exec nsenter --net --target "$(sed -n 's/.*"pid": *\([0-9]*\).*/\1/p')" "$@"`;
 
-/** A pair of devices, of which one goes to the network of the launcher, which is the host's. */
+/** Returns the commands that create a veth pair between the container and the host's network namespace. */
 function commandsOf(card: ContainerCard, place: number): readonly (readonly string[])[] {
   const { name, mac, address, gateway } = card;
   const inside = (line: string): string[] => ["sh", "-c", IN_ITS_NETWORK, "sh", "ip", ...line.split(" ")];

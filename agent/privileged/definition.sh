@@ -1,20 +1,22 @@
 #!/bin/bash
-# Runs the scripts of one of Ganeti's OS definitions, as root: see definitions.ts.
+# Runs the scripts of a Ganeti OS definition, as root; see definitions.ts.
 #
-#   definition.sh run SCRATCH SECONDS FOLDER SCRIPTS UID GID [MIB DISK]...     SCRIPTS: verify, create, or both with a comma
+#   definition.sh run SCRATCH SECONDS DIRECTORY SCRIPTS UID GID [MIB DISK]...
 #   definition.sh tidy SCRATCH
 #
-# It prints what they print, and as its last line how that has ended. It ends them when its input ends.
-# They never get the disks themselves: they run programs that they have put there, and whoever may write a disk could replace those meanwhile. They get
-# empty files in SCRATCH, which the owner of the disks copies afterwards.
+# SCRIPTS is verify, create, or both separated by a comma. Prints their output, then the result as the last line.
+# Closing stdin stops them.
+#
+# Scripts never get the real disks: they run programs they have installed there, which anyone who can write a disk
+# could replace. They get empty files in SCRATCH, which are then copied as the disks' owner.
 set -uo pipefail
 verb=$1 scratch=$2
 shift 2
 
-# Of the loop devices of its files; mounts have gone with their namespace.
+# Lists the loop devices backed by scratch files. Mounts have already vanished with their namespace.
 loops() { grep -lsF "/${scratch##*/}/" /sys/block/loop*/loop/backing_file | cut -d / -f 4; }
 
-# A block device, after all that was built on it: by kpartx, or by losetup once more.
+# Releases a block device, after the devices that kpartx or losetup stacked on it.
 release() {
 	local above
 	for above in "/sys/class/block/$1"/holders/* "/sys/class/block/$1/$1"p*/holders/*; do
@@ -23,7 +25,7 @@ release() {
 	for above in $(grep -lsxE "/dev/$1(p[0-9]+)?" /sys/block/loop*/loop/backing_file | cut -d / -f 4); do release "$above"; done
 	case $1 in
 	dm-*) dmsetup remove --retry "$(cat "/sys/block/$1/dm/name")" ;;
-	# One that goes by itself may be somebody else's in a moment.
+	# Skip an autoclear loop device, which another process may reuse at any moment.
 	loop*) if grep -qsx 0 "/sys/block/$1/loop/autoclear"; then losetup --detach "/dev/$1"; fi ;;
 	esac
 }
@@ -49,7 +51,7 @@ tidy)
 	exit
 	;;
 watch)
-	# The first process of its namespaces: with it all others end.
+	# Runs as PID 1 of the new namespaces, so its exit kills all other processes in them.
 	trap 'exit 125' HUP INT TERM
 	exec 3<&0 </dev/null
 	{
@@ -64,7 +66,7 @@ script)
 	mount --bind "$scratch/tmp" /tmp && cd "$1" || exit
 	told='OS_.*|OSP_.*|DEBUG_LEVEL|PATH' arguments=(parameters) others=(-u _)
 	[ "$2" = verify ] || told+='|INSTANCE_.*|DISK_.*|NIC_.*|HYPERVISOR' arguments=()
-	# By their names: everybody sees arguments, and values may be secret.
+	# Filter variables by name only: arguments are visible to all users, and values may be secret.
 	for name in $(compgen -e | grep -vxE "$told"); do others+=(-u "$name"); done
 	exec env "${others[@]}" "$1/$2" "${arguments[@]}"
 	;;
@@ -88,11 +90,11 @@ end() {
 	exit 0
 }
 
-# What it is called, and what `watch` is to run.
+# Arguments: the step's name, and what `watch` runs.
 step() {
 	local code=125 left=$((limit - SECONDS))
 	if [ -z "$asked" ] && [ $left -gt 0 ]; then
-		# Through a pipe: a socket cannot be opened as /dev/stderr.
+		# Use a pipe, because a socket cannot be opened as /dev/stderr.
 		unshare --mount --pid --fork --kill-child --mount-proc "$BASH" "$0" watch "$scratch" $left "${@:2}" 2>&1 | cat
 		code=${PIPESTATUS[0]}
 	fi
@@ -108,7 +110,7 @@ for script in ${scripts//,/ }; do step "$script" script "$folder" "$script"; don
 releaseAll || end error "a disk is still in use"
 for ((n = 0; n < $# / 2; n++)); do
 	made=$scratch/disk$n
-	# A script may have put another file in its place.
+	# A script may have replaced the disk file.
 	[ "$(stat --format=%s "$made")" -le $((disks[2 * n] << 20)) ] || end error "disk $n is too small"
 	truncate --size="${disks[2 * n]}M" "$made" && chmod 644 "$made"
 	step "copying disk $n" copy "$uid" "$gid" "$made" "${disks[2 * n + 1]}"

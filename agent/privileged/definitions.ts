@@ -5,22 +5,23 @@ import { fileURLToPath } from "node:url";
 
 import type { InstallOrder } from "#agent/ports/privileged.ts";
 
-// Ganeti's OS definitions: ganeti-os-interface(7). Their scripts run as root, and are written in the belief that root has chosen all that they are told.
+// Ganeti OS definitions; see ganeti-os-interface(7). Their scripts run as root and assume that all input comes from
+// root.
 
 const LAUNCHER = fileURLToPath(new URL("./definition.sh", import.meta.url));
-/** Root names in this file the folders of those that the agent may have run, one on each line. */
+/** Root's allowlist of the OS definition directories that the agent may run, one per line. */
 const ALLOWED = "/etc/muster/allow-definitions";
-/** The newest first. */
+/** Supported OS API versions, newest first. */
 const API_VERSIONS = [20, 15, 10];
 const PATH = "/sbin:/bin:/usr/sbin:/usr/bin";
 const WRITTEN_BY_OTHERS = 0o022;
 const SECONDS_MAX = 6 * 3600;
 const DISKS_MAX = 64;
 
-/** Nothing that a shell splits or expands, and neither an option nor a path. */
+/** Matches values that a shell does not split or expand, and that are neither an option nor a path. */
 const WORD = /^(?:\w[\w.:+-]*)?$/;
 const WORDS = /^(?!.*\.\.)(?:[\w/][\w.:,=+/-]*(?: (?!$)|$))*$/;
-/** What the agent may say, by the names of the variables. */
+/** The script variables that the agent may set, as name and value patterns. */
 const FACTS: readonly (readonly [name: RegExp, value: RegExp])[] = [
   [/^INSTANCE_(?:NAME|OS|UUID|CTIME|MTIME|PRIMARY_NODE|SECONDARY_NODES)$/, WORD],
   [/^(?:INSTANCE_HV_(?:kernel_args|root_path)|NIC_\d+_NETWORK_(?:SUBNET6?|TAGS))$/, WORDS],
@@ -32,11 +33,11 @@ const FACTS: readonly (readonly [name: RegExp, value: RegExp])[] = [
 export interface Definition {
   readonly apiVersion: number;
   readonly variants: readonly string[];
-  /** Their names. Null: it is older than parameters are. */
+  /** Names of the supported parameters, or null if the definition's API version predates parameters. */
   readonly parameters: readonly string[] | null;
 }
 
-/** Throws with what is wrong with it. */
+/** Throws if the directory is not a valid OS definition. */
 export function readDefinition(folder: string): Definition {
   const listed = (name: string): readonly string[] => linesOf(join(folder, name));
   const demand = (name: string): void => {
@@ -55,29 +56,29 @@ export function readDefinition(folder: string): Definition {
   };
 }
 
-/** Without comments; none where there is no such file. */
+/** Returns a file's lines without comments or blank lines. A missing file yields none. */
 export function linesOf(path: string): readonly string[] {
   const lines = existsSync(path) ? readFileSync(path, "utf8").split("\n") : [];
   return lines.map((line) => line.trim()).filter((line) => line !== "" && !line.startsWith("#"));
 }
 
-/** Throws unless root has named that folder. */
+/** Throws unless the directory is on root's allowlist. */
 export function demandAllowed(folder: string, list = ALLOWED): void {
   if (!linesOf(list).some((line) => line.replace(/\/+$/, "") === folder))
     throw new Error(`root has to allow that OS definition on this host: echo ${folder} >>${list}`);
   demandRoots(list);
 }
 
-/** Throws unless root alone can change anything in that folder. */
+/** Throws unless only root can modify anything in the directory. */
 export function demandUntouchable(folder: string): void {
   demandRoots(folder);
   for (const entry of readdirSync(folder, { withFileTypes: true }))
     (entry.isDirectory() ? demandUntouchable : demandRoots)(`${folder}/${entry.name}`);
 }
 
-/** The same of a file, and of each folder and link on the way to it. */
+/** Throws unless only root can modify the file and every directory and symlink on its path. */
 export function demandRoots(path: string): void {
-  realpathSync(path); // Links that lead nowhere, or in a circle.
+  realpathSync(path); // Throws on dangling or circular symlinks.
   let way = "";
   for (const name of path.split("/").filter((one) => one !== "")) {
     way += `/${name}`;
@@ -90,21 +91,24 @@ export function demandRoots(path: string): void {
   }
 }
 
-/** Whether a script may be told that. */
 export function isFact(name: string, value: unknown): boolean {
   return typeof value === "string" && FACTS.find(([form]) => form.test(name))?.[1].test(value) === true;
 }
 
 export interface Installation {
-  /** Another one each time. */
+  /** Unique for each installation. */
   readonly name: string;
   readonly command: readonly [string, ...string[]];
-  /** Removes what that leaves when it is killed. */
+  /** The command that cleans up if `command` is killed. */
   readonly tidy: readonly [string, ...string[]];
   readonly variables: Readonly<Record<string, string>>;
 }
 
-/** What root runs for an order, of which it believes nothing. Throws with what is wrong. @param owner writes the disks */
+/**
+ * Validates an untrusted install request and returns the command that root runs for it.
+ *
+ * @param owner The user that writes the disks.
+ */
 export function installationOf(
   order: InstallOrder,
   owner: { readonly uid: number; readonly gid: number },
@@ -112,7 +116,7 @@ export function installationOf(
   const { folder, variant, parameters, facts, disks, seconds } = order;
   demandUntouchable(folder);
   const { apiVersion, variants, parameters: known } = readDefinition(folder);
-  // Scripts read the file of that name.
+  // The variant must be validated because scripts use it as a file name.
   if (!(variants.length === 0 ? [""] : variants).includes(variant))
     throw new Error(`${basename(folder)} has no variant '${variant}'`);
   for (const [name, value] of Object.entries(parameters))
@@ -127,7 +131,7 @@ export function installationOf(
 
   const name = `install-${randomBytes(8).toString("hex")}`;
   const scratch = `/var/tmp/muster-${name}`;
-  // Never `create` without `verify`: it relies on that.
+  // `create` relies on `verify` having run first.
   const scripts = [...(known === null ? [] : ["verify"]), ...(disks === null ? [] : ["create"])];
   const told = Object.entries(parameters).map(
     ([key, value]) => [`OSP_${key.toUpperCase().replaceAll("-", "_")}`, value] as const,

@@ -1,11 +1,12 @@
 #!/bin/bash
-# Ends instances that run as units by force when their leases are over, whether or not the agent still lives. Its argument is the folder where the agent
-# writes `leases`: a line for each instance with when its lease ends, in milliseconds since the machine has started, and its uuid.
+# Kills instances that run as systemd units when their leases expire, even if the agent is dead. The argument is the
+# directory of the agent's `leases` file, which has one line per instance: the expiry in milliseconds since boot, and
+# the UUID.
 set -u
-exec 3<> <(:) # Nothing ever comes there: to read from it is to wait.
+exec 3<> <(:) # An empty pipe: a timed read from it acts as a sleep.
 units=/sys/fs/cgroup/system.slice/muster-instance-
 idle=0
-while [ "$idle" -lt 60 ]; do # Nobody needs it any more; the next instance starts it again.
+while [ "$idle" -lt 60 ]; do # Exit when idle; the next instance start launches this script again.
 	read -r now _ </proc/uptime
 	now=$((10#${now/./} * 10)) rest=1000
 	while read -r until uuid; do

@@ -15,7 +15,7 @@ import {
 import type { SharedFolder } from "#agent/ports/privileged.ts";
 import type { CheckedDirectory } from "./stage.ts";
 
-/** What the agent keeps in the folder of a program, unless it says otherwise. */
+/** Files in a program's directory that stay owned by the agent, unless the request lists names itself. */
 const AGENTS = /^(?:muster[.-]|output\.log)/;
 const { O_DIRECTORY, O_NOFOLLOW, O_RDONLY } = constants;
 /** Refers to a file of any type without opening it: open(2). Node does not export the flag. */
@@ -27,15 +27,16 @@ interface User {
 }
 
 interface Program extends User {
-  /** A sandbox gets every name, but no file with another hard link: that may be a running database's. */
+  /** A sandbox gets files of any name, except those with another hard link, which may be a running database's. */
   readonly isSandbox?: boolean;
 }
 
 type Filter = (name: string, found: Stats, isTopLevel: boolean) => boolean;
 
 /**
- * Lets a program write into a folder of the agent's, and makes its own files there its own. The folder itself stays the agent's, and is sticky: so the
- * program can neither write nor replace the agent's files in it, while the agent may move all. Nobody else gets in.
+ * Lets a program write to one of the agent's directories and gives it ownership of its files. The directory stays the
+ * agent's and is sticky, so the program cannot write or replace the agent's files, while the agent can move any. Other
+ * users have no access.
  */
 export function give(folder: SharedFolder, agent: User, program: Program): CheckedDirectory {
   return within(folder, agent, (fd) => {
@@ -47,7 +48,7 @@ export function give(folder: SharedFolder, agent: User, program: Program): Check
   });
 }
 
-/** The other way round, once the program has ended. */
+/** Reverses `grantDirectory` after the program has exited. */
 export function take(folder: SharedFolder, agent: User, program: Program): void {
   within(folder, agent, (fd) => {
     passOn(fd, { from: program, to: agent, filter: filterOf(folder, program) });
@@ -56,7 +57,10 @@ export function take(folder: SharedFolder, agent: User, program: Program): void 
   });
 }
 
-/** For each directory, the topmost one above it that other users cannot enter. A unit gets an empty one in its place, to reach its own. */
+/**
+ * Returns each directory's topmost ancestor that other users cannot enter. A unit gets an empty directory in its place,
+ * so that it can reach its own.
+ */
 export function closedAbove(folders: readonly SharedFolder[]): readonly string[] {
   const paths = folders.map(({ path }) => path);
   const closed = paths.flatMap((path) => {

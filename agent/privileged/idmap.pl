@@ -17,7 +17,7 @@ my $pid = open(my $child, '-|', 'unshare', '--user', 'sh', '-c', 'echo; exec sle
 defined <$child> or die "no user namespace can be created\n";
 for my $name ('uid_map', 'gid_map') {
 	open(my $map, '>', "/proc/$pid/$name") or die "$name: $!\n";
-	# The host's root stays itself, so that the runtime can create mount points.
+	# Map the host's root to itself, so that the runtime can create mount points.
 	syswrite($map, "0 0 1\n$stored $first $count\n") or die "$name: $!\n";
 }
 open(my $namespace, '<', "/proc/$pid/ns/user") or die "user namespace: $!\n";

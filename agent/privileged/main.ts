@@ -34,22 +34,25 @@ import {
 } from "./units.ts";
 import { demandAllowedGroup, volumeCommand } from "./volumes.ts";
 
-// The only part of muster with the rights of root. systemd starts it for each order on a socket that nobody but the agent's user can open: see
-// systemd/muster-privileged.socket. One line comes in, and one goes out. It has no memory of its own.
+// The root helper, the only part of muster that runs as root. systemd starts it for each request on a socket that only
+// the agent's user can open; see systemd/muster-privileged.socket. It reads one line, writes one line, and keeps no
+// state.
 //
-// Its orders (orders.ts): start a unit, limit it, end it, give its files back, tell what it prints, how it has ended and what its files
-// take; watch over the leases of instances; put a tap device on a bridge; run an OS definition; keep a machine's disks as volumes; list,
-// allow and repair volumes of LVM. No shell reads names or paths, files of others are never touched, and only known variables are
-// accepted. A machine can open /dev/kvm and its own taps and volumes. Volumes are made only in groups that root has allowed, and only those
-// with muster's tag are touched. Scripts of OS definitions write to new files of root's, which are copied to the disks with the agent's
-// rights.
+// Requests (orders.ts): start, limit and stop a unit; reclaim its files; report its output, exit status and disk usage;
+// enforce instance leases; attach a tap device to a bridge; run an OS definition; manage VM disks as volumes; list,
+// enable and repair LVM storage.
+//
+// No shell parses names or paths, other users' files are never touched, and only known variables are accepted. A VM can
+// open /dev/kvm and its own taps and volumes. Volumes are created only in groups that root has allowed, and only those
+// with muster's tag are touched. OS definition scripts write to new root-owned files, which are copied to the disks
+// with the agent's permissions.
 
 const SOCKET = "/run/muster-privileged.sock";
 const ORDER_CHARS_MAX = 256 * 1024;
 const LINES_TOLD = { last: 30, following: 1000 };
-/** A line of a journal may be long (journald.conf(5), `LineMax=`), and a user may have millions of files. */
+/** Large, because journal lines may be long (journald.conf(5), `LineMax=`) and a user may own millions of files. */
 const PRINTED_BYTES_MAX = 64 * 1024 * 1024;
-/** As find(1) counts them. */
+/** The unit of the block counts that find(1) prints. */
 const BLOCK_BYTES = 512;
 const OUTPUT_CHARS_TOLD = 64 * 1024;
 const run = promisify(execFile);
@@ -88,7 +91,7 @@ async function carryOut(order: PrivilegedOrder): Promise<PrivilegedAnswer> {
       await run("systemctl", ["reset-failed", service]).catch(() => undefined);
       const checked = order.folders.map((folder) => give(folder, agent, program));
       const { room } = order;
-      // Where there is none to be set, there may be none to be lifted either.
+      // Ignore a failure to clear the quota, since the host may not support quotas.
       if (room !== undefined)
         await limitRoom(order, program.uid, room).catch((error: unknown) => {
           if (room > 0) throw error;
@@ -106,8 +109,8 @@ async function carryOut(order: PrivilegedOrder): Promise<PrivilegedAnswer> {
       return {};
     case "fence":
       if (runs) return {};
-      // Instances that start together all order this one unit. If another helper has just created it, the unit is still
-      // "inactive" while its start job is queued; `systemctl start` waits for that job.
+      // Instances that start together all request the same fence unit. If another helper has just created it, it is
+      // still "inactive" while its start job is queued; `systemctl start` waits for that job.
       await run("systemd-run", fenceArguments(order.folder)).catch((error: unknown) =>
         run("systemctl", ["start", service]).catch(() => Promise.reject(error)),
       );
@@ -118,7 +121,7 @@ async function carryOut(order: PrivilegedOrder): Promise<PrivilegedAnswer> {
       return {};
     }
     case "take":
-      // The agent may have died before it had noted down the start.
+      // The unit may still be running if the agent died before recording its start.
       if (runs) return { pid: Number(state["MainPID"]) };
       for (const folder of order.folders) take(folder, agent, program);
       if (order.forget === true && state["ActiveState"] === "failed")
@@ -128,7 +131,7 @@ async function carryOut(order: PrivilegedOrder): Promise<PrivilegedAnswer> {
       const paths = order.folders.map(({ path }) => path);
       const { stdout } = await run("systemd-run", toolArguments(weighArguments(program.uid, paths)), {
         maxBuffer: PRINTED_BYTES_MAX,
-      }).catch((error: unknown) => error as { readonly stdout: string }); // It complains about folders that are gone.
+      }).catch((error: unknown) => error as { readonly stdout: string }); // `find` fails on missing directories, but its output is still valid.
       return { bytes: stdout.split("\n").reduce((sum, blocks) => sum + Number(blocks), 0) * BLOCK_BYTES };
     }
     case "tell": {
@@ -139,7 +142,7 @@ async function carryOut(order: PrivilegedOrder): Promise<PrivilegedAnswer> {
       const { stdout } = await run("journalctl", [...lines, `_SYSTEMD_UNIT=${service}`], {
         maxBuffer: PRINTED_BYTES_MAX,
       }).catch((error: unknown) => {
-        // Of a unit that has printed nothing it has no cursor, and fails without a word.
+        // For a unit without output, journalctl has no cursor and fails silently.
         const { code, stderr } = error as { readonly code?: unknown; readonly stderr?: string };
         if (code === 1 && stderr === "") return { stdout: "" };
         throw error;
@@ -150,7 +153,10 @@ async function carryOut(order: PrivilegedOrder): Promise<PrivilegedAnswer> {
   }
 }
 
-/** Null for a command that only lists. Rejects with LVM's message if its target does not exist. */
+/**
+ * Returns the volume group that a command modifies, or null if it only lists. Rejects with LVM's message if the target
+ * does not exist.
+ */
 async function groupChangedBy({ command }: LvmOrder): Promise<string | null> {
   const [program] = command;
   if (program === "pvs" || program === "vgs") return null;
@@ -161,7 +167,10 @@ async function groupChangedBy({ command }: LvmOrder): Promise<string | null> {
   return group;
 }
 
-/** Hands the connection to a unit that runs the scripts, and answers by itself: that takes longer than this process may. */
+/**
+ * Hands the connection to a unit that runs the scripts and responds itself, because an installation exceeds the
+ * helper's time limit.
+ */
 async function install(order: InstallOrder): Promise<void> {
   demandAllowed(order.folder);
   const installation = installationOf(order, lstatSync(SOCKET));
@@ -173,13 +182,16 @@ async function install(order: InstallOrder): Promise<void> {
   for await (const chunk of starter.stderr.setEncoding("utf8")) {
     said += String(chunk);
     if (!/^begun$/m.test(said)) continue;
-    starter.kill("SIGKILL"); // It would wait for the end.
+    starter.kill("SIGKILL"); // systemd-run would otherwise wait for the unit to finish.
     return;
   }
   throw new Error(said.trim() || "its scripts were not started");
 }
 
-/** Before the program writes its first byte. It may write to its folders, and to places for temporary files. */
+/**
+ * Sets the user's disk quota on the file systems of its directories and temporary files. Call before the program
+ * starts.
+ */
 async function limitRoom({ folders }: StartOrder, user: number, room: number): Promise<void> {
   const disks = new Set<string>();
   for (const { path } of [...folders, { path: "/tmp" }, { path: "/var/tmp" }]) {
@@ -217,7 +229,7 @@ function isActive({ ActiveState = "" }: State): boolean {
   return !["inactive", "failed"].includes(ActiveState);
 }
 
-/** systemd tells the number of a signal as it does an exit code. */
+/** Describes how a unit exited. systemd reports signal numbers and exit codes in the same field. */
 function endOf({ ExecMainCode, ExecMainStatus }: State): string {
   const signals = Object.entries(constants.signals);
   const [signal] = signals.find(([, number]) => number === Number(ExecMainStatus)) ?? [];
@@ -226,7 +238,7 @@ function endOf({ ExecMainCode, ExecMainStatus }: State): string {
     : `exit code ${ExecMainStatus}`;
 }
 
-/** systemd notes it down in microseconds of the clock that never leaps. */
+/** Converts systemd's exit timestamp from monotonic microseconds to wall-clock time. */
 function timeOf({ ExecMainExitTimestampMonotonic: us = "" }: State): Pick<PrivilegedAnswer, "at"> {
   const agoMs = Number(process.hrtime.bigint() / 1000n - BigInt(us || 0)) / 1000;
   return Number(us) > 0 ? { at: Math.round(Date.now() - agoMs) } : {};
@@ -251,7 +263,7 @@ try {
   }
   answer = await carryOut(order);
 } catch (error) {
-  // What a program has printed says it best.
+  // Prefer the failed program's stderr to the generic error message.
   const { stderr = "", message } = error as { readonly stderr?: string; readonly message: string };
   answer = { error: stderr.trim() || message };
 }

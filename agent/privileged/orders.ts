@@ -32,22 +32,26 @@ const SIGNALS = ["SIGTERM", "SIGKILL"];
 /** Other names, such as `install-…` and `fence-…`, are reserved for the helper's own units, which run as root. */
 const UNIT = /^(?:database|instance|balancer|sandbox)-[A-Za-z0-9][A-Za-z0-9._-]{0,99}$/;
 const VARIABLE = /^(?:PATH|LANG|LC_ALL|TZ|HOME|PORT|MUSTER_INSTANCE|(?:INSTANCE|DISK|NIC|OSP)_[A-Z0-9_]*)$/;
-/** Absolute, and without `.` or `..`. */
+/** An absolute path without `.` or `..` segments. */
 const ANY_PATH = /^(?:\/(?!\.\.?(?:\/|$))[^/\0]+)+$/;
-/** A path that can stand in a unit's settings, which systemd stores unquoted. A name may contain blanks, but not end in one. */
+/**
+ * A path that is safe in unit settings, which systemd stores unquoted. A segment may contain spaces, but not end in
+ * one.
+ */
 const PATH = /^(?:\/(?!\.\.?(?:\/|$))[^/:"'\\%\p{Cc}]+(?<! ))+$/u;
 
-/** What LVM may be asked for, with a blank between arguments, which have none themselves. */
+/** The allowed LVM commands, with arguments joined by spaces. Arguments cannot contain whitespace. */
 const LVM = [
   /^(?:pvs|vgs) --reportformat json --units b --nosuffix -o [a-z_,]+$/,
-  // By its path: a tag would stand for many, and outside /dev the agent could replace it after its group was checked.
+  // Require a path in /dev: a tag could match many devices, and the agent could swap any other path after its group was
+  // checked.
   /^pvchange --allocatable [yn] -- \/dev(?!\/(?:shm|fd)\/)(?:\/(?!\.\.?(?:\/|$))[\w+.:=@-]+)+$/,
   /^vgreduce --removemissing -- [\w+.][\w+.-]*$/,
 ];
 
 type Said = Readonly<Record<string, unknown>>;
 
-/** What the agent has asked for. Throws with what is wrong with it. */
+/** Parses and validates a request from the agent. Throws if it is invalid. */
 export function readOrder(text: string): PrivilegedOrder | InstallOrder {
   const order = JSON.parse(text) as Said;
   const { do: kind, unit, folders = [], signal = "SIGTERM", limits = { memory: 1, vcpus: 1 } } = order;
@@ -61,7 +65,7 @@ export function readOrder(text: string): PrivilegedOrder | InstallOrder {
     );
     return order as unknown as LvmOrder;
   }
-  if (kind === "volume") return order as unknown as VolumeOrder; // See `volumeCommand`.
+  if (kind === "volume") return order as unknown as VolumeOrder; // Validated by `volumeCommand`.
   if (kind === "tap") return readTap(order);
   if (kind === "install") return readInstall(order);
   if (kind === "fence") {
@@ -105,7 +109,7 @@ export function readOrder(text: string): PrivilegedOrder | InstallOrder {
   return order as unknown as PrivilegedOrder;
 }
 
-/** What it says is judged with the definition at hand: see `installationOf`. */
+/** Checks only the paths. `installationOf` validates the rest against the OS definition. */
 function readInstall(order: Said): InstallOrder {
   const { folder, disks } = order;
   const isDisk = (disk: Said | null): boolean =>

@@ -4,8 +4,9 @@ import { text } from "node:stream/consumers";
 
 import { pinArguments, variablesFile, variablesText } from "./units.ts";
 
-// systemd resolves the paths in a unit's settings itself, later than the helper checks them, and the agent can replace its paths in between.
-// So each start gets a stage: a new directory of root's, with the unit's variables and bind mounts of the checked directories.
+// systemd resolves the paths in a unit's settings after the helper has checked them, and the agent could swap them in
+// between. So each start gets a stage: a new root-owned directory with the unit's variables and bind mounts of the
+// checked directories.
 
 const STAGES = "/run/muster-privileged";
 
@@ -15,7 +16,7 @@ export interface CheckedDirectory {
   readonly identity: string;
 }
 
-/** Resolves with the path of the stage. pin.sh removes the stage when this process ends, for whatever reason. */
+/** Creates a staging directory and returns its path. pin.sh removes it when this process exits for any reason. */
 export async function createStage(
   variables: Readonly<Record<string, string>>,
   directories: readonly CheckedDirectory[] = [],

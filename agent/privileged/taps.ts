@@ -1,10 +1,10 @@
 import type { BridgePort, TapOrder } from "#agent/ports/privileged.ts";
 
-/** No other device of a host is called like that. */
+/** Matches only the names of muster's own network devices. */
 export const TAP = /^muster[0-9a-f]{9}$/;
 export const BRIDGE = /^\w[\w.-]{0,14}$/;
 
-/** What root runs to remove a tap device, or to make one that a user may open, and to connect it to a bridge. */
+/** Returns the commands that remove a tap device, or create one for a user and attach it to a bridge. */
 export function tapCommands(
   { name, to }: Pick<TapOrder, "name" | "to">,
   user: number,
@@ -16,12 +16,13 @@ export function tapCommands(
   ];
 }
 
-/** The same to connect a device that is there. */
+/** Returns the commands that attach an existing device to a bridge. */
 export function portCommands(
   name: string,
   { bridge, vlan }: BridgePort,
 ): readonly (readonly [string, ...string[]])[] {
-  // A bridge takes the lowest address of its ports for its own: it would change with each guest, and the host be out of reach for a while.
+  // Use a high MAC address. A bridge adopts the lowest address of its ports, and a change would briefly make the host
+  // unreachable.
   const address = ["fe", ...(`0${name.slice(-9)}`.match(/../g) ?? [])].join(":");
   const tagged = [
     ["bridge", "vlan", "del", "dev", name, "vid", "1"],
@@ -29,7 +30,7 @@ export function portCommands(
   ] as const;
   return [
     ["ip", "link", "set", "dev", name, "address", address, "master", bridge],
-    // Only the port of a bridge can be that: so it is no part of a bond, or of anything else.
+    // Succeeds only for a bridge port, which ensures that the device did not join a bond or similar.
     ["ip", "link", "set", "dev", name, "type", "bridge_slave", "learning", "on"],
     ...(vlan === null ? [] : tagged),
     ["ip", "link", "set", "dev", name, "up"],

@@ -14,20 +14,22 @@ export const isSandbox = (unit: string): boolean => unit.startsWith("sandbox-");
 
 export const serviceOf = (unit: string): string => `muster-${unit}.service`;
 
-/** The user of a unit, and his group: a number between 0x70000000 and 0x7fffffff, which nobody else gives to anyone (systemd: docs/UIDS-GIDS). */
+/**
+ * Derives a unit's UID and GID, in the otherwise unassigned range 0x70000000 to 0x7fffffff (systemd: docs/UIDS-GIDS).
+ */
 export function userOf(unit: string): number {
   const hash = createHash("sha256").update(unit).digest().readUInt32BE();
   return 0x70_00_00_00 + (hash & 0x0f_ff_ff_ff);
 }
 
-/** What everything that runs apart has to do without: systemd.exec(5). */
+/** Sandboxing applied to every isolated workload; see systemd.exec(5). */
 const PROPERTIES = [
   "NoNewPrivileges=yes",
   "ProtectSystem=strict",
   "ProtectHome=tmpfs",
   "TemporaryFileSystem=/var/lib/muster:ro /run:ro",
   "InaccessiblePaths=-/etc/muster",
-  "BindReadOnlyPaths=-/run/systemd/resolve -/run/resolvconf -/run/NetworkManager", // /etc/resolv.conf may be a link to there.
+  "BindReadOnlyPaths=-/run/systemd/resolve -/run/resolvconf -/run/NetworkManager", // /etc/resolv.conf may be a symlink into these directories.
   "PrivateTmp=yes",
   "ProtectControlGroups=yes",
   "ProtectKernelModules=yes",
@@ -35,11 +37,11 @@ const PROPERTIES = [
   "LockPersonality=yes",
   "SystemCallArchitectures=native",
   "LimitNOFILE=65536",
-  // When the host goes down the agent stops first, and hands over what takes writes.
+  // At host shutdown the agent stops first, so that it can hand over its primaries.
   "Before=muster.service",
 ];
 
-/** Beside that a program. */
+/** Additional restrictions for workloads other than containers. */
 const OF_PROGRAMS = [
   "ProtectClock=yes",
   "ProtectKernelLogs=yes",
@@ -48,13 +50,13 @@ const OF_PROGRAMS = [
   "RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK",
   "RestrictNamespaces=yes",
   "RestrictSUIDSGID=yes",
-  // The agent reads what is in its folders, which are closed to everybody else.
+  // The agent must read the program's files. Their directories are closed to all other users.
   "UMask=0000",
 ];
 
-/** And what makes a container, which stays root. */
+/** Additional settings for a container's launcher, which keeps running as root. */
 const OF_CONTAINERS = [
-  "KillMode=mixed", // It passes on that it is asked to end.
+  "KillMode=mixed", // The launcher forwards SIGTERM to the container.
   "DevicePolicy=closed",
   "DeviceAllow=/dev/loop-control rw",
   "DeviceAllow=block-loop rw",
@@ -68,18 +70,21 @@ const OF_SANDBOXES = [
   "CollectMode=inactive-or-failed",
 ];
 
-/** Beside those that do no harm, such as /dev/null. */
+/** Devices that a VM may open, besides harmless ones such as /dev/null. */
 const MACHINE_DEVICES = ["DevicePolicy=closed", "DeviceAllow=/dev/kvm rw", "DeviceAllow=/dev/net/tun rw"];
 
-/** What a machine has to know of its host. */
+/** Host details needed to configure a VM's unit. */
 export interface MachineHost {
-  /** Who may open /dev/kvm. */
+  /** ID of the group that may open /dev/kvm. */
   readonly kvmGroup: number | null;
   /** The text of /etc/resolv.conf. */
   readonly resolver: string;
 }
 
-/** QEMU connects for a guest on a network of its own: not to what only its host is meant to reach, but for name servers. */
+/**
+ * With user-mode networking QEMU connects on the guest's behalf, so block loopback and link-local addresses, except
+ * name servers.
+ */
 function guestReach({ resolver }: MachineHost): readonly string[] {
   const servers = [...resolver.matchAll(/^nameserver\s+([^\s%]+)/gm)].map(([, address = ""]) => address);
   return [
@@ -95,7 +100,7 @@ export function limitsOf({ memory, vcpus }: UnitLimits): readonly string[] {
 
 export const variablesFile = (stage: string): string => `${stage}/variables`;
 
-/** As systemd.exec(5) reads an EnvironmentFile. */
+/** Formats variables as an `EnvironmentFile`; see systemd.exec(5). */
 export function variablesText(variables: StartOrder["variables"]): string {
   const lines = Object.entries(variables).map(
     ([name, value]) => `${name}="${value.replaceAll(/["\\$`]/g, String.raw`\$&`)}"\n`,
@@ -121,7 +126,6 @@ function runArguments(
 /** A mount point in the unit's own tmpfs, which the agent cannot redirect. */
 const fixedPath = (index: number): string => `/var/lib/muster/${index}`;
 
-/** The command and variables of the unit. */
 export function runOf(order: StartOrder): Pick<StartOrder, "command" | "variables"> {
   const { container, unit, folders, command, variables } = order;
   // setpriv looks the program up inside the unit; systemd-run would do that as root, in the helper's directory and PATH.
@@ -133,7 +137,7 @@ export function runOf(order: StartOrder): Pick<StartOrder, "command" | "variable
 }
 
 interface StartContext {
-  /** See stage.ts. */
+  /** The root-owned staging directory; see stage.ts. */
   readonly stage: string;
   /** Directories above the unit's own that its user cannot enter. */
   readonly closed?: readonly string[];
@@ -151,7 +155,7 @@ export function startArguments(order: StartOrder, context: StartContext): readon
     ...(isSandbox(unit) ? OF_SANDBOXES : []),
     ...mountsOf(order, context),
     `SyslogIdentifier=${basename(program).replaceAll(/[^\w.+-]/g, "_")}`,
-    // Not as an argument: others see those, and variables may be secret.
+    // Pass variables in a file: they may be secret, and arguments are visible to other users.
     `EnvironmentFile=${variablesFile(stage)}`,
     ...(limits === undefined ? [] : [...limitsOf(limits), "IOAccounting=yes", "IPAccounting=yes"]),
   ];
@@ -163,7 +167,7 @@ export function startArguments(order: StartOrder, context: StartContext): readon
   );
 }
 
-/** A container's launcher is root, so no path of the agent's may decide what is mounted where in its unit. */
+/** A container's launcher runs as root, so paths from the agent must not determine its unit's mount points. */
 function mountsOf(
   { unit, workDir, folders, container }: StartOrder,
   { stage, closed = [] }: StartContext,
@@ -200,7 +204,7 @@ function asItsUser(
 
 const PIN = fileURLToPath(new URL("./pin.sh", import.meta.url));
 
-/** The same for pin.sh. No setting may give it a mount namespace of its own. */
+/** Returns the systemd-run arguments for pin.sh, which must not get its own mount namespace. */
 export function pinArguments(args: readonly string[]): readonly string[] {
   return runArguments(
     ["--collect", "--pipe", "--description=prepares the start of a unit for muster"],
@@ -209,7 +213,7 @@ export function pinArguments(args: readonly string[]): readonly string[] {
   );
 }
 
-/** The same for a program of the system, which needs devices or sees all files, and is waited for. */
+/** Returns the systemd-run arguments to run and await a system tool that needs devices or all files. */
 export function toolArguments(
   command: readonly string[],
   needs: "disks" | "network" = "disks",
@@ -228,10 +232,10 @@ export function toolArguments(
   );
 }
 
-/** What an installation is given beyond its own time, to tidy up. Seconds. */
+/** Time for cleanup, added to an installation's own time limit. */
 const TIDY_S = 60;
 
-/** The same for the scripts of an OS definition, which have all the rights of root. */
+/** Returns the systemd-run arguments for an OS definition's scripts, which run with full root privileges. */
 export function installArguments(
   { name, command, tidy }: Installation,
   seconds: number,
@@ -239,7 +243,7 @@ export function installArguments(
 ): readonly string[] {
   const properties = [
     "PrivateTmp=yes",
-    // It is gone once the unit has started, and has to be no obstacle to tidying up.
+    // The variables file is optional because it is gone once the unit has started, and cleanup must still run.
     `EnvironmentFile=-${variablesFile(stage)}`,
     `RuntimeMaxSec=${seconds + TIDY_S}`,
     `ExecStopPost=${tidy.join(" ")}`,
@@ -251,20 +255,20 @@ export function installArguments(
   );
 }
 
-/** The arguments of find(1) that list the blocks of all files that a user has there, a line for each. */
+/** Returns a find(1) command that prints the block count of each file a user owns, one per line. */
 export function weighArguments(user: number, folders: readonly string[]): readonly string[] {
   const asked = ["-xdev", "-ignore_readdir_race", "-user", String(user), "-printf", String.raw`%b\n`];
   return ["find", "/tmp", "/var/tmp", ...folders, ...asked];
 }
 
-/** The arguments of setquota(8) that hold a user to so much of a file system, whatever he writes there; 0: to nothing. */
+/** Returns a setquota(8) command that limits a user's space on a file system. 0 removes the limit. */
 export function quotaArguments(user: number, room: number, disk: string): readonly string[] {
   return ["setquota", "-u", String(user), "0", String(room * 1024), "0", "0", disk];
 }
 
 const FENCE = fileURLToPath(new URL("./fence-units.sh", import.meta.url));
 
-/** The same for what ends instances with their leases. */
+/** Returns the systemd-run arguments for the fence, which kills instances when their leases expire. */
 export function fenceArguments(folder: string): readonly string[] {
   const properties = [
     "NoNewPrivileges=yes",

@@ -1,14 +1,15 @@
 #!/bin/bash
-# Keeps the disks of virtual machines as logical volumes, as root: see volumes.ts. All sizes in MiB.
+# Manages VM disks as logical volumes, as root; see volumes.ts. All sizes are in MiB.
+# Usage: volume.sh NODES GROUP COMMAND
 #
-#   volume.sh NODES GROUP room                            prints what muster's volumes may take together
-#   volume.sh NODES GROUP list BEGIN                      prints for each whose name begins so: name, and how much of it can be used at once
-#   volume.sh NODES GROUP make NAME SIZE USER UNIT        prints how far it is; at SIZE that user can open NODES/NAME, also in that unit
-#   volume.sh NODES GROUP remove NAME
-#   volume.sh NODES GROUP fill|dump NAME FROM FILE UID GID     copies from, or to, a file of that user; prints how far it is, or `done`
+# - room: prints the total capacity for muster's volumes.
+# - list PREFIX: prints the name and usable size of each matching volume.
+# - make NAME SIZE USER UNIT: prints its progress. At SIZE, USER can open NODES/NAME, also in UNIT.
+# - remove NAME
+# - fill|dump NAME FROM FILE UID GID: copies from or to that user's file; prints its progress or `done`.
 #
-# It sees no volume without the tag `muster`. A second tag says up to where one was zeroed: nothing beyond that is ever handed out.
-# What takes long is done for some seconds, and asked for again.
+# Volumes without the tag `muster` are ignored. A second tag records how far a volume was zeroed; nothing beyond that
+# is exposed. Long operations work for a few seconds and must be called again.
 set -euo pipefail
 nodes=$1 group=$2 verb=$3 name=${4-}
 volume=$group/muster.$name
@@ -20,12 +21,12 @@ fail() {
 	exit 1
 }
 
-# A line for each: name, bytes, tags, device.
+# Prints one line per volume: name, bytes, tags, device.
 all() { lvm lvs --noheadings --units b --nosuffix -o lv_name,lv_size,lv_tags,lv_path --select 'lv_tags = {muster}' -- "$group"; }
 
 zeroedIn() { [[ ,$1, =~ ,muster\.zeroed=([0-9]+), ]] && echo "${BASH_REMATCH[1]}"; }
 
-# Sets size, zeroed and device; false where there is none.
+# Sets size, zeroed and device. Returns false if the volume does not exist.
 look() {
 	local lines one bytes tags
 	lines=$(all) || exit
@@ -39,7 +40,7 @@ look() {
 
 numbersOf() { stat --dereference --format='0x%t 0x%T' -- "$1" 2>/dev/null; }
 
-# udev would read what a guest has written, and offer its file systems and arrays to the host by their labels.
+# Stops udev from scanning guest data and exposing its file systems and arrays to the host by label.
 shield() {
 	[[ $nodes == /dev/* && -d /run/udev && ! -e $RULES ]] || return 0
 	mkdir -p "${RULES%/*}"
@@ -47,7 +48,7 @@ shield() {
 	udevadm control --reload || true
 }
 
-# An order of an agent that has died may still be at work.
+# Activates and locks the volume, since a request from a crashed agent may still be running.
 hold() {
 	look || fail "there is no volume $volume"
 	if [ ! -e "$device" ]; then
@@ -73,7 +74,7 @@ zero() {
 	zeroed=$at
 }
 
-# A node of its own: udev takes back the one that it has made.
+# Creates a separate device node, because udev resets the ownership of its own.
 offer() {
 	local node=$nodes/$name
 	(umask 066 && mkdir -p "$nodes")
@@ -128,14 +129,14 @@ make)
 	fi
 	;;
 remove)
-	# LVM refuses while it is open.
+	# LVM refuses to remove a volume that is open.
 	if look; then lvm lvremove --yes -- "$volume" >&2; fi
 	rm -f "$nodes/$name"
 	;;
 fill | dump)
 	hold
 	at=$5 file=$6 as=()
-	# Root opens the volume, and no file that somebody else has named.
+	# Root opens only the volume. The file named by the caller is opened as the given user.
 	[ "$7" = "$EUID" ] || as=(setpriv --reuid="$7" --regid="$8" --clear-groups --no-new-privs)
 	end=$zeroed
 	if [ "$verb" = fill ]; then

@@ -4,20 +4,20 @@ import type { VolumeOrder } from "#agent/ports/privileged.ts";
 import { requireListed, VOLUME_GROUPS } from "./allowed.ts";
 
 const SCRIPT = fileURLToPath(new URL("./volume.sh", import.meta.url));
-/** Has a folder for each group, with a device for each volume that only its machine can open. */
+/** Holds a directory per volume group, with a device node per volume that only its VM can open. */
 export const NODES = "/dev/muster-volumes";
 
-/** lvm(8), "Valid names"; but for those that look like an option or a folder. */
+/** Volume group names per lvm(8), "Valid names", except those that look like an option or a directory. */
 const GROUP = /^[\w+][\w+.-]{0,63}$/;
 const UUID = /^[\w-]{1,64}$/;
 const FILE = /^\/\P{Cc}*$/u;
 
-/** Throws unless root has named that group. */
+/** Throws unless the volume group is on root's allowlist. */
 export function demandAllowedGroup(group: string, list = VOLUME_GROUPS): void {
   requireListed("volume group", group, list);
 }
 
-/** Whether that is the device of one of the volumes of the instance that runs as this unit. */
+/** Returns whether `path` is a volume device of the instance that runs as `unit`. */
 export function isVolumeOf(unit: string, path: string): boolean {
   const [group = "", name = "", ...more] = path.slice(NODES.length + 1).split("/");
   const [instance, disk = "", ...rest] = name.split(".");
@@ -25,15 +25,15 @@ export function isVolumeOf(unit: string, path: string): boolean {
   return path.startsWith(`${NODES}/`) && isPlain && unit === `instance-${instance}`;
 }
 
-/** Who has to do with volumes on a host. */
+/** The users involved in a host's volume operations. */
 export interface VolumeUsers {
-  /** Owns the files that are copied. */
+  /** The agent's user, which owns the files copied to and from volumes. */
   readonly agent: { readonly uid: number; readonly gid: number };
-  /** The user and the service of a unit; left out: machines are no units here. */
+  /** Returns a unit's UID and service name. Omitted if VMs do not run as systemd units. */
   readonly unitOf?: (unit: string) => readonly [user: number, service: string];
 }
 
-/** What root runs for an order, of which it believes nothing. Throws with what is wrong. */
+/** Validates an untrusted volume request and returns the command that root runs for it. */
 export function volumeCommand(
   order: VolumeOrder,
   { agent, unitOf }: VolumeUsers,

@@ -4,10 +4,10 @@ import type { Container } from "#agent/ports/privileged.ts";
 import { CONSENT, INIT, RUNTIMES } from "#agent/privileged/containers.ts";
 import { hasProgram } from "./find.ts";
 
-/** The programs by their packages. */
+/** Required programs, keyed by package name. */
 const NEEDED = { catatonit: INIT, fakeroot: "fakeroot", e2fsprogs: "/sbin/mke2fs" };
 
-/** The runtimes that this host has. Rejects with what it lacks for containers, and how to get that. @param isService the agent has the part with root's rights */
+/** Returns the installed container runtimes. Rejects with setup instructions if a prerequisite is missing. */
 export async function findRuntimes(isService: boolean): Promise<readonly Container["runtime"][]> {
   const runtimes: Container["runtime"][] = [];
   for (const name of RUNTIMES) if (await hasProgram(name)) runtimes.push(name);

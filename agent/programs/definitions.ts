@@ -1,14 +1,13 @@
 import { demandAllowed, demandUntouchable, readDefinition } from "#agent/privileged/definitions.ts";
 import { hasProgram } from "./find.ts";
 
-/** The programs by their packages. */
+/** Required programs, keyed by package name. */
 const NEEDED = { "util-linux": "setpriv", mount: "/sbin/losetup" };
 
 /**
- * Rejects with what this host lacks to run the OS definition in that folder, and how to get that.
+ * Rejects with setup instructions if this host cannot run the OS definition in the directory.
  *
- * @param isService the agent has the part with root's rights
- * @param system what the settings call it
+ * @param system The definition's name in the settings.
  */
 export async function demandRunnable(folder: string, isService: boolean, system: string): Promise<void> {
   const { variants } = readDefinition(folder);
@@ -24,7 +23,7 @@ export async function demandRunnable(folder: string, isService: boolean, system:
     if (isService) demandAllowed(folder);
     demandUntouchable(folder);
   } catch (error) {
-    // Root looks again, and may read more.
+    // Ignore EACCES: the root helper repeats the check with full read access.
     if ((error as NodeJS.ErrnoException).code !== "EACCES") throw error;
   }
 }

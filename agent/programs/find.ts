@@ -1,12 +1,12 @@
 import { access, constants } from "node:fs/promises";
 import { delimiter, join } from "node:path";
 
-/** Whether this host has a program: a path, or a name that is looked for as a shell does. */
+/** Returns whether an executable exists, given its path or a name to look up in `PATH`. */
 export async function hasProgram(program: string): Promise<boolean> {
   return (await findProgram(program)) !== null;
 }
 
-/** Where this host has it; null: it has none. */
+/** Returns the executable's path, or null if it is not installed. */
 async function findProgram(program: string): Promise<string | null> {
   const folders = program.includes("/") ? [""] : (process.env["PATH"] ?? "").split(delimiter);
   for (const folder of folders) {
@@ -20,7 +20,7 @@ async function findProgram(program: string): Promise<string | null> {
   return null;
 }
 
-/** The first of these names by which this host has a program, and where; null: it has none of them. */
+/** Returns the name and path of the first of these programs that is installed, or null. */
 export async function firstProgram(
   names: readonly string[],
 ): Promise<{ readonly name: string; readonly path: string } | null> {

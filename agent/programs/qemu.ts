@@ -5,7 +5,7 @@ import { runTool } from "./tool.ts";
 export const QEMU = "qemu-system-x86_64";
 const ANSWER_MS_MAX = 20_000;
 
-/** What this host's QEMU can do. Rejects with what the host lacks for virtual machines, and how to get that. */
+/** Returns the capabilities of the installed QEMU. Rejects with setup instructions if this host cannot run VMs. */
 export async function findQemu(): Promise<{
   readonly types: readonly string[];
   readonly endsAtPanic: boolean;
@@ -34,10 +34,10 @@ export async function findQemu(): Promise<{
 }
 
 /**
- * Why guests are emulated on this host; null: they have KVM. That its device is there proves nothing: some hosts that are guests themselves have one with
- * which no kernel boots, and their processors do not say that they could.
+ * Returns why guests must be emulated, or null if KVM is usable. /dev/kvm alone is no proof: some virtualized hosts
+ * have one that boots no kernel, and their CPU flags show no virtualization.
  *
- * @param isGiven whether root gives the device to each guest, so that whoever asks need not see it
+ * @param hasRootHelper Whether root grants each guest the device, so that the caller needs no access to it.
  */
 export async function whyEmulated(isGiven: boolean): Promise<string | null> {
   const processors = await readFile("/proc/cpuinfo", "utf8").catch(() => "");

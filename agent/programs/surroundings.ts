@@ -1,27 +1,27 @@
 /**
- * What a started program knows of the agent's own variables. No others: they may hold secrets (`MUSTER_…`), tell of its service (`NOTIFY_SOCKET`), or are options for
- * its process alone (`NODE_OPTIONS`).
+ * The agent's environment variables that child processes inherit. Others may hold secrets (`MUSTER_…`), belong to its
+ * service (`NOTIFY_SOCKET`), or apply only to its process (`NODE_OPTIONS`).
  */
 const VARIABLES = {
-  /** Databases, instances, balancers, checks and hooks: other people's programs. */
+  /** Third-party programs: databases, instances, balancers, checks and hooks. */
   hosted: { passedOn: ["PATH", "LANG", "LC_ALL", "TZ"], set: {} },
-  /** What the agent runs to read the answer: it knows English. */
+  /** Tools whose output the agent parses, which must be in English. */
   tool: { passedOn: ["PATH"], set: { LC_ALL: "C" } },
 } as const;
 
-/** How much is kept of what a program prints. Bytes. */
+/** Limits on retained program output. */
 export const OUTPUT_BYTES_MAX = {
-  /** Of one that is kept running, before its output moves aside; as much again is kept. */
+  /** Log size at which a long-running program's output is rotated. One rotated file is kept. */
   hosted: 16 * 1024 * 1024,
-  /** The end of that, which tells why it has ended. */
+  /** The tail of the output that is read to explain an exit. */
   lastWords: 4096,
-  /** The beginning of what a check or a hook prints; the rest is let go by. */
+  /** The start of a check's or hook's output. The rest is discarded. */
   check: 4096,
-  /** One that prints more has failed. */
+  /** A tool that prints more than this fails. */
   tool: 1024 * 1024,
 } as const;
 
-/** All variables that a program is started with. @param own what only this one is told */
+/** Returns the complete environment for a child process, including its `extra` variables. */
 export function variablesFor(
   kind: keyof typeof VARIABLES,
   own: Readonly<Record<string, string>> = {},

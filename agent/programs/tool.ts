@@ -6,11 +6,11 @@ import { OUTPUT_BYTES_MAX, variablesFor } from "./surroundings.ts";
 const run = promisify(execFile);
 
 interface Options extends Pick<ExecFileOptions, "cwd" | "killSignal" | "signal" | "timeout"> {
-  /** What only this one is told. */
+  /** Additional environment variables. */
   readonly env?: Readonly<Record<string, string>>;
 }
 
-/** Runs a program of the system to its end, and reads what it prints. Rejects when it fails, with its `stdout` and `stderr`. */
+/** Runs a system tool to completion and returns its output. On failure, the error has `stdout` and `stderr`. */
 export function runTool(
   [program, ...args]: readonly [string, ...string[]],
   { env, ...options }: Options = {},
@@ -23,7 +23,7 @@ export function runTool(
   });
 }
 
-/** What a program has printed says it best. */
+/** Returns a failed tool's stderr, falling back to the error message. */
 export function whyFailed(error: unknown): string {
   const { stderr = "", message } = error as { readonly stderr?: string; readonly message: string };
   return stderr.trim() || message;

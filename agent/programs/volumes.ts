@@ -5,13 +5,12 @@ import { demandAllowedGroup, volumeCommand } from "#agent/privileged/volumes.ts"
 import { runTool, whyFailed } from "./tool.ts";
 
 const FOLDERS = ["/usr/sbin", "/sbin", "/usr/bin", "/bin"];
-/** Longest that one order may take. Milliseconds. */
 const ORDER_MS_MAX = 60_000;
 
-/** Carries out an order, and resolves with what volume.sh prints. Rejects with the reason. */
+/** Executes a volume request and returns the output of volume.sh. */
 export type VolumeOrders = (order: VolumeOrder) => Promise<string>;
 
-/** @param privileged null: this process does it itself, and has to be root */
+/** @param privileged The root helper, or null to run requests in this process, which must then be root. */
 export function volumeOrders(
   privileged: ((order: VolumeOrder) => Promise<PrivilegedAnswer>) | null,
 ): VolumeOrders {
@@ -27,7 +26,7 @@ export function volumeOrders(
   };
 }
 
-/** Throws with what this host lacks for disks in that group, as far as anybody can see it. @param isService the agent has the part with root's rights */
+/** Throws if this host cannot keep disks in the volume group, as far as an unprivileged check can determine. */
 export function demandVolumes(group: string, isService: boolean): void {
   if (!FOLDERS.some((folder) => existsSync(`${folder}/lvm`)))
     throw new Error("volumes need LVM: apt-get install lvm2");

@@ -19,7 +19,7 @@ interface Shared {
   readonly stores: Stores;
   readonly clock: Clock;
   readonly log: Log;
-  /** A number in [0, 1). */
+  /** Returns a random number in [0, 1). */
   readonly random: () => number;
   readonly createCore: (options: CoreOptions, start: CoreStart) => Consensus;
   readonly membership: Pick<Membership, "isAlive"> & {
@@ -27,29 +27,29 @@ interface Shared {
   };
   /** How snapshots are compressed; zstd when left out. */
   readonly packing?: Packing;
-  /** Left out: nobody wants to know how long commands take. */
+  /** Records commit latency, if provided. */
   readonly timings?: Pick<Timings, "committed">;
 }
 
-/** What the replica is built on; the composition root gives it. */
+/** Dependencies of the registry node, supplied by the composition root. */
 export interface ReplicaDeps extends Shared {
-  /** How many times this agent has started: numbers its sessions in the registry. */
+  /** The agent's start count, used as its session number in the registry. */
   readonly session: number;
-  /** The leader's duties, which act through this registry; none when left out. */
+  /** Creates the controllers that run on the leader. Defaults to none. */
   readonly duties?: (registry: Registry) => readonly Duty[];
 }
 
-/** What a participation is built on: its replica adds what outlives it. */
+/** Dependencies of a `Participant`, including state that the registry node retains across consensus restarts. */
 export interface ParticipantDeps extends Shared {
-  /** Numbers this agent's commands, together with `nextSeq`. */
+  /** Session number that, with `nextSeq`, uniquely identifies this agent's commands. */
   readonly session: SessionNumber;
   readonly duties: readonly Duty[];
   readonly listeners: ChangeListeners;
   readonly malformed: MalformedMessages;
-  /** Numbers this agent's commands. Never starts over while the agent runs, because its session does not either. */
+  /** Returns the next command sequence number. Like the session, it never resets while the agent runs. */
   readonly nextSeq: () => number;
-  /** Why this agent, leading, refuses new commands; null when it takes them. */
+  /** Returns why this agent, as leader, refuses new commands, or null if it accepts them. */
   readonly refusal: () => AppError | null;
-  /** What callers are told when the disk had no room for a write. */
+  /** Creates the error returned when a write fails because the disk is full. */
   readonly diskFull: () => AppError;
 }

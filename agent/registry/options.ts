@@ -10,23 +10,23 @@ export interface ReplicaOptions {
   /** Length of one tick of the consensus core. */
   readonly tickMs: number;
   /**
-   * Shortest election timeout in ticks. A leader may stall for the part of it that exceeds a heartbeat interval: event loops stall
-   * for 0.2 to 0.6 s under load, and that must not cost a leader its place.
+   * Minimum election timeout in ticks. The margin over the heartbeat interval must cover event loop stalls (0.2 to 0.6
+   * s under load), or they would depose the leader.
    */
   readonly electionTicks: number;
   readonly heartbeatTicks: number;
   /** How long a submitted command may take when its caller sets no limit. */
   readonly submitMs: number;
-  /** How long a pull waits for new entries. Bounds the age of the copy of an agent that pulls. */
+  /** Long-poll time of a log pull. Bounds the staleness of an agent that pulls. */
   readonly pullWaitMs: number;
-  /** How long a voter may not answer before it is replaced. */
+  /** How long a voter may be unresponsive before it is replaced. */
   readonly deadVoterMs: number;
   /** A snapshot is due after this many entries or bytes of entries, once those bytes make up a quarter of the last snapshot. */
   readonly snapshotEntries: number;
   readonly snapshotLogBytes: number;
   /** Entries that are kept although a snapshot covers them, for members that are a little behind. */
   readonly logTailEntries: number;
-  /** Size of the state from which on it takes nothing more that may be large. */
+  /** Registry size above which potentially large commands are refused. */
   readonly fullBytes: number;
 }
 

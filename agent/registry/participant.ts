@@ -16,12 +16,12 @@ import type { Command } from "#shared/registry/commands.ts";
 import { notYet } from "#shared/registry/requirements.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** Longest time between two checks of deadlines while nobody waits. Milliseconds. */
+/** Maximum interval between deadline checks while no request is pending. */
 const REST_MS_MAX = 1000;
-/** Commands with texts of a caller's own of many kilobytes, in records of which there may be thousands. */
+/** Commands that can store many kilobytes of user text in each of possibly thousands of records. */
 const MAY_BE_LARGE = /^(?:node\.(?:register|update)|(?:profile|receiver)\.(?:create|update)|policy\.create)$/;
 
-/** This agent's part in one cluster: from joining or starting until leaving or stopping. */
+/** This agent's participation in one cluster's consensus, from joining or starting until leaving or stopping. */
 export class Participant {
   readonly #deps: ParticipantDeps;
   readonly #options: ReplicaOptions;
@@ -29,7 +29,7 @@ export class Participant {
   #beat: Beat | null = null;
   #config: VoterConfig | null = null;
   #listening: Disposable | null = null;
-  /** Why it has ended. Its state is still served until another participation begins. */
+  /** Why this participant stopped. Its state is still served until another one starts. */
   #stopped: AppError | null = null;
 
   constructor(deps: ParticipantDeps, beginning: Beginning, options: ReplicaOptions) {
@@ -42,12 +42,10 @@ export class Participant {
     return this.#parts.machine.state;
   }
 
-  /** An administrator's requests to the leader. */
   get requests(): AdminRequests {
     return this.#parts.requests;
   }
 
-  /** For the disk monitor. */
   get disk(): DiskFailover {
     return this.#parts.disk;
   }
@@ -56,14 +54,14 @@ export class Participant {
     return this.#parts.tracker.status();
   }
 
-  /** `resumes`: after a start of the agent, when its disk may be another one than before. */
+  /** Starts consensus. Set `resumes` after an agent restart, when the disk may have been rolled back or replaced. */
   start({ resumes = false }: { readonly resumes?: boolean } = {}): void {
     const { tickMs } = this.#options;
     const { loop, startCheck } = this.#parts;
-    // Without ticks nobody campaigns.
+    // Delaying the ticks prevents this voter from campaigning before it has caught up.
     if (resumes) void startCheck.run().then(() => loop.start(tickMs));
     else loop.start(tickMs);
-    // Not a part of the turns: deadlines also pass while a turn waits for a slow disk, and after consensus has stopped.
+    // Use a separate timer: deadlines must also expire while the loop is blocked on the disk or has stopped.
     this.#beat = this.#deps.clock.every(tickMs, (lateMs) => {
       this.#parts.arrivals.beat(this.#deps.clock.monotonicMs(), lateMs);
       this.#checkDeadlines();
@@ -100,7 +98,7 @@ export class Participant {
     this.#parts.waiters.failAll(reason);
   }
 
-  // ---- what this agent's callers ask for
+  // ---- Local requests
 
   submit<C extends Command>(command: C, options: SubmitOptions): Promise<Submitted<C>> {
     if (this.#parts.machine.halted !== null) return Promise.reject(this.#haltedError());
@@ -113,7 +111,7 @@ export class Participant {
     this.#beat?.rouse();
     const answer = this.#parts.submitter.enqueue(command, options, this.#options.submitMs);
     this.#time(answer);
-    // The reducer's answer, which comes back from the log as plain data.
+    // The reducer's result comes back from the log as untyped data.
     return answer as Promise<Submitted<C>>;
   }
 
@@ -147,18 +145,17 @@ export class Participant {
     return waiters.wait(index, machine.index, options);
   }
 
-  /** See Registry.handOver. */
+  /** Transfers leadership to any other voter; see `Registry.handOver`. */
   async handOver(timeoutMs: number): Promise<void> {
     await this.#parts.transfer.toAny(timeoutMs);
   }
 
-  // ---- what other members ask for
+  // ---- Requests from other members
 
-  /** A consensus message from a proven sender. */
+  /** Handles a Raft message from an authenticated peer. */
   onMessage(from: MemberId, body: Wire): void {
     const { loop, tracker, freshness, arrivals, installer, machine, startCheck } = this.#parts;
-    // The leader knows what this agent's log holds, but not that nothing is applied any more: its heartbeats would make the copy
-    // look fresh.
+    // Ignore messages once consensus has stopped: the leader's heartbeats would make the frozen registry appear fresh.
     if (loop.ended) return;
     const message = decodeMessage(from, this.#deps.transport.self, body);
     if (message === null) {
@@ -201,7 +198,7 @@ export class Participant {
     return this.#parts.guard.serve(body);
   }
 
-  // ---- what time and turns bring
+  // ---- Timer and loop callbacks
 
   #onTurn(): void {
     const { tracker, source, submitter, barriers, pulls, duties, snapshotter, loop, machine } = this.#parts;
@@ -227,20 +224,20 @@ export class Participant {
     snapshots.onTurn();
     waiters.expire(machine.index);
     guard.onTick();
-    // Here as well as after a turn, because the state may be repaired before the next turn: an agent whose state was wrong must
-    // still hand leadership over.
+    // Also checked on the timer because the state may be repaired before the next iteration, and an agent whose state
+    // was corrupt must still give up leadership.
     if (machine.halted !== null) this.#onHalted();
     else if (submitter.idle && barriers.idle) this.#rest();
   }
 
-  /** Sleeps until the next deadline. A new caller ends the rest (`rouse`). */
+  /** Sleeps until the next deadline or a new request. */
   #rest(): void {
     const { waiters, pulls } = this.#parts;
     const nextMs = Math.min(waiters.nextDeadlineMs, pulls.nextDeadlineMs);
     this.#beat?.rest(Math.min(REST_MS_MAX, nextMs - this.#deps.clock.monotonicMs()), REST_MS_MAX);
   }
 
-  /** Nothing is applied here any more: callers would wait in vain, and another member should lead. */
+  /** Fails pending requests and transfers leadership, because this agent no longer applies entries. */
   #onHalted(): void {
     this.#failRequests(this.#haltedError());
     this.#parts.transfer.begin();

@@ -23,12 +23,11 @@ import { IndexWaiters } from "#agent/registry/state/index-waiters.ts";
 import { Submitter } from "#agent/registry/writes/submit.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** Everything that a participation consists of. */
 export type Parts = ReturnType<typeof buildParts>;
 
 /**
- * Wires the parts together, from the applied state upwards: a part knows those above it, and is told of those below it by
- * callbacks. Nothing runs before the loop is started. `onTurn`: called after each of its turns.
+ * Wires up the registry's components. Each references those created before it and reaches later ones through callbacks.
+ * Nothing runs until the loop starts. `onTurn` is called after each loop iteration.
  */
 export function buildParts(
   deps: ParticipantDeps,

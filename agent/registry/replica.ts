@@ -29,7 +29,7 @@ import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Change, RegistryState } from "#shared/registry/state.ts";
 import type { Topic } from "#shared/registry/tables.ts";
 
-/** How long an only voter may need to become leader: a few writes to its disk. Milliseconds. */
+/** Time allowed for a sole voter to become leader, which takes a few disk writes. */
 const LEAD_MS = 30_000;
 
 const OUTSIDE: RegistryStatus = {
@@ -48,8 +48,8 @@ const OUTSIDE: RegistryStatus = {
 };
 
 /**
- * The replicated registry on this agent. `found`, `follow` and `resume` begin a participation in a cluster, `stop` and `forget` end
- * it. Without one the state is empty and every request rejects with not_in_cluster.
+ * This agent's node of the replicated registry. `create`, `follow` and `resume` start participating in a cluster;
+ * `stop` and `forget` end that. Outside a cluster the state is empty and requests reject with `not_in_cluster`.
  */
 export class Replica implements Registry, Voting {
   readonly #deps: ReplicaDeps;
@@ -58,13 +58,12 @@ export class Replica implements Registry, Voting {
   readonly #malformed: MalformedMessages;
   readonly #swap: StoreSwap;
   readonly #duties: readonly Duty[];
-  /** What is served without a participation: the state of the last one, until its cluster is forgotten. */
+  /** State served while consensus is stopped: the last applied state, until `forget` clears it. */
   #outside: Readonly<RegistryState> = emptyState();
   #participant: Participant | null = null;
   #handlesRequests = false;
   readonly #session: SessionNumber;
   #seq = 0;
-  /** The cluster of the participation. */
   #cluster: ClusterIdentity | null = null;
   /** How often `stop` was called. */
   #stops = 0;
@@ -110,7 +109,7 @@ export class Replica implements Registry, Voting {
     const { stores, transport } = this.#deps;
     assert(this.#participant === null, "an agent is in one cluster at a time");
     const { entry, hardState } = foundingEntry(transport.self);
-    await stores.forgetCluster(); // An attempt that broke off may have left something.
+    await stores.forgetCluster(); // An interrupted attempt may have left data behind.
     await stores.log.append({ truncateFrom: null, entries: [entry], hardState, sync: true });
     await stores.identity.saveCluster(cluster);
     this.#cluster = cluster;
@@ -134,20 +133,23 @@ export class Replica implements Registry, Voting {
     this.#cluster = cluster;
     await this.#begin(null, { resumes: true });
     const { clusterId, incarnation } = cluster;
-    this.#deps.log.info({ clusterId, incarnation, applied: this.state.index }, "back in the cluster");
+    this.#deps.log.info({ clusterId, incarnation, applied: this.state.index }, "resumed cluster membership");
   }
 
-  /** The registry as the disk holds it, with or without a participation. Null without a cluster. Rejects with StoreDamaged. */
+  /**
+   * Reads the registry from disk, even if consensus is stopped. Returns null without a cluster; rejects with
+   * `StoreDamaged`.
+   */
   copy(): Promise<HeldCopy | null> {
     return readStoredCopy(this.#deps.stores);
   }
 
   /**
-   * Replaces everything held here with this state, makes this agent the only voter, and continues from there; writable when it
-   * resolves. `onDurable` is called once the replacement cannot be undone, before anything happens in the new cluster's name.
+   * Replaces all local registry data with this state and makes this agent the only voter; writable on resolve.
+   * `onDurable` is called once the change is irreversible, before the new cluster does anything.
    *
-   * Rejects when the state could not be written; the former participation then continues, after WriteFailed once the disk takes
-   * writes again. Rejects with StoreDamaged when the stores were found damaged.
+   * Rejects if the write fails; the previous cluster then resumes (after `WriteFailed`, once the disk is writable).
+   * Rejects with `StoreDamaged` if the stores are damaged.
    */
   async recover(cluster: ClusterIdentity, state: RegistryState, onDurable: () => void): Promise<void> {
     const participant = await this.#swapStores(async () => {
@@ -227,7 +229,7 @@ export class Replica implements Registry, Voting {
     return this.#listeners.onReset(listener);
   }
 
-  /** Called when others vote than before, with all who have to do with it: voters, and those that are to become one or were. */
+  /** Subscribes to Raft configuration changes. The listener receives all voters, outgoing voters and learners. */
   onVoters(listener: (voters: readonly MemberId[]) => void): Disposable {
     return this.#listeners.onVoters(listener);
   }
@@ -251,8 +253,8 @@ export class Replica implements Registry, Voting {
   }
 
   /**
-   * After a failed write: reopens the stores and participates again. Commands are numbered onwards from where they were, because a
-   * session lasts as long as the process.
+   * Reopens the stores and restarts consensus after a failed write. Sequence numbers continue, as the session lasts for
+   * the whole process.
    */
   #resumeAfterFailure(disk: StoreDisk): Promise<void> {
     if (this.#swap.needsRestart) return Promise.resolve();
@@ -267,7 +269,7 @@ export class Replica implements Registry, Voting {
         await this.#begin(former.status().quarantined ? null : former.state);
         this.#deps.log.info(
           { applied: this.state.index },
-          "the disk takes writes again, back in the cluster",
+          "disk is writable again; resumed cluster membership",
         );
       } catch (error) {
         if (error instanceof StoreDamaged) this.#onDamage(error);
@@ -280,13 +282,13 @@ export class Replica implements Registry, Voting {
     return this.#swap.exclusively(swap, () => this.#failed());
   }
 
-  /** A recovery was not written: continues the participation that was stopped for it. */
+  /** Resumes the previous cluster after a recovery failed to be written. */
   async #continue(former: Participant, error: unknown): Promise<void> {
     if (error instanceof WriteFailed) former.disk.fail(error);
     else await this.#begin(former.status().quarantined ? null : former.state);
   }
 
-  /** What callers are told while the stores cannot be used. */
+  /** Creates the error returned while the stores are unusable. */
   #failed(): AppError {
     const { leader, missing, halted } = this.status();
     if (this.#participant?.disk.failure?.full === true) return this.#diskFull();
@@ -300,7 +302,9 @@ export class Replica implements Registry, Voting {
     return this.#disk?.space.error(host) ?? new AppError("disk_full", unknown);
   }
 
-  /** `held`: the state of the former participation, when its stores were reopened; see loadBeginning. */
+  /**
+   * Loads the stores and starts consensus. After reopening them, pass the state applied so far; see `loadBeginning`.
+   */
   async #begin(
     held: Readonly<RegistryState> | null = null,
     how: { readonly resumes?: boolean } = {},
@@ -329,7 +333,7 @@ export class Replica implements Registry, Voting {
     return this.#participant;
   }
 
-  /** The transport takes one handler per name for good, so the handlers outlive the participation. */
+  /** Registers the RPC handlers once. The transport cannot unregister them, so they outlive each participant. */
   #handleRequests(): void {
     if (this.#handlesRequests) return;
     this.#handlesRequests = true;
@@ -346,7 +350,7 @@ export class Replica implements Registry, Voting {
   }
 
   async #hasRoom(): Promise<boolean> {
-    await this.#disk?.space.measure(); // A follower seldom measures it.
+    await this.#disk?.space.measure(); // Measure now, since followers check free space infrequently.
     return this.status().halted === null && this.#disk?.space.enough !== false;
   }
 

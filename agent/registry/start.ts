@@ -9,11 +9,11 @@ import type { RegistryState } from "#shared/registry/state.ts";
 const ADVICE =
   "stop this agent, move its data directory away and join it to the cluster again; the other members hold the registry";
 
-/** What a member begins with: the core's part and the registry up to `core.applied`. */
+/** A member's startup state: the Raft core's input and the registry as of `core.applied`. */
 export interface Beginning {
   readonly core: CoreStart;
   readonly state: RegistryState;
-  /** Size of the snapshot it came from; 0 without one. */
+  /** Size of the loaded snapshot, or 0 if there is none. */
   readonly snapshotBytes: number;
 }
 
@@ -23,8 +23,8 @@ export function firstEntryOf({ core: { entries, snapshot } }: Beginning): number
 }
 
 /**
- * The log of a new cluster: its first entry says who votes, so that whoever has the log knows it. It counts as committed in
- * term 1, which nobody was elected in.
+ * Returns a new cluster's first log entry, which holds the voter configuration. It counts as committed in term 1, which
+ * has no elected leader.
  */
 export function foundingEntry(self: MemberId): { readonly entry: Entry; readonly hardState: HardState } {
   const config = { voters: [self], outgoing: [], learners: [] };
@@ -34,7 +34,7 @@ export function foundingEntry(self: MemberId): { readonly entry: Entry; readonly
   };
 }
 
-/** The disk of the only voter of a recovered cluster: the state as a snapshot that everything else comes after. */
+/** Returns the initial snapshot and hard state for the sole voter of a recovered cluster. */
 export function recoveredBeginning(
   self: MemberId,
   state: RegistryState,
@@ -48,11 +48,11 @@ export function recoveredBeginning(
 }
 
 /**
- * Reads what the disk holds and checks that nothing is missing between snapshot, log and commit index. A log that a
- * snapshot has overtaken (a crash came between saving it and clearing the log) is the core's to drop. Rejects with StoreDamaged.
+ * Loads the stores and checks for gaps between snapshot, log and commit index. The Raft core drops a log superseded by
+ * a snapshot (after a crash between saving it and clearing the log). Rejects with `StoreDamaged`.
  *
- * `held` is the state that this process had applied before its stores were opened anew: what it showed to readers is
- * committed, and it goes on from there, so that nobody sees an older state than before.
+ * @param previousState State applied before the stores were reopened. It is committed, and is reused so that readers
+ *   never see the state go backwards.
  */
 export async function loadBeginning(
   stores: Stores,
@@ -62,7 +62,7 @@ export async function loadBeginning(
   return beginningOf({ ...(await stores.log.load()), snapshot }, held);
 }
 
-/** The same of what was read before. Throws StoreDamaged. */
+/** Builds the initial state from store contents that are already loaded. Throws `StoreDamaged`. */
 export function beginningOf(
   stored: Omit<HeldStores, "identity">,
   held: Readonly<RegistryState> | null = null,

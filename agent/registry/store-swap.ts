@@ -1,8 +1,8 @@
 import { StoreDamaged, type ClusterIdentity, type Stores } from "#agent/ports/store.ts";
 
 /**
- * Guards the two operations that give a running agent other stores: a recovery, and reopening the stores after a failed write. One at a
- * time; a second one is refused and never queued, because its caller is told at once that it failed.
+ * Mutual exclusion for the two operations that replace a running agent's stores: recovery, and reopening after a failed
+ * write. A concurrent attempt fails immediately instead of queuing.
  */
 export class StoreSwap {
   readonly #stores: Pick<Stores, "identity">;
@@ -13,7 +13,7 @@ export class StoreSwap {
     this.#stores = deps.stores;
   }
 
-  /** The disk holds a recovery that was reported as failed: only a restart can begin from it. */
+  /** Whether a recovery reported as failed was persisted anyway. Only a restart can load it. */
   get needsRestart(): boolean {
     return this.#needsRestart;
   }

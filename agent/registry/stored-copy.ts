@@ -3,7 +3,7 @@ import type { HeldCopy } from "#agent/ports/registry.ts";
 import { StoreDamaged, type Stores } from "#agent/ports/store.ts";
 import { applyEntry } from "#shared/registry/reduce.ts";
 
-/** Entries applied before the event loop gets a turn. */
+/** Entries applied before yielding to the event loop. */
 const APPLY_AT_ONCE = 512;
 
 /**

@@ -7,9 +7,8 @@ import { serviceClusterCalled } from "#shared/registry/queries/service-clusters.
 import type { ServiceSetting } from "#shared/services/setting.ts";
 import type { ServiceMemory } from "./memory.ts";
 
-/** Longest a hook may take. Milliseconds. */
 const HOOK_MS_MAX = 60_000;
-/** Before a hook that failed is run again; doubles up to the longest. Milliseconds. */
+/** Retry delay after a hook fails. Doubles up to `BACKOFF_MS_MAX`. */
 const FIRST_WAIT_MS = 10_000;
 const LONGEST_WAIT_MS = 600_000;
 
@@ -21,7 +20,7 @@ interface Deps {
   readonly log: Log;
 }
 
-/** Runs what a service's host is to do when it is taken out of use, and back into it; also when that has happened while the agent was away. */
+/** Runs a service's hooks when it is disabled or enabled, even if that happened while the agent was down. */
 export class UseHooks implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #services: readonly ServiceSetting[];
@@ -48,7 +47,7 @@ export class UseHooks implements AsyncDisposable {
     look();
   }
 
-  /** Until the service is what it is meant to be. Never rejects. */
+  /** Runs hooks until the service is in its desired state. Never rejects. */
   async #follow(service: ServiceSetting): Promise<void> {
     const { memory, clock, log } = this.#deps;
     const { signal } = this.#stopped;
@@ -62,7 +61,7 @@ export class UseHooks implements AsyncDisposable {
         await this.#run(service, disabled);
         memory.setDisabled(service.name, disabled);
         await memory.save();
-        log.info({ service: service.name, disabled }, "the use of a service has changed");
+        log.info({ service: service.name, disabled }, "service was enabled or disabled");
       } catch (error) {
         if (signal.aborted) break;
         log.warn(
@@ -75,7 +74,7 @@ export class UseHooks implements AsyncDisposable {
     }
   }
 
-  /** Whether it is to be out of use; null while nobody knows. */
+  /** Returns whether the service should be disabled, or null if the registry is not available yet. */
   #wish({ cluster, binary, disabled }: ServiceSetting): boolean | null {
     const { state } = this.#deps.registry;
     if (disabled || cluster === null) return disabled;
@@ -91,7 +90,7 @@ export class UseHooks implements AsyncDisposable {
     const begin = (): void => {
       clock.sleep(HOOK_MS_MAX, done.signal).then(
         () => late.abort(new Error(`it took longer than ${HOOK_MS_MAX / 1000} s`)),
-        () => undefined, // It has ended.
+        () => undefined, // The hook finished before the timeout.
       );
     };
     const reason = serviceClusterCalled(registry.state, cluster ?? "", binary)?.disabledReason ?? "";

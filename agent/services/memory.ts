@@ -21,21 +21,21 @@ const Known = Type.Object({
 
 const Stored = Type.Object({
   version: Type.Literal(1),
-  /** Services that were registered locally, by their names, as they were described. */
+  /** Definitions of locally registered services, by name. */
   registered: Type.Record(Type.String(), Type.Record(Type.String(), Type.Unknown())),
-  /** How each service was when that last changed. */
+  /** Each service's health as of its last change. */
   known: Type.Record(Type.String(), Known),
-  /** Whether the hosts of services were last told that they are out of use; null: that was under way. */
+  /** Whether the last hook run for each service disabled it. Null while a hook is in progress. */
   disabled: Type.Record(Type.String(), Type.Union([Type.Boolean(), Type.Null()])),
 });
 type Stored = Static<typeof Stored>;
 
-/** What an agent remembers of its services, in a file of its data folder. */
+/** The agent's persistent service state, stored in a file in the data directory. */
 export class ServiceMemory {
   readonly #path: string;
   readonly #stored: Stored;
   #written: string;
-  /** Writes follow each other. */
+  /** Serializes writes. */
   #last: Promise<void> = Promise.resolve();
 
   private constructor(path: string, stored: Stored) {
@@ -44,7 +44,7 @@ export class ServiceMemory {
     this.#written = JSON.stringify(stored);
   }
 
-  /** A file that cannot be read moves aside: without it services have to be registered anew, which is better than an agent that does not start. */
+  /** Loads the state. An unreadable file is moved aside: re-registering services is better than failing to start. */
   static async open(dataDir: string, log: Log): Promise<ServiceMemory> {
     const path = join(dataDir, "services.json");
     try {
@@ -73,7 +73,7 @@ export class ServiceMemory {
     delete this.#stored.registered[name];
   }
 
-  /** As it was when that was last written; null when it was not there. So a restart of the agent lets no service fail. */
+  /** Returns a service's last stored health, or null. Restoring it keeps an agent restart from failing services. */
   healthOf(name: string): Health | null {
     const known = Object.hasOwn(this.#stored.known, name) ? this.#stored.known[name] : undefined;
     if (known === undefined) return null;
@@ -81,7 +81,7 @@ export class ServiceMemory {
     return { ...known, since: at(known.since), wellAt: at(known.wellAt), doubt: null };
   }
 
-  /** How all services are now; others are forgotten. */
+  /** Replaces the stored health of all services. */
   remember(services: Iterable<readonly [name: string, health: Health]>): void {
     this.#stored.known = Object.fromEntries(
       [...services].map(([name, { state, output, since, wellAt }]) => [
@@ -91,7 +91,7 @@ export class ServiceMemory {
     );
   }
 
-  /** Null: its hook may have run or not. */
+  /** Returns null if it is unknown whether the service's hook completed. */
   isDisabled(name: string): boolean | null {
     const { disabled } = this.#stored;
     return Object.hasOwn(disabled, name) ? (disabled[name] ?? null) : false;
@@ -101,7 +101,7 @@ export class ServiceMemory {
     this.#stored.disabled[name] = disabled;
   }
 
-  /** Puts on the disk what has changed. */
+  /** Writes the state to disk if it has changed. */
   save(): Promise<void> {
     const write = async (): Promise<void> => {
       const text = JSON.stringify(this.#stored);

@@ -9,7 +9,7 @@ import { appliedConfiguration } from "#shared/registry/queries/configuration.ts"
 import type { DeclaredEngine } from "#shared/registry/records/member.ts";
 import type { Subject } from "./watched.ts";
 
-/** The name of the agent among the services of its host. */
+/** The agent's own service name. */
 const AGENT = "muster-agent";
 
 const ALWAYS = { disabled: false, intervalMs: 10_000, timeoutMs: null, fall: 2, rise: 2 };
@@ -26,7 +26,10 @@ export interface WatchedSubject {
   readonly check: Check;
 }
 
-/** What nobody has to declare: the agent itself, in a cluster that is called like that of the hosts, and the databases, each in its replica set. */
+/**
+ * Returns the implicit services: the agent, grouped under the cluster's name, and each database, grouped by replica
+ * set.
+ */
 export function ownServices(deps: Deps, engines: readonly DeclaredEngine[]): WatchedSubject[] {
   const { registry } = deps;
   const agent: WatchedSubject = {
@@ -61,7 +64,7 @@ function replicaSetOf({ state }: Pick<Registry, "state">, uuid: string): string 
   return sets.find(({ nodes }) => nodes.some((node) => node.uuid === uuid))?.uuid ?? null;
 }
 
-/** One question to all databases answers the checks of the same moment. */
+/** Lets concurrent checks share one status query of all databases. */
 class SharedStatuses {
   readonly #deps: Deps;
   #last: { readonly atMs: number; readonly statuses: Promise<readonly EngineStatus[]> } | null = null;

@@ -2,8 +2,8 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { parseService, type ServiceSetting } from "#shared/services/setting.ts";
 
 /**
- * A service as it was registered on the unix socket. Whoever can open that need not be who the agent runs as, so programs to run come from the
- * configuration file only. Throws bad_request.
+ * Parses a service registered over the Unix socket. The caller may not be the agent's user, so scripts and hooks are
+ * accepted only from the configuration file. Throws `bad_request`.
  */
 export function registrationOf(name: string, described: Readonly<Record<string, unknown>>): ServiceSetting {
   const given = { binary: name, ...described, name };

@@ -22,9 +22,9 @@ import { ownServices } from "./own.ts";
 import { registrationOf } from "./registration.ts";
 import { Watched } from "./watched.ts";
 
-/** How often it is looked whose turn it is. Milliseconds. */
+/** Interval at which the scheduler starts due checks. */
 const TICK_MS = 1000;
-/** Changes of one moment are told together. Milliseconds. */
+/** Changes within this window are published together. */
 const GATHER_MS = 200;
 
 interface Deps {
@@ -37,29 +37,29 @@ interface Deps {
 
 interface Options {
   readonly dataDir: string;
-  /** Tells the processes of this agent's checks from those of other agents on the machine. */
+  /** Distinguishes this agent's check processes from those of other agents on the host. */
   readonly uuid: string;
   readonly configured: readonly ServiceSetting[];
   readonly engines: readonly DeclaredEngine[];
-  /** How long a service that reports itself may be silent when it says nothing else. */
+  /** Default heartbeat timeout. */
   readonly silentMs: number;
 }
 
 interface Entry {
   readonly watched: Watched;
-  /** Of one that reports itself. */
+  /** Set only for services with a heartbeat check. */
   readonly heartbeat: Heartbeat | null;
-  /** Of one that was registered locally. */
+  /** How long a locally registered service may fail before it is removed. Null for other services. */
   readonly forgetAfterMs: number | null;
 }
 
-/** The services of this host: looks at each when it is time, and tells when one has changed. */
+/** Schedules the health checks of this host's services and publishes status changes. */
 export class Services implements LocalServices, AsyncDisposable {
   readonly #deps: Deps;
   readonly #options: Options;
   readonly #memory: ServiceMemory;
   readonly #checks: CheckDeps;
-  /** In the order in which they are told. */
+  /** Services in report order. */
   readonly #entries = new Map<string, Entry>();
   readonly #listeners = new Set<() => void>();
   readonly #stack = new AsyncDisposableStack();
@@ -78,7 +78,7 @@ export class Services implements LocalServices, AsyncDisposable {
     this.#checks = { clock, commands, processes: new ProcessTable(clock) };
   }
 
-  /** Nothing is looked at yet. */
+  /** Loads the services without running any checks. */
   static async open(deps: Deps, options: Options): Promise<Services> {
     const memory = await ServiceMemory.open(options.dataDir, deps.log);
     const services = new Services(deps, options, memory);
@@ -101,7 +101,7 @@ export class Services implements LocalServices, AsyncDisposable {
         const setting = registrationOf(name, described);
         this.#entries.set(name, this.#entryOf(setting, setting.forgetAfterMs));
       } catch (error) {
-        log.warn({ service: name, err: error }, "a service that was registered is not watched");
+        log.warn({ service: name, err: error }, "ignoring a previously registered service");
       }
     }
   }
@@ -117,7 +117,7 @@ export class Services implements LocalServices, AsyncDisposable {
     const silentMs = setting.timeoutMs ?? this.#options.silentMs;
     const before = health.since === null ? fail("has not reported itself yet") : health;
     const heartbeat = new Heartbeat(clock, { silentMs, before });
-    // It knows itself: what it says counts at once. Only its silence has to be noticed.
+    // A self-reported status takes effect immediately. Polling only detects missed heartbeats.
     const own = { ...subject, fall: 1, rise: 1, timeoutMs: null, intervalMs: Math.ceil(silentMs / 4) };
     const watched = new Watched(clock, { subject: own, check: () => heartbeat.look(), health });
     return { watched, heartbeat, forgetAfterMs };
@@ -126,7 +126,7 @@ export class Services implements LocalServices, AsyncDisposable {
   start(): void {
     const { registry, clock } = this.#deps;
     this.#beat = this.#stack.use(clock.every(TICK_MS, () => this.#tick()));
-    // To which clusters the services belong may follow from the registry.
+    // The service cluster that a service belongs to can depend on the registry.
     this.#stack.use(registry.watch(["cluster", "configVersions"], () => this.#look()));
     const hooks = { ...this.#deps, commands: this.#checks.commands, memory: this.#memory };
     this.#stack.use(new UseHooks(hooks, this.#options.configured)).start();
@@ -203,7 +203,7 @@ export class Services implements LocalServices, AsyncDisposable {
   }
 
   #tick(): void {
-    // One that is due before the next tick is not made to wait for it.
+    // Run checks due within half a tick now, instead of delaying them to the next tick.
     const nowMs = this.#deps.clock.monotonicMs() + TICK_MS / 2;
     for (const [name, entry] of this.#entries) {
       if (entry.watched.dueMs <= nowMs) void this.#visit(name, entry);
@@ -217,13 +217,13 @@ export class Services implements LocalServices, AsyncDisposable {
     await watched.look();
     if (this.#stopped.signal.aborted || this.#entries.get(name) !== entry) return;
     if (forgetAfterMs !== null && watched.failedMs >= forgetAfterMs) {
-      this.#deps.log.warn({ service: name }, "a service that has long been gone is forgotten");
+      this.#deps.log.warn({ service: name }, "deregistering a service after a prolonged failure");
       this.#forget(name, entry);
     } else if (before.since !== watched.health.since) this.#look();
     this.#rest();
   }
 
-  /** An idle agent is not woken up while no service is due. */
+  /** Pauses the timer until the next check is due, to avoid waking an idle agent. */
   #rest(): void {
     const due = Math.min(...[...this.#entries.values()].map(({ watched }) => watched.dueMs));
     const restMs = due - this.#deps.clock.monotonicMs() - TICK_MS / 2;
@@ -232,7 +232,6 @@ export class Services implements LocalServices, AsyncDisposable {
     else this.#beat?.rouse();
   }
 
-  /** Tells of changes, if there are any. */
   #look(): void {
     if (JSON.stringify(this.reports()) !== this.#told) this.#changes.add();
   }
@@ -249,7 +248,7 @@ export class Services implements LocalServices, AsyncDisposable {
     try {
       await this.#memory.save();
     } catch (error) {
-      this.#deps.log.warn({ err: error }, "the state of services could not be kept");
+      this.#deps.log.warn({ err: error }, "failed to save the service state");
     }
   }
 

@@ -5,34 +5,32 @@ import type { ServiceReport } from "#shared/model/services.ts";
 import { judged, type Health, type Verdict } from "#shared/services/health.ts";
 import type { ServiceSetting } from "#shared/services/setting.ts";
 
-/** How long a check may take when nothing else is said. */
+/** Default check timeout. */
 const TIMEOUT_MS = 5000;
-/** When a check finds another state than the one told, it is looked at again so soon. Milliseconds. */
+/** Delay before rechecking when a result differs from the published state. */
 const DOUBT_MS = 1000;
 
-/** A service, as far as it is watched. */
+/** The settings needed to monitor a service. */
 export interface Subject extends Pick<
   ServiceSetting,
   "name" | "binary" | "disabled" | "intervalMs" | "timeoutMs" | "fall" | "rise"
 > {
-  /** To which cluster of services it belongs now. */
+  /** Returns the service cluster that the service currently belongs to. */
   readonly cluster: () => string | null;
 }
 
-/** One service of this host: looks at it when it is time, and keeps how it is. */
+/** Runs one service's health check and tracks its health. */
 export class Watched {
   readonly subject: Subject;
   readonly #clock: Clock;
   readonly #check: Check;
   #health: Health;
-  /** Monotonic, as are all that end in Ms. */
+  /** All timestamps in this class are monotonic. */
   #dueMs = 0;
   #failedFromMs: number;
-  /** Until there is a verdict. */
   #isLooking = false;
-  /** The last check has not ended, though its time has. */
+  /** True while a timed-out check is still running. */
   #hangs = false;
-  /** Verdicts so far. */
   #judged = 0;
   readonly #ended = new AbortController();
 
@@ -51,17 +49,17 @@ export class Watched {
     return this.#health;
   }
 
-  /** When it is to be looked at next; Infinity while it is. Monotonic. */
+  /** Monotonic time of the next check, or Infinity while one is running. */
   get dueMs(): number {
     return this.#isLooking ? Infinity : this.#dueMs;
   }
 
-  /** How long it has not been well, as far as this life of the agent knows. */
+  /** How long the service has been failing since this agent started. */
   get failedMs(): number {
     return this.#health.state === "fail" ? this.#clock.monotonicMs() - this.#failedFromMs : 0;
   }
 
-  /** Looks once; resolves when the verdict has been taken. Never rejects. */
+  /** Runs one check and records its result. Never rejects. */
   async look(): Promise<void> {
     if (this.#isLooking) return;
     this.#isLooking = true;
@@ -70,7 +68,7 @@ export class Watched {
     const verdict = this.#hangs ? fail("the check before has not ended yet") : await this.#ask();
     this.#isLooking = false;
     if (this.#ended.signal.aborted) return;
-    // The service may have said something newer meanwhile.
+    // Discard the result if a newer heartbeat arrived during the check.
     if (this.#judged === before) this.judge(verdict);
     const isSure = this.#health.doubt === null;
     this.#dueMs = isSure ? startMs + this.subject.intervalMs : this.#clock.monotonicMs() + DOUBT_MS;
@@ -97,7 +95,7 @@ export class Watched {
       late.resolve(verdict);
     };
     const begin = (): void => {
-      // Once it has answered, nobody waits any more.
+      // The timeout is canceled when the check finishes.
       this.#clock.sleep(timeoutMs, done.signal).then(giveUp, () => undefined);
     };
     const answer = this.#check({ signal, begin })
@@ -112,7 +110,7 @@ export class Watched {
   get report(): ServiceReport {
     const { name, binary, disabled, cluster } = this.subject;
     const { state, since, wellAt, output } = this.#health;
-    // That it is still well is told by its host being alive.
+    // A healthy service reports a fixed timestamp, since its host's liveness implies that it still is healthy.
     return {
       name,
       binary,
@@ -125,13 +123,13 @@ export class Watched {
     };
   }
 
-  /** It is looked at no more. */
+  /** Stops monitoring the service. */
   end(): void {
     this.#ended.abort(new Error("the service is not watched any more"));
   }
 }
 
-/** Of several addresses that were tried each has a cause of its own, and the error as a whole has no words. */
+/** Unwraps an `AggregateError` from trying several addresses, which has no message of its own. */
 function wordsOf(error: unknown): string {
   if (error instanceof AggregateError && error.errors.length > 0) return wordsOf(error.errors[0]);
   return error instanceof Error ? error.message : String(error);

@@ -25,7 +25,7 @@ const Step = Type.Object({
   start: Time,
   end: Type.Union([Time, Type.Null()]),
 });
-/** Records of former versions have no steps. */
+/** Records written by older versions have no `steps`. */
 const steps = Type.Optional(Type.Array(Step, { maxItems: BOOTSTRAP_STEPS_MAX }));
 const completed = { ...attempt, endedAt: Time, steps, doubt: Type.Optional(Type.String()) };
 const member = Type.Optional(Type.Object({ ...completed, incarnation: Type.Integer({ minimum: 1 }) }));
@@ -39,7 +39,7 @@ const recovery = Type.Optional(
   }),
 );
 
-/** The states of shared/bootstrap/machine.ts, as they lie on disk. */
+/** On-disk schema of the states in shared/bootstrap/machine.ts. */
 const StateRecord = checkerOf(
   Type.Union([
     Type.Object({
@@ -56,7 +56,7 @@ const StateRecord = checkerOf(
 
 const IDLE: BootstrapState = { name: "idle" };
 
-/** Where this host's bootstrap stands; `idle` on a fresh disk. */
+/** Persists this host's bootstrap state, which is `idle` on a fresh disk. */
 export class LevelBootstrapStore implements BootstrapStore {
   readonly #db: Database;
   readonly #writes: CountedWrites;

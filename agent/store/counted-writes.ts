@@ -11,25 +11,25 @@ import { StoreDamaged, WriteFailed } from "#agent/ports/store.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 
-// What must be on the disk before anybody is answered goes into the journal first (journal.ts), and some time later into the database, by
-// the handful. An opening makes good what the database lacks. The database syncs each of these handfuls, too: when it begins a new file for its own
-// log, a later sync does not cover the old one, and a power cut could take something from the middle.
+// Writes that must be durable before they are acknowledged go to the journal (agent/store/journal.ts) first and are
+// flushed to LevelDB later in groups. Opening the store replays the journal. Each flush is synced too: after LevelDB
+// rotates its log, a later sync does not cover the old file, so a power loss could leave a gap.
 //
-// LevelDB forgets without a word what stands behind a damaged byte of its own write-ahead log, and has no setting that Node can
-// reach to make it refuse. A vote that is gone so could elect two leaders. Therefore these batches are numbered:
+// LevelDB silently drops data after a corrupt byte in its write-ahead log, and Node cannot configure it to fail
+// instead. A vote lost that way could elect two leaders, so batches are numbered:
 //
-// - Whatever brings the database up to number N adds the key N and removes the one before. When something from the middle is lost,
-//   the key before it is never removed, and two are found. The first key lies outside the log, in a table, before anything is counted.
-// - What is missing at the end is in the journal, without a gap from the database's number on, or it is damage.
-// - A batch that is too large for the journal is synced in the database and only noted there.
-// - Each opening begins a life, which database and journal both know by its number and a key. A database that is older than its
-//   journal was put back from somewhere.
+// - A flush up to batch N adds counter key N and deletes the previous one. If a flush in the middle is lost, two keys
+//   remain. The first key is moved from the log into a table before counting starts.
+// - Batches missing at the end must be in the journal without a gap, or the store is damaged.
+// - A batch too large for the journal is synced in LevelDB, and the journal records only its number.
+// - Each open starts a generation, identified in both places by a number and a key. A database older than its journal
+//   was restored from a copy.
 
 const NOTHING = Buffer.alloc(0);
-/** What waits for the database: so many batches or bytes and it is told … */
+/** Number of unflushed batches, or of unflushed bytes, that triggers a flush to LevelDB. */
 const AHEAD_BATCHES = 64;
 const AHEAD_BYTES = 128 * 1024;
-/** … and with so many, writers wait for it. */
+/** Unflushed bytes at which writers block until the flush completes. */
 const AHEAD_BYTES_MAX = 1024 * 1024;
 
 const LifeRecord = checkerOf(
@@ -37,8 +37,8 @@ const LifeRecord = checkerOf(
 );
 
 /**
- * Adds the key 0 to a database that counts nothing yet. True when it did: the database must then be opened anew, which
- * moves the key from the log into a table. Damage at the log's beginning could otherwise take the key along with batches.
+ * Adds batch counter 0 if there is no counter, and returns whether it did. The database must then be reopened to move
+ * the key from LevelDB's log into a table; otherwise damage at the start of the log could drop it along with batches.
  */
 export async function beginCount(db: Database): Promise<boolean> {
   const keys = await db.keys({ ...under(KEYS.written), limit: 1 }).all();
@@ -48,26 +48,24 @@ export async function beginCount(db: Database): Promise<boolean> {
 }
 
 /**
- * Everything that is written to the database, one batch after the other. The batches that consensus relies on are numbered,
- * so that it is noticed when one of them is gone.
+ * Serializes all database writes, and numbers the batches that consensus relies on so that a lost one is detected.
  *
- * After one failed write there is no other. LevelDB may have left half a record in its log; it would take a next one, call it
- * durable, and drop it together with the half at the next opening.
+ * After one failed write, all later writes fail. LevelDB may have left a partial record in its log, and would report
+ * the next write as durable but drop it on the next open.
  */
 export class CountedWrites implements AsyncDisposable {
   readonly #db: Database;
   readonly #journal: Journal;
-  /** The number of the last batch that is on the disk. */
+  /** Number of the last durable batch. */
   #count = 0;
-  /** What the journal has and the database was not told yet: null for a key that is removed. */
+  /** Journaled changes not yet flushed to LevelDB; null marks a deleted key. */
   #ahead = new Map<string, Uint8Array | null>();
   #aheadBytes = 0;
   #aheadBatches = 0;
-  /** Up to which number the database holds all, on the disk. */
+  /** Number of the last batch that is durable in LevelDB. */
   #held = 0;
   #telling: Promise<void> = Promise.resolve();
   #turn: Promise<unknown> = Promise.resolve();
-  /** Writes that have not ended. */
   #underWay = 0;
   #failure: WriteFailed | StoreDamaged | null = null;
 
@@ -77,8 +75,8 @@ export class CountedWrites implements AsyncDisposable {
   }
 
   /**
-   * On a database whose count has begun; `path` is where the journal is. What the journal has is in the database when it resolves. Rejects
-   * with StoreDamaged when batches are gone.
+   * Opens the journal at `path` and replays it. Requires `initBatchCounter`. Rejects with `StoreDamaged` if batches are
+   * lost.
    */
   static async open(db: Database, path: string): Promise<CountedWrites> {
     const life = await lifeOf(db);
@@ -93,38 +91,44 @@ export class CountedWrites implements AsyncDisposable {
     }
   }
 
-  /** The failed write after which there is no other until the database is opened anew; null while all is well. */
+  /** The write failure that blocks all writes until the database is reopened, or null. */
   get failure(): WriteFailed | null {
     return this.#failure instanceof WriteFailed ? this.#failure : null;
   }
 
-  /** The same, when LevelDB found its files damaged while it merged them: then no opening helps. */
+  /** Corruption that LevelDB found during compaction, or null. Reopening does not fix it. */
   get damage(): StoreDamaged | null {
     return this.#failure instanceof StoreDamaged ? this.#failure : null;
   }
 
-  /** One atomic batch: on the disk and in the database when it resolves. Rejects with WriteFailed or StoreDamaged, as does everything after it. */
+  /**
+   * Writes an atomic batch, durable and readable on resolve. Rejects with `WriteFailed` or `StoreDamaged`, as do all
+   * later writes.
+   */
   async write(steps: readonly Step[]): Promise<void> {
     await this.ahead(steps);
     await this.settled();
   }
 
-  /** One atomic batch, on the disk when it resolves: in the journal. Whoever wants to read it from the database waits for `settled`. */
+  /** Writes an atomic batch durably to the journal. Await `flush` before reading it from the database. */
   ahead(steps: readonly Step[]): Promise<void> {
     return this.#inTurn(() => this.#write(steps));
   }
 
-  /** One atomic batch that is neither counted nor synced, since its loss does no harm. It comes after all before it. Fails like `write`. */
+  /**
+   * Writes an atomic batch whose loss is harmless, without numbering or syncing it. Ordered after earlier writes; fails
+   * like `write`.
+   */
   aside(steps: readonly Step[]): Promise<void> {
     return this.#inTurn(() => this.#tell(steps));
   }
 
-  /** Resolves when all that was on the disk before is in the database. Rejects with WriteFailed. */
+  /** Flushes all journaled batches to LevelDB. Rejects with `WriteFailed`. */
   settled(): Promise<void> {
     return this.#tell([]);
   }
 
-  /** Leaves nothing in the journal of what was written before. Fails like `write`. */
+  /** Flushes to LevelDB, then erases the journal's contents. Fails like `write`. */
   clearJournal(): Promise<void> {
     return this.#inTurn(async () => {
       await this.#tell([]);
@@ -139,8 +143,8 @@ export class CountedWrites implements AsyncDisposable {
   }
 
   /**
-   * The database was closed and opened again. Writes are taken again when it resolves. Rejects with StoreDamaged, as `open` does, or with
-   * WriteFailed when the disk does not take what is missing.
+   * Replays the journal and accepts writes again after the database was reopened. Rejects with `StoreDamaged` like
+   * `open`, or with `WriteFailed` if the replay cannot be written.
    */
   async reopened(): Promise<void> {
     try {
@@ -153,11 +157,11 @@ export class CountedWrites implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#turn;
-    await this.settled().catch(() => undefined); // The next opening makes it good.
+    await this.settled().catch(() => undefined); // If the flush fails, the next open replays the journal.
     await this.#journal[Symbol.asyncDispose]();
   }
 
-  /** Makes good what the database lacks since this life began, and begins a new one. */
+  /** Replays this generation's journal records that the database lacks, then starts a new generation. */
   async #begin(life: Life | null): Promise<void> {
     const db = this.#db;
     const held = await countOf(db);
@@ -180,7 +184,7 @@ export class CountedWrites implements AsyncDisposable {
   }
 
   #inTurn(write: () => Promise<void>): Promise<void> {
-    // At once where nothing is before it: the caller goes on to other work meanwhile.
+    // Start synchronously if no write is pending, so that the I/O overlaps the caller's next work.
     const turn = this.#underWay === 0 ? this.#attempt(write) : this.#turn.then(() => this.#attempt(write));
     const ended = (): void => {
       this.#underWay -= 1;
@@ -214,7 +218,7 @@ export class CountedWrites implements AsyncDisposable {
       await journal.append(number, null);
       return;
     }
-    // The half of the journal that was left is written again from here on.
+    // Flush first if this append would overwrite the journal's other half while it holds unflushed batches.
     if (!journal.takes(steps) && journal.behind > this.#held) await this.settled();
     await journal.append(number, steps);
     this.#count = number;
@@ -224,12 +228,12 @@ export class CountedWrites implements AsyncDisposable {
     if (this.#aheadBytes < AHEAD_BYTES && this.#aheadBatches < AHEAD_BATCHES) return;
     const told = this.settled();
     if (this.#aheadBytes >= AHEAD_BYTES_MAX) await told;
-    else told.catch(() => undefined); // The next write says so.
+    else told.catch(() => undefined); // The next write reports a failed flush.
   }
 
-  /** Brings the database up to the last number, then adds these steps; with a number they are the batch of that number. One after the other. */
+  /** Queues a flush of the journaled changes followed by `steps`. If given, `number` is the batch number of `steps`. */
   #tell(steps: readonly Step[], number?: number): Promise<void> {
-    // A large batch is in the database before it counts as written.
+    // `#flushedCount` can exceed `#count`, because a large batch reaches LevelDB before it is counted.
     const told = this.#telling.then(() => this.#tellNow(steps, number ?? Math.max(this.#count, this.#held)));
     this.#telling = told.catch(() => undefined);
     return told;
@@ -260,7 +264,7 @@ export class CountedWrites implements AsyncDisposable {
   }
 }
 
-/** Whether the disk had no room. LevelDB passes on the system's words and no number. */
+/** Returns whether the error means a full disk. LevelDB provides only the OS message, not the errno. */
 export function saysFull(error: unknown): boolean {
   if (!(error instanceof Error)) return false;
   const code = errorCode(error);
@@ -276,7 +280,7 @@ function countSteps(from: number, to: number): Step[] {
   return from === to ? [put] : [{ type: "del", key: numbered(KEYS.written, from) }, put];
 }
 
-/** Up to which number the database holds all. */
+/** Returns the number of the last batch in the database. Throws `StoreDamaged` if there is a gap. */
 export async function countOf(db: Database): Promise<number> {
   const keys = await db.keys({ ...under(KEYS.written), limit: 2 }).all();
   const counts = keys.map((key) => numberIn(KEYS.written, key) ?? 0);
@@ -285,7 +289,7 @@ export async function countOf(db: Database): Promise<number> {
   return count;
 }
 
-/** `of`: how many there should be, where that is known. */
+/** Creates the error for lost batches. `of` is the expected batch count, or null if unknown. */
 export function lost(held: number, of: number | null): StoreDamaged {
   const counted = of === null ? `${held} are there` : `${held} of ${of} are there without a gap`;
   return new StoreDamaged(`the database lost writes that were on disk (${counted})`, REJOIN_ADVICE);

@@ -5,20 +5,21 @@ import { REJOIN_ADVICE } from "./record.ts";
 import { StoreDamaged } from "#agent/ports/store.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 
-// LevelDB is the one native addon. It comes prebuilt, so its install script is switched off (`allowScripts` in package.json). What somebody
-// is promised is synced in the journal first (journal.ts), and every record has a checksum and a schema. A torn end of the log is cut;
-// damage elsewhere stops the agent. An older layout is migrated in steps that may be repeated, and a newer one is refused (format.ts). A
-// disk that lies about fsync is not survived.
+// LevelDB is the only native addon. It is prebuilt, so its install script is disabled (`allowScripts` in package.json).
+// Acknowledged writes are first synced to the journal (agent/store/journal.ts), and every record has a checksum and a
+// schema. A torn log tail is truncated; other damage stops the agent. Older formats are migrated in idempotent steps
+// and newer ones are refused (agent/store/format.ts). Disks that ignore fsync are not tolerated.
 
-/** The one Level database behind all stores. Values are sealed records (record.ts) or pieces of a snapshot. */
+/**
+ * The LevelDB database behind all stores. Values are checksummed records (agent/store/record.ts) or snapshot chunks.
+ */
 export type Database = Level<string, Uint8Array>;
 
-/** One step of an atomic batch. */
 export type Step =
   | { readonly type: "put"; readonly key: string; readonly value: Uint8Array }
   | { readonly type: "del"; readonly key: string };
 
-/** Where to read: the database as it was when a snapshot of it was taken, or as it is. */
+/** Selects what to read: a LevelDB snapshot, or the current data if none is given. */
 export type View = Pick<GetOptions, "snapshot">;
 
 type GetOptions = NonNullable<Parameters<Database["get"]>[1]>;
@@ -27,7 +28,7 @@ interface Closing {
   _close(): Promise<void>;
 }
 
-/** What abstract-level asks of an implementation: the parts that read the disk. */
+/** The internal methods of abstract-level that read from disk. */
 interface Reader {
   _get(...given: unknown[]): Promise<unknown>;
   _snapshot(...given: unknown[]): Closing;
@@ -39,14 +40,14 @@ interface Reader {
 
 const READS = new WeakMap<Database, OpenReads>();
 
-/** The reads of a database that `databaseIn` has made. */
+/** Returns the tracker of in-progress reads for a database from `createLevelDatabase`. */
 export function readsOf(db: Database): OpenReads {
   const reads = READS.get(db) ?? new OpenReads();
   READS.set(db, reads);
   return reads;
 }
 
-/** The database in this folder, not open yet. Its reads reject with StoreDamaged where the files are not what LevelDB wrote. */
+/** Creates an unopened database in this directory. Its reads reject with `StoreDamaged` if files are corrupt. */
 export function databaseIn(dir: string): Database {
   const db: Database = new Level(dir, { keyEncoding: "utf8", valueEncoding: "view" });
   const reader = db as unknown as Reader;
@@ -76,12 +77,15 @@ export function databaseIn(dir: string): Database {
   return db;
 }
 
-/** The damage that LevelDB speaks of; null for any other failure, as of a disk that is full or a process with too many files. */
+/**
+ * Converts a LevelDB corruption error to `StoreDamaged`. Returns null for other errors, e.g. a full disk or too many
+ * open files.
+ */
 export function damageIn(error: unknown): StoreDamaged | null {
   if (error instanceof StoreDamaged) return error;
   if (!(error instanceof Error)) return null;
   const code = errorCode(error);
-  // A table that is gone, that the disk does not give back, or that has nothing in it.
+  // Matches a table file that is missing, unreadable or empty.
   const isUnreadable = /\.(?:ldb|sst): (?:No such file|Input\/output error|Invalid argument)/.test(
     error.message,
   );

@@ -6,20 +6,20 @@ import { spaceUnder } from "#agent/files/space.ts";
 import { WriteFailed, type StoreDamaged, type StoreDisk } from "#agent/ports/store.ts";
 import type { Log } from "#agent/ports/log.ts";
 
-/** What a probe overwrites: one block of most file systems. */
+/** Bytes overwritten by a disk probe: one block on most file systems. */
 const CANARY_BYTES = 4096;
-/** What proves that there is room again: more than a few freed blocks. */
+/** Size of the test write that confirms free space; larger than a few freed blocks. */
 const PROOF_BYTES = 256 * 1024;
 
 interface Deps {
   readonly writes: CountedWrites;
   readonly scrub: Scrub;
   readonly log: Log;
-  /** Closes the database and opens it again, and tells whoever remembers what it held. */
+  /** Closes and reopens the database, and invalidates cached contents. */
   readonly openAgain: () => Promise<void>;
 }
 
-/** The disk under the database. Beside it lie `DIR.canary`, which probes overwrite, and for moments `DIR.proof`. */
+/** Health checks for the database's disk. Uses the sibling files `DIR.canary` for probes and, briefly, `DIR.proof`. */
 export class LevelDisk implements StoreDisk, AsyncDisposable {
   readonly path: string;
   readonly #deps: Deps;
@@ -50,7 +50,7 @@ export class LevelDisk implements StoreDisk, AsyncDisposable {
   }
 
   async scrub(): Promise<StoreDamaged | null> {
-    // What only the journal has is not read back; nor does it stay there for long.
+    // Flush first: the scrub does not read the journal, so data should not stay there for long.
     await this.#deps.writes.settled().catch(() => undefined);
     return this.#deps.writes.damage ?? this.#deps.scrub.next();
   }
@@ -66,14 +66,14 @@ export class LevelDisk implements StoreDisk, AsyncDisposable {
     await openAgain();
     await writes.reopened();
     scrub.forget();
-    log.info({ path: this.path }, "the stores were opened anew");
+    log.info({ path: this.path }, "reopened the stores");
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#closeCanary();
   }
 
-  /** A synced write of fresh blocks. */
+  /** Tests that the disk can allocate and sync new blocks. */
   async #prove(): Promise<void> {
     const path = `${this.path}.proof`;
     try {
@@ -93,6 +93,6 @@ export class LevelDisk implements StoreDisk, AsyncDisposable {
   async #closeCanary(): Promise<void> {
     const canary = this.#canary;
     this.#canary = null;
-    await canary?.close().catch(() => undefined); // Its bytes are worth nothing.
+    await canary?.close().catch(() => undefined); // The probe file's contents do not matter.
   }
 }

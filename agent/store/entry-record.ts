@@ -3,21 +3,20 @@ import { REJOIN_ADVICE, hashOf, openRecord, sealHashed } from "./record.ts";
 import { StoreDamaged } from "#agent/ports/store.ts";
 import type { Entry } from "#shared/consensus/messages.ts";
 
-// Entries form a chain: each record carries the hash of the record before it, under its own checksum. So a record that was
-// replaced by another whole one, swapped or taken out of the middle is noticed, which its own checksum cannot do. The hash
-// of a record is its checksum: CRC-32 over a text that holds the CRC-32 before it. It costs nothing beside the checksum and
-// guards against accidents (one in 2^32 goes unnoticed), not against people, who could seal the whole log anew.
+// Log entries form a hash chain: each record's CRC-32 covers the previous record's CRC-32. This detects replaced,
+// swapped or missing records, which a per-record checksum cannot, at no extra cost. It guards against accidents
+// (missing one in 2^32), not attackers, who could recompute the chain.
 
-/** What the first entry of a log carries, before which there is nothing. */
+/** Previous-record hash of the first entry in a log. */
 export const CHAIN_START = "00000000";
 
 /** `INDEX TERM HASH-BEFORE KIND DATA`: the data is text already and is not encoded a second time. */
 const ENTRY = /^(\d{1,16}) (\d{1,16}) ([0-9a-f]{8}) (noop|command|config) /;
 
-/** An entry as it was read, with its links. */
+/** A log entry read from disk, with its hash chain links. */
 export interface LinkedEntry {
   readonly entry: Entry;
-  /** Hash of the record before it, by its own word. */
+  /** Hash of the previous record, as stored in this one. */
   readonly before: string;
   readonly hash: string;
 }
@@ -29,7 +28,10 @@ export function sealEntry(
   return sealHashed(`${index} ${term} ${before} ${kind} ${data}`);
 }
 
-/** The entry in a record; `torn` when it fails its checksum. Throws StoreDamaged when it is whole and not the one that belongs there. */
+/**
+ * Decodes a log entry, or returns `torn` on a bad checksum. Throws `StoreDamaged` if the record is intact but not the
+ * expected entry.
+ */
 export function readEntry(index: number, record: Uint8Array): LinkedEntry | "torn" {
   const text = openRecord(record);
   if (text === null) return "torn";
@@ -42,7 +44,7 @@ export function readEntry(index: number, record: Uint8Array): LinkedEntry | "tor
   return { entry, before: match[3] ?? "", hash: hashOf(record) };
 }
 
-/** Throws StoreDamaged when the entry does not follow what is known to be before it. */
+/** Throws `StoreDamaged` unless the entry's index and hash link follow the previous entry. */
 export function checkLink(
   { entry, before }: LinkedEntry,
   last: { readonly index: number; readonly hash: string },

@@ -6,32 +6,32 @@ import { REJOIN_ADVICE } from "./record.ts";
 import { StoreDamaged } from "#agent/ports/store.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 
-/** LevelDB's files that only ever grow: logs of writes, tables, manifests, and the name of the newest of these. */
+/** Matches LevelDB's append-only files: write-ahead logs, tables, manifests and `CURRENT`. */
 const GROWING = /^(?:\d+\.(?:ldb|sst|log)|MANIFEST-\d+|CURRENT)$/;
-/** Bytes under one remembered checksum; also what is read in one go. */
+/** Bytes covered by one checksum, and the size of each read. */
 const PIECE_BYTES = 256 * 1024;
 
-/** A pass over all files takes so many calls … */
+/** Target number of `next` calls for one pass over all files. */
 const CALLS = 5;
-/** … as long as a call then reads no less and no more than this: the most is some milliseconds of work. */
+/** Bounds on the bytes scrubbed per call; the maximum takes a few milliseconds. */
 const CALL_BYTES_MIN = 2 * PIECE_BYTES;
 const CALL_BYTES_MAX = 16 * 1024 * 1024;
 
-/** A piece as it was first seen; the last one of a file may have grown since. */
+/** Length and checksum of a chunk as previously read. A file's last chunk may have grown since. */
 interface Piece {
   readonly bytes: number;
   readonly crc: number;
 }
 
 /**
- * Compares the files of the database with what they were when they were read before, in this life of the process. LevelDB
- * writes no byte twice, so any difference is damage.
+ * Compares the database files with checksums from earlier reads in this process. LevelDB never overwrites data, so any
+ * difference is corruption.
  */
 export class FileScrub {
   readonly #dir: string;
   readonly #buffer = Buffer.allocUnsafe(PIECE_BYTES);
   #known = new Map<string, Piece[]>();
-  /** What is left of this pass, and where in the first of these files it goes on. */
+  /** Files remaining in this pass, and the next chunk index in the first of them. */
   #files: string[] = [];
   #next = 0;
 
@@ -39,19 +39,19 @@ export class FileScrub {
     this.#dir = options.dir;
   }
 
-  /** Whether all files have been read, and the next call begins anew. */
+  /** Whether all files have been read, so the next call starts a new pass. */
   get passIsOver(): boolean {
     return this.#files.length === 0;
   }
 
-  /** The database was opened anew and has changed its files. */
+  /** Discards all checksums, because reopening the database changes its files. */
   forget(): void {
     this.#known = new Map();
     this.#files = [];
     this.#next = 0;
   }
 
-  /** Reads the next part of a pass. Throws StoreDamaged. */
+  /** Verifies the next portion of the files. Throws `StoreDamaged`. */
   async next(): Promise<void> {
     if (this.#files.length === 0) await this.#begin();
     let left = this.#budget;
@@ -64,7 +64,7 @@ export class FileScrub {
     }
   }
 
-  /** Bytes for one call. What nobody has read yet is read fast: until then its damage cannot be told. */
+  /** Bytes to read per call. Reading starts at full speed, since corruption is undetectable until a baseline exists. */
   get #budget(): number {
     let known = 0;
     for (const pieces of this.#known.values()) for (const { bytes } of pieces) known += bytes;
@@ -83,7 +83,7 @@ export class FileScrub {
     try {
       file = await open(join(this.#dir, name), "r");
     } catch (error) {
-      if (errorCode(error) === "ENOENT") return { bytes: 0, done: true }; // Merged into another one.
+      if (errorCode(error) === "ENOENT") return { bytes: 0, done: true }; // LevelDB compaction removed the file.
       throw error;
     }
     try {

@@ -4,7 +4,7 @@ import { KEYS, under } from "./keys.ts";
 import { anchorStep } from "./log-store.ts";
 import { hashOf, openRecord, sealRecord } from "./record.ts";
 
-/** An entry of format 1: `INDEX TERM KIND DATA`. One of format 2 has the hash between term and kind, which is no kind. */
+/** Matches a format 1 entry, `INDEX TERM KIND DATA`. Format 2 has a hash before the kind, so it never matches. */
 const ENTRY_1 = /^(\d{1,16} \d{1,16}) ((?:noop|command|config) )/;
 
 /** Entries and bytes rewritten in one batch. */
@@ -12,9 +12,8 @@ const BATCH_ENTRIES = 1000;
 const BATCH_BYTES = 1024 * 1024;
 
 /**
- * Format 1 → 2: the entries of the log become a chain. Each batch is synced before the next one is begun, from the oldest entry
- * on, so that after a crash the log is chained up to some entry and the rest is still of format 1; a second run goes on
- * from there. A record that fails its checksum is left as it is: loading the log judges it.
+ * Migrates format 1 to 2 by hash-chaining the log entries. Batches are synced one by one, oldest first, so a rerun
+ * after a crash continues where it stopped. Records with a bad checksum are left for log loading to handle.
  */
 export async function chainEntries(db: Database): Promise<void> {
   await using records = db.iterator({ ...under(KEYS.entry), highWaterMarkBytes: BATCH_BYTES });
@@ -35,7 +34,7 @@ export async function chainEntries(db: Database): Promise<void> {
   }
 }
 
-/** Null for a record that stays as it is. */
+/** Converts a record to format 2. Returns null if it is already converted or unreadable. */
 function chain(record: Uint8Array, before: string): Buffer | null {
   const text = openRecord(record);
   const match = text === null ? null : ENTRY_1.exec(text);

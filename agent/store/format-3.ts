@@ -8,8 +8,8 @@ import { errorCode } from "#shared/lib/error-code.ts";
 const MARK_BYTES = 24;
 
 /**
- * Format 2 → 3: synced writes go through a journal. Before that the file `DIR.written` told how many the database must hold; it
- * does so for the last time. A missing or torn one knows nothing. Throws StoreDamaged when writes are gone.
+ * Migrates format 2 to 3, which journals synced writes. Checks the write count in `DIR.written` one last time and
+ * deletes that file; a missing or torn file is ignored. Throws `StoreDamaged` if writes were lost.
  */
 export async function retireMark(db: Database, dir: string): Promise<void> {
   const path = `${dir}.written`;

@@ -9,17 +9,17 @@ import { openJson, sealRecord } from "./record.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
-// The rule. Whoever changes the form of anything in the database, so that the last release could not read it or would read
-// it wrongly, raises FORMAT by one and adds a migration, with a store of the last release in test/unit/agent/store. A store
-// of any earlier format opens: its migrations run one after the other, each in synced batches of bounded size, and the
-// version is written after each. There is no way back: an older program refuses the store in one sentence.
+// Any storage change that the last release could not read correctly must increment `FORMAT` and add a migration, with a
+// store from that release in test/unit/agent/store. Stores of all earlier formats open: migrations run in order, in
+// bounded synced batches, and the version is written after each. There is no downgrade; an older agent refuses the
+// store.
 
 /** Version of the layout that this program writes. */
 const FORMAT = 3;
 
 /**
- * A step from the layout `from` to the next one. It must be repeatable, from any of its batches on: a crash may come between
- * any two, and before the version is written.
+ * Migrates format `from` to the next. Must be idempotent, since a crash can occur between any two batches or before the
+ * version is written.
  */
 interface Migration {
   readonly from: number;
@@ -34,9 +34,9 @@ const MIGRATIONS: readonly Migration[] = [
 const FormatRecord = checkerOf(Type.Object({ format: Type.Integer({ minimum: 1 }) }));
 
 /**
- * Brings the database to the layout of this program. True when it changed an older one: the database must then be opened
- * anew, which moves what was written from LevelDB's log, whose damage is not told, into a table. Throws AppError path_error
- * when it was written by a newer program: reading it by guesswork could lose what that program relies on.
+ * Migrates the database to the current format. Returns true if it did; the database must then be reopened to move the
+ * changes from LevelDB's log, where corruption goes unreported, into a table. Throws `path_error` for a newer format,
+ * since misreading it could lose data.
  */
 export async function settleFormat(db: Database, dir: string, log: Log): Promise<boolean> {
   const record = await db.get(KEYS.format);
@@ -53,7 +53,7 @@ export async function settleFormat(db: Database, dir: string, log: Log): Promise
   }
   for (const migration of MIGRATIONS) {
     if (migration.from < format) continue;
-    log.info({ from: migration.from, to: migration.from + 1 }, "the store is brought to a newer data format");
+    log.info({ from: migration.from, to: migration.from + 1 }, "migrating the store to a newer data format");
     await migration.run(db, dir);
     await writeFormat(db, migration.from + 1);
   }

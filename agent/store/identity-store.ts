@@ -15,7 +15,7 @@ import type { EpochMs } from "#shared/lib/time.ts";
 const Host = Type.Object({
   uuid: Type.String({ minLength: 36, maxLength: 36 }),
   starts: Type.Integer({ minimum: 1 }),
-  /** Absent in what earlier versions wrote; filled in on the next start. */
+  /** The host's peer id. Absent in records from earlier versions; filled in on the next start. */
   peer: Type.Optional(Type.String({ minLength: 1 })),
 });
 type Host = Static<typeof Host>;
@@ -47,7 +47,7 @@ const ClusterRecord = checkerOf(
   }),
 );
 
-/** Who this host is, by itself and in its cluster. */
+/** Persists this host's identity and its cluster identity. */
 export class LevelIdentityStore implements IdentityStore {
   readonly #db: Database;
   readonly #writes: CountedWrites;
@@ -58,7 +58,7 @@ export class LevelIdentityStore implements IdentityStore {
     this.#writes = deps.writes;
   }
 
-  /** Counts once per opening of the database, however often it is asked. */
+  /** Returns the host's UUID and start count. The count is incremented only once per database open. */
   async host(): Promise<{ uuid: string; starts: number }> {
     this.#host ??= this.#countStart();
     const { uuid, starts } = await this.#host;
@@ -92,7 +92,7 @@ export class LevelIdentityStore implements IdentityStore {
 
   async #countStart(): Promise<Host> {
     const before = (await this.#readHost()) ?? { uuid: randomUUID(), starts: 0 };
-    // On disk before anybody uses it: two lives of one agent must never share a session number.
+    // Persist the start count before use: two runs of an agent must never share a session number.
     const now = { ...before, starts: before.starts + 1 };
     await this.#writeHost(now);
     return now;

@@ -7,62 +7,66 @@ import { writeWhole } from "#agent/files/whole-file.ts";
 import { assert } from "#shared/lib/assert.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 
-// A file whose blocks are all there from the start: a synced write into it changes nothing but its data, where one at the end of
-// a growing file waits for the journal of the file system, which serves one after the other.
+// Write-ahead journal in a preallocated file. A synced overwrite changes only data, whereas appending would wait for
+// the file system's own serialized journal.
 //
-// Records begin at sectors of their own, so that a write that is torn takes none along that was promised before:
+// Records are sector-aligned, so a torn write cannot damage an acknowledged record. Layout, with sizes in bytes:
 //
-//   CRC-32 of what follows (4 bytes) · length in all (4) · key of this life (8) · life (4) · number (6) · kind (1) · steps
+// CRC-32 of the rest (4) · total length (4) · generation key (8) · generation (4) · batch number (6) · kind (1) ·
+// operations
 //
-// The file is used in two halves, in turns. Whoever writes must see to it that the database holds what a half had, before it is begun anew.
+// The two halves of the file are used alternately. The writer must flush a half to the database before it is reused.
 
 const SECTOR_BYTES = 512;
 const HALF_BYTES = 2 * 1024 * 1024;
-/** Steps with more bytes make no record: they are written to the database itself. */
+/** Larger batches bypass the journal and are written directly to the database. */
 export const JOURNALED_BYTES_MAX = 256 * 1024;
 
 const HEADER_BYTES = 27;
-/** What stands before each key (operation, length) and each value (length). */
+/** Sizes of the key header (operation, length) and the value header (length). */
 const KEY_HEADER_BYTES = 3;
 const VALUE_HEADER_BYTES = 4;
 
 const KIND = { steps: 0, note: 1 } as const;
 const OPERATION = { put: 0, del: 1 } as const;
 
-/** One opening of the database. Its key is random, so that no text which somebody had stored can pass for a record. */
+/**
+ * Identifies one opening of the database. The key is random, so stored user data cannot be mistaken for a journal
+ * record.
+ */
 export interface Life {
-  /** Counts from 1. */
+  /** Generation number, starting at 1. */
   readonly number: number;
-  /** 16 hex digits. */
+  /** Random key of 16 hex digits. */
   readonly key: string;
 }
 
 export interface JournalRecord {
   readonly number: number;
-  /** Null for a note: the database itself was told, and must know. */
+  /** The batch's operations, or null for a marker of a batch that must already be in the database. */
   readonly steps: readonly Step[] | null;
 }
 
 type Half = 0 | 1;
 
-/** Numbered batches on their way into the database, each on the disk when it was written. One write at a time. */
+/** Durably stores numbered batches until they reach the database. Supports one write at a time. */
 export class Journal implements AsyncDisposable {
   readonly #file: FileHandle;
   #life: Life | null = null;
   #half: Half = 0;
-  /** Bytes used of it. */
+  /** Bytes used in the journal's active half. */
   #used = 0;
-  /** The newest number in each half. */
+  /** Highest batch number in each half of the journal. */
   readonly #newest: [number, number] = [0, 0];
 
   private constructor(file: FileHandle) {
     this.#file = file;
   }
 
-  /** Null when there is none at this path. */
+  /** Opens the journal, or returns null if the file does not exist. */
   static async open(path: string): Promise<Journal | null> {
     try {
-      // O_DSYNC: a write is over once the disk has it, in one call instead of two.
+      // `O_DSYNC` makes each write durable without a separate sync call.
       return new Journal(await open(path, constants.O_RDWR | constants.O_DSYNC));
     } catch (error) {
       if (errorCode(error) === "ENOENT") return null;
@@ -70,7 +74,7 @@ export class Journal implements AsyncDisposable {
     }
   }
 
-  /** An empty one. It is there in its full size or not at all, whatever crashes. */
+  /** Atomically creates an empty, full-size journal file. */
   static async create(path: string): Promise<Journal> {
     await writeWhole(path, Buffer.alloc(2 * HALF_BYTES), 0o600);
     const journal = await Journal.open(path);
@@ -78,13 +82,13 @@ export class Journal implements AsyncDisposable {
     return journal;
   }
 
-  /** The life whose record stands at the very beginning; 0 when there is none that can be read. */
+  /** Returns the generation of the file's first record, or 0 if that is unreadable. */
   async newestLife(): Promise<number> {
     const bytes = await this.#read(0, HEADER_BYTES + JOURNALED_BYTES_MAX);
     return recordAt(bytes, 0) === null ? 0 : bytes.readUInt32BE(16);
   }
 
-  /** All whole records of a life, in the order of their numbers. */
+  /** Returns a generation's intact records, sorted by batch number. */
   async records(life: Life): Promise<JournalRecord[]> {
     const key = Buffer.from(life.key, "hex");
     const found: JournalRecord[] = [];
@@ -99,7 +103,9 @@ export class Journal implements AsyncDisposable {
     return found.toSorted((a, b) => a.number - b.number);
   }
 
-  /** Begins the file anew with a note of this life. The database must hold all that was in it, and know of this life. */
+  /**
+   * Restarts the journal with a marker record. The database must already hold all earlier records and this generation.
+   */
   async begin(life: Life, number: number): Promise<void> {
     this.#life = life;
     this.#half = 0;
@@ -108,24 +114,30 @@ export class Journal implements AsyncDisposable {
     await this.append(number, null);
   }
 
-  /** Overwrites all that was ever written here, and goes on in the same life. The database must hold all up to this number on the disk. */
+  /**
+   * Zeroes the journal and continues in the same generation. All batches up to `number` must be durable in the
+   * database.
+   */
   async clear(number: number): Promise<void> {
     assert(this.#life !== null, "a journal is cleared in some life");
     await this.#write(Buffer.alloc(2 * HALF_BYTES), 0);
     await this.begin(this.#life, number);
   }
 
-  /** The newest number in the half that is not in use. */
+  /** Highest batch number in the journal's inactive half. */
   get behind(): number {
     return this.#newest[this.#half === 0 ? 1 : 0];
   }
 
-  /** Whether these steps go into the half in use. If not, the database must hold all up to `behind` on the disk before they are written. */
+  /** Returns whether the batch fits in the active half. If not, flush up to `lastInOtherHalf` before appending it. */
   takes(steps: readonly Step[]): boolean {
     return this.#fits(HEADER_BYTES + bytesOf(steps));
   }
 
-  /** Resolves once the record is on the disk. Null makes a note. Rejects with the system's error; what the disk has is unknown then. */
+  /**
+   * Durably appends a batch, or a marker if `steps` is null. Rejects with the OS error, after which the disk contents
+   * are unknown.
+   */
   append(number: number, steps: readonly Step[] | null): Promise<void> {
     assert(this.#life !== null, "a journal is written in some life");
     const record = encode(this.#life, number, steps);
@@ -163,7 +175,7 @@ export class Journal implements AsyncDisposable {
   }
 }
 
-/** What these steps take in a record. */
+/** Returns the encoded size of these operations in a journal record. */
 export function bytesOf(steps: readonly Step[]): number {
   let bytes = 0;
   for (const step of steps) {
@@ -185,7 +197,7 @@ function encode(life: Life, number: number, steps: readonly Step[] | null): Buff
     record.writeUInt8(OPERATION[step.type], at);
     record.writeUInt16BE(step.key.length, at + 1);
     at += KEY_HEADER_BYTES;
-    at += record.write(step.key, at, "latin1"); // Keys are ASCII: keys.ts.
+    at += record.write(step.key, at, "latin1"); // Database keys are ASCII; see agent/store/keys.ts.
     if (step.type === "del") continue;
     record.writeUInt32BE(step.value.length, at);
     at += VALUE_HEADER_BYTES;
@@ -196,7 +208,7 @@ function encode(life: Life, number: number, steps: readonly Step[] | null): Buff
   return record;
 }
 
-/** The whole record that begins there, of whatever life; null when there is none. */
+/** Returns the intact record at this offset, of any generation, or null. */
 function recordAt(bytes: Buffer, at: number): Buffer | null {
   if (at + HEADER_BYTES > bytes.length) return null;
   const length = bytes.readUInt32BE(at + 4);
@@ -225,7 +237,6 @@ function decode(record: Buffer): JournalRecord {
   return { number, steps };
 }
 
-/** Where the next record may begin after one of that length. */
 function inSectors(length: number): number {
   return Math.ceil(length / SECTOR_BYTES) * SECTOR_BYTES;
 }

@@ -1,35 +1,37 @@
 import { assert } from "#shared/lib/assert.ts";
 
 /**
- * THE table of what the database holds. A key or prefix is never given a second meaning: a retired one stays listed
- * here. A prefix ends in `/` and is followed by zero-padded decimal numbers, so that byte order is number order.
+ * All database keys. A key or prefix is never reused, so retired ones stay listed. A prefix ends in `/` and is followed
+ * by zero-padded decimals, so that byte order matches numeric order.
  */
 export const KEYS = {
-  /** Version of this layout; see format.ts. */
+  /** Storage format version; see agent/store/format.ts. */
   format: "meta/format",
-  /** `meta/written/COUNT`: how many counted batches there were: one key. See counted-writes.ts. */
+  /** `meta/written/COUNT`: a single key holding the number of durable batches; see agent/store/counted-writes.ts. */
   written: "meta/written/",
-  /** Which opening of the database this is; the journal knows it, too. */
+  /** Generation of the current database opening, also recorded in the journal. */
   life: "meta/life",
-  /** This host's uuid, the peer id of its agent, and how often that has started. */
+  /** This host's UUID, peer id and agent start count. */
   host: "host/identity",
-  /** Where this host's bootstrap stands. */
   bootstrap: "bootstrap/state",
   /** Which cluster this host is a member of. */
   cluster: "cluster/identity",
   /** Term, vote and commit index. */
   hardState: "log/hard-state",
-  /** Index and hash of what the retained log follows; see log-store.ts. */
+  /** Index and hash of the entry preceding the retained log; see log-store.ts. */
   anchor: "log/anchor",
-  /** `log/entry/INDEX`: one entry of the log; see entry-record.ts. */
+  /** `log/entry/INDEX`: one log entry; see agent/store/entry-record.ts. */
   entry: "log/entry/",
-  /** `snapshot/head/GENERATION`: a whole snapshot; without it its parts are leftovers of a save that did not end. */
+  /**
+   * `snapshot/head/GENERATION`: marks a snapshot as complete. Parts without a head are left over from an interrupted
+   * save.
+   */
   snapshotHead: "snapshot/head/",
   /** `snapshot/part/GENERATION/PART`: at most 1 MiB of a snapshot's compressed body. */
   snapshotPart: "snapshot/part/",
 } as const;
 
-/** What belongs to the membership of a cluster, and goes when it is left. */
+/** Key prefixes that are deleted when the host leaves its cluster. */
 export const CLUSTER_RANGES: readonly string[] = ["cluster/", "log/", "snapshot/"];
 
 const DIGITS = String(Number.MAX_SAFE_INTEGER).length;

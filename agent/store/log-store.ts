@@ -19,14 +19,14 @@ const HardStateRecord = checkerOf(
 const FRESH: HardState = { term: 0, vote: null, commit: 0 };
 
 const Anchor = Type.Object({ index: Count, hash: Type.String({ pattern: "^[0-9a-f]{8}$" }) });
-/** What the retained entries follow: the last one that was forgotten, or nothing (CHAIN_START) where a log began. */
+/** Start of the log's hash chain: the last compacted entry, or `CHAIN_START` for a new log. */
 type Anchor = Static<typeof Anchor>;
 const AnchorRecord = checkerOf(Anchor);
 
-/** Bytes read from the disk in one go, and entries. */
+/** Maximum bytes and entries per read. */
 const READ_BYTES = 1024 * 1024;
 const READ_ENTRIES = 1000;
-/** Entries forgotten in one batch; a synced write may have to wait for one. */
+/** Entries deleted per batch; small because a synced write may have to wait for one. */
 const FORGET_ENTRIES = 512;
 
 /** First and last entry on disk, and the hash of the last. */
@@ -36,29 +36,30 @@ interface Extent {
   readonly hash: string;
 }
 
-/** What lies on the disk, the leftovers of a compaction aside. */
+/** The log as read from disk, excluding leftovers of a compaction. */
 interface Scanned {
   readonly hardState: HardState;
   readonly anchor: Anchor | null;
   readonly entries: Entry[];
-  /** Behind the entries: records that fail their checksum. */
+  /** Indexes of trailing records that fail their checksum. */
   readonly torn: readonly number[];
-  /** Of the last entry. */
+  /** Hash of the last entry. */
   readonly hash: string;
 }
 
 /**
- * The log in Level: one record per entry, chained (entry-record.ts), the anchor of the chain, and the hard state, which changes
- * in the same batch as the entries. Appends and resets come one at a time; a compaction may run beside them.
+ * Stores the Raft log in LevelDB: one hash-chained record per entry (agent/store/entry-record.ts), the chain's anchor,
+ * and the hard state, which is written in the same batch as the entries. Appends and resets are sequential; compaction
+ * may run concurrently.
  *
- * Whenever there are entries, there is an anchor: the first entry of an empty log writes it, a compaction moves it before it
- * removes anything. Entries at or below it are leftovers of a compaction that broke off.
+ * A non-empty log always has an anchor: the first append writes it, and compaction advances it before deleting. Entries
+ * at or below it are left over from an interrupted compaction.
  */
 export class LevelLogStore implements LogStore {
   readonly #db: Database;
   readonly #writes: CountedWrites;
   readonly #log: Log;
-  /** Null when there are no entries, undefined before it is known. */
+  /** Cached range of stored entries: null if the log is empty, undefined until loaded. */
   #extent: Extent | null | undefined;
 
   constructor(deps: { readonly db: Database; readonly writes: CountedWrites; readonly log: Log }) {
@@ -78,7 +79,7 @@ export class LevelLogStore implements LogStore {
     return { hardState, entries, cut: torn.length };
   }
 
-  /** What `load` gives, read beside whatever is written, and nothing changed: a torn end is left out and stays. */
+  /** Read-only variant of `load`, safe during writes. A torn tail is skipped but not deleted. */
   async read(view: View): Promise<{ hardState: HardState; entries: Entry[] }> {
     const { hardState, entries } = await this.#scan(view);
     return { hardState, entries };
@@ -116,10 +117,10 @@ export class LevelLogStore implements LogStore {
     const extent = await this.#known();
     if (extent === null || upTo < extent.first) return;
     const index = Math.min(upTo, extent.last);
-    // Synced, for what follows is not: a power cut could otherwise keep the removals and lose the anchor.
+    // Sync the anchor before the unsynced deletes, or a power loss could persist the deletes without it.
     await this.#writes.write([anchorStep({ index, hash: await this.#hashAt(index) })]);
     await this.#forget(extent.first, index);
-    // Appends may have come in between; they change only the end.
+    // Concurrent appends may have moved the end of the log, so read the range again.
     const now = await this.#known();
     if (now !== null) this.#extent = index >= now.last ? null : { ...now, first: index + 1 };
   }
@@ -132,12 +133,12 @@ export class LevelLogStore implements LogStore {
     this.#extent = null;
   }
 
-  /** Somebody else changed what the database holds. */
+  /** Discards the cached log range after the database was modified externally. */
   forgotten(): void {
     this.#extent = undefined;
   }
 
-  /** What an append leaves, when a compaction may have moved the beginning since it looked. */
+  /** Returns the log range after an append, allowing for a concurrent compaction that moved its start. */
   #sinceForgotten(before: Extent | null, after: Extent | null): Extent | null {
     const now = this.#extent;
     if (after === null || before === null || now === null || now === undefined) return after;
@@ -184,7 +185,7 @@ export class LevelLogStore implements LogStore {
     if (record === undefined && entries.length > 0) {
       throw new StoreDamaged("the log has entries but no record of term and vote", REJOIN_ADVICE);
     }
-    // What is known to be committed was promised to others: losing it silently could lose an acknowledged write.
+    // Never truncate a corrupt committed entry: that could silently lose an acknowledged write.
     if (torn[0] !== undefined && torn[0] <= hardState.commit) throw failsChecksum(torn[0]);
     return { hardState, anchor, entries, torn, hash: last?.hash ?? CHAIN_START };
   }
@@ -223,9 +224,9 @@ export class LevelLogStore implements LogStore {
     }
   }
 
-  /** Removes torn records, behind which there is nothing. */
+  /** Deletes torn records from the end of the log. */
   async #cutTail(torn: readonly number[]): Promise<void> {
-    this.#log.warn({ from: torn[0], entries: torn.length }, "cut a torn end of the log");
+    this.#log.warn({ from: torn[0], entries: torn.length }, "truncated a torn log tail");
     await this.#writes.write(torn.map((index) => ({ type: "del", key: numbered(KEYS.entry, index) })));
   }
 }
@@ -234,7 +235,7 @@ export function hardStateStep({ term, vote, commit }: HardState): Step {
   return { type: "put", key: KEYS.hardState, value: sealRecord(JSON.stringify({ term, vote, commit })) };
 }
 
-/** Also what a migration writes: see format-2.ts. */
+/** Returns the operation that stores the hash chain's anchor. Also used by agent/store/format-2.ts. */
 export function anchorStep(anchor: Anchor): Step {
   return { type: "put", key: KEYS.anchor, value: sealRecord(JSON.stringify(anchor)) };
 }

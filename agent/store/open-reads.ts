@@ -1,8 +1,8 @@
-/** The reads of a database that have not ended. LevelDB keeps for each what it found at its beginning, removed or not. */
+/** Tracks in-progress database reads. LevelDB retains all data visible to such a read, even if it is deleted. */
 export class OpenReads {
   readonly #open = new Set<Promise<void>>();
 
-  /** A read begins; call what it answers with when that ends. */
+  /** Registers a read. Call the returned function when it ends. */
   begin(): () => void {
     const { promise, resolve } = Promise.withResolvers<void>();
     this.#open.add(promise);
@@ -12,7 +12,7 @@ export class OpenReads {
     };
   }
 
-  /** Resolves when those that are open now have ended; they are short. Later ones do not matter. */
+  /** Waits for the reads now in progress, which are short. Ignores reads that start later. */
   async ended(): Promise<void> {
     await Promise.all(this.#open);
   }

@@ -18,15 +18,13 @@ import { StoreDamaged, WriteFailed, type StoreDisk, type Stores } from "#agent/p
 import { AppError } from "#shared/errors/app-error.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 
-/** Read in one go. */
 const READ_BYTES = 1024 * 1024;
 
-/** All that is stored, and the disk that it is stored on. */
 export type DiskStores = Stores & { readonly disk: StoreDisk } & AsyncDisposable;
 
 /**
- * Opens the database in `dir`, making it if needed (readable by this user alone). One process at a time. Rejects with
- * AppError path_error (in use, not writable, written by a newer version), WriteFailed (no room) or StoreDamaged.
+ * Opens the database in `dir`, creating it with owner-only access if needed. Only one process may have it open. Rejects
+ * with `path_error` (locked, not writable, newer format), `WriteFailed` (disk full) or `StoreDamaged`.
  */
 export async function openStores(dir: string, deps: { readonly log: Log }): Promise<DiskStores> {
   await makePrivate(dir);
@@ -122,8 +120,8 @@ async function makePrivate(dir: string): Promise<void> {
 }
 
 /**
- * CURRENT names the file that names all others. Without it Level makes an empty database over what is there, and a voter
- * would have forgotten what it promised. A first start that was cut short leaves nothing but the first manifest.
+ * Throws if LevelDB's `CURRENT` file is missing but data files exist. LevelDB would start an empty database, and a
+ * voter would lose its votes and log. An interrupted first start leaves only the first manifest, which is allowed.
  */
 async function checkNotHeadless(dir: string): Promise<void> {
   const files = await readdir(dir);
@@ -137,8 +135,8 @@ async function checkNotHeadless(dir: string): Promise<void> {
 }
 
 /**
- * Level maps tables into memory, where a block that the disk cannot read ends the process (SIGBUS). Read as files they fail like files.
- * Throws StoreDamaged.
+ * Reads every table file once and throws `StoreDamaged` on failure. LevelDB memory-maps tables, so an unreadable block
+ * would otherwise kill the process with SIGBUS.
  */
 async function checkReadable(dir: string): Promise<void> {
   const buffer = Buffer.allocUnsafe(READ_BYTES);

@@ -9,19 +9,22 @@ interface Deps {
 }
 
 /**
- * What files still hold of records that are removed: passwords' verifiers, logins of nodes. The journal keeps its records until
- * they are written over, and LevelDB every value until it merges the tables in which it was put and removed.
+ * Erases deleted records, such as password verifiers and database logins, from the store's files. The journal retains
+ * them until overwritten, and LevelDB until compaction.
  */
 export class Remains {
   readonly #deps: Deps;
-  /** Unknown for what an earlier process has left. */
+  /** Initially false, because an earlier process may have left deleted data. */
   #cleared = false;
 
   constructor(deps: Deps) {
     this.#deps = deps;
   }
 
-  /** `removed`: something was removed just now. Never rejects: it is removed all the same, and the next call tries again. */
+  /**
+   * Purges deleted data; set `removed` if records were just deleted. Never rejects, since the deletion itself
+   * succeeded.
+   */
   async clear({ removed }: { readonly removed: boolean }): Promise<void> {
     if (this.#cleared && !removed) return;
     const { db, writes, log } = this.#deps;
@@ -30,14 +33,14 @@ export class Remains {
       await mergeTables(db);
       this.#cleared = true;
     } catch (error) {
-      log.warn({ err: error }, "the files of the store may still hold what was removed from it");
+      log.warn({ err: error }, "store files may still contain deleted data");
     }
   }
 }
 
 /**
- * Whoever began to read before the removal would make LevelDB keep the values, and whoever reads while it merges, the old tables. Those go
- * with the next merge, however little there is to do.
+ * Compacts twice, each time after active reads end. A read that predates the deletion pins the old values, and one
+ * during compaction pins the old tables, which the second, trivial compaction removes.
  */
 async function mergeTables(db: Database): Promise<void> {
   for (const [first, last] of [
@@ -45,7 +48,7 @@ async function mergeTables(db: Database): Promise<void> {
     ["!", "!"],
   ] as const) {
     await readsOf(db).ended();
-    // On Node, Level can do more than its types say, which are those of all platforms.
+    // `compactRange` exists on Node but is missing from Level's cross-platform types.
     await (db as Database & { compactRange(first: string, last: string): Promise<void> }).compactRange(
       first,
       last,

@@ -6,38 +6,37 @@ import { REJOIN_ADVICE, openRecord } from "./record.ts";
 import type { LevelSnapshotStore } from "./snapshot-store.ts";
 import { StoreDamaged } from "#agent/ports/store.ts";
 
-/** Entries and bytes of the log read back in one call: a log of 8,192 entries, which is a long one, in seven, after five for the files. */
+/** Log entries and bytes verified per call. A long log of 8,192 entries takes seven calls, after five for the files. */
 const ENTRIES = 1200;
 const ENTRY_BYTES = 1024 * 1024;
 
-/** What a round has read to its end when it begins. */
 const NOTHING = { files: false, entries: false, parts: false };
 
 /**
- * Reads back what lies at rest, a piece at a time and round and round, so that damage is found while others still hold what was
- * damaged, and not at the next start. Two ways, since neither sees everything:
+ * Continuously re-reads stored data in small chunks, so that corruption is found while other members still have the
+ * data, not at the next start. Two methods complement each other:
  *
- * - **The records** of log and newest snapshot as the stores would read them: checksum, chain, parts. LevelDB answers for what was
- *   written lately from its memory (4 MiB) and may answer from its cache (8 MiB), so this notices damage in tables on disk and what
- *   a defect wrote wrongly, not a flipped bit in its log of writes.
- * - **The files**, byte by byte, against what they held when they were first read, within a minute of being written. This notices
- *   any later change in any of them, the log of writes included.
+ * - Records of the log and newest snapshot are checked through LevelDB (checksum, chain, parts). LevelDB may serve them
+ *   from its memtable (4 MiB) or cache (8 MiB), so this finds corrupt tables and buggy writes, but not a flipped bit in
+ *   its write-ahead log.
+ * - Files are compared with their first read, made within a minute of writing. This finds any later change, including
+ *   in the write-ahead log.
  *
- * The files come first in each round. LevelDB maps tables into memory, where a block that the disk cannot read ends the process (SIGBUS); read as
- * a file it is an error like any other.
+ * Each pass reads the files first: LevelDB memory-maps tables, so an unreadable block would cause SIGBUS instead of an
+ * ordinary error.
  *
- * What neither finds: damage that comes before the first reading of a part that LevelDB still answers from memory (the count of
- * writes finds it at the next start), and a bad sector under a page that the kernel still holds in its cache. Nothing is wrong with
- * what is served then; the page is written back or dropped one day, and the next reading finds it.
+ * Not detected: corruption before the first read of data still served from memory (the batch counter catches it at the
+ * next start), and a bad sector under a page in the kernel's cache. Served data is correct meanwhile, and the damage is
+ * found once the page is written back or evicted.
  */
 export class Scrub {
   readonly #db: Database;
   readonly #snapshots: LevelSnapshotStore;
   readonly #files: FileScrub;
-  /** Where in the log to go on: the key of an entry that was read, or null at the beginning. */
+  /** Key of the last verified log entry, or null to start from the beginning. */
   #at: string | null = null;
   #part = 0;
-  /** What has been read to its end in this round. */
+  /** Which kinds of data have been fully verified in this pass. */
   #through = { ...NOTHING };
 
   constructor(
@@ -49,7 +48,7 @@ export class Scrub {
     this.#files = new FileScrub(options);
   }
 
-  /** The database was opened anew. */
+  /** Restarts the scrub after the database was reopened. */
   forget(): void {
     this.#files.forget();
     this.#at = null;
@@ -57,13 +56,13 @@ export class Scrub {
     this.#through = { ...NOTHING };
   }
 
-  /** Whether the last call was the last one of a round, in which all was read at least once. */
+  /** Whether the last call completed a pass over all data. */
   get roundIsOver(): boolean {
     const { files, entries, parts } = this.#through;
     return files && entries && parts;
   }
 
-  /** The next piece. Null when it is as it was written, or while the database is closed. */
+  /** Verifies the next chunk and returns any damage. Returns null if it is intact or the database is closed. */
   async next(): Promise<StoreDamaged | null> {
     if (this.roundIsOver) this.#through = { ...NOTHING };
     const through = this.#through;
@@ -85,7 +84,10 @@ export class Scrub {
     }
   }
 
-  /** The chain from one entry to another. The first of them may have been replaced or forgotten since it was read. */
+  /**
+   * Verifies the next section of the log's hash chain. The entry at the cursor may since have been replaced or
+   * compacted.
+   */
   async #readEntries(): Promise<void> {
     const range = { ...under(KEYS.entry), ...(this.#at === null ? {} : { gte: this.#at }) };
     await using records = this.#db.iterator({ ...range, fillCache: false, highWaterMarkBytes: ENTRY_BYTES });
@@ -103,7 +105,7 @@ export class Scrub {
     if (!on) await this.#readSingles();
   }
 
-  /** The records that stand alone: term and vote, and who this host is. */
+  /** Verifies the singleton records: hard state, log anchor, identities and bootstrap state. */
   async #readSingles(): Promise<void> {
     for (const key of [KEYS.hardState, KEYS.anchor, KEYS.host, KEYS.cluster, KEYS.bootstrap]) {
       const record = await this.#db.get(key);

@@ -20,7 +20,7 @@ const PART_BYTES = 1024 * 1024;
 /** Snapshots kept: the newest, and the one before it in case the disk damages the newest. */
 const KEPT = 2;
 
-/** Parts without a head, mostly: a crash came before their snapshot was whole. */
+/** Log message for orphaned snapshot parts, usually left by a crash during a save. */
 const UNFINISHED = "swept a snapshot that was never finished";
 
 const Head = Type.Object({
@@ -40,7 +40,10 @@ const HeadRecord = checkerOf(Head);
 const compress = promisify(zstdCompress);
 const decompress = promisify(zstdDecompress);
 
-/** Snapshots in Level: parts first, and last the head that makes them a snapshot. Generations number the saves. */
+/**
+ * Stores snapshots in LevelDB, writing the parts first and then the head record that completes them. Each save gets a
+ * new generation number.
+ */
 export class LevelSnapshotStore implements SnapshotStore {
   readonly #db: Database;
   readonly #writes: CountedWrites;
@@ -61,14 +64,14 @@ export class LevelSnapshotStore implements SnapshotStore {
     return this.#inTurn(() => this.#save(meta, body));
   }
 
-  /** What `load` gives, read beside whatever is written, and nothing changed. Rejects with StoreDamaged. */
+  /** Read-only variant of `load`, safe during writes. Rejects with `StoreDamaged`. */
   async read(view: View): Promise<{ meta: SnapshotMeta; body: Uint8Array } | null> {
     return this.#newest(await this.#generations(view), view);
   }
 
   /**
-   * Puts this snapshot in the place of all others by one batch of the caller's own, which must be atomic and synced: `commit` is
-   * given what belongs into it. Before that nothing can be seen of the new one, and all of the old ones.
+   * Replaces all snapshots with this one. `commit` must write the given operations in one atomic, synced batch; until
+   * then only the old snapshots are visible.
    */
   replace(
     meta: SnapshotMeta,
@@ -103,7 +106,7 @@ export class LevelSnapshotStore implements SnapshotStore {
     });
   }
 
-  /** Runs when the work before it has ended: a sweep must never meet a save that is still under way. */
+  /** Serializes snapshot operations, so that cleanup never deletes the parts of a save in progress. */
   #inTurn<T>(work: () => Promise<T>): Promise<T> {
     const turn = this.#turn.then(work);
     this.#turn = turn.catch(() => undefined);
@@ -116,7 +119,7 @@ export class LevelSnapshotStore implements SnapshotStore {
     return this.#newest(generations);
   }
 
-  /** The newest of these that is whole. */
+  /** Returns the newest undamaged snapshot among these generations. */
   async #newest(
     generations: readonly number[],
     view: View = {},
@@ -147,21 +150,21 @@ export class LevelSnapshotStore implements SnapshotStore {
     await this.#writes.write(steps);
   }
 
-  /** Writes the parts of a new generation; `head` will make a snapshot of them. */
+  /** Writes a new snapshot's parts and returns the head operation that will complete it. */
   async #stage(
     meta: SnapshotMeta,
     body: Uint8Array,
     generations: readonly number[],
   ): Promise<{ readonly generation: number; readonly head: Step }> {
     const generation = (generations.at(-1) ?? 0) + 1;
-    await this.#sweep(new Set(generations), UNFINISHED); // Parts of a save that failed would carry the same number.
+    await this.#sweep(new Set(generations), UNFINISHED); // Parts left by a failed save would have the same generation number.
     const packed = await compress(body);
     const parts = Math.max(1, Math.ceil(packed.length / PART_BYTES));
     const crcs: number[] = [];
     for (let part = 0; part < parts; part += 1) {
       const value = packed.subarray(part * PART_BYTES, (part + 1) * PART_BYTES);
       crcs.push(crc32(value));
-      // Each one synced: LevelDB may change to a new log file in between, and the last sync would not cover the old one.
+      // Sync every part: LevelDB may rotate its log in between, and a final sync would not cover the old file.
       await this.#writes.write([{ type: "put", key: partKey(generation, part), value }]);
     }
     const head: Head = { meta, bytes: body.length, sha256: await sha256(body), parts, crcs };
@@ -169,13 +172,13 @@ export class LevelSnapshotStore implements SnapshotStore {
     return { generation, head: { type: "put", key: headKey(generation), value } };
   }
 
-  /** Numbers of the whole snapshots, oldest first. */
+  /** Returns the generation numbers of complete snapshots, oldest first. */
   async #generations(view: View = {}): Promise<number[]> {
     const keys = await this.#db.keys({ ...under(KEYS.snapshotHead), ...view }).all();
     return keys.map((key) => numberIn(KEYS.snapshotHead, key)).filter((number) => number !== null);
   }
 
-  /** Removes parts that no head speaks of. */
+  /** Deletes snapshot parts that have no head record. */
   async #sweep(whole: ReadonlySet<number>, why: string): Promise<void> {
     const keys = await this.#db.keys(under(KEYS.snapshotPart)).all();
     const steps: Step[] = [];
@@ -214,7 +217,7 @@ export class LevelSnapshotStore implements SnapshotStore {
   }
 }
 
-/** Null when it cannot be the packed form of that many bytes. */
+/** Decompresses a snapshot body. Returns null if it is corrupt or exceeds `bytes`. */
 async function unpack(packed: Buffer, bytes: number): Promise<Buffer | null> {
   try {
     return await decompress(packed, { maxOutputLength: Math.max(1, bytes) });
@@ -231,7 +234,7 @@ function partKey(generation: number, part: number): string {
   return numbered(`${numbered(KEYS.snapshotPart, generation)}/`, part);
 }
 
-/** Of tens of megabytes it takes a tenth of a second, for which nobody else is to wait. */
+/** Hashes in chunks, yielding in between: tens of megabytes would block the event loop for about 0.1 s. */
 async function sha256(body: Uint8Array): Promise<string> {
   const hash = createHash("sha256");
   for (const piece of piecesOf(body)) {

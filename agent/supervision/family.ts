@@ -6,7 +6,7 @@ interface Relation {
   readonly session: number;
 }
 
-/** A process that was started in a session of its own, with all that belong to it: those of the session, and what any of them has started. */
+/** Returns the pids of a session leader, the other processes in its session, and all their descendants. */
 export async function familyOf(pid: number): Promise<ReadonlySet<number>> {
   const relations = await Promise.all((await processes()).map(relationOf));
   const family = new Set([pid]);
@@ -19,12 +19,12 @@ export async function familyOf(pid: number): Promise<ReadonlySet<number>> {
   return family;
 }
 
-/** All that this one may see. */
+/** Returns the ids of all visible processes. */
 export async function processes(): Promise<readonly number[]> {
   return (await readdir("/proc")).map(Number).filter(Number.isInteger);
 }
 
-/** `/proc/PID/stat`, proc(5). */
+/** Reads the parent and session from `/proc/PID/stat`. See proc(5). */
 async function relationOf(pid: number): Promise<Relation | null> {
   const stat = await readFile(`/proc/${pid}/stat`, "utf8").catch(() => null);
   if (stat === null) return null;

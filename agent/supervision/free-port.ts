@@ -1,6 +1,9 @@
 import { createServer } from "node:net";
 
-/** Why the system does not let anybody listen there now, as its code or in words; null: it does. @param address left out: all of this host */
+/**
+ * Tries to bind the port and returns the error code or message, or null if it is free. `address` defaults to all
+ * interfaces.
+ */
 export function whyTaken(port: number, address?: string): Promise<string | null> {
   return new Promise((resolve) => {
     const server = createServer();

@@ -1,16 +1,19 @@
 import { readFileSync } from "node:fs";
 
-/** A process id is used again; with its start time and the boot of the machine it means one process for ever. */
+/** Uniquely identifies a process. Pids are reused, so the start time and boot id are included. */
 export interface ProcessIdentity {
   readonly pid: number;
-  /** Clock ticks since the machine has started. */
+  /** Process start time in clock ticks since boot. */
   readonly startTicks: string;
   readonly bootId: string;
-  /** What it runs as when it runs apart from the agent: see agent/ports/privileged.ts. */
+  /** The systemd unit, if the process runs isolated. See agent/ports/privileged.ts. */
   readonly unit?: string;
 }
 
-/** `/proc/PID/stat`, proc(5). The name, in brackets, may contain anything. Null when the process has ended and only waits for its parent. */
+/**
+ * Parses the start time from `/proc/PID/stat` (proc(5)), whose name field may contain any character. Returns null for a
+ * zombie.
+ */
 export function startTicksIn(stat: string): string | null {
   const [state, ...fields] = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
   return state === "Z" || state === "X" ? null : (fields[18] ?? null);
@@ -27,14 +30,17 @@ export function identify(pid: number): ProcessIdentity | null {
   }
 }
 
-/** Which boot of this system it is. A container begins anew on a machine that goes on: so its first process counts, too, where that can be seen. */
+/**
+ * Returns an id for the current boot. Includes PID 1's start time if visible, since a container can restart without a
+ * host reboot.
+ */
 export function currentBoot(): string {
   const machine = identify(process.pid)?.bootId ?? "";
   const first = identify(1)?.startTicks ?? "";
   return `${machine} ${first}`.trimEnd();
 }
 
-/** Whether this boot is the one that `currentBoot` named then; the id of the machine's boot alone will do. */
+/** Returns whether an earlier `currentBoot` value, or a bare kernel boot id, matches the current boot. */
 export function isThisBoot(boot: string): boolean {
   return currentBoot().startsWith(boot);
 }
@@ -44,7 +50,7 @@ export function isAlive({ pid, startTicks, bootId }: ProcessIdentity): boolean {
   return now?.startTicks === startTicks && now.bootId === bootId;
 }
 
-/** The user of a process that runs apart, who has no other ones: what is his is its. Null of any other, and of one that has ended. */
+/** Returns the dedicated uid of an isolated process. Null if it is not isolated or has exited. */
 export function ownUserOf({ pid, unit }: ProcessIdentity): number | null {
   if (unit === undefined) return null;
   try {
@@ -56,13 +62,13 @@ export function ownUserOf({ pid, unit }: ProcessIdentity): number | null {
 }
 
 export interface Activity {
-  /** How much processor time it has used. Clock ticks. */
+  /** CPU time used, in clock ticks. */
   readonly cpuTicks: number;
-  /** Whether it waits for a disk now. */
+  /** Whether the process is in uninterruptible disk wait. */
   readonly waitsForDisk: boolean;
 }
 
-/** What a process does; null when there is no such one. */
+/** Returns a process's CPU and disk activity, or null if it does not exist. */
 export function activityOf(pid: number): Activity | null {
   try {
     const stat = readFileSync(`/proc/${pid}/stat`, "utf8");

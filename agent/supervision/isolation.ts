@@ -8,7 +8,7 @@ import type { SharedFolder } from "#agent/ports/privileged.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import { isPlain } from "#shared/lib/paths.ts";
 
-/** A trial is passed by a process that accepts a connection after the first time, and before the second. */
+/** A process passes the isolation trial if it accepts a connection between `SETTLED_MS` and `TRIAL_MS_MAX`. */
 const SETTLED_MS = 3000;
 const TRIAL_MS_MAX = 60_000;
 const PROBE_MS = 500;
@@ -38,9 +38,9 @@ interface TrialOptions {
 export class IsolationTrial {
   readonly #clock: Clock;
   readonly #options: TrialOptions;
-  /** Counts for one start, because the cause may have been unrelated. */
+  /** Exit reason of the last isolated run. Affects only the next start, since the cause may be unrelated. */
   #exit: string | null = null;
-  /** Counts until the agent restarts, because finding it out is slow. */
+  /** Set if the isolated program was unreachable. Kept until the agent restarts, since detection is slow. */
   #isUnreachable = false;
 
   constructor(deps: { readonly clock: Clock }, options: TrialOptions) {

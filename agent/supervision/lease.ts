@@ -3,33 +3,33 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { ENGINE_LEASE_MS, ENGINE_SEAL_MS } from "#shared/lib/limits.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** Leases of this host are renewed at whole multiples of this since the machine has started: those of all databases and instances at once. Milliseconds. */
+/** All database and instance leases on a host renew together, at multiples of this interval since boot. */
 export const LEASE_BEAT_MS = 500;
 /**
- * Who asks so much later gets the answer to the same question: all who are woken at one beat do. Nobody later does, as an answer that is lost on its way would hold up
- * everybody. Milliseconds.
+ * Renewals within this window share one read barrier. The window covers only one tick, so that a lost response does not
+ * block later renewals.
  */
 const TOGETHER_MS = 50;
-/** By how much somebody may come too early for a beat: the system counts in hundredths of a second. Milliseconds. */
+/** Tolerance for waking before a tick, since system uptime has a resolution of 10 ms. */
 const EARLY_MS = 20;
 
 interface Deps {
   readonly registry: Pick<Registry, "readBarrier" | "state" | "status">;
-  /** Milliseconds since the machine has started. */
+  /** Returns the time since host boot. */
   readonly uptimeMs: () => number;
 }
 
 interface Question {
   readonly fromMs: number;
-  /** A snapshot brings another one, of which the answer says nothing. */
+  /** The state that the barrier applies to. It proves nothing about a state installed from a snapshot. */
   readonly state: WeakRef<Readonly<RegistryState>>;
   readonly answered: Promise<unknown>;
 }
 
 /**
- * All leases of this host: until when its databases may take writes, and its instances may run. That is as long as nobody can have given their place to another one. Whoever
- * takes it waits for the length of the lease after the registry has asked for its release; a read barrier that began before proves that this was not asked yet.
- * One such question is enough for all of them, however many there are: the registry itself says to whom they belong.
+ * Renews the leases that let this host's databases accept writes and its instances run. A successor waits a full lease
+ * period after the registry requests a release, and a read barrier proves that none was requested before it began. One
+ * barrier serves all leases, since the registry records their holders.
  */
 export class LeaseOffice {
   readonly #deps: Deps;
@@ -40,10 +40,10 @@ export class LeaseOffice {
   }
 
   /**
-   * Resolves with when a lease ends that is taken now, in milliseconds since the machine has started. It holds for what the registry gives this host in this very
-   * moment. Rejects when there is no majority that could tell.
+   * Returns the expiry of a lease taken now, in milliseconds since boot. The lease covers what the registry assigns to
+   * this host at that moment. Rejects without quorum.
    *
-   * @param leaseMs as the registry has it for who asks
+   * @param leaseMs The caller's lease duration as recorded in the registry.
    */
   async renew(leaseMs = ENGINE_LEASE_MS): Promise<number> {
     const { registry, uptimeMs } = this.#deps;
@@ -56,7 +56,7 @@ export class LeaseOffice {
     return question.fromMs + leaseMs - ENGINE_SEAL_MS;
   }
 
-  /** How long whoever has renewed a lease then waits for the next time, so that all do it together. Milliseconds. */
+  /** Returns the delay until the renewal after the one at `fromMs`, aligned so that all leases renew together. */
   restMs(fromMs: number, everyMs = LEASE_BEAT_MS): number {
     const beats = Math.floor((fromMs + everyMs + EARLY_MS) / LEASE_BEAT_MS);
     return Math.max(0, beats * LEASE_BEAT_MS - this.#deps.uptimeMs());
@@ -68,7 +68,7 @@ export class LeaseOffice {
     const answered = registry.readBarrier({ timeoutMs: ENGINE_LEASE_MS });
     const question = { fromMs, state, answered };
     this.#last = question;
-    // Who comes next asks anew.
+    // Do not reuse a failed barrier.
     answered.catch(() => {
       if (this.#last === question) this.#last = null;
     });

@@ -5,30 +5,30 @@ import { basename } from "node:path";
 import { errorCode } from "#shared/lib/error-code.ts";
 import { processes } from "./family.ts";
 
-/** As `/proc/PID/fd` has it. */
+/** A socket, identified by its inode as in `/proc/PID/fd`. */
 export interface Socket {
   readonly inode: string;
 }
 
-/** A socket on this host that waits for connections. */
+/** A listening TCP socket on this host. */
 export interface Listener extends Socket {
-  /** An IPv4 address, or an IPv6 one as URLs have it. */
+  /** An IPv4 address, or an IPv6 address in brackets. */
   readonly address: string;
   readonly uid: number;
 }
 
 const LISTENING = "0A";
-/** SO_ACCEPTCON */
+/** The SO_ACCEPTCON flag, which marks a listening socket in `/proc/net/unix`. */
 const ACCEPTS = "00010000";
 const EVERY = ["0.0.0.0", "[::]"];
 
-/** All that listen on a port, for IPv4 and IPv6. None for one that is led elsewhere, as to a container. */
+/** Returns the IPv4 and IPv6 listeners on a port. Empty for a redirected port, such as a container's. */
 export async function listenersOn(port: number): Promise<readonly Listener[]> {
   const both = await Promise.all(["/proc/net/tcp", "/proc/net/tcp6"].map((path) => listenersIn(path, port)));
   return both.flat();
 }
 
-/** The one of them that gets connections to this address; null for none. The kernel takes the one that is most exact. */
+/** Returns the listener that receives connections to `address` (the most specific match), or null. */
 export function answering(listeners: readonly Listener[], address: string): Listener | null {
   const own = spelled(address);
   const every = own.startsWith("[") ? EVERY.slice(1) : EVERY;
@@ -39,13 +39,13 @@ export function answering(listeners: readonly Listener[], address: string): List
   return null;
 }
 
-/** One of them that keeps everybody else from listening at this address; null for none. */
+/** Returns a listener that prevents binding `address`, or null. */
 export function inTheWay(listeners: readonly Listener[], address: string): Listener | null {
   const isEvery = EVERY.includes(spelled(address));
   return (isEvery ? listeners[0] : undefined) ?? answering(listeners, address);
 }
 
-/** The unix sockets of this name that wait for connections, in whichever folder: proc_net_unix(5) has their paths as they were given. */
+/** Returns listening Unix sockets by base name, since proc_net_unix(5) lists their paths unresolved. */
 export async function unixListeners(name: string): Promise<readonly Socket[]> {
   const lines = (await readFile("/proc/net/unix", "utf8")).split("\n").map((line) => line.split(" "));
   return lines.flatMap((line) => {
@@ -54,7 +54,7 @@ export async function unixListeners(name: string): Promise<readonly Socket[]> {
   });
 }
 
-/** Whether a process has that socket; null when this one may not look. */
+/** Returns whether a process has the socket open, or null if it cannot be inspected. */
 export async function hasSocket(pid: number, { inode }: Socket): Promise<boolean | null> {
   const folder = `/proc/${pid}/fd`;
   try {
@@ -64,12 +64,12 @@ export async function hasSocket(pid: number, { inode }: Socket): Promise<boolean
     }
     return false;
   } catch (error) {
-    // It has ended, or is about to.
+    // The process has exited or is exiting.
     return ["ENOENT", "ESRCH"].includes(errorCode(error) ?? "") ? false : null;
   }
 }
 
-/** The process that has a socket; null when this one may not look. */
+/** Returns the process that holds a socket, or null if it is not visible. */
 export async function holderOf(
   socket: Socket,
 ): Promise<{ readonly pid: number; readonly program: string } | null> {
@@ -81,7 +81,7 @@ export async function holderOf(
   return null;
 }
 
-/** proc(5), `/proc/net/tcp`: after the heading come those that listen, before all connections. */
+/** Parses `/proc/net/tcp` (proc(5)), which lists listeners after the header and before all connections. */
 async function listenersIn(path: string, port: number): Promise<readonly Listener[]> {
   await using file = await open(path).catch(() => null); // A host may have no IPv6.
   if (file === null) return [];
@@ -98,7 +98,7 @@ async function listenersIn(path: string, port: number): Promise<readonly Listene
   return found;
 }
 
-/** Words of 32 bits, each in the order of this machine. */
+/** Decodes an address written as 32-bit hex words in host byte order. */
 function addressIn(hex: string): string {
   const words = Array.from({ length: hex.length / 8 }, (_, at) =>
     Buffer.from(hex.slice(8 * at, 8 * at + 8), "hex"),
@@ -108,7 +108,6 @@ function addressIn(hex: string): string {
   return spelled(bytes.toString("hex").replaceAll(/(.{4})(?!$)/g, "$1:"));
 }
 
-/** One spelling for each address. */
 function spelled(address: string): string {
   if (!address.includes(":")) return address;
   const { hostname } = new URL(`http://[${address}]`);

@@ -6,17 +6,17 @@ import { OUTPUT_BYTES_MAX } from "#agent/programs/surroundings.ts";
 
 const { hosted: BYTES_MAX, lastWords: TAIL_BYTES } = OUTPUT_BYTES_MAX;
 
-/** What the process in a folder prints; of one that runs apart, the end of what it has printed before its own end. */
+/** Returns the path of a process's output log. For an isolated process it holds only the output before exit. */
 export const outputIn = (folder: string): string => join(folder, "output.log");
 
-/** Where a process writes what it prints, for as long as it lives. Always at the end, so that the file can be emptied meanwhile. */
+/** Opens a process's output log in append mode, so that it can be truncated while in use. */
 export async function openOutput(folder: string): Promise<FileHandle> {
   const path = WorkloadPath.entry(outputIn(folder));
   if ((await path.stat())?.isFile() === false) await path.remove();
   return path.open("append");
 }
 
-/** The end of what the process in a folder has printed; empty where there is nothing. */
+/** Returns the tail of a process's output log, or an empty string if there is none. */
 export async function endOfOutput(folder: string): Promise<string> {
   try {
     await using file = await WorkloadPath.entry(outputIn(folder)).open();
@@ -28,7 +28,9 @@ export async function endOfOutput(folder: string): Promise<string> {
   }
 }
 
-/** Once the output is longer than that, the end of it moves to `output.log.1`, in place of what was there. The process may go on writing. */
+/**
+ * If the log exceeds `bytesMax`, copies its tail over `output.log.1` and truncates it. The process may keep writing.
+ */
 export async function boundOutput(folder: string, bytesMax: number = BYTES_MAX): Promise<void> {
   const path = WorkloadPath.entry(outputIn(folder));
   const found = await path.stat().catch(() => null);
@@ -41,6 +43,6 @@ export async function boundOutput(folder: string, bytesMax: number = BYTES_MAX):
     await using copy = await rotated.open("create");
     await copy.writeFile(buffer.subarray(0, bytesRead));
   } finally {
-    await file.truncate(); // Also where there is no room for a copy: just then.
+    await file.truncate(); // Truncate even if the copy failed: the disk may be full.
   }
 }

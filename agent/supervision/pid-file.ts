@@ -13,20 +13,23 @@ const Stored = Type.Object({
   startTicks: Type.String(),
   bootId: Type.String(),
   unit: Type.Optional(Type.String()),
-  /** Of the folder itself: the process of a folder that was copied does not run in the copy. */
+  /** The directory's inode, so that a copied directory does not claim the original's process. */
   inode: Type.Integer(),
-  /** The agent that keeps the process, by its pid and start. Agents before 0.3.0 do not say. */
+  /** The supervising agent's pid and start time. Not written before 0.3.0. */
   agent: Type.Optional(Type.Object({ pid: Type.Integer(), startTicks: Type.String() })),
 });
 
 const pathIn = (folder: string): string => join(folder, "muster.pid");
 
-/** Null when there is none, or none that can be read: after a power cut it may be torn, and its process is gone as well. */
+/** Returns null if the pid file is missing or corrupt. A power cut can tear it, but also ends the process. */
 export async function readPidFile(folder: string): Promise<ProcessIdentity | null> {
   return (await read(folder))?.identity ?? null;
 }
 
-/** The same for who wants to do something with the process. Rejects while another agent keeps it: two settings name one folder. */
+/**
+ * Reads the pid file before acting on its process. Rejects if another live agent supervises it, which means that two
+ * configurations share a directory.
+ */
 export async function readOwnPidFile(folder: string): Promise<ProcessIdentity | null> {
   const { identity, agent } = (await read(folder)) ?? { identity: null };
   if (identity === null || agent === undefined || agent.pid === process.pid) return identity;
@@ -38,7 +41,7 @@ export async function readOwnPidFile(folder: string): Promise<ProcessIdentity | 
 async function read(folder: string) {
   try {
     await using file = await WorkloadPath.entry(pathIn(folder)).open();
-    // A program that runs apart may write into its folder, too.
+    // Check the file's owner, since an isolated program can also write to its directory.
     if (!isOwn((await file.stat()).uid)) return null;
     const { inode, agent, ...identity } = Value.Parse(Stored, JSON.parse(await file.readFile("utf8")));
     return inode === statSync(folder).ino ? { identity, agent } : null;
@@ -51,7 +54,7 @@ async function read(folder: string) {
 
 const isOwn = (uid: number): boolean => uid === process.getuid?.() || uid === 0;
 
-/** Synchronous: an agent that is killed between the start of a process and this file would start a second one. */
+/** Synchronous, because an agent killed between spawning and writing the pid file would start a duplicate. */
 export function writePidFile(folder: string, identity: ProcessIdentity): void {
   const path = pathIn(folder);
   const self = identify(process.pid);

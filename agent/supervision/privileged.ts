@@ -11,16 +11,16 @@ import { errorCode } from "#shared/lib/error-code.ts";
 /** Where the root helper listens, when it is installed: see agent/privileged/main.ts. */
 const SOCKET = "/run/muster-privileged.sock";
 const ANSWER_MS_MAX = 60_000;
-/** Limits of each queue. Every running order is a process, and counts against the socket's `MaxConnections=`. */
+/** Per-queue limits. Each running request is a process and counts against the socket's `MaxConnections=`. */
 const RUNNING_MAX = 8;
 const WAITING_MAX = 2048;
 const WAIT_MS_MAX = 600_000;
-/** After these errors the helper has not read the order, so it is safe to send again. */
+/** After these errors the root helper has not read the request, so it is safe to resend. */
 const NOT_DELIVERED = new Set<string | null>(["ENOENT", "ECONNREFUSED", "EAGAIN", "ECONNRESET", "EPIPE"]);
 const RETRY_MS = 200;
 const RETRYING_MS_MAX = 15_000;
 
-/** Carries out an order as root. Rejects with the reason when it does not. */
+/** Executes a request as root. Rejects with the reason if it fails. */
 export type Privileged = (order: PrivilegedOrder) => Promise<PrivilegedAnswer>;
 
 /** One client per process. It is kept while the socket is away, so that nothing falls back to the agent's user then. */
@@ -36,7 +36,7 @@ export async function findPrivileged(): Promise<Privileged | null> {
   return client;
 }
 
-/** Queues orders, and resends those that did not reach the helper. */
+/** Queues requests, and resends those that did not reach the root helper. */
 export function privilegedClient(socket: string): Privileged {
   const queues: Partial<Record<ReturnType<typeof queueOf>, PQueue>> = {};
   return async (order) => {
@@ -54,7 +54,10 @@ export function privilegedClient(socket: string): Privileged {
   };
 }
 
-/** Signals fence workloads, and starts race a lease, so neither waits for other orders. Nor do databases wait for hundreds of instances. */
+/**
+ * Signals fence workloads and starts race a lease, so each has its own queue. Instances also have one, so that
+ * databases do not wait behind hundreds of them.
+ */
 function queueOf(order: PrivilegedOrder): "signals" | "starts" | "storage" | "instances" | "others" {
   if (order.do === "signal") return "signals";
   if (order.do === "start" || order.do === "tap" || order.do === "fence") return "starts";
@@ -62,7 +65,7 @@ function queueOf(order: PrivilegedOrder): "signals" | "starts" | "storage" | "in
   return order.unit.startsWith("instance-") ? "instances" : "others";
 }
 
-/** Sends an order at once. The caller reads the reply, which for an installation streams until its end. */
+/** Sends a request without queuing. The caller reads the reply, which is streamed for an installation. */
 export function sendPrivileged(order: InstallOrder | PrivilegedOrder, socket = SOCKET): Socket {
   const connection = connect(socket);
   connection.write(`${JSON.stringify(order)}\n`);

@@ -1,6 +1,6 @@
 import type { Clock } from "#agent/ports/clock.ts";
 
-/** Does the same piece of work again and again: after the time that the last round has asked for, or as soon as it is woken. Never two at once. */
+/** Runs a function repeatedly, after the delay that it returns or when woken. Iterations never overlap. */
 export class Rounds implements AsyncDisposable {
   readonly #clock: Clock;
   readonly #round: (signal: AbortSignal) => Promise<number>;
@@ -8,7 +8,7 @@ export class Rounds implements AsyncDisposable {
   #woken = Promise.withResolvers<void>();
   #work: Promise<void> | null = null;
 
-  /** @param round must not reject; resolves with the time until the next one, in milliseconds */
+  /** @param iteration Resolves with the delay until the next iteration, in milliseconds. Must not reject. */
   constructor(deps: { readonly clock: Clock }, round: (signal: AbortSignal) => Promise<number>) {
     this.#clock = deps.clock;
     this.#round = round;
@@ -18,7 +18,7 @@ export class Rounds implements AsyncDisposable {
     this.#work ??= this.#run(this.#stop.signal);
   }
 
-  /** The next round begins at once, or as soon as the present one is over. */
+  /** Starts the next iteration now, or as soon as the current one finishes. */
   wake(): void {
     this.#woken.resolve();
   }

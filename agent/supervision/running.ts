@@ -11,49 +11,52 @@ import { boundOutput, openOutput, outputIn } from "./output.ts";
 import { readOwnPidFile, writePidFile } from "./pid-file.ts";
 import type { Privileged } from "./privileged.ts";
 
-/** What to run. */
+/** A program to run under supervision. */
 export interface Command {
-  /** The program and its arguments; no shell reads them. It has to stay in the foreground. */
+  /** Program and arguments, run without a shell. The program must stay in the foreground. */
   readonly command: readonly [string, ...string[]];
-  /** The folder that it starts in; made when it is not there. */
+  /** Working directory, created if missing. */
   readonly workDir: string;
-  /** Called before each start; answers with further arguments. */
+  /** Called before each start. Returns extra arguments. */
   readonly prepare?: () => Promise<readonly string[]>;
-  /** It needs nothing of the agent's but these folders: where the host can do that, it runs apart, as a unit of that name. */
+  /** Runs the program as this systemd unit, confined to these directories, if the host supports isolation. */
   readonly apart?: Pick<StartOrder, "unit" | "folders" | "lowPorts">;
-  /** Why it runs as the agent's user although it has `apart`. */
+  /** Reason to run as the agent's user even though isolation is configured. */
   readonly exempt?: string;
-  /** For a program that may not work in a unit. */
+  /** Enables a fallback for a program that may not work in a systemd unit. */
   readonly trial?: IsolationTrial;
 }
 
 export interface RunningProcess {
   readonly pid: number;
-  /** Whether it is a unit of its own. */
+  /** Whether the process runs in its own systemd unit. */
   readonly isApart: boolean;
-  /** How it has ended, in words. */
+  /** Resolves with a human-readable exit reason. */
   readonly ended: Promise<string>;
 }
 
 interface Deps {
   readonly clock: Clock;
-  /** Null: every program runs as the agent's user. */
+  /** If null, every program runs as the agent's user. */
   readonly privileged: Privileged | null;
 }
 
-/** How often a process that is no child of this agent is looked for, as the system does not tell of its end. Milliseconds. */
+/** Poll interval for a process that is not the agent's child, since its exit raises no event. */
 const LOOK_EVERY_MS = 250;
 /** The root helper sets this bit on a directory while a unit has its files. */
 const STICKY = 0o1000;
 
-/** The process that an agent started before in this folder; null when it runs no more. `ended` rejects when the signal is given. */
+/**
+ * Adopts the process that an earlier agent started in a directory, or returns null if it has exited. `ended` rejects on
+ * abort.
+ */
 export async function adopt(folder: string, deps: Deps, signal: AbortSignal): Promise<RunningProcess | null> {
   const identity = await readOwnPidFile(folder);
   if (identity === null || !isAlive(identity)) return null;
   try {
-    writePidFile(folder, identity); // It is this agent's from now on.
+    writePidFile(folder, identity); // Claim the process for this agent.
   } catch {
-    // On a full disk it stays that of the former agent, which is gone.
+    // On a full disk the pid file keeps naming the previous agent, which is gone.
   }
   const isApart = identity.unit !== undefined;
   return { pid: identity.pid, isApart, ended: endOf(folder, identity, deps, signal) };
@@ -70,7 +73,7 @@ async function endOf(
   return unit === undefined || privileged === null ? "ended" : howEnded(folder, unit, privileged);
 }
 
-/** What it has printed goes where that of other programs is, in a file that is as old as its end. */
+/** Returns a unit's exit reason, and saves its output to the usual log file with the exit time as mtime. */
 export async function howEnded(folder: string, unit: string, privileged: Privileged): Promise<string> {
   const { ended = "ended", output = "", at = Date.now() } = await privileged({ do: "tell", unit });
   await writeWhole(outputIn(folder), output, 0o600);
@@ -78,7 +81,7 @@ export async function howEnded(folder: string, unit: string, privileged: Privile
   return ended;
 }
 
-/** Why a command with `apart` would start as the agent's user on a host with the root helper; null if it would not. Creates its directory. */
+/** Returns why a command cannot be isolated although the root helper is present, or null. Creates its directory. */
 export async function isolationObstacle(
   { workDir, apart, exempt, trial }: Command,
   { privileged }: Deps,
@@ -88,7 +91,7 @@ export async function isolationObstacle(
   return exempt ?? (await whyNotShareable(apart.folders)) ?? (await trial?.obstacle()) ?? null;
 }
 
-/** Starts a process that outlives the agent. Rejects when there is no such program, or the signal is given before. */
+/** Starts a process that outlives the agent. Rejects if the program is missing or the signal aborts first. */
 export async function start(
   command: Command,
   deps: Deps,
@@ -126,7 +129,7 @@ async function startApart(
     const order = { do: "start", unit, command: [...command, ...more], workDir, folders, lowPorts } as const;
     return privileged({ ...order, variables: variablesFor("hosted", { HOME: workDir }) });
   };
-  // One of which a former agent has heard nothing any more goes on.
+  // Reuse a unit that is still running after a previous agent lost track of it.
   const { pid = (await begin()).pid ?? 0 } = await privileged({ do: "take", unit, folders });
   const identity = identify(pid);
   if (identity === null) throw new Error(await howEnded(workDir, unit, privileged));
@@ -135,13 +138,13 @@ async function startApart(
   return { pid, isApart: true, ended: endOf(workDir, known, deps, signal) };
 }
 
-/** In a group of its own, as the agent's user. */
+/** Starts the process as the agent's user, in its own process group. */
 async function startBeside(
   { command, workDir, prepare = async () => [] }: Command,
   signal: AbortSignal,
 ): Promise<RunningProcess> {
   const more = await prepare();
-  // One that always ends soon may never run when it is looked at.
+  // Rotate the log here too, since a crash-looping process may never be running at a periodic check.
   await boundOutput(workDir);
   await using output = await openOutput(workDir);
   signal.throwIfAborted();
@@ -163,7 +166,7 @@ async function startBeside(
   try {
     writePidFile(workDir, identity);
   } catch (error) {
-    child.kill("SIGKILL"); // Nobody would find it again.
+    child.kill("SIGKILL"); // Without a pid file the process would be orphaned.
     throw error;
   }
   return { pid, isApart: false, ended };

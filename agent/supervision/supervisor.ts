@@ -13,35 +13,33 @@ import type { Privileged } from "./privileged.ts";
 interface SupervisorDeps {
   readonly clock: Clock;
   readonly log: Log;
-  /** Left out: every program runs as the agent's user. */
+  /** If omitted, every program runs as the agent's user. */
   readonly privileged?: Privileged | null;
 }
 
 const NOT_YET_TRIED =
   "isolating its command is tried at its next start: end its process when its clients can wait";
 const OUTPUT_CHECK_MS = 10_000;
-/** How often a process that is to end is looked for. Milliseconds. */
 const END_CHECK_MS = 20;
 
-/** How a process is ended. Milliseconds. */
 export interface EndPatience {
-  /** Until it is ended by force. */
+  /** Grace period before SIGKILL. */
   readonly timeoutMs: number;
-  /** How often it is asked meanwhile; left out: once, as many programs take the second time for an order to drop everything. */
+  /** Interval for repeating SIGTERM. By default it is sent once, since many programs abort on a second one. */
   readonly askEveryMs?: number;
 }
 
-/** Who wants to know of a process. */
+/** Lifecycle callbacks for a supervised process. */
 export interface ProcessWatcher {
-  /** One has started, or was found running. */
+  /** Called when a process is started or adopted. */
   readonly started?: () => void;
-  /** @param reason in words */
+  /** Called with a human-readable exit reason. */
   readonly ended?: (reason: string) => void;
 }
 
 /**
- * Keeps the processes of this host running. Each is known by its folder. They do not depend on the agent: when it stops they go on, and its
- * next life finds them by the file that it has left in their folders.
+ * Keeps this host's processes running, each identified by its working directory. They survive an agent shutdown, and
+ * the next run adopts them through their pid files.
  */
 export class Supervisor implements AsyncDisposable {
   readonly #deps: SupervisorDeps;
@@ -51,9 +49,7 @@ export class Supervisor implements AsyncDisposable {
     this.#deps = deps;
   }
 
-  /**
-   * Sees to it that the process runs from now on. One that runs already goes on; a changed command counts from its next start.
-   */
+  /** Keeps the process running from now on. If it already runs, a changed command applies at its next start. */
   run(command: Command, watcher: ProcessWatcher = {}): void {
     const known = this.#processes.get(command.workDir);
     if (known === undefined) {
@@ -68,29 +64,32 @@ export class Supervisor implements AsyncDisposable {
     return this.#processes.get(workDir)?.pid ?? null;
   }
 
-  /** Whether it runs as the agent's user because an agent has started it that knew no other way. */
+  /** Returns whether the process runs as the agent's user because an agent without isolation started it. */
   isBeside(workDir: string): boolean {
     return this.#processes.get(workDir)?.isBeside ?? false;
   }
 
-  /** Why a process runs as the agent's user on a host that can isolate it; null if it does not, or if `isBeside` says so. */
+  /**
+   * Returns why a process is not isolated on a host that supports it. Null if it is, or if `isLegacyUnisolated`
+   * applies.
+   */
   whyNotIsolated(workDir: string): string | null {
     return this.#processes.get(workDir)?.whyNotIsolated ?? null;
   }
 
-  /** Whether the process that was started there last is gone for certain. */
+  /** Returns whether the last process started in the directory has definitely exited. */
   async hasEnded(workDir: string): Promise<boolean> {
     const identity = await readOwnPidFile(workDir);
     return identity !== null && !isAlive(identity);
   }
 
-  /** What the process that runs there does; null when there is none. */
+  /** Returns the CPU and disk activity of the directory's process, or null if none is running. */
   async activityOf(workDir: string): Promise<Activity | null> {
     const identity = await readOwnPidFile(workDir);
     return identity === null || !isAlive(identity) ? null : activityOf(identity.pid);
   }
 
-  /** Ends the process that runs there now, by force; it is started again as after any end. Rejects when it is not gone in time. */
+  /** Kills the directory's process, which is then restarted as usual. Rejects if it does not exit in time. */
   async kill(workDir: string, { timeoutMs }: { readonly timeoutMs: number }): Promise<void> {
     const identity = await readOwnPidFile(workDir);
     if (identity === null || !isAlive(identity)) return;
@@ -98,7 +97,10 @@ export class Supervisor implements AsyncDisposable {
     if (!(await hasEnded(identity, timeoutMs, this.#deps.clock))) throw notEnding(identity);
   }
 
-  /** Ends a process for good, also one that only a former agent has run. By force after that time; rejects when even that does not help. */
+  /**
+   * Stops a process permanently, even one from a previous agent run. Kills it after the timeout, and rejects if that
+   * fails too.
+   */
   async end(workDir: string, patience: EndPatience): Promise<void> {
     const known = this.#processes.get(workDir);
     await known?.[Symbol.asyncDispose]();
@@ -106,12 +108,12 @@ export class Supervisor implements AsyncDisposable {
     await this.#endProcess(workDir, patience, known?.command);
   }
 
-  /** Leaves all processes to themselves. */
+  /** Stops supervising, and leaves all processes running. */
   async [Symbol.asyncDispose](): Promise<void> {
     await Promise.all([...this.#processes.values()].map((known) => known[Symbol.asyncDispose]()));
   }
 
-  /** Ends the process that was started in a folder, with all that belong to it. What it leaves there is the agent's. */
+  /** Stops a directory's process with its group or unit, and returns its files to the agent's ownership. */
   async #endProcess(
     folder: string,
     { timeoutMs, askEveryMs = timeoutMs }: EndPatience,
@@ -175,12 +177,12 @@ class SupervisedProcess implements AsyncDisposable {
       this.#watcher.ended?.(reason);
       ends = endsInRow(ends, this.#deps.clock.monotonicMs() - fromMs);
       const delayMs = restartDelayMs(ends);
-      this.#log.warn({ reason, delayMs }, "a process has ended and will be started again");
+      this.#log.warn({ reason, delayMs }, "process exited and will be restarted");
       await this.#deps.clock.sleep(delayMs, left).catch(() => {});
     }
   }
 
-  /** From the start of the process, or from finding it, to its end. Answers why it has ended. */
+  /** Starts or adopts the process, waits for it to exit, and returns the exit reason. */
   async #live(left: AbortSignal): Promise<string> {
     const over = new AbortController();
     try {
@@ -192,14 +194,17 @@ class SupervisedProcess implements AsyncDisposable {
         this.#deps.privileged !== null &&
         apart !== undefined &&
         obstacle === null;
-      // A trial may fail, so a running command of the operator's is not restarted for one.
+      // An operator's running command is not restarted just for an isolation trial, since the trial may fail.
       this.isBeside = couldBeIsolated && trial === undefined;
       this.whyNotIsolated = couldBeIsolated && trial !== undefined ? NOT_YET_TRIED : obstacle;
       const running =
         found ?? (await start(this.command, this.#deps, { mayIsolate: obstacle === null, signal: left }));
       this.pid = running.pid;
       if (running.isApart) void this.#watchTrial(over.signal);
-      this.#log.info({ pid: running.pid }, found === null ? "started a process" : "found a process running");
+      this.#log.info(
+        { pid: running.pid },
+        found === null ? "started a process" : "adopted a running process",
+      );
       this.#watcher.started?.();
       return await Promise.race([running.ended, aborted(left, over.signal)]);
     } catch (error) {
@@ -225,20 +230,20 @@ class SupervisedProcess implements AsyncDisposable {
     try {
       await boundOutput(this.command.workDir);
     } catch (err) {
-      this.#log.warn({ err }, "the output of a process cannot be bounded");
+      this.#log.warn({ err }, "failed to rotate a process's output log");
     } finally {
       this.#isBounding = false;
     }
   }
 }
 
-/** @param over ends the waiting */
+/** Resolves when `signal` aborts. `over` cancels the wait. */
 async function aborted(signal: AbortSignal, over: AbortSignal): Promise<string> {
   if (!signal.aborted) await once(signal, "abort", { signal: over });
   return "left";
 }
 
-/** Waits for the end of a process, no longer than that. */
+/** Waits up to `timeoutMs` for a process to exit, and returns whether it did. */
 async function hasEnded(identity: ProcessIdentity, timeoutMs: number, clock: Clock): Promise<boolean> {
   const lateMs = clock.monotonicMs() + timeoutMs;
   while (isAlive(identity) && clock.monotonicMs() < lateMs) await clock.sleep(END_CHECK_MS);
@@ -253,6 +258,6 @@ function signalGroup(pid: number, signal: NodeJS.Signals): void {
   try {
     process.kill(-pid, signal);
   } catch {
-    // All of it has ended.
+    // The process group is already gone.
   }
 }

@@ -1,6 +1,6 @@
 import type { Clock } from "#agent/ports/clock.ts";
 
-/** A call that is over. */
+/** A completed method call and its duration. */
 export interface TimedCall {
   /** The method's name. */
   readonly call: string;
@@ -9,7 +9,7 @@ export interface TimedCall {
   readonly ok: boolean;
 }
 
-/** The same object; of each call of a method it is told how long that took, until its promise was settled where it gives one. */
+/** Wraps an object to report the duration of each method call, including any promise that it returns. */
 export function timedCalls<T extends object>(
   target: T,
   clock: Pick<Clock, "monotonicMs">,

@@ -9,9 +9,10 @@ export interface SystemUser {
 }
 
 /**
- * Who a program is to run as; null: the agent's own user. Rejects with the reason why that is not possible.
+ * Resolves the user to run a program as, or null for the agent's own. Rejects if that user cannot be used.
  *
- * @param ask runs a program and answers with what it printed: the system knows users that are in no file, and may take its time
+ * @param runCommand Runs a command and returns its output. Not all users are in local files, and the lookup can be
+ *   slow.
  */
 export async function userOf(
   name: string | null,
@@ -27,7 +28,7 @@ export async function userOf(
   return { uid: Number(uid), gid: Number(gid) };
 }
 
-/** What a command begins with that runs as a user, with all groups that he is in. It needs an agent that runs as root. */
+/** Returns a command prefix that switches to a user and its groups. The agent must run as root. */
 export function asUser({ uid, gid }: SystemUser): readonly [string, ...string[]] {
   return ["setpriv", `--reuid=${uid}`, `--regid=${gid}`, "--init-groups", "--"];
 }

@@ -2,17 +2,17 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { runTool } from "#agent/programs/tool.ts";
 
-/** Where the service manager listens, and how often it wants to hear from us; null for "never". */
+/** systemd's notification socket and watchdog timeout. */
 export interface NotifySettings {
   /** Path of a unix datagram socket, or `@name` for an abstract one. */
   readonly socket: string;
-  /** The service is killed when it is silent for this long. Milliseconds. */
+  /** systemd kills the service after this long without a keep-alive. Null if the watchdog is disabled. */
   readonly watchdogMs: number | null;
 }
 
 /**
- * What the service manager says in the environment: sd_notify(3), sd_watchdog_enabled(3). Null when nobody listens.
- * `WATCHDOG_PID` names the process that is meant; another one's watchdog is none of ours.
+ * Reads the notification settings from the environment (sd_notify(3), sd_watchdog_enabled(3)), or returns null if there
+ * is no socket. The watchdog is ignored if `WATCHDOG_PID` names another process.
  */
 export function notifySettings(
   env: Readonly<Record<string, string | undefined>>,
@@ -25,15 +25,15 @@ export function notifySettings(
   return { socket, watchdogMs: meant && Number.isFinite(usec) && usec > 0 ? usec / 1000 : null };
 }
 
-/** Variables that only this process may act on; they are taken out of the environment that children inherit. */
+/** systemd notification variables, which are removed from the environment that child processes inherit. */
 export const NOTIFY_VARIABLES: readonly string[] = ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"];
 
-/** Longest a message may take; systemd-notify waits until the manager has read it. */
+/** Timeout of one notification. `systemd-notify` blocks until systemd has read the message. */
 const MESSAGE_MS_MAX = 5000;
 
 /**
- * Tells systemd how the service is. Node cannot send a unix datagram, so `systemd-notify` does it, one process per
- * message (docs/DECISIONS.md). Without a socket every call does nothing.
+ * Reports the service's state to systemd. Node cannot send Unix datagrams, so each message spawns `systemd-notify`
+ * (docs/DECISIONS.md). Without a socket, all calls are no-ops.
  */
 export class Notifier {
   readonly #deps: { readonly log: Log; readonly clock: Clock };
@@ -46,14 +46,17 @@ export class Notifier {
     this.#settings = settings;
   }
 
-  /** The service is up. From now on the watchdog is fed at half its time, as long as `healthy` says so; a new `status` is told with it. */
+  /**
+   * Reports readiness, then sends a watchdog keep-alive every half timeout while `healthy` returns true. A changed
+   * `status` is sent along.
+   */
   ready(status: () => string, healthy: () => boolean): Promise<void> {
     const watchdogMs = this.#settings?.watchdogMs ?? null;
     let told = status();
     if (watchdogMs !== null) {
       this.#watchdog = this.#deps.clock.every(watchdogMs / 2, () => {
         if (!healthy()) {
-          this.#deps.log.error({}, "not healthy, the watchdog is not fed");
+          this.#deps.log.error({}, "agent is unhealthy; skipping the systemd watchdog keep-alive");
           return;
         }
         const now = status();
@@ -64,14 +67,14 @@ export class Notifier {
     return this.#send(["READY=1", `STATUS=${told}`]);
   }
 
-  /** The service goes down; the watchdog is fed no more, for stopping has a time limit of its own. */
+  /** Reports shutdown and stops the watchdog keep-alives, because systemd has a separate stop timeout. */
   stopping(): Promise<void> {
     this.#watchdog?.[Symbol.dispose]();
     this.#watchdog = null;
     return this.#send(["STOPPING=1"]);
   }
 
-  /** One message after the other, so that READY never overtakes or is overtaken. A failure is logged, never thrown. */
+  /** Sends notifications sequentially, so that READY is never reordered. Failures are logged, never thrown. */
   #send(variables: readonly string[]): Promise<void> {
     const settings = this.#settings;
     if (settings === null) return Promise.resolve();
@@ -81,16 +84,16 @@ export class Notifier {
 
   async #spawn(socket: string, variables: readonly string[]): Promise<void> {
     const error = await send(socket, variables);
-    if (error !== null) this.#deps.log.warn({ err: error, variables }, "systemd could not be notified");
+    if (error !== null) this.#deps.log.warn({ err: error, variables }, "failed to notify systemd");
   }
 }
 
-/** Says why the service ends: `systemctl status` shows it, where the last lines of the log are systemd's own. */
+/** Sets the failure reason shown by `systemctl status`, whose log excerpt ends with systemd's own lines. */
 export async function tellFailure(settings: NotifySettings | null, reason: string): Promise<void> {
   if (settings !== null) await send(settings.socket, [`STATUS=${reason.replaceAll(/\s+/g, " ")}`]);
 }
 
-/** Never rejects. */
+/** Runs `systemd-notify` and returns its error, or null on success. Never rejects. */
 async function send(socket: string, variables: readonly string[]): Promise<Error | null> {
   const options = { env: { NOTIFY_SOCKET: socket }, timeout: MESSAGE_MS_MAX };
   return runTool(["systemd-notify", ...variables], options).then(

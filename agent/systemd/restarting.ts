@@ -2,15 +2,17 @@ import { readFile } from "node:fs/promises";
 
 import { runTool } from "#agent/programs/tool.ts";
 
-/** Longest that systemd may take to answer a service that stops. Milliseconds. */
+/** Timeout for querying systemd while the service is shutting down. */
 const ANSWER_MS_MAX = 300;
 
-/** The service that this process belongs to, as `/proc/self/cgroup` says: `0::/system.slice/muster.service`. */
+/** Extracts the service name from `/proc/self/cgroup` content such as `0::/system.slice/muster.service`. */
 export function unitIn(cgroups: string): string | null {
   return /\/([^/\n]+\.service)(?:\/|$)/m.exec(cgroups)?.[1] ?? null;
 }
 
-/** Whether a unit is being restarted, as `systemctl list-jobs` says: `1234 muster.service restart running`. */
+/**
+ * Returns whether `systemctl list-jobs` output has a restart job for the unit: `1234 muster.service restart running`.
+ */
 export function isRestartedIn(jobs: string, unit: string): boolean {
   return jobs.split("\n").some((line) => {
     const [, name, type] = line.trim().split(/\s+/);
@@ -18,7 +20,7 @@ export function isRestartedIn(jobs: string, unit: string): boolean {
   });
 }
 
-/** Whether systemd stops this service only to start it again. False where nobody can tell. */
+/** Returns whether systemd is restarting this service rather than stopping it; false if unknown. */
 export async function isRestarting(): Promise<boolean> {
   try {
     const unit = unitIn(await readFile("/proc/self/cgroup", "utf8"));

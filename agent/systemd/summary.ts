@@ -1,6 +1,9 @@
 import type { RegistryStatus } from "#agent/ports/registry.ts";
 
-/** What `systemctl status` shows of an agent, in one line. `cluster`: its name; null outside of one. */
+/**
+ * Formats the agent's one-line status for `systemctl status`. `cluster` is the cluster's name, or null for a
+ * non-member.
+ */
 export function summaryOf(
   urls: readonly string[],
   cluster: string | null,

@@ -1,34 +1,33 @@
-/** One address of this host, parsed by whoever can: `text` is the canonical form, so that equal addresses have equal text. */
+/** A parsed address of this host. `text` is canonical, so equal addresses have equal strings. */
 export interface Candidate {
   readonly text: string;
   readonly family: "ipv4" | "ipv6";
   readonly loopback: boolean;
   readonly private: boolean;
-  /** On a bridge such as docker0, whose addresses are alike on many hosts. */
+  /** Whether the address is on a bridge such as docker0, where many hosts use the same one. */
   readonly bridge: boolean;
 }
 
-/** What is known when a host chooses its internal address. */
+/** Inputs for choosing a host's internal address. */
 export interface AddressChoice {
-  /** What the request asks for (`node.identity.addr`), in canonical form. */
+  /** The requested address (`node.identity.addr`), in canonical form. */
   readonly requested: string | null;
-  /** The only family that will do; null: both do. */
+  /** Required address family; null allows both. */
   readonly family?: Candidate["family"] | null;
   /** The host's addresses, in the order of its interfaces. */
   readonly host: readonly Candidate[];
-  /** Those on which its mesh listens, wildcards resolved; also loopback ones, which `host` leaves out. */
+  /** Mesh listen addresses with wildcards resolved. Unlike `host`, includes loopback. */
   readonly mesh: readonly Candidate[];
 }
 
 export type ChosenAddress =
   | { readonly ok: true; readonly address: string }
-  /** `allowed`: what would be right. */
+  /** On failure, `allowed` lists the acceptable addresses. */
   | { readonly ok: false; readonly allowed: readonly string[] };
 
 /**
- * The address by which other hosts know this one. A requested one must be this host's. Else the best of those where the
- * mesh listens: not on a bridge, private before public (it is the internal address; the others are external ones),
- * IPv4 before IPv6, loopback last; among equals the first interface.
+ * Chooses the host's internal address. A requested address must belong to the host. Otherwise picks a mesh listen
+ * address, preferring non-loopback, then non-bridge, private and IPv4; interface order breaks ties.
  */
 export function chooseAddress({ requested, family = null, host, mesh }: AddressChoice): ChosenAddress {
   const known = merge(host, mesh).filter((one) => family === null || one.family === family);
@@ -41,7 +40,7 @@ export function chooseAddress({ requested, family = null, host, mesh }: AddressC
   return best === undefined ? { ok: false, allowed: [] } : { ok: true, address: best.text };
 }
 
-/** The host's list knows more of an address (bridge or not) than the mesh does. */
+/** Merges both address lists, preferring host entries because only they identify bridges. */
 function merge(host: readonly Candidate[], mesh: readonly Candidate[]): readonly Candidate[] {
   const known = new Map<string, Candidate>();
   for (const one of [...host, ...mesh]) {
@@ -50,7 +49,7 @@ function merge(host: readonly Candidate[], mesh: readonly Candidate[]): readonly
   return [...known.values()];
 }
 
-/** Lower is better; the sort keeps the order of equals. */
+/** Ranks an address; lower is better, and ties keep their order. */
 function rank({ loopback, bridge, private: inner, family }: Candidate): number {
   return (loopback ? 8 : 0) + (bridge ? 4 : 0) + (inner ? 0 : 2) + (family === "ipv4" ? 0 : 1);
 }

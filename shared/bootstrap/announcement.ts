@@ -7,7 +7,7 @@ import { namesake } from "#shared/registry/queries/members.ts";
 import type { DeclaredEngine, Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** What a host knows of itself and the cluster keeps in its member record. */
+/** The host's own details that are stored in its member record. */
 export interface OwnFacts {
   readonly peer: MemberId;
   readonly name: string;
@@ -17,19 +17,19 @@ export interface OwnFacts {
   /** Main memory, and size of the file system under the bigstore. Bytes; absent when they are not known now. */
   readonly memoryBytes?: number;
   readonly flashBytes?: number;
-  /** Where its unix socket is, where that is a folder for the whole host. A joiner must have the same one. */
+  /** Directory of the agent's Unix socket, if it is host-wide. A joining host must use the same one. */
   readonly socketDirectory?: string;
-  /** The databases that its configuration declares; absent: none. */
+  /** Database engines declared in the host's configuration; absent means none. */
   readonly engines?: readonly DeclaredEngine[];
 }
 
 /**
- * Sizes that differ by less than this share are the same: kernels keep a little more or less for themselves after an update, and
- * file systems that share a pool report another size after every write.
+ * Relative size change to ignore. Kernel updates slightly change usable memory, and pooled file systems change size
+ * with every write.
  */
 const SIZE_NOISE = 1 / 64;
 
-/** What a host's facts say of its sizes. */
+/** Extracts the memory and flash sizes from the host facts. */
 export function sizesOf({
   static: { memory_total },
   live,
@@ -41,14 +41,15 @@ export function sizesOf({
   };
 }
 
-/** The level that records of engines came with. */
+/** Rules level that added engines to member records. */
 const ENGINES_SINCE = 2;
-/** The level since which a member can get another name. */
+/** Rules level that introduced renaming members. */
 const NAMES_SINCE = 2;
 
 /**
- * The next command that makes a host's record true; null when it is. Without a record there is nothing to say: the registry
- * here is not that far yet, or the host was taken out. The order of addresses is no difference. Level: that of the registry's rules.
+ * Returns the next command needed to bring the host's member record up to date. Returns null if it is current or
+ * missing (the local registry lags, or the host was removed). Ignores address order. `level` is the registry's rules
+ * level.
  */
 export function announcement(
   record: Member | undefined,
@@ -86,10 +87,13 @@ export function announcement(
   return record.status === "joining" ? { type: "member.activate", peer: own.peer } : null;
 }
 
-/** What a host is called until it gets its name, as at its start: no name in a cluster. */
+/** Matches the temporary host name used during boot, which must not become a member name. */
 const NAMELESS = /^localhost(?:\.|$)/i;
 
-/** What follows when the host is called otherwise than its record: a command, or that another member has that name. Null: nothing. */
+/**
+ * Returns a rename command if the host name has changed, `taken` if another member has that name, or null if there is
+ * nothing to do.
+ */
 export function renaming(
   state: Readonly<RegistryState>,
   { peer, name }: Pick<OwnFacts, "peer" | "name">,
@@ -101,7 +105,7 @@ export function renaming(
   return other === undefined ? { type: "member.update", peer, name } : { taken: other.name };
 }
 
-/** What is not known now is no reason to say anything. */
+/** Compares sizes with a tolerance. A currently unknown size counts as unchanged. */
 function sameSize(recorded: number | undefined, own: number | undefined): boolean {
   if (own === undefined) return true;
   return recorded !== undefined && Math.abs(recorded - own) <= recorded * SIZE_NOISE;

@@ -2,19 +2,21 @@ import type { BootstrapRequest } from "#shared/bootstrap/config.ts";
 import type { Rule } from "#shared/bootstrap/rule.ts";
 import { DNS_SUFFIXES_MAX } from "#shared/registry/limits.ts";
 
-/** RFC 952 and RFC 1123, section 2.1, as Redis Enterprise's documentation asks of a cluster's name; one label is enough. */
+/**
+ * Host name syntax (RFC 952; RFC 1123, section 2.1), which Redis Enterprise requires of cluster names. One label
+ * suffices.
+ */
 const DNS_NAME = /^[A-Za-z0-9]([A-Za-z0-9-]*[A-Za-z0-9])?(\.[A-Za-z0-9]([A-Za-z0-9-]*[A-Za-z0-9])?)*\.?$/;
 const DNS_NAME_CHARS_MAX = 253;
 const CLUSTER_NAME_CHARS_MAX = 64;
 const SLAVES_MAX = 16;
 const SLAVE_CHARS_MAX = 256;
 
-/** Whether the text can be a host's name. */
 export function isDnsName(name: string): boolean {
   return name.length <= DNS_NAME_CHARS_MAX && DNS_NAME.test(name);
 }
 
-/** What a request says of the cluster as a whole: its name, and the DNS zones under which it is found. */
+/** Returns the validation rules for the request's cluster name and DNS suffixes. */
 export function rulesOfCluster({ clusterName, dnsSuffixes }: BootstrapRequest): Rule[] {
   const names = dnsSuffixes.map(({ name }) => name.toLowerCase());
   const slaves = dnsSuffixes.flatMap((suffix) => suffix.slaves ?? []);

@@ -8,14 +8,14 @@ import { PASSWORD_CHARS_MAX, TOKEN_CHARS_MAX } from "#shared/lib/limits.ts";
 const NOT_IN_USER_NAMES = /[&<>":\p{Cc}]/u;
 const USERNAME_RULE = `must have 1 to ${USER_NAME_CHARS_MAX} characters and none of & < > " : or control characters`;
 const PASSWORD_RULE = `must have 1 to ${PASSWORD_CHARS_MAX} characters and no control characters`;
-/** RFC 7468, whatever stands around it; whoever uses them looks into them. */
+/** Matches a PEM envelope (RFC 7468) anywhere in the text. The contents are parsed only when used. */
 const CERTIFICATE = /-----BEGIN CERTIFICATE-----\s[^]+\s-----END CERTIFICATE-----/;
 const PRIVATE_KEY = /-----BEGIN ([A-Z]+ )?PRIVATE KEY-----\s[^]+\s-----END ([A-Z]+ )?PRIVATE KEY-----/;
 
 /**
- * How the caller proves itself: a join takes an administrator's password, a token, or a client certificate, and never two of them. A
- * new cluster gets the administrator that is named; a recovery asks other agents for their copies as the administrator of old, and
- * needs nobody's word for a copy that lies here.
+ * Returns the validation rules for credentials. A join needs exactly one of an administrator's password, a token or a
+ * client certificate. A create names the first administrator. A recovery needs an existing administrator to query other
+ * agents, but none for a local copy.
  */
 export function rulesOfCredentials(action: BootstrapAction, request: BootstrapRequest): Rule[] {
   const { credentials, nodes } = request;
@@ -86,13 +86,13 @@ function isGiven(text: string | undefined): boolean {
   return text !== undefined && text !== "";
 }
 
-/** What is wrong with the name of a user; null when nothing is. */
+/** Returns the validation error for a user name, or null if it is valid. */
 export function userNameRule(name: string): string | null {
   const fits = name.length > 0 && name.length <= USER_NAME_CHARS_MAX && !NOT_IN_USER_NAMES.test(name);
   return fits ? null : USERNAME_RULE;
 }
 
-/** What is wrong with a password; null when nothing is. `minLength`: what the cluster wants. */
+/** Returns the validation error for a password, or null if it is valid. `minLength` is the cluster's minimum. */
 export function passwordRule(password: string, minLength = 1): string | null {
   if (minLength > 1 && password.length < minLength) return `must have at least ${minLength} characters`;
   const fits = password.length > 0 && password.length <= PASSWORD_CHARS_MAX && !/\p{Cc}/u.test(password);

@@ -14,32 +14,32 @@ const RACK_RULE =
   "must have at most 63 letters, digits, - or _, start with a letter and end with a letter or digit";
 const PATH_CHARS_MAX = 4096;
 const PATH_RULE = `must be an absolute path of at most ${PATH_CHARS_MAX} characters`;
-/** The bootstrap object: `bigstore_driver`. */
+/** Allowed values of `bigstore_driver` in the bootstrap API. */
 const BIGSTORE_DRIVERS: readonly string[] = ["rocksdb", "speedb"];
 const RETRY_TIME_S_MAX = 3600;
 
-/** What is wrong with the id of a rack; null when nothing is. */
+/** Returns the validation error for a rack id, or null if it is valid. */
 export function rackRule(rackId: string): string | null {
   return RACK_ID.test(rackId) ? null : RACK_RULE;
 }
 
-/** How long one try of an attempt may take before it counts as failed. Milliseconds. */
+/** Timeout for each try of a bootstrap attempt. */
 export const ATTEMPT_MS_MAX = 120_000;
 
-/** How long an attempt may take with all the tries the caller asked for. Milliseconds. */
+/** Returns the total time limit of a bootstrap attempt, including all requested retries. */
 export function attemptMsMax(request: BootstrapRequest): number {
   return ATTEMPT_MS_MAX + request.maxRetries * (ATTEMPT_MS_MAX + request.retryTimeS * 1000);
 }
 
-/** What the host that is asked is, as far as a request may have to fit it. */
+/** State of the receiving host that affects request validation. */
 export interface AskedHost {
-  /** Whether it is a member of a cluster: then it holds a copy of its registry itself. */
+  /** Whether the host is a cluster member and thus has its own registry copy. */
   readonly member: boolean;
 }
 
 /**
- * What is wrong with a request in itself, in the field names of the bootstrap requests: config_error or invalid_license; null when nothing is. Of
- * several mistakes the one is told that has to be mended first: what the action needs before how it is spelt.
+ * Validates a bootstrap request, returning `config_error` (with API field names), `invalid_license` or null. Of several
+ * errors it reports the one to fix first: missing inputs before syntax.
  */
 export function requestError(
   action: BootstrapAction,
@@ -100,7 +100,7 @@ function rules(action: BootstrapAction, request: BootstrapRequest, host: AskedHo
   ];
 }
 
-/** A recovery needs a copy before it needs anything else. */
+/** Requires a recovery to have a source: a backup file, other agents or the local registry. */
 function rulesOfSource({ nodes, recoveryFilename }: BootstrapRequest, { member }: AskedHost): Rule[] {
   const none = recoveryFilename === undefined && nodes.length === 0 && !member;
   return [

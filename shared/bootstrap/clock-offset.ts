@@ -1,18 +1,14 @@
-/** Four readings of two clocks around one exchange, all in milliseconds since the epoch. */
+/** Timestamps of one request and response, in epoch milliseconds, each by that side's own clock. */
 export interface ClockReadings {
-  /** Asker's clock when it asked. */
   readonly sentAt: number;
-  /** Answerer's clock when it heard that. */
   readonly heardAt: number;
-  /** Answerer's clock when it answered. */
   readonly askedAt: number;
-  /** Asker's clock when it got the answer. */
   readonly gotAt: number;
 }
 
 /**
- * How far the asker's clock is ahead of the answerer's (negative: behind), in whole milliseconds; off by at most half the
- * round trip. Source: NTP, RFC 5905, section 8, `theta`, with the sign as seen from the answerer.
+ * Returns how far the client's clock is ahead of the server's (negative if behind), accurate to half the round trip.
+ * This is NTP's `theta` (RFC 5905, section 8) from the server's perspective.
  */
 export function clockOffsetMs({ sentAt, heardAt, askedAt, gotAt }: ClockReadings): number {
   return Math.round((sentAt - heardAt + (gotAt - askedAt)) / 2);

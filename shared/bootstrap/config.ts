@@ -1,32 +1,38 @@
 import type { ClusterPolicy, DnsSuffix } from "#shared/registry/records/cluster.ts";
 
-/** How a host proves that it may join: one of the three, never two. Empty texts count as not given. */
+/** Credentials for a join: exactly one of password, token or client certificate. Empty strings count as absent. */
 export interface JoinCredentials {
-  /** Of an administrator. */
+  /** An administrator's user name and password. */
   readonly username: string;
   readonly password: string;
   /** A join token as text: see agent/bootstrap/protocol/token.ts. */
   readonly token?: string;
-  /** PEM. The certificate's common name is an administrator's name, its issuer one of the cluster's `trusted_ca`. */
+  /**
+   * PEM client certificate and key. The common name must be an administrator's, and the issuer in the cluster's
+   * `trusted_ca`.
+   */
   readonly clientCert?: string;
   readonly clientKey?: string;
-  /** PEM: the API that is asked must show a certificate of this authority. With it the peer id that it tells is believed. */
+  /** PEM CA that must have issued the remote API's certificate, which makes the peer id it reports trustworthy. */
   readonly trustedCa?: string;
 }
 
 /**
- * A bootstrap request in domain form; the dialect checks the wire form and translates. Absent means: not given.
- * Source: bootstrap requests, bodies of create and join, and its documented object.
+ * A bootstrap request, after the API dialect has validated and translated it. Source: the bootstrap API's create and
+ * join bodies and its documented object.
  */
 export interface BootstrapRequest {
   readonly clusterName?: string;
-  /** API addresses of agents to join, or to look for copies at: host or host:port; IPv6 in brackets when with a port. Empty for create. */
+  /**
+   * API addresses (`host` or `host:port`) of agents to join or recover from. IPv6 needs brackets with a port. Empty for
+   * create.
+   */
   readonly nodes: readonly string[];
   /** API port of `nodes` entries without one. Default 9443. */
   readonly apiPort: number;
   readonly credentials: JoinCredentials;
   readonly identity: {
-    /** Of the failed node whose place this host takes; in a recovery, which of the nodes it is. */
+    /** The uid of the failed node that this host replaces, or, in a recovery, the node that it becomes. */
     readonly uid?: number;
     readonly name?: string;
     /** Internal address of this host; default: chosen from its addresses. */
@@ -49,7 +55,7 @@ export interface BootstrapRequest {
   readonly recoveryFilename?: string;
   /** Joins only a cluster all of whose members have at least this version. */
   readonly requiredVersion?: string;
-  /** Tries after the first one for errors that may pass (connect_error). Default 0. */
+  /** Number of retries after transient errors (`connect_error`). Defaults to 0. */
   readonly maxRetries: number;
   /** Longest wait between tries. Seconds. */
   readonly retryTimeS: number;

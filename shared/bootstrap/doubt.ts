@@ -2,8 +2,8 @@ import type { JoinCredentials } from "#shared/bootstrap/config.ts";
 import type { BootstrapAction } from "#shared/bootstrap/machine.ts";
 
 /**
- * What stays open after a bootstrap with these credentials has succeeded; null when nothing does. A password and a token are proven by both sides. A client
- * certificate proves the joiner alone, and the cluster proves itself by its own certificate, if somebody looks at that.
+ * Returns a warning if these credentials leave the cluster unauthenticated, otherwise null. Passwords and tokens
+ * authenticate both sides; with a client certificate, the cluster is verified only if `trustedCa` is given.
  */
 export function doubtOf(
   action: BootstrapAction,

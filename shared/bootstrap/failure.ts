@@ -7,7 +7,7 @@ import { isKind, type AppError } from "#shared/errors/app-error.ts";
 import { classOf, type ErrorClass } from "#shared/errors/classes.ts";
 import type { ErrorKind } from "#shared/errors/kinds.ts";
 
-/** Under which code of the bootstrap requests ("Error codes") an attempt is told that failed by an error of this class. */
+/** Maps each error class to a code from the bootstrap API's "Error codes" table. */
 const CODES = {
   bad_input: "config_error",
   too_large: "config_error",
@@ -31,7 +31,7 @@ const CODES = {
   internal_error: "internal_error",
 } as const satisfies Record<ErrorClass, BootstrapErrorCode>;
 
-/** Kinds that are neither a code themselves nor told as their class. */
+/** Error kinds whose bootstrap code differs from that of their class. */
 const EXCEPTIONS: Partial<Record<ErrorKind, BootstrapErrorCode>> = {
   member_name_exists: "config_error",
   zone_exists: "config_error",
@@ -41,7 +41,7 @@ const EXCEPTIONS: Partial<Record<ErrorKind, BootstrapErrorCode>> = {
   upgrade_required: "node_config_mismatch",
 };
 
-/** Whether the bootstrap requests list the kind as a code of the bootstrap. */
+/** Returns whether the error kind is itself a bootstrap API error code. */
 export function isBootstrapError(kind: ErrorKind): kind is BootstrapErrorCode {
   return (BOOTSTRAP_ERROR_CODES as readonly string[]).includes(kind);
 }
@@ -50,18 +50,18 @@ function codeOf(kind: ErrorKind): BootstrapErrorCode {
   return isBootstrapError(kind) ? kind : (EXCEPTIONS[kind] ?? CODES[classOf(kind)]);
 }
 
-/** An expected error as the failure of an attempt: its code, its sentence and its facts. */
+/** Converts an `AppError` to a bootstrap failure with its code, message and details. */
 export function toFailure(error: AppError): BootstrapFailure {
   const code = codeOf(error.kind);
   if (!isKind(error, "member_name_exists"))
     return { code, details: { ...error.facts, message: error.message } };
-  // Its own words do not know the request: the field whose value the cluster cannot take.
+  // The registry's error does not name the offending request field, so add it.
   const field = "node.identity.name";
   const rule = `another member is already called ${error.facts.name}; give this host another name`;
   return { code, details: { ...error.facts, field, rule, message: `${field}: ${rule}` } };
 }
 
-/** Whether trying again, here or at another agent, may help without anybody doing anything. */
+/** Returns whether a retry, possibly at another agent, may succeed without operator action. */
 export function mayPass(failure: BootstrapFailure): boolean {
   return failure.code === "connect_error";
 }

@@ -3,21 +3,21 @@ import type { Member } from "#shared/registry/records/member.ts";
 
 import { NEW_KEY } from "./ways-out.ts";
 
-/** What a sponsor knows of the key of a host that asks to join. */
+/** How a joining host's key is already used in the cluster. */
 export interface KnownKey {
   /** The member that has this key; null when the registry has none. */
   readonly owner: Pick<Member, "uid" | "name" | "addr" | "status" | "failedAt"> | null;
-  /** Whether that member answers as one while the host asks: then they are two. */
+  /** Whether the key's owner is responding as a member, which means that the joiner is a second host. */
   readonly answers: boolean;
   /** Whether the key's owner votes, or is about to. */
   readonly votes: boolean;
 }
 
 /**
- * Why a host must not join with its key; null when it may, also as a member whose first join broke off.
+ * Returns why a host may not join with its key, or null if it may, including when retrying an interrupted join.
  *
- * Whoever took part once has made promises that lay in its store. Without that it could break them, and read the beginning of the log,
- * in which it may be the only voter, as the present.
+ * A former participant that lost its store could contradict its earlier votes and acknowledgements, and could mistake
+ * an early configuration, in which it may be the only voter, for the current one.
  */
 export function knownKeyRefusal({ owner, answers, votes }: KnownKey): AppError<"config_error"> | null {
   const refuse = (rule: string): AppError<"config_error"> =>

@@ -1,11 +1,11 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 
-/** Bootstrap requests, path segment and `action`. */
+/** Actions of the bootstrap API, used as path segment and as `action`. */
 export const BOOTSTRAP_ACTIONS = ["create_cluster", "join_cluster", "recover_cluster"] as const;
 export type BootstrapAction = (typeof BOOTSTRAP_ACTIONS)[number];
 
-/** Bootstrap requests, table "Error codes". */
+/** Codes from the bootstrap API's "Error codes" table. */
 export const BOOTSTRAP_ERROR_CODES = [
   "config_error",
   "connect_error",
@@ -29,9 +29,9 @@ export interface BootstrapFailure {
   readonly details: { readonly message: string } & { readonly [key: string]: unknown };
 }
 
-/** One part of an attempt, for showing. `end` is null while it works or when it never ended. */
+/** One step of a bootstrap attempt, for display. `end` is null while it runs or if it never finished. */
 export interface BootstrapStepRecord {
-  /** Such as `preflight`, `contact`, `authenticate`, `admit`, `catch_up`. */
+  /** Step name, e.g. `preflight`, `contact`, `authenticate`, `admit` or `catch_up`. */
   readonly name: string;
   readonly state: "running" | "done" | "failed";
   readonly start: EpochMs;
@@ -45,11 +45,11 @@ interface Completed {
   readonly startedAt: EpochMs;
   readonly endedAt: EpochMs;
   readonly steps?: readonly BootstrapStepRecord[];
-  /** See doubtOf. */
+  /** Warning that the cluster's identity was not verified; see `doubtOf`. */
   readonly doubt?: string;
 }
 
-/** A recovery that a member tried and that failed: it is the member it was before. */
+/** A member's failed recovery attempt, which left its membership unchanged. */
 export interface FailedRecovery {
   readonly failure: BootstrapFailure;
   readonly attempt: number;
@@ -63,22 +63,22 @@ interface UnderWayState {
   readonly attempt: number;
   readonly startedAt: EpochMs;
   /**
-   * Set when a member recovers the cluster that it has lost: how it became one, and the incarnation it lived in. Whatever becomes of
-   * the attempt, what it holds on its disk stays until another incarnation has taken its place.
+   * The previous membership and incarnation, set when a member recovers its own cluster. Its stored data is retained,
+   * whatever the outcome, until a new incarnation replaces it.
    */
   readonly member?: Completed & { readonly incarnation: number };
 }
 
 /**
- * Where this host's bootstrap stands. `initiated`: accepted, not begun; `running`: the action works
- * (`creating_cluster`, `joining_cluster`, `recovering_cluster` on the wire). A POST is taken in `idle` and `error` only, and a
- * recovery also by a member whose cluster has no leader.
+ * This host's bootstrap state. `initiated` is accepted but not started; `running` appears in the API as
+ * `creating_cluster`, `joining_cluster` or `recovering_cluster`. A POST is accepted only in `idle` and `error`, except
+ * that a member of a leaderless cluster may start a recovery.
  */
 export type BootstrapState =
   /**
-   * `reason`: why a host that was in a cluster is out of it. `retired`: the peer id that it had there, which may never come back:
-   * the agent makes itself another one before it joins anew. `clusterGoesOn`: that cluster lives without this host, which must not read its
-   * secrets any more.
+   * `reason`: why the host left its former cluster. `retired`: its former peer id, which can never be reused, so the
+   * agent generates a new one before joining. `clusterGoesOn`: that cluster still exists, so the host must no longer
+   * read its secrets.
    */
   | {
       readonly name: "idle";
@@ -89,17 +89,17 @@ export type BootstrapState =
   | ({ readonly name: "initiated" } & UnderWayState)
   | ({ readonly name: "running" } & UnderWayState)
   | ({ readonly name: "error"; readonly failure: BootstrapFailure } & Completed)
-  /** `recovery`: the last attempt was a recovery that failed; the host is a member all the same. */
+  /** `recovery` is set if the last attempt was a failed recovery; the host is still a member. */
   | ({ readonly name: "completed"; readonly recovery?: FailedRecovery } & Completed);
 
 /**
- * What may happen to a bootstrap. `at` is wall-clock time, for showing; how long something took is told apart from it,
- * because wall clocks jump.
+ * Inputs of the bootstrap state machine. `at` is wall-clock time for display; durations are passed separately because
+ * wall clocks jump.
  */
 export type BootstrapEvent =
   /**
-   * Somebody asks for an attempt (the POST). `lost`: the incarnation of the cluster that this host is a member of, when no leader
-   * of it is known; then, and only then, a member may recover it.
+   * A POST requests an attempt. `lost` is this member's cluster incarnation if it has no leader; only then may a member
+   * recover it.
    */
   | {
       readonly type: "requested";
@@ -107,28 +107,32 @@ export type BootstrapEvent =
       readonly at: EpochMs;
       readonly lost?: number | null;
     }
-  /** The action of this attempt starts to work: what an earlier one left on the disk is gone. */
+  /** The attempt has started, and leftovers of earlier attempts have been removed from disk. */
   | { readonly type: "begun"; readonly attempt: number }
-  /** The action of this attempt is over and has taken back what it did, unless it succeeded (`failure` null). */
+  /** The attempt has either succeeded (`failure` is null) or failed and rolled back its changes. */
   | {
       readonly type: "ended";
       readonly attempt: number;
       readonly failure: BootstrapFailure | null;
       readonly at: EpochMs;
       readonly steps?: readonly BootstrapStepRecord[];
-      /** What stays open although it succeeded. */
+      /** Warning that the join succeeded without verifying the cluster's identity. */
       readonly doubt?: string | null;
     }
-  /** Time passes: the attempt runs for `elapsedMs` and may take `limitMs`. */
+  /** Timer tick: the attempt has run for `elapsedMs` of its allowed `limitMs`. */
   | {
       readonly type: "ticked";
       readonly attempt: number;
       readonly elapsedMs: number;
       readonly limitMs: number;
     }
-  /** The agent starts anew; `incarnation`: of the cluster whose record is on its disk, null without one. First event of each life. */
+  /**
+   * First event after each agent start. `incarnation` comes from the stored cluster identity, or is null without one.
+   */
   | { readonly type: "restarted"; readonly incarnation: number | null; readonly at: EpochMs }
-  /** The cluster took this host out for good, and the peer id that it has with it; or it gave way or was given up. */
+  /**
+   * This host and its peer id were permanently removed, or its cluster was dissolved or discarded after a split brain.
+   */
   | {
       readonly type: "removed";
       readonly reason: string;
@@ -139,9 +143,9 @@ export type BootstrapEvent =
 /** What the driver does once the new state is on disk. */
 export type BootstrapEffect =
   | { readonly type: "run"; readonly action: BootstrapAction; readonly attempt: number }
-  /** The attempt must stop and take back what it did; it then ends with this failure. */
+  /** Stop the attempt and roll it back; it then ends with this failure. */
   | { readonly type: "abort"; readonly attempt: number; readonly failure: BootstrapFailure }
-  /** Log, snapshots and cluster identity go from the disk. */
+  /** Delete the log, snapshots and cluster identity from disk. */
   | { readonly type: "forget" };
 
 export type BootstrapStep =
@@ -149,13 +153,15 @@ export type BootstrapStep =
   | { readonly refused: "already_in_cluster" | "bootstrap_in_progress" };
 
 /**
- * One step of a host's bootstrap (Redis Enterprise, "Bootstrap requests").
+ * Applies one event to a host's bootstrap state (Redis Enterprise, "Bootstrap requests").
  *
- * Invariants: `initiated` is on disk before the request is answered, so that nobody polls an older error. An answer of an
- * abandoned attempt changes nothing, for its number no longer matches. Whatever an attempt to create or join left half-done is
- * taken back, after a restart too: nobody was told that it completed, and a host takes part in elections only after
- * `completed` is on disk. A recovery that has reached the disk is never taken back, and one that has not never takes from a member
- * what it holds. `completed` is never reported without a cluster identity on disk.
+ * Invariants:
+ * - `initiated` is persisted before the response, so polling clients never see an older error.
+ * - Events from an abandoned attempt are ignored, as their attempt number no longer matches.
+ * - An unfinished create or join is rolled back, even after a restart: it was never reported complete, and a host votes
+ *   only after `completed` is persisted.
+ * - A persisted recovery is never rolled back, and an unpersisted one never deletes a member's data.
+ * - `completed` is never reported without a cluster identity on disk.
  */
 export function stepBootstrap(state: BootstrapState, event: BootstrapEvent): BootstrapStep {
   switch (event.type) {
@@ -196,12 +202,11 @@ export function stepBootstrap(state: BootstrapState, event: BootstrapEvent): Boo
 
 type UnderWay = Extract<BootstrapState, { name: "initiated" | "running" }>;
 
-/** Whether an attempt is under way. */
 export function isUnderWay(state: BootstrapState): state is UnderWay {
   return state.name === "initiated" || state.name === "running";
 }
 
-/** Whether this host is a member of a cluster; one that recovers its cluster is one all the while. */
+/** Returns whether this host is a cluster member, including while it recovers its own cluster. */
 export function isMember(state: BootstrapState): boolean {
   return state.name === "completed" || (isUnderWay(state) && state.member !== undefined);
 }
@@ -253,7 +258,7 @@ function restarted(state: BootstrapState, incarnation: number | null, at: EpochM
   }
 }
 
-/** What a restart makes of an attempt that was under way. */
+/** Resolves an attempt that was interrupted by an agent restart. */
 function interrupted(state: UnderWay, incarnation: number | null, at: EpochMs): BootstrapStep {
   const { action, member } = state;
   const undone = member === undefined ? "what it had begun is undone" : "this host is the member that it was";
@@ -266,7 +271,8 @@ function interrupted(state: UnderWay, incarnation: number | null, at: EpochMs): 
     return { state: ended(state, { failure, at }), effects: [] };
   }
   const { member: _member, ...stranger } = state;
-  // A member's record that is gone was not taken by the recovery. What else is left of it may be all that there is.
+  // A recovery never deletes a member's cluster identity. If that is missing anyway, keep the remaining data, which may
+  // be the last copy.
   return {
     state: ended(stranger, { failure, at }),
     effects: member === undefined ? [{ type: "forget" }] : [],
@@ -274,9 +280,9 @@ function interrupted(state: UnderWay, incarnation: number | null, at: EpochMs): 
 }
 
 /**
- * Whether a recovery has come as far as the disk: then nothing takes it back. Others may have heard of the new incarnation already and
- * have given up what they held. It is on the disk whole or not at all; and when an attempt is `running`, nothing older is there but
- * the cluster of a member, with its own incarnation.
+ * Returns whether a recovery has been persisted. It is then irreversible, since other hosts may already have discarded
+ * their data for it. The write is atomic, and while `running` the only older identity on disk can be a member's own
+ * incarnation.
  */
 export function hasRecovered(state: BootstrapState, incarnation: number | null): boolean {
   if (state.name !== "running" || state.action !== "recover_cluster" || incarnation === null) return false;

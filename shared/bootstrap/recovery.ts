@@ -11,78 +11,78 @@ import type { RegistryState } from "#shared/registry/state.ts";
 export interface CopyInfo {
   /** `store`: this host's own; `file`: a backup; `agent`: what another agent holds. */
   readonly source: "store" | "file" | "agent";
-  /** Path of the file, address of the agent; the host's own name for its store. */
+  /** Location of the copy: a file path, an agent's address, or this host's name for the local store. */
   readonly where: string;
-  /** Who holds it; null for a file. */
+  /** Peer that holds the copy; null for a file. */
   readonly peer: MemberId | null;
   readonly clusterId: string;
   readonly clusterName: string;
   readonly incarnation: number;
-  /** See ClusterIdentity.lineage; absent in a cluster that was never recovered, and where it is not known: in a file. */
+  /** Id of the recovery behind this copy (`ClusterIdentity.lineage`). Absent for files and never-recovered clusters. */
   readonly lineage?: string;
-  /** Term and index of its last entry: the copy with the greatest pair has everything that any other one has. */
+  /** Term and index of the copy's last entry. The copy with the highest pair is the most complete. */
   readonly term: number;
   readonly index: number;
-  /** The log's own time at its last entry. */
+  /** Timestamp of the copy's last log entry. */
   readonly at: EpochMs;
-  /** How long ago its holder last knew that it had everything that was committed; null when it never did, or for a file. Milliseconds. */
+  /** Time since the holder last confirmed that it had every committed entry; null if it never did, or for a file. */
   readonly ageMs: number | null;
 }
 
-/** What a recovery would do: the rehearsal's answer, and what the action then does. */
+/** Plan that a recovery executes and a dry run returns. */
 export interface RecoveryPlan {
-  /** Best first. */
+  /** Available registry copies, best first. */
   readonly candidates: readonly CopyInfo[];
   readonly chosen: CopyInfo;
-  /** Incarnation of the cluster afterwards. */
+  /** Cluster incarnation after the recovery. */
   readonly incarnation: number;
-  /** Which node this host will be. */
+  /** This host's uid after the recovery. */
   readonly uid: number;
   /** Members that must join again, as replacements, with these uids. */
   readonly rejoin: readonly { readonly uid: number; readonly name: string }[];
-  /** Who could not be asked, and why: what only they had is lost. */
+  /** Agents that could not be queried, and why. Data that only they held is lost. */
   readonly unreachable: readonly { readonly address: string; readonly cause: string }[];
-  /** What may be lost, in sentences; empty when every member's copy was seen. */
+  /** Descriptions of possible data loss; empty if every member's copy was inspected. */
   readonly losses: readonly string[];
 }
 
-/** What an agent tells anybody who asks for its copy. */
+/** Cluster status that an agent reports, without authentication, to a recovering host. */
 export interface Witness {
-  /** Where it was asked. */
+  /** Address at which the agent was queried. */
   readonly where: string;
   readonly clusterId: string;
   readonly incarnation: number;
-  /** Whether it knows a leader. */
+  /** Whether the agent currently has a leader. */
   readonly leader: boolean;
-  /** Whether it is recovering the cluster itself at this moment. */
+  /** Whether the agent is itself running a recovery. */
   readonly recovering: boolean;
 }
 
-/** A place whose copy was not seen. `denied`: who answers there did not accept the credentials. */
+/** An address whose registry copy could not be inspected. `denied` means that it rejected the credentials. */
 export interface Unseen {
   readonly address: string;
   readonly cause: string;
   readonly denied: boolean;
 }
 
-/** All that could be found out about what is left of a cluster. */
+/** Findings about the surviving copies and agents of a cluster. */
 export interface Survey {
-  /** This host's own cluster, whether its copy could be read or not, and whether it knows a leader of it; null when it is in none. */
+  /** This host's cluster and leader status, even if its copy is unreadable. Null if it is not a member. */
   readonly own: { readonly clusterId: string; readonly incarnation: number; readonly leader: boolean } | null;
   readonly copies: readonly CopyInfo[];
-  /** Every other agent that answered. */
+  /** Status of every other agent that responded. */
   readonly witnesses: readonly Witness[];
   readonly unseen: readonly Unseen[];
 }
 
-/** The copy to start from, and what else is known of the same cluster. */
+/** The registry copy chosen for a recovery, with the alternatives. */
 export interface Choice {
   readonly chosen: CopyInfo;
-  /** Best first, the chosen one among them. */
+  /** Eligible copies, best first, including the chosen one. */
   readonly candidates: readonly CopyInfo[];
-  /** What was found and has no part in it, in sentences. */
+  /** Descriptions of copies and agents that were found but excluded. */
   readonly leftOut: readonly string[];
-  /** Of the cluster from now on. */
+  /** Cluster incarnation after the recovery. */
   readonly incarnation: number;
 }
 
@@ -92,11 +92,11 @@ export function byNewestCopy(a: CopyInfo, b: CopyInfo): number {
 }
 
 /**
- * Which copy a recovery starts from: the file if one was given, else the newest one. By the election rule of Raft the newest log has
- * every entry that was ever committed, as far as any of the logs seen has it.
+ * Chooses the registry copy to recover from: the backup file if given, otherwise the newest. By Raft's election rule,
+ * the newest log has every committed entry found in any of the others.
  *
- * Throws AppError: config_error when the cluster is not lost (somebody knows a leader, or it was recovered already), when nothing
- * can be recovered from, or when what was found is not of one cluster; access_denied when nobody accepted the credentials.
+ * Throws `config_error` if the cluster still has a leader or was already recovered, if there is no copy, or if the
+ * copies are from different clusters; `access_denied` if no agent accepted the credentials.
  */
 export function chooseCopy(
   survey: Survey,
@@ -129,7 +129,7 @@ export function chooseCopy(
   };
 }
 
-/** What the recovery will do. `after`: the state it makes of the chosen copy for this host. */
+/** Builds the recovery plan. `after` is the registry state that the recovery will produce. */
 export function planOf(
   { chosen, candidates, leftOut, incarnation }: Choice,
   after: Readonly<RegistryState>,
@@ -144,7 +144,7 @@ export function planOf(
   return { candidates, chosen, incarnation, uid: own.uid, rejoin, unreachable, losses };
 }
 
-/** The cluster that all copies are of; null when there are none. */
+/** Returns the cluster id shared by all copies, or null if there are none. Throws if they differ. */
 function onlyCluster(copies: readonly CopyInfo[]): string | null {
   const [first] = copies;
   const other = copies.find(({ clusterId }) => clusterId !== first?.clusterId);
@@ -154,15 +154,15 @@ function onlyCluster(copies: readonly CopyInfo[]): string | null {
 }
 
 /**
- * The copies of the first one's cluster and history. Two recoveries that were made apart have histories of their own: term and index
- * of the one say nothing about the other.
+ * Selects the copies that share one cluster and lineage. Terms and indexes of independent recoveries are not
+ * comparable.
  */
 function ofOneKind(
   first: CopyInfo,
   copies: readonly CopyInfo[],
 ): { readonly chosen: CopyInfo; readonly others: readonly CopyInfo[]; readonly leftOut: readonly string[] } {
   const same = copies.filter(({ clusterId }) => clusterId === first.clusterId);
-  // Of two histories this host's own is the one to go on with; without it somebody has to say which.
+  // Prefer this host's own lineage. Without a local copy, the operator must choose.
   const own = same.find(({ source, incarnation }) => source === "store" && incarnation === first.incarnation);
   const anchor = own ?? first;
   const apart = same.filter((copy) => isApart(copy, anchor));
@@ -183,7 +183,10 @@ function isApart(a: CopyInfo, b: CopyInfo): boolean {
   return known && a.incarnation === b.incarnation && a.lineage !== b.lineage;
 }
 
-/** Before anything else: where a leader is known no copy is given, and that none was found would mislead. */
+/**
+ * Throws if an agent has a leader or is recovering. Checked first, since such agents withhold their copies and "no copy
+ * found" would mislead.
+ */
 function refuseWhileAlive(members: readonly Witness[]): void {
   for (const { where, leader, recovering } of members) {
     if (leader) throw refused(`${where} knows a leader of the cluster; it is not lost: join it`);
@@ -228,7 +231,7 @@ function nothingFound(
   });
 }
 
-/** What a given file lacks. A copy that was chosen for being the newest lacks nothing that another one has. */
+/** Describes the data that a chosen backup file lacks. A copy from any other source is already the newest. */
 function staleness(chosen: CopyInfo, candidates: readonly CopyInfo[]): string[] {
   if (chosen.source !== "file") return [];
   const newer = candidates.filter((copy) => byNewestCopy(copy, chosen) < 0);
@@ -251,7 +254,6 @@ function listed(names: readonly string[]): string {
   return [...names.slice(0, REFUSAL_NAMES_MAX), ...(more > 0 ? [`and ${more} more`] : [])].join(", ");
 }
 
-/** The action itself cannot be done now. */
 function refused(rule: string): AppError<"config_error"> {
   return new AppError("config_error", { field: "action", rule });
 }

@@ -1,40 +1,41 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** What a member of the cluster says to the question whether the asker still belongs to it. */
+/** A member's response to a host's query about its own membership. */
 export interface MembershipAnswer {
-  /** Who says so; proven by the channel. */
+  /** The responding peer, authenticated by the channel. */
   readonly peer: MemberId;
   readonly clusterId: string;
   readonly incarnation: number;
-  /** Index of the entry that took the asker out for good; null when that is not known there. */
+  /** Log index at which the querying host was removed, or null if the responder has no such record. */
   readonly removedAt: number | null;
 }
 
-/** What the asker knows for itself. */
+/** The querying host's local view of its membership. */
 export interface OwnMembership {
   readonly clusterId: string;
   readonly incarnation: number;
-  /** The other members, by its own copy of the registry. */
+  /** The other members according to the local registry. */
   readonly others: ReadonlySet<MemberId>;
-  /** How far its own copy goes; there it still is a member. */
+  /** Last applied index of the local registry, at which this host is still a member. */
   readonly index: number;
-  /** How long it has heard nothing of its cluster. Milliseconds. */
+  /** Time since contact with the cluster was lost. */
   readonly lostForMs: number;
 }
 
-/** So many must say so, where there are so many: one member that errs or lies can evict nobody. */
+/**
+ * Members that must confirm a removal, if that many exist, so that one faulty or malicious member cannot evict a host.
+ */
 const WITNESSES_MIN = 2;
 /**
- * After this long one is enough: the others that it knows may be gone themselves. Whom nobody else has reached for a minute, a
- * liar could have kept from its cluster as well.
+ * Time after which one confirmation of a removal suffices, as the other known members may be gone. An attacker able to
+ * isolate the host this long could exclude it anyway.
  */
 const PATIENCE_MS = 60_000;
 
 /**
- * Whether an agent may believe that it was removed while it was away. It counts only the words of peers that its own registry
- * lists as members, about its own cluster and incarnation, and a removal that comes after all it has seen itself; of those that
- * answered more than half must say so, and at least two where there are two others. One alone is believed when it is the only
- * other member, or when for long nobody else has answered.
+ * Returns whether the responses prove that this host was removed while offline. Counts only known members of the same
+ * cluster and incarnation, and only removals after the local index. More than half of the responders, and at least two,
+ * must confirm. One suffices if it is the only other member, or after `SINGLE_WITNESS_AFTER_MS`.
  */
 export function isRemoved(own: OwnMembership, answers: readonly MembershipAnswer[]): boolean {
   const heard = new Map<MemberId, boolean>();
@@ -49,9 +50,9 @@ export function isRemoved(own: OwnMembership, answers: readonly MembershipAnswer
 }
 
 /**
- * Who of the members says that the cluster lives in a later incarnation, and in which: it was recovered, and this host is no part of it
- * any more. Null when nobody does. One member of this very cluster is enough, as it is when it says so in a hello on the mesh: only
- * members that lost their majority are recovered from, so a majority of witnesses may never be had again.
+ * Returns the member reporting the latest newer incarnation, meaning that the cluster was recovered without this host,
+ * or null. One member suffices, as in a mesh handshake: recovery follows quorum loss, so a majority may never be
+ * available.
  */
 export function outlivedBy(
   own: Pick<OwnMembership, "clusterId" | "incarnation" | "others">,

@@ -1,2 +1,2 @@
-/** One thing that may be wrong with a request: the field as the bootstrap requests name it, and what would be right. */
+/** One validation check: whether it failed, the bootstrap API field name, and the requirement. */
 export type Rule = readonly [wrong: boolean, field: string, rule: string];

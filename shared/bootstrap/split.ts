@@ -1,71 +1,73 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 
-// A recovery cannot tell members that are lost from members that are cut off. Where the former incarnation goes on, the cluster is split:
-// two incarnations of it live. A person decides which of them gives way.
+// A recovery cannot distinguish lost members from partitioned ones. If the old incarnation keeps running, the result is
+// a split brain, and an operator decides which side to discard.
 //
-// Whether an incarnation has outlived its recovery is told by durations, each measured on one host. A clock that was set meanwhile can make
-// a host stay or give way, with its backup; never one that has a leader. A member whose log ends before those joined who tell it of the
-// recovery takes them for strangers, and stays until it is started anew.
+// Whether the old side had a leader after the recovery is determined from durations, each measured on one host. A clock
+// change can make a leaderless host wrongly stay or leave (with a backup), but never a host that has a leader. A member
+// whose log predates the joins of the peers reporting the recovery treats them as non-members, and stays until it is
+// restarted.
 
-/** Another incarnation of this cluster that lives, as a member of this one knows it. */
+/** The other side of a split brain: another live incarnation of this cluster. */
 export interface Split {
   readonly incarnation: number;
-  /** A member of it that this host's registry lists. */
+  /** A member of the other side that is listed in the local registry. */
   readonly peer: MemberId;
-  /** Index of the last log entry here that the other one has as well; null when it is not known. */
+  /** Index of the last local log entry that both sides share, or null if unknown. */
   readonly partedAt: number | null;
 }
 
-/** What a member knows of the leaders of its incarnation. */
+/** A member's evidence of a leader on its own side of a split. */
 export interface Leadership {
   /** Whether there is a leader with a majority now. */
   readonly led: boolean;
-  /** How long ago this host last had proof of one; null: it never had. Milliseconds. */
+  /** Time since this host last had evidence of a leader with quorum, or null if it never had any. */
   readonly ledMsAgo: number | null;
-  /** How long this host has seen none since it met the later incarnation. Milliseconds. */
+  /** Time without a leader since the newer cluster incarnation was detected. */
   readonly leaderlessMs: number;
 }
 
-/** What a member knows of a later incarnation. */
 export interface LaterIncarnation {
-  /** How long ago it parted from the member's, at least. Milliseconds. */
+  /** Lower bound on the time since the recovery that created the newer incarnation. */
   readonly recoveredMsAgo: number;
-  /** Whether it has met others of the member's incarnation that live. */
+  /** Whether the recovered cluster has detected that the old incarnation is still live. */
   readonly knowsSplit: boolean;
 }
 
 /**
- * `stands`: its incarnation lives, and gives way only when a person says so. `gives_way`: it is what was left of a lost cluster.
- * `waits`: it may still find a leader.
+ * `stands`: this side is live and leaves only on an operator's request. `gives_way`: it is a remnant of a lost cluster
+ * and leaves. `waits`: it may still elect a leader.
  */
 export type Stance = "stands" | "waits" | "gives_way";
 
-/** Members that were switched off or cut off find each other and a leader within this time. Milliseconds. */
+/** Time within which restarted or reconnected members find each other and elect a leader. */
 export const ELECTION_MS = 10_000;
 
-/** What a member does when it meets a later incarnation of its cluster. Only durations are compared, so clocks may differ. */
+/**
+ * Decides whether a member stays, waits or leaves on detecting a newer incarnation. Compares only durations, so clock
+ * skew is harmless.
+ */
 export function stanceOf(own: Leadership, later: LaterIncarnation): Stance {
   if (own.led || later.knowsSplit || hasOutlived(own.ledMsAgo, later.recoveredMsAgo)) return "stands";
   return own.leaderlessMs < ELECTION_MS ? "waits" : "gives_way";
 }
 
-/** Whether an incarnation still had a leader after the recovery that was to replace it. */
 export function hasOutlived(ledMsAgo: number | null, recoveredMsAgo: number): boolean {
   return ledMsAgo !== null && ledMsAgo < recoveredMsAgo;
 }
 
-/** A recovery, as the host that made it remembers it. */
+/** A past recovery, as recorded by the host that ran it. */
 export interface PastRecovery {
-  /** Incarnation of the copy that it started from, and index of its last entry. */
+  /** Incarnation and last log index of the copy that was recovered. */
   readonly incarnation: number;
   readonly index: number;
   readonly at: EpochMs;
 }
 
 /**
- * The recovery by which the present incarnation parted from an earlier one: the first that started from it or from a later one. Null when
- * none is known.
+ * Returns the recovery at which the cluster diverged from the given incarnation: the first one based on that or a later
+ * incarnation. Returns null if none is known.
  */
 export function partingFrom(incarnation: number, recoveries: readonly PastRecovery[]): PastRecovery | null {
   const later = recoveries.filter((one) => one.incarnation >= incarnation);

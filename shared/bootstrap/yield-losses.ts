@@ -5,7 +5,7 @@ import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { Split } from "./split.ts";
 
-/** What this side of a split loses by yielding. Without a split, a yield is refused and loses nothing. */
+/** Lists what is lost by discarding this side of a split brain. Empty without a split, when the request is refused. */
 export function yieldLosses(state: Readonly<RegistryState>, split: Split | null): Loss[] {
   if (split === null) return [];
   const hosts = membersByUid(state).filter(({ peer, failedAt }) => peer !== split.peer && failedAt === null);

@@ -3,7 +3,7 @@ import { becomeLeader } from "./leader.ts";
 import type { Message } from "./messages.ts";
 import { isSoleVoter, tally } from "./quorum.ts";
 
-/** §9.6: asks whether an election could be won, without changing anybody's term. */
+/** Starts a pre-vote (§9.6), which tests whether an election could be won without changing any term. */
 export function preCampaign(state: CoreState): void {
   state.role = { name: "pre_candidate", votes: new Map([[state.id, true]]) };
   state.leader = null;
@@ -17,9 +17,9 @@ export function preCampaign(state: CoreState): void {
 }
 
 /**
- * §3.4: begins a new term and asks for votes. `transfer`: the old leader asked for it (§3.10).
+ * Starts a new term and requests votes (§3.4). `transfer` marks a leadership transfer (§3.10).
  *
- * The own vote counts when it is on disk, like everybody else's: see `ownVoteSaved`.
+ * The candidate's own vote counts only once it is persisted; see `ownVoteSaved`.
  */
 export function campaign(state: CoreState, transfer: boolean): void {
   state.role = { name: "candidate", votes: new Map() };
@@ -40,7 +40,7 @@ function otherVoters(state: CoreState): string[] {
   return [...new Set([...voters, ...outgoing])].filter((member) => member !== state.id);
 }
 
-/** The disk holds the vote for itself in this term. */
+/** Counts the candidate's vote for itself once it has been persisted. */
 export function ownVoteSaved(state: CoreState, campaigning: Campaign): void {
   campaigning.votes.set(state.id, true);
   count(state, campaigning);

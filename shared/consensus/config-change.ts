@@ -7,15 +7,14 @@ import { byText } from "#shared/lib/order.ts";
 import { type Entry, VoterConfig } from "./messages.ts";
 import { isJoint } from "./quorum.ts";
 
-/** Before anything is known: nobody votes, so nobody can be elected. */
+/** Initial configuration: it has no voters, so no leader can be elected. */
 const NOBODY: VoterConfig = { voters: [], outgoing: [], learners: [] };
 
-/** The text of a `config` entry. */
 export function encodeConfig(config: VoterConfig): string {
   return JSON.stringify(config);
 }
 
-/** The configuration in a `config` entry's text; null when it is none, so that a peer cannot plant a broken one. */
+/** Parses a `config` entry. Returns null if invalid, so that a peer cannot inject a broken configuration. */
 export function decodeConfig(data: string): VoterConfig | null {
   try {
     const value: unknown = JSON.parse(data);
@@ -25,7 +24,7 @@ export function decodeConfig(data: string): VoterConfig | null {
   }
 }
 
-/** What somebody wants the configuration to become. */
+/** The desired voters and learners. */
 export interface ConfigTarget {
   readonly voters: readonly MemberId[];
   readonly learners: readonly MemberId[];
@@ -82,7 +81,7 @@ export class ConfigHistory {
     return this.#newest.config;
   }
 
-  /** The index it came from: of its entry, or of the snapshot that held it. */
+  /** Log index of the entry or snapshot that holds the current configuration. */
   get currentIndex(): number {
     return this.#newest.index;
   }
@@ -93,12 +92,14 @@ export class ConfigHistory {
     return newest;
   }
 
-  /** A snapshot's configuration holds from its index on; what was committed before it stays known until it is installed. */
+  /**
+   * Records a snapshot's configuration. Earlier committed configurations are retained until the snapshot is installed.
+   */
   restored(index: number, config: VoterConfig): void {
     this.#since.push({ index, config });
   }
 
-  /** Takes note of an entry that was just appended. */
+  /** Records an appended entry if it is a configuration. */
   appended(entry: Entry): void {
     if (entry.kind !== "config") return;
     const config = decodeConfig(entry.data);
@@ -106,7 +107,7 @@ export class ConfigHistory {
     this.#since.push({ index: entry.index, config });
   }
 
-  /** The log lost this index and everything after it. */
+  /** Drops the configurations at or after a truncated log index. */
   truncated(from: number): void {
     while (this.#since.length > 1 && this.currentIndex >= from) this.#since.pop();
   }
@@ -116,7 +117,7 @@ export class ConfigHistory {
     return (this.#since.findLast((since) => since.index <= index) ?? this.#newest).config;
   }
 
-  /** Nobody will ask for configurations older than the one at this index. */
+  /** Discards configurations older than the one in effect at this index. */
   compacted(index: number): void {
     const keep = this.#since.findLastIndex((since) => since.index <= index);
     if (keep > 0) this.#since.splice(0, keep);

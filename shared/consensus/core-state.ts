@@ -10,16 +10,15 @@ import { isVoter } from "./quorum.ts";
 import type { ReadQueue } from "./reads.ts";
 import type { CoreOptions, CoreStart, HardState, ReadState } from "./ready.ts";
 
-/** What only a member that campaigns knows. */
+/** State specific to a candidate or pre-candidate. */
 export interface Campaign {
   readonly name: "pre_candidate" | "candidate";
   readonly votes: Map<MemberId, boolean>;
 }
 
-/** What only a leader knows. */
 export interface Leadership {
   readonly name: "leader";
-  /** Every other voter and learner of the newest configuration. */
+  /** Replication progress of every other voter and learner in the latest configuration. */
   readonly progress: Map<MemberId, Progress>;
   readonly reads: ReadQueue;
   /** The member leadership is being handed to, and for how many ticks. */
@@ -31,8 +30,8 @@ export interface Leadership {
 export type RoleState = { readonly name: "follower" } | Campaign | Leadership;
 
 /**
- * Everything a member of the cluster knows, shared by the files of the three roles. It changes only itself: messages and
- * answers gather in the out-trays until the driver takes them.
+ * Raft state shared by the follower, candidate and leader code. It does no I/O: messages and read results queue up
+ * until the driver takes them.
  */
 export class CoreState {
   readonly id: MemberId;
@@ -43,19 +42,19 @@ export class CoreState {
   role: RoleState = { name: "follower" };
   term: number;
   vote: MemberId | null;
-  /** The leader of this term, if known; itself when it leads. */
+  /** The leader of the current term, which may be this member, or null if unknown. */
   leader: MemberId | null = null;
-  /** Ticks since the leader was heard, a vote was granted, or a campaign began; for a leader: since it checked its quorum. */
+  /** Ticks since the last leader message, granted vote or campaign start. On a leader, since the last quorum check. */
   elapsed = 0;
-  /** Ticks without a leader after which it campaigns; drawn anew each time, so that ties do not repeat (§3.4). */
+  /** Election timeout in ticks, randomized on each reset so that split votes do not repeat (§3.4). */
   timeout = 0;
   /** A received snapshot that is not durable yet. */
   incoming: SnapshotMeta | null = null;
-  /** Index of the snapshot that the leader of this term told this follower to fetch; 0 if none. */
+  /** Index of the snapshot that the current leader offered to this follower, or 0. */
   offered = 0;
   /** Term and vote known to be on disk. */
   durable: { readonly term: number; readonly vote: MemberId | null };
-  /** Messages that may leave before anything is saved, and messages that promise what is being saved. */
+  /** Outgoing messages: `sendNow` may go before the state is persisted, `sendAfter` only afterwards. */
   sendNow: Message[] = [];
   sendAfter: Message[] = [];
   reads: ReadState[] = [];
@@ -88,16 +87,16 @@ export class CoreState {
   }
 
   /**
-   * May campaign: it votes, and its log is not waiting for a snapshot. Until the configuration without it is committed, a
-   * voter may still be needed: the others may lack that entry, and then none of them could win against its longer log
-   * (§4.2.2, figure 4.6).
+   * Whether this member may campaign: it is a voter and has no snapshot pending. A removed voter qualifies until its
+   * removal commits, since the others may lack that entry and be unable to win against its longer log (§4.2.2, figure
+   * 4.6).
    */
   get electable(): boolean {
     const voter = isVoter(this.config, this.id) || isVoter(this.configs.at(this.log.commit), this.id);
     return voter && this.incoming === null;
   }
 
-  /** A leader was heard within the shortest election timeout (§4.2.3): nobody else needs votes now. */
+  /** Whether a leader was active within the minimum election timeout, so vote requests are refused (§4.2.3). */
   get hasLiveLeader(): boolean {
     return this.leader === this.id || (this.leader !== null && this.elapsed < this.options.electionTicks);
   }
@@ -108,7 +107,7 @@ export class CoreState {
     this.timeout = electionTicks + Math.floor((random() * electionTicks) / 2);
   }
 
-  /** Adopts a term, never a lower one, and follows. Readers that trusted this leadership must ask again. */
+  /** Becomes a follower in the same or a higher term. Pending reads on a former leader fail and must be retried. */
   becomeFollower(term: number, leader: MemberId | null): void {
     assert(term >= this.term, "terms never fall");
     if (this.role.name === "leader") {
@@ -124,7 +123,7 @@ export class CoreState {
     this.resetTimer();
   }
 
-  /** Appends to the log; a configuration in it holds from now on. */
+  /** Appends entries to the log. Configuration entries take effect immediately. */
   append(entries: readonly Entry[]): void {
     this.log.append(entries);
     for (const entry of entries) this.configs.appended(entry);

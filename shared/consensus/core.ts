@@ -41,13 +41,12 @@ import type {
 } from "./ready.ts";
 
 /**
- * One member's part in Raft, written from the dissertation ("Consensus: Bridging Theory and Practice", D. Ongaro, 2014);
- * section numbers in this folder are its own. This file sorts events by role and term and deals out work; what each role
- * does is in `follower.ts`, `candidate.ts` and `leader.ts`.
+ * Raft for one member, following "Consensus: Bridging Theory and Practice" (D. Ongaro, 2014), which the section numbers
+ * in this directory refer to. Dispatches events by role and term to `follower.ts`, `candidate.ts` and `leader.ts`.
  */
 export class RaftCore implements Consensus {
   readonly #state: CoreState;
-  /** What the disk holds of term, vote and commit, or will hold once the last Ready is saved. */
+  /** The hard state that is on disk, or will be once the last `Ready` is saved. */
   #emitted: HardState;
   #outstanding: Ready | null = null;
 
@@ -95,7 +94,7 @@ export class RaftCore implements Consensus {
       return;
     }
     if (message.term > state.term) {
-      // §4.2.3: whoever was cut off or removed must not depose a leader that the others hear.
+      // §4.2.3: a partitioned or removed member must not depose a live leader.
       if (message.type === "vote" && !message.transfer && state.hasLiveLeader) return;
       if (message.type === "pre_vote_answer" && message.granted) return;
       state.becomeFollower(message.term, null);
@@ -103,7 +102,7 @@ export class RaftCore implements Consensus {
     this.#stepInTerm(message);
   }
 
-  /** A sender with an older term learns the newer one, so that a deposed leader or a late candidate gives up. */
+  /** Responds to a message from an older term with the current term, so that a stale leader or candidate steps down. */
   #answerStale(message: Message): void {
     const { id, term, sendAfter } = this.#state;
     const to = message.from;
@@ -119,7 +118,7 @@ export class RaftCore implements Consensus {
         sendAfter.push({ type: "heartbeat_answer", from: id, to, term, round: 0 });
         return;
       case "pre_vote_answer":
-        // Its term is the voter's own; a voter that is behind may still grant.
+        // A pre-vote response carries the voter's own term, and a voter in an older term may still grant it.
         this.#stepInTerm(message);
         return;
       case "commit":
@@ -138,7 +137,7 @@ export class RaftCore implements Consensus {
       case "commit":
       case "heartbeat":
       case "snapshot":
-        // Only one leader in a term: it cannot be this one unless a peer lies.
+        // A term has only one leader, so a leader receives these messages only from a faulty peer.
         if (state.role.name === "leader") return;
         this.#follow(message.from);
         if (message.type === "append") onAppend(state, message);

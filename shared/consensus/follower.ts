@@ -13,10 +13,10 @@ type VoteRequest = Extract<Message, { type: "vote" }>;
 type PreVoteRequest = Extract<Message, { type: "pre_vote" }>;
 
 /**
- * §3.3, §3.5: takes over the leader's entries, if the logs agree before them.
+ * Appends the leader's entries if the preceding entry matches (§3.3, §3.5).
  *
- * Invariant: nothing committed here is ever replaced. A leader whose log contradicts it is a leftover of an older term than
- * the one that committed (this agent may have been fed); it gets no answer and will be deposed.
+ * Committed entries are never replaced. A leader that contradicts them is from an older term (this agent may have
+ * pulled them from a peer); it gets no response and will be deposed.
  */
 export function onAppend(state: CoreState, message: Append): void {
   const { log } = state;
@@ -49,7 +49,9 @@ function merge(state: CoreState, entries: readonly Entry[]): boolean {
   return true;
 }
 
-/** Whether the entries continue each other from an index and term on, within a term, with readable configurations. */
+/**
+ * Returns whether the entries have consecutive indexes, non-decreasing terms up to `maxTerm`, and valid configurations.
+ */
 function wellFormed(entries: readonly Entry[], from: number, fromTerm: number, maxTerm: number): boolean {
   let term = fromTerm;
   return entries.every((entry, i) => {
@@ -64,7 +66,9 @@ function acknowledge(state: CoreState, to: MemberId, index: number): void {
   state.sendAfter.push({ type: "append_answer", from: id, to, term, ok: true, index, hintTerm: 0 });
 }
 
-/** Tells where the logs may still agree: skips all entries of terms the leader cannot have there (§3.3). */
+/**
+ * Rejects an append with a hint of where the logs may match, skipping terms that the leader cannot have there (§3.3).
+ */
 function rejectAppend(state: CoreState, to: MemberId, prevIndex: number, prevTerm: number): void {
   const { id, term, log } = state;
   const index = log.lastWithTermAtMost(prevIndex, prevTerm, log.commit);
@@ -82,9 +86,9 @@ export function onHeartbeat(state: CoreState, message: Heartbeat): void {
 const TURN_TICKS = 2;
 
 /**
- * A leader whose connection is gone is no live one. Its followers take turns by their place among the voters, so that they do not take
- * votes from each other; the first campaigns with the next tick. What they begin with is a pre-vote: where only the connection broke, the
- * others refuse it, and the leader's next message makes all as it was.
+ * Starts an early election when the leader's connection drops. Followers are staggered by their position among the
+ * voters to avoid split votes; the first campaigns on the next tick. If only the connection broke, the pre-vote fails
+ * and the leader's next message restores the previous state.
  */
 export function leaderDisconnected(state: CoreState, member: MemberId): void {
   if (state.role.name !== "follower" || state.leader !== member) return;
@@ -94,13 +98,13 @@ export function leaderDisconnected(state: CoreState, member: MemberId): void {
   if (place >= 0) state.elapsed = Math.max(0, state.timeout - 1 - TURN_TICKS * place);
 }
 
-/** The driver fetches the body; here it is only noted what the leader offered, or answered that it is not needed. */
+/** Records the leader's snapshot offer, or acknowledges it if it is not needed. The driver fetches the body. */
 export function onSnapshotOffer(state: CoreState, message: Offer): void {
   if (message.meta.index <= state.log.commit) acknowledge(state, message.from, message.meta.index);
   else state.offered = message.meta.index;
 }
 
-/** §3.4, §3.6.1: one vote in a term, for a log at least as long, and it is on disk before the answer leaves. */
+/** Grants at most one vote per term, to an up-to-date log, and persists it before responding (§3.4, §3.6.1). */
 export function onVote(state: CoreState, message: VoteRequest): void {
   const { id, term, log } = state;
   const free = state.vote === message.from || (state.vote === null && state.leader === null);
@@ -112,7 +116,7 @@ export function onVote(state: CoreState, message: VoteRequest): void {
   state.sendAfter.push({ type: "vote_answer", from: id, to: message.from, term, granted });
 }
 
-/** §9.6: the answer always carries this voter's term, so that a candidate that is behind in terms catches up. */
+/** Handles a pre-vote (§9.6). The response carries this voter's term, so a candidate in an older term catches up. */
 export function onPreVote(state: CoreState, message: PreVoteRequest): void {
   const { id, term, log } = state;
   const { from: to, term: asked } = message;
@@ -121,9 +125,9 @@ export function onPreVote(state: CoreState, message: PreVoteRequest): void {
 }
 
 /**
- * Committed entries from any member. They may raise the term, for no member has voted in a term above its own; they never
- * lower the commit index. Pull from `commit + 1`: above it this log may hold what was never committed, and only entries that
- * begin there can overrule it.
+ * Adds committed entries pulled from any member. They may raise the term, which is safe as no member has voted above
+ * its own term, and never lower the commit index. Pull from `commit + 1`: later local entries may be uncommitted, and
+ * only a batch starting there can replace them.
  */
 export function feed(
   state: CoreState,
@@ -143,14 +147,14 @@ export function feed(
   const news = committed.filter((entry) => entry.index > log.commit);
   const differs = news.some((entry) => entry.index <= lastBefore && log.termAt(entry.index) !== entry.term);
   if (last.term > state.term) state.becomeFollower(last.term, null);
-  // A campaign was judged by a log that turns out not to be the cluster's, and a leader of such a log is a leftover.
+  // The local log conflicts with committed entries, so any campaign or leadership based on it is invalid.
   else if (differs && state.role.name !== "follower") state.becomeFollower(state.term, null);
   if (!merge(state, news)) return "nothing_new";
   log.commitTo(last.index);
   return "taken";
 }
 
-/** Whether this log has another entry where there can be only this one, which is committed. */
+/** Returns whether the local log conflicts with a committed entry in a way that Raft cannot produce. */
 function contradicts(log: RaftLog, { index, term, kind, data }: Entry): boolean {
   if (index < log.first || index > log.last) return false;
   const [own] = log.slice(index, index);
@@ -158,7 +162,10 @@ function contradicts(log: RaftLog, { index, term, kind, data }: Entry): boolean 
   return own.kind !== kind || own.data !== data;
 }
 
-/** A snapshot's body is here. False: the log already reaches as far, or has just been told that it does. */
+/**
+ * Accepts a fetched snapshot. Returns false if the log already covers it, in which case at most the commit index
+ * advances.
+ */
 export function installSnapshot(state: CoreState, meta: SnapshotMeta): boolean {
   const { log } = state;
   if (meta.index <= log.commit) return false;
@@ -174,7 +181,7 @@ export function installSnapshot(state: CoreState, meta: SnapshotMeta): boolean {
     log.restore(meta);
     state.incoming = meta;
   }
-  // Both logs hold the committed prefix up to what the leader offered; beyond it nothing is promised.
+  // Acknowledge only up to the offered index; beyond it, the logs are not known to match.
   if (state.leader !== null && offered > 0) acknowledge(state, state.leader, offered);
   return !known;
 }

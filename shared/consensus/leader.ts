@@ -11,7 +11,7 @@ import { ReadQueue } from "./reads.ts";
 import type { ConfigChangeResult, ProposeResult } from "./ready.ts";
 import { chooseTransferee } from "./transferee.ts";
 
-/** The election is won: takes over and appends the no-op that lets older entries commit (§3.6.2). */
+/** Becomes leader after winning an election, and appends the no-op that lets older entries commit (§3.6.2). */
 export function becomeLeader(state: CoreState): void {
   assert(state.role.name === "candidate", "only a candidate becomes leader");
   assert(state.durable.term === state.term, "a leader's term is on its disk before it sends anything");
@@ -35,7 +35,7 @@ function appendOwn(state: CoreState, kind: Entry["kind"], data: readonly string[
   state.append(data.map((text, i): Entry => ({ index: log.last + 1 + i, term, kind, data: text })));
 }
 
-/** Keeps one progress for every other member of the newest configuration. */
+/** Maintains one `Progress` for each other member of the latest configuration. */
 function followConfig(state: CoreState, lead: Leadership, active: boolean): void {
   const { voters, outgoing, learners } = state.config;
   const members = new Set([...voters, ...outgoing, ...learners]);
@@ -60,7 +60,7 @@ export function tickLeader(state: CoreState, lead: Leadership): void {
   checkQuorum(state, lead);
 }
 
-/** Ticks before the next one that brings a heartbeat, and with it a look at the quorum, or the end of a transfer. */
+/** Returns the number of idle ticks before the next heartbeat and quorum check, or transfer timeout. */
 export function leaderRestTicks(state: CoreState, lead: Leadership): number {
   const { heartbeatTicks, electionTicks } = state.options;
   const due = heartbeatTicks - lead.ticksSinceHeartbeat;
@@ -68,9 +68,8 @@ export function leaderRestTicks(state: CoreState, lead: Leadership): number {
 }
 
 /**
- * §6.2: a leader that has not heard from a majority within an election timeout (and up to the next heartbeat) steps down, so that clients
- * look elsewhere.
- * Once in such a time it gives up waiting for snapshots: the follower is told again.
+ * Steps down if no quorum has responded within an election timeout, rounded up to a heartbeat, so that clients go
+ * elsewhere (§6.2). Also repeats pending snapshot offers once per election timeout.
  */
 function checkQuorum(state: CoreState, lead: Leadership): void {
   const { heartbeatTicks, electionTicks } = state.options;
@@ -96,11 +95,11 @@ export function stepLeader(state: CoreState, lead: Leadership, message: Message)
   const progress = lead.progress.get(message.from);
   if (progress === undefined) return;
   if (message.type === "heartbeat_answer") {
-    // A round that was never sent proves nothing, and must not answer reads to come.
+    // Ignore a heartbeat round that was never sent; it must not confirm future reads.
     if (message.round > lead.reads.round) return;
     progress.heartbeatAnswered(message.round, state.log.last);
     settleReads(state, lead);
-    // The request to campaign may have been lost; one that comes twice finds a later term and is ignored.
+    // Resend `timeout_now` in case it was lost. A duplicate arrives in a later term and is ignored.
     if (lead.transfer?.to === message.from) sendTimeoutNow(state, lead);
     return;
   }
@@ -111,7 +110,7 @@ export function stepLeader(state: CoreState, lead: Leadership, message: Message)
     if (lead.transfer?.to === message.from) sendTimeoutNow(state, lead);
   } else {
     const { log } = state;
-    // Down to one below what can still be compared here: there, only the snapshot helps.
+    // Search down to one index below the comparable log; a follower that far behind needs a snapshot.
     progress.rejected(log.lastWithTermAtMost(message.index, message.hintTerm, log.first - 2));
   }
 }
@@ -135,8 +134,8 @@ export function advanceCommit(state: CoreState, lead: Leadership): void {
 }
 
 /**
- * §4.2.2: the configuration without this leader is committed, so it steps down; and because its followers would wait for a
- * whole election timeout, it asks the one that is furthest to campaign at once (§3.10).
+ * Steps down once this leader's removal has committed (§4.2.2), and makes the most up-to-date follower campaign
+ * immediately to avoid an election timeout (§3.10).
  */
 function handOver(state: CoreState, lead: Leadership): void {
   flushLeader(state, lead);
@@ -149,7 +148,8 @@ function adoptConfig(state: CoreState, lead: Leadership, config: VoterConfig): v
   appendOwn(state, "config", [encodeConfig(config)]);
   followConfig(state, lead, true);
   advanceCommit(state, lead);
-  // Who is left may have answered already; a leader that votes alone gets no answer any more that would be the occasion.
+  // The new quorum may already have confirmed pending reads, and a sole voter gets no further responses to trigger that
+  // check.
   settleReads(state, lead);
 }
 
@@ -194,7 +194,7 @@ export function transferTo(state: CoreState, lead: Leadership, member: MemberId)
   return true;
 }
 
-/** §3.10: once the heir has the whole log, it may campaign without waiting. */
+/** Sends `timeout_now` to the transfer target once it has the whole log (§3.10). */
 function sendTimeoutNow(state: CoreState, lead: Leadership): void {
   if (lead.transfer === null) return;
   const { to } = lead.transfer;
@@ -202,7 +202,7 @@ function sendTimeoutNow(state: CoreState, lead: Leadership): void {
   state.sendNow.push({ type: "timeout_now", from: state.id, to, term: state.term });
 }
 
-/** False when too many readers wait already. */
+/** Queues a read index request. Returns false if too many are pending. */
 export function addRead(lead: Leadership, context: string): boolean {
   if (lead.reads.size >= INDEX_WAITERS_MAX) return false;
   lead.reads.add(context);
@@ -228,7 +228,7 @@ function wantsAppend(state: CoreState, progress: Progress): boolean {
   return !progress.paused && (progress.nudge || progress.next <= state.log.last);
 }
 
-/** What may be committed at a follower: no more than what is known to be there. */
+/** Returns the commit index to send to a follower, capped at the entries it is known to have. */
 function commitAt(state: CoreState, progress: Progress): number {
   return Math.min(progress.certain, state.log.commit);
 }
@@ -242,7 +242,7 @@ export function leaderHasWork(state: CoreState, lead: Leadership): boolean {
   return false;
 }
 
-/** Turns what followers lack into messages, as late as possible so that proposals share them. */
+/** Generates pending messages to followers, as late as possible so that proposals are batched. */
 export function flushLeader(state: CoreState, lead: Leadership): void {
   const { log, id, term } = state;
   const opens = canOpenReads(state, lead);

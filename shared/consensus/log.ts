@@ -3,7 +3,7 @@ import { assert } from "#shared/lib/assert.ts";
 import type { Entry, SnapshotMeta } from "./messages.ts";
 import type { CoreStart } from "./ready.ts";
 
-/** What an entry weighs beside its text when batches are cut: index, term and kind on the wire. */
+/** Estimated wire size of an entry's index, term and kind, used for sizing batches. */
 const ENTRY_OVERHEAD_BYTES = 64;
 /** Entries in one batch: what the schema of an append message allows. */
 const ENTRIES_PER_BATCH_MAX = 8192;
@@ -14,18 +14,18 @@ export function entryBytes(entry: Entry): number {
 }
 
 /**
- * The log in memory, and how far it is durable, committed, handed out and applied.
+ * The in-memory Raft log, with its durable, committed, delivered and applied positions.
  *
- * Entries sit in one array behind a base: index `base + 1 + i` is at place `i`. The base is the last index that was
- * forgotten; its term is kept so that the first entry can still be matched (§5, log compaction).
+ * Index `base + 1 + i` is at array position `i`. `base` is the last compacted index; its term is retained for log
+ * matching (§5).
  *
- * Invariants: applied ≤ handed ≤ min(commit, durable); base ≤ snapshot.index ≤ applied except while a received snapshot waits;
- * terms never fall from one entry to the next; nothing at or below commit is ever truncated.
+ * Invariants: applied ≤ delivered ≤ min(commit, durable); base ≤ snapshot.index ≤ applied, except while a received
+ * snapshot is pending; terms never decrease; committed entries are never truncated.
  */
 export class RaftLog {
   #entries: Entry[];
   #base: number;
-  /** Null after a restart with a tail older than the snapshot: the entry before the tail is not known any more. */
+  /** Term of the last compacted entry. Null (unknown) after a restart with a log that starts before the snapshot. */
   #baseTerm: number | null;
   #snapshot: SnapshotMeta | null;
   #commit: number;
@@ -111,7 +111,10 @@ export class RaftLog {
     return this.#entries[index - this.#base - 1]?.term ?? null;
   }
 
-  /** §5.4.1 (dissertation §3.6.1): whether a log that ends so is at least as up to date as this one. */
+  /**
+   * Returns whether a log with this last index and term is at least as up to date as the local one (Raft paper §5.4.1,
+   * dissertation §3.6.1).
+   */
   isUpToDate(lastIndex: number, lastTerm: number): boolean {
     return lastTerm > this.lastTerm || (lastTerm === this.lastTerm && lastIndex >= this.last);
   }
@@ -173,7 +176,7 @@ export class RaftLog {
     return at;
   }
 
-  /** A received snapshot replaces everything. */
+  /** Replaces the whole log with a received snapshot. */
   restore(meta: SnapshotMeta): void {
     assert(meta.index > this.#commit, "a snapshot never takes back what is committed");
     this.#entries = [];
@@ -200,17 +203,17 @@ export class RaftLog {
     this.#base = upTo;
   }
 
-  /** Whether there are entries that a Ready has not taken yet. */
+  /** Whether any entries have yet to be included in a `Ready` for saving. */
   get hasUnsaved(): boolean {
     return this.last > Math.max(this.#durable, this.#saving);
   }
 
-  /** Whether there are committed, durable entries that a Ready has not taken yet. */
+  /** Whether any committed, durable entries have yet to be included in a `Ready` for applying. */
   get hasUnapplied(): boolean {
     return Math.min(this.#commit, this.#durable) > this.#handed;
   }
 
-  /** Takes what must be saved now. */
+  /** Returns the truncation and entries to persist, and marks them as being saved. */
   takeUnsaved(): { readonly truncateFrom: number | null; readonly entries: readonly Entry[] } {
     const truncateFrom = this.#truncateFrom;
     const entries = this.#entries.slice(this.#durable - this.#base);
@@ -220,13 +223,13 @@ export class RaftLog {
     return { truncateFrom, entries };
   }
 
-  /** What `takeUnsaved` gave is durable, as far as it was not truncated meanwhile. */
+  /** Marks the entries from `takeUnsaved` as durable, except any truncated since. */
   saved(): void {
     this.#durable = Math.max(this.#durable, this.#saving);
     this.#saving = 0;
   }
 
-  /** Takes committed entries that are durable here. */
+  /** Returns the next committed, locally durable entries to apply. */
   takeUnapplied(maxBytes: number): readonly Entry[] {
     const to = Math.min(this.#commit, this.#durable);
     if (to <= this.#handed) return [];
@@ -243,8 +246,8 @@ export class RaftLog {
 }
 
 /**
- * The retained entries, unless they do not belong to the snapshot: a crash between installing a snapshot and clearing the log
- * leaves entries that end before it, or that another history wrote.
+ * Returns the stored entries, or none if they do not match the snapshot. A crash between installing a snapshot and
+ * clearing the log leaves outdated or conflicting entries.
  */
 function entriesThatFit({ snapshot, entries }: CoreStart): Entry[] {
   const first = entries[0];

@@ -2,9 +2,8 @@ import { Type, type Static } from "typebox";
 
 import { APPEND_BYTES_MAX } from "#shared/lib/limits.ts";
 
-// What voters say to each other, as schemas: everything from the network is checked before it is used.
-// Message kinds and fields follow the Raft dissertation (Ongaro, 2014): §3.3–3.6, §4 (membership), §6.4 (ReadIndex),
-// §9.6 (pre-vote), §3.10 (leader transfer).
+// Schemas of Raft messages; all network input is validated before use. They follow the Raft dissertation (Ongaro,
+// 2014): §3.3–3.6, §4 (membership), §6.4 (ReadIndex), §9.6 (pre-vote), §3.10 (leadership transfer).
 
 const Index = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 const Term = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
@@ -31,18 +30,18 @@ export const Entry = Type.Object({
 });
 export type Entry = Readonly<Static<typeof Entry>>;
 
-/** What stands at the front of a snapshot: the last index it contains, that entry's term, the configuration there. */
+/** Snapshot metadata: the last included index, its term, and the voter configuration at that index. */
 export const SnapshotMeta = Type.Object({ index: Index, term: Term, config: VoterConfig });
 export type SnapshotMeta = Readonly<Static<typeof SnapshotMeta>>;
 
 const head = { from: Member, to: Member, term: Term };
 
 export const Message = Type.Union([
-  /** §9.6: would you vote for me in `term`? Changes nobody's state. */
+  /** Pre-vote request for `term` (§9.6). It changes no state on the receiver. */
   Type.Object({ type: Type.Literal("pre_vote"), ...head, lastIndex: Index, lastTerm: Term }),
   /** The rejecting voter returns its own term, so that a candidate behind in terms catches up (openraft#1796). */
   Type.Object({ type: Type.Literal("pre_vote_answer"), ...head, granted: Type.Boolean(), asked: Term }),
-  /** `transfer` marks an election the old leader asked for (§3.10): it is not held back by the live-leader rule. */
+  /** Vote request. `transfer` marks a leadership transfer (§3.10), which voters accept even with a live leader. */
   Type.Object({
     type: Type.Literal("vote"),
     ...head,
@@ -60,8 +59,8 @@ export const Message = Type.Union([
     commit: Index,
   }),
   /**
-   * `ok`: the follower's log matches the leader's up to `index`, durably. Otherwise `index` and `hintTerm` tell where
-   * to probe next (§3.3, conflict search by term).
+   * Append response. If `ok`, the follower's durable log matches up to `index`; otherwise `index` and `hintTerm`
+   * indicate where to probe next (§3.3).
    */
   Type.Object({
     type: Type.Literal("append_answer"),
@@ -71,8 +70,8 @@ export const Message = Type.Union([
     hintTerm: Term,
   }),
   /**
-   * What the follower holds durably is committed up to here. Told as soon as it is so, and not answered: if it gets lost, a
-   * heartbeat says the same a little later.
+   * Notifies a follower that its durable entries are committed up to this index. Not acknowledged: the next heartbeat
+   * repeats it.
    */
   Type.Object({ type: Type.Literal("commit"), ...head, commit: Index }),
   /** `round` numbers the leader's heartbeats; its echo proves leadership at the time of a read (§6.4). */
@@ -80,7 +79,7 @@ export const Message = Type.Union([
   Type.Object({ type: Type.Literal("heartbeat_answer"), ...head, round: Index }),
   /** The follower is behind the leader's log: it must fetch the snapshot (the body travels outside the core). */
   Type.Object({ type: Type.Literal("snapshot"), ...head, meta: SnapshotMeta }),
-  /** §3.10: campaign at once. */
+  /** Makes the recipient start an election immediately (§3.10). */
   Type.Object({ type: Type.Literal("timeout_now"), ...head }),
 ]);
 export type Message = Readonly<Static<typeof Message>>;

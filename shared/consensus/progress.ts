@@ -4,33 +4,33 @@ import { entryBytes } from "./log.ts";
 import type { Entry } from "./messages.ts";
 
 /**
- * What the leader knows about one follower's log, and how fast it may send (dissertation §10.2.1 pipelining, with the three
- * states that practice added: see "Progress" in the documentation of etcd's raft).
+ * The leader's replication state and flow control for one follower (dissertation §10.2.1; states as in "Progress" of
+ * etcd's raft).
  *
- * - `probe`: it is not known where the logs agree; one append at a time, until an answer or a heartbeat answer comes.
- * - `replicate`: they agree up to `match`; appends are sent ahead of the answers, up to a window.
- * - `snapshot`: the follower needs entries that are forgotten here; nothing is sent until it holds the snapshot.
+ * - `probe`: the match point is unknown; one append is sent per append or heartbeat response.
+ * - `replicate`: logs match up to `match`; appends are pipelined up to a window.
+ * - `snapshot`: the follower needs compacted entries; no appends are sent until it has the snapshot.
  */
 export class Progress {
   /** Last index known to be durable at the follower and equal to the leader's. */
   match = 0;
   /** First index not yet sent. */
   next: number;
-  /** Whether it answered this leader within an election timeout. */
+  /** Whether the follower responded within the last election timeout. */
   active: boolean;
-  /** Ticks since it answered, or since this leader began to wait for it; counted with each heartbeat. */
+  /** Ticks since the follower last responded or tracking started; updated on each heartbeat. */
   silentTicks = 0;
-  /** Highest commit index it was told. */
+  /** Highest commit index sent to the follower. */
   toldCommit = 0;
-  /** Last heartbeat round it answered. */
+  /** Latest heartbeat round that the follower acknowledged. */
   round = 0;
-  /** An append is wanted even if it carries nothing: it asks where the logs agree. */
+  /** Whether to send an append even without entries, to find where the logs match. */
   nudge = true;
   #state: "probe" | "replicate" | "snapshot" = "probe";
   #probeSent = false;
-  /** It has come back and not yet shown that it still has what it had acknowledged: its disk may have been set back. */
+  /** True from a reconnect until the follower confirms its log, since its disk may have been rolled back. */
   #returned = false;
-  /** Appends under way, oldest first: last index, and about how many bytes. */
+  /** In-flight appends, oldest first, with last index and approximate size. */
   #inFlight: { readonly last: number; readonly bytes: number }[] = [];
   #inFlightBytes = 0;
 
@@ -39,7 +39,7 @@ export class Progress {
     this.active = active;
   }
 
-  /** Up to where it is certain to hold the leader's log. */
+  /** Last index confirmed to be on the follower; 0 after a reconnect until it acknowledges again. */
   get certain(): number {
     return this.#returned ? 0 : this.match;
   }
@@ -48,7 +48,7 @@ export class Progress {
     return this.#state;
   }
 
-  /** Nothing may be sent until the follower is heard from. */
+  /** Whether appends are paused until the follower responds. */
   get paused(): boolean {
     switch (this.#state) {
       case "probe":
@@ -62,7 +62,7 @@ export class Progress {
     }
   }
 
-  /** An append with these entries has left. */
+  /** Records that an append with these entries was sent. */
   sent(entries: readonly Entry[]): void {
     this.nudge = false;
     if (this.#state === "probe") {
@@ -77,12 +77,12 @@ export class Progress {
     this.#inFlightBytes += bytes;
   }
 
-  /** The oldest appends have arrived, or are given up. */
+  /** Removes the oldest appends, acknowledged or abandoned, from the in-flight window. */
   #arrived(count: number): void {
     for (const { bytes } of this.#inFlight.splice(0, count)) this.#inFlightBytes -= bytes;
   }
 
-  /** The follower's log agrees up to this index. True if that was news. */
+  /** Records that the follower's log matches up to this index. Returns whether `match` advanced. */
   acknowledged(index: number, servableFrom: number): boolean {
     this.#returned = false;
     const news = index > this.match;
@@ -99,8 +99,8 @@ export class Progress {
   }
 
   /**
-   * The follower's log does not agree at the place it was asked about; `lastCandidate` is the last index where it might.
-   * An answer from before what is known by now changes nothing, unless it has just come back: then it has lost what it had.
+   * Handles a rejected append; `lastCandidate` is the highest index that may match. A rejection below `match` is stale
+   * and ignored, except after a reconnect, when it means that the follower lost entries.
    */
   rejected(lastCandidate: number): void {
     if (this.#state === "snapshot" || (lastCandidate < this.match && !this.#returned)) return;
@@ -110,13 +110,12 @@ export class Progress {
     this.probe(Math.max(this.match + 1, next));
   }
 
-  /** Any answer came. */
   heard(): void {
     this.active = true;
     this.silentTicks = 0;
   }
 
-  /** A heartbeat came back: whatever got lost may be sent again. */
+  /** Handles a heartbeat response, which allows possibly lost appends to be resent. */
   heartbeatAnswered(round: number, last: number): void {
     this.heard();
     this.round = Math.max(this.round, round);
@@ -125,7 +124,7 @@ export class Progress {
     if (this.match < last) this.nudge = true;
   }
 
-  /** Starts over, carefully. */
+  /** Returns to the `probe` state at the given index. */
   probe(next: number): void {
     this.#state = "probe";
     this.#probeSent = false;
@@ -134,14 +133,16 @@ export class Progress {
     this.nudge = true;
   }
 
-  /** The follower could not be reached or could not fetch its snapshot: wait for its next heartbeat answer. */
+  /**
+   * Pauses appends until the next heartbeat response, after the follower was unreachable or failed to fetch a snapshot.
+   */
   unreachable(): void {
     if (this.#state === "probe") return;
     this.probe(this.match + 1);
     this.#probeSent = true;
   }
 
-  /** There is a new connection: what was under way may be lost, and it need not wait for a heartbeat to say so. */
+  /** Probes immediately on a new connection, since in-flight appends may have been lost. */
   connected(): void {
     if (this.#state === "replicate") this.probe(this.match + 1);
     this.#returned = true;
@@ -150,7 +151,7 @@ export class Progress {
     this.nudge = true;
   }
 
-  /** It was told to fetch the snapshot. */
+  /** Pauses appends while the follower fetches a snapshot. */
   awaitSnapshot(): void {
     this.#state = "snapshot";
     this.#arrived(this.#inFlight.length);

@@ -8,7 +8,7 @@ export function isVoter(config: VoterConfig, member: MemberId): boolean {
   return config.voters.includes(member) || config.outgoing.includes(member);
 }
 
-/** Whether a change is half done: two majorities are needed. */
+/** Returns whether this is a joint configuration, which requires two majorities. */
 export function isJoint(config: VoterConfig): boolean {
   return config.outgoing.length > 0;
 }
@@ -37,10 +37,10 @@ export function canElect(config: VoterConfig, missing: readonly MemberId[]): boo
   return tally(config, new Map(missing.map((peer) => [peer, false]))) !== "lost";
 }
 
-/** How an election stands. `lost`: no further answer can win it any more. */
+/** State of an election. `lost` means that the remaining votes cannot produce a win. */
 export type Tally = "won" | "lost" | "open";
 
-/** Counts the answers of voters only; whoever else answered does not matter. */
+/** Counts the votes in an election, ignoring non-voters. */
 export function tally(config: VoterConfig, votes: ReadonlyMap<MemberId, boolean>): Tally {
   const incoming = tallySet(config.voters, votes);
   if (!isJoint(config)) return incoming;

@@ -6,8 +6,8 @@ interface Asked {
 }
 
 /**
- * Read barriers of a leader (ReadIndex, dissertation §6.4): the commit index is noted, then one round of heartbeats that
- * began afterwards must be answered by a majority before anybody may read at that index.
+ * The leader's pending reads (ReadIndex, dissertation §6.4). Each records the commit index and is released when a
+ * quorum acknowledges a later heartbeat round.
  */
 export class ReadQueue {
   #waiting: string[] = [];
@@ -20,12 +20,12 @@ export class ReadQueue {
     return this.#round;
   }
 
-  /** Readers that wait. */
+  /** Number of pending reads. */
   get size(): number {
     return this.#size;
   }
 
-  /** Whether some reader is not yet covered by a round. */
+  /** Whether any read has yet to be assigned to a heartbeat round. */
   get hasWaiting(): boolean {
     return this.#waiting.length > 0;
   }
@@ -35,18 +35,18 @@ export class ReadQueue {
     this.#size += 1;
   }
 
-  /** Heartbeats go out: each time is a round of its own, so that an answer tells which of them it answers. */
+  /** Starts a new heartbeat round. Rounds are numbered so that responses can be matched to them. */
   begin(): void {
     this.#round += 1;
   }
 
-  /** All waiting readers join the round that began last, at this commit index. */
+  /** Assigns all waiting reads to the latest heartbeat round, at this commit index. */
   open(index: number): void {
     this.#asked.push({ round: this.#round, index, contexts: this.#waiting });
     this.#waiting = [];
   }
 
-  /** A majority has answered this round: it proves all rounds up to it. */
+  /** Removes and returns the reads confirmed by a quorum's acknowledgement of this heartbeat round. */
   settle(round: number): Asked[] {
     const open = this.#asked.findIndex((asked) => asked.round > round);
     const settled = this.#asked.splice(0, open === -1 ? this.#asked.length : open);
@@ -54,7 +54,7 @@ export class ReadQueue {
     return settled;
   }
 
-  /** Every reader, none of which can be answered any more. */
+  /** Removes and returns all pending reads after leadership is lost. */
   abandon(): string[] {
     const contexts = [...this.#asked.flatMap((asked) => asked.contexts), ...this.#waiting];
     this.#asked = [];

@@ -1,7 +1,7 @@
 import type { Entry, Message, SnapshotMeta, VoterConfig } from "#shared/consensus/messages.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** What must survive a crash beside the log: dissertation, figure 3.1 ("persistent state"); commit only saves time. */
+/** Raft state persisted alongside the log (dissertation, figure 3.1). `commit` is only an optimization. */
 export interface HardState {
   readonly term: number;
   readonly vote: MemberId | null;
@@ -10,7 +10,7 @@ export interface HardState {
 
 export type Role = "follower" | "pre_candidate" | "candidate" | "leader";
 
-/** What the core reports about itself; read-only. */
+/** Read-only status of the Raft core. */
 export interface CoreStatus {
   readonly id: MemberId;
   readonly role: Role;
@@ -27,29 +27,29 @@ export interface CoreStatus {
   readonly configIndex: number;
   /** The member leadership is being handed to, if any. */
   readonly transferee: MemberId | null;
-  /** Leader only: for each other voter and learner, how far its log is known to match and whether it answered lately. */
+  /** Leader only: replication progress and recent activity of each other voter and learner. */
   readonly progress: ReadonlyMap<
     MemberId,
     { readonly match: number; readonly next: number; readonly active: boolean }
   >;
 }
 
-/** A read barrier that came through: state applied up to `index` is fresh enough for the reader that gave `context`. */
+/** Result of a read index request: the reader identified by `context` may read once `index` is applied. */
 export interface ReadState {
   readonly context: string;
-  /** Null when leadership was lost before it could be proved; the reader must ask again. */
+  /** The read index, or null if leadership was lost before it was confirmed; the reader must retry. */
   readonly index: number | null;
 }
 
 /**
- * Work the core hands to its driver, in this order:
- *  1. `sendNow` may leave at once (a leader's appends and heartbeats need not wait for its own disk, §10.2.1);
- *  2. `snapshot` (if any) has been fetched and must be installed durably, replacing log and state;
- *  3. `truncateFrom`, `entries`, `hardState` are made durable in ONE synced write (`mustSync` says whether it may be unsynced);
- *  4. `sendAfter` leaves (votes and answers: they promise what 3 has made durable);
- *  5. `committed` is applied, in order, after 2 but not necessarily after 3: all of it was durable here before this Ready;
- *     `reads` are answered once `applied` has reached their index;
- *  6. the driver calls `core.advance(ready)`; only then may it ask for the next Ready.
+ * Output of the Raft core, which the driver processes in this order:
+ * 1. Send `sendNow`; a leader's appends and heartbeats need not wait for its disk (§10.2.1).
+ * 2. Durably install the fetched `snapshot`, if any, replacing log and state.
+ * 3. Persist `truncateFrom`, `entries` and `hardState` in ONE write, synced if `mustSync`.
+ * 4. Send `sendAfter`: votes and acknowledgements that depend on step 3.
+ * 5. Apply `committed` in order, after step 2 but possibly before step 3, as it is already durable locally. Serve
+ *   `reads` once their index is applied.
+ * 6. Call `core.advance(ready)` before requesting the next `Ready`.
  */
 export interface Ready {
   readonly sendNow: readonly Message[];
@@ -84,7 +84,7 @@ export type ConfigChangeResult =
         | "unchanged";
     };
 
-/** Where a core starts: what the disk holds. `snapshot` null and no entries: a member that has joined but holds nothing yet. */
+/** Stored state from which the Raft core starts. A newly joined member has no snapshot and no entries. */
 export interface CoreStart {
   readonly hardState: HardState;
   readonly snapshot: SnapshotMeta | null;
@@ -96,7 +96,7 @@ export interface CoreStart {
 
 export interface CoreOptions {
   readonly id: MemberId;
-  /** Shortest election timeout in ticks; each one is drawn anew and up to half as long again. */
+  /** Minimum election timeout in ticks. Each actual timeout is random, up to 1.5 times this. */
   readonly electionTicks: number;
   readonly heartbeatTicks: number;
   /** The only source of randomness: a number in [0, 1). */
@@ -112,9 +112,9 @@ export interface CoreOptions {
 export interface Consensus {
   /** One tick of logical time has passed (the driver decides how long a tick is). */
   tick(): void;
-  /** How many of the next ticks bring nothing, unless something else comes first; Infinity when none ever does. */
+  /** Returns how many upcoming ticks have no effect unless other input arrives; Infinity if none will have any. */
   restTicks(): number;
-  /** Whether `step` takes notice of a message: it does only of those who take part in consensus, as far as is known here. */
+  /** Returns whether `step` would process the message, i.e. its sender is a known consensus participant. */
   hears(message: Message): boolean;
   /**
    * A message from a member, already checked against its schema and against the identity of its sender. After a `snapshot`
@@ -131,34 +131,39 @@ export interface Consensus {
   }): ConfigChangeResult;
   /** Leader only: hands leadership to a voter that is caught up or soon will be (§3.10). False if it cannot begin. */
   transferTo(member: MemberId): boolean;
-  /** Leader only: asks for a read barrier; the answer comes in `Ready.reads` under this context. False if not leader, or if too many wait. */
+  /**
+   * Leader only: requests a read index, delivered in `Ready.reads` under this context. Returns false if not leader or
+   * too many are pending.
+   */
   readIndex(context: string): boolean;
   /**
-   * Entries known to be committed, pulled from any member, in order, starting at or before `status().commit + 1`. They
-   * overrule an uncommitted tail. `gap`: they start later than that, so nothing proves that the logs agree before them; pull
-   * again from `commit + 1` (never from `lastIndex + 1`: what lies above `commit` here may be another history's) or take a snapshot.
-   * `contradiction`: at the same place, of the same term or committed here as well, stands another entry. Consensus never makes that:
-   * one of the two disks was set back to an older state.
+   * Adds committed entries pulled from any member, replacing a conflicting uncommitted tail. They must be in order and
+   * start at or before `status().commit + 1`.
+   *
+   * `gap`: they start later, so the logs are not known to match. Fetch a snapshot or pull from `commit + 1`, never
+   * `lastIndex + 1`, since uncommitted entries may conflict.
+   * `contradiction`: a different local entry has the same index and is committed or has the same term. Raft never
+   * produces this; one of the disks was rolled back.
    */
   feed(entries: readonly Entry[], commit: number): "taken" | "gap" | "nothing_new" | "contradiction";
   /** A snapshot's body has been fetched and verified; it will come out of the next Ready to be installed. False: it is not newer than what is here. */
   installSnapshot(meta: SnapshotMeta): boolean;
-  /** There is a new connection to this member: a leader sends it at once what it lacks, or that it leads. */
+  /** Reports a new connection to a member. A leader immediately sends it an append. */
   connected(member: MemberId): void;
   /**
-   * The connection to this member has ended, and with it mostly its process. If it led, its followers do not wait for their time to run out:
-   * they ask each other soon, one after the other, and whoever still hears the leader says no.
+   * Reports a lost connection, which usually means that the member's process ended. If it was the leader, followers
+   * start staggered pre-votes early; those still in contact with the leader refuse.
    */
   disconnected(member: MemberId): void;
   /** Leader only: a follower could not be reached, or failed to fetch its snapshot; probe it gently. */
   reportUnreachable(member: MemberId): void;
-  /** The state up to `meta.index` is in a durable snapshot; entries up to `upTo` may be forgotten (they stay below as `firstIndex`). */
+  /** Discards log entries up to `upTo`, which the durable snapshot `meta` must cover. */
   compact(meta: SnapshotMeta, upTo: number): void;
   /** Committed entries from an index on, at most about maxBytes of data (at least one if there is one); null if already compacted. */
   committedFrom(index: number, maxBytes: number): readonly Entry[] | null;
   /** Term of the entry at an index; null if unknown here (compacted, or not yet there). */
   termAt(index: number): number | null;
-  /** The voter configuration as of the applied index, for a snapshot's front. */
+  /** Returns the voter configuration at the applied index, for snapshot metadata. */
   appliedConfig(): VoterConfig;
   hasReady(): boolean;
   ready(): Ready;

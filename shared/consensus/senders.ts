@@ -3,9 +3,8 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { Message, VoterConfig } from "./messages.ts";
 import { isVoter } from "./quorum.ts";
 
-/** What a member knows of who votes and who leads. */
 interface Known {
-  /** The newest configuration in its log, and the one that is committed. */
+  /** The latest voter configuration in the log, and the committed one. */
   readonly config: VoterConfig;
   readonly committed: VoterConfig;
   readonly term: number;
@@ -13,11 +12,12 @@ interface Known {
 }
 
 /**
- * Whether a message counts: one of a voter, or of a learner, which may vote by now. So no other member can depose a leader, or write.
+ * Returns whether to accept a Raft message. Only voters and learners (which may have been promoted) count, so no other
+ * member can depose a leader or write.
  *
- * A leader that the newest configuration leaves out goes on until that is committed, and hands over in its term. A member that holds no
- * configuration yet hears everybody. One that is behind may not know a new voter: without a leader that it knows it pulls the log, from
- * which it learns who votes.
+ * A leader removed by the latest configuration is accepted for the rest of its term, to commit the change and hand
+ * over. A member without a configuration accepts all senders. A lagging member that ignores a new voter ends up
+ * leaderless and pulls the log, which updates its configuration.
  */
 export function isHeard({ config, committed, term, leader }: Known, message: Message): boolean {
   const { from } = message;

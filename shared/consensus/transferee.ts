@@ -3,13 +3,13 @@ import type { MemberId } from "#shared/lib/ids.ts";
 
 interface Followers {
   readonly config: Pick<VoterConfig, "voters">;
-  /** For each other voter how far its log is known to match, and whether it answered lately. */
+  /** Match index and recent activity of each other voter. */
   readonly progress: ReadonlyMap<MemberId, { readonly match: number; readonly active: boolean }>;
 }
 
 /**
- * Who should lead next (dissertation §3.10): of the voters that answer this leader, the one whose log is furthest; null when none
- * answers. `among`: only these come into question; any voter when left out.
+ * Returns the responsive voter with the most up-to-date log as the next leader (dissertation §3.10), or null. `among`
+ * restricts the candidates.
  */
 export function chooseTransferee(
   { config, progress }: Followers,

@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-// Who changed what: GET /muster/v1/audit.
+// Schemas of the audit log: GET /muster/v1/audit.
 
 const text = (description: string) => Type.String({ description });
 const textOrNull = (description: string) => Type.Union([Type.String(), Type.Null()], { description });
@@ -25,5 +25,5 @@ export const AuditEntry = Type.Object({
 });
 export type AuditEntry = Static<typeof AuditEntry>;
 
-/** The oldest first. */
+/** Audit entries, oldest first. */
 export const AuditList = Type.Object({ entries: Type.Array(AuditEntry) });

@@ -7,13 +7,13 @@ import { CERTIFICATE_CHARS_MAX } from "#shared/registry/limits.ts";
 const Pem = Type.String({ maxLength: CERTIFICATE_CHARS_MAX / 2 });
 
 export const Authority = Type.Object({
-  /** PEM. Null: there is none yet. */
+  /** The CA certificate in PEM; null if there is no CA yet. */
   certificate: Type.Union([Type.String(), Type.Null()]),
-  /** Whether it issues also to hosts whose certificates an agent before 0.3.0 has made. */
+  /** Whether the CA also issues certificates to hosts whose current ones were generated before 0.3.0. */
   for_all: Type.Boolean(),
 });
 
-/** Both, or neither: then a new one is made. */
+/** Pass both certificate and key to import a CA, or neither to generate one. */
 export const NewAuthority = Type.Object(
   { certificate: Type.Optional(Pem), key: Type.Optional(Pem) },
   { additionalProperties: false },

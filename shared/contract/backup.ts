@@ -7,40 +7,38 @@ import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { decodeState } from "#shared/registry/snapshot.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-// A backup is a text file: one line of JSON, the head, and after the line's end the registry's state as JSON, as snapshots have
-// it. `head -n 1` shows what it is; it holds password verifiers, so it is as secret as they are.
+// A registry backup is a text file: a one-line JSON header (see it with `head -n 1`), then the registry state as JSON
+// in snapshot format. It contains password verifiers and must be kept secret.
 
 /** First line of a backup. */
 export const BackupHead = Type.Object({
-  /** Version of this form. */
+  /** Backup format version. */
   muster_backup: Type.Literal(1),
   cluster_id: Type.String({ minLength: 1, maxLength: 128 }),
   cluster_name: Type.String({ maxLength: 64 }),
   incarnation: Type.Integer({ minimum: 1 }),
-  /** Of the last entry that it contains. */
+  /** Term and index of the last log entry in the backup. */
   term: Type.Integer({ minimum: 0 }),
   index: Type.Integer({ minimum: 0 }),
-  /** By the clock of the host that made it. Milliseconds since the epoch. */
+  /** Epoch time by the clock of the host that took the backup. */
   taken_at_ms: Type.Integer({ minimum: 0, maximum: 8_640_000_000_000_000 }),
-  /** Name of that host. */
+  /** Name of the host that took the backup. */
   host: Type.String({ maxLength: 253 }),
   software_version: Type.String({ maxLength: 64 }),
-  /** Size of everything after the first line. */
+  /** Size of the backup excluding the header line. */
   bytes: Type.Integer({ minimum: 0 }),
-  /** SHA-256 (hex) of the whole file, this field left out of its first line: see `sealedText`. */
+  /** Hex SHA-256 of the whole file, with this field omitted from the header (see `checksummedHeader`). */
   sha256: Type.String({ minLength: 64, maxLength: 64 }),
 });
 export type BackupHead = Static<typeof BackupHead>;
 
-/** Longest first line of a backup. */
 export const BACKUP_HEAD_BYTES_MAX = 4096;
-/** Largest backup. */
 export const BACKUP_BYTES_MAX = SNAPSHOT_BYTES_MAX + BACKUP_HEAD_BYTES_MAX;
 
-/** How each backup that an agent makes by itself is called. */
+/** File name pattern of automatic backups. */
 export const BACKUP_NAME = /^muster-[A-Za-z0-9._-]{0,64}-\d{8}T\d{6}Z-\d{1,16}\.backup$/;
 
-/** `muster-my.cluster-20261121T193000Z-4711.backup`. */
+/** Returns a file name such as `muster-my.cluster-20261121T193000Z-4711.backup`. */
 export function backupName({
   cluster_name,
   taken_at_ms,
@@ -51,22 +49,25 @@ export function backupName({
   return `muster-${name}-${when}-${index}.backup`;
 }
 
-/** The first line: keys in order, so that there is one way to write it. */
+/** Serializes the header with sorted keys, so that its encoding is unique. */
 export function headLine(head: BackupHead): string {
   return canonicalJson(head);
 }
 
-/** What is hashed before the content: the first line without its hash, and its end. So no byte of a backup can change unnoticed. */
+/** Returns the header line without `sha256`. It is hashed before the body, so the checksum covers every byte. */
 export function sealedText(head: Omit<BackupHead, "sha256">): string {
   return `${canonicalJson({ ...head, sha256: undefined })}\n`;
 }
 
-/** A backup taken apart. `problem`: a sentence's end that says why it must not be used; `head` is told all the same where there is one. */
+/**
+ * A parsed backup. `problem` is a sentence fragment explaining why it is unusable; `head` is still set if the header
+ * was readable.
+ */
 export type OpenedBackup =
   | { readonly head: BackupHead; readonly body: Uint8Array; readonly problem: null }
   | { readonly head: BackupHead | null; readonly problem: string };
 
-/** Takes a backup apart and checks it against its own checksum. `sha256` gives the hex hash of the text and then the bytes. */
+/** Parses a backup and verifies its checksum. `sha256` returns the hex hash of `text` followed by `body`. */
 export function openBackup(
   bytes: Uint8Array,
   sha256: (text: string, body: Uint8Array) => string,
@@ -87,7 +88,7 @@ export function openBackup(
   return { head, body, problem: null };
 }
 
-/** Reads a first line, without its end. */
+/** Parses a backup's header line, given without its newline. */
 export function readHead(line: string): { readonly head: BackupHead } | { readonly problem: string } {
   const value = parsed(line);
   const form = typeof value === "object" && value !== null && "muster_backup" in value;
@@ -96,7 +97,7 @@ export function readHead(line: string): { readonly head: BackupHead } | { readon
     return { problem: `has form ${value.muster_backup}, this version of muster reads 1; upgrade muster` };
   }
   const head = checked(BackupHead, value);
-  // Fields that are not known here belong to it as well.
+  // Unknown fields are part of the header too.
   if (head === null || canonicalJson(value) !== line)
     return { problem: "is damaged: its first line was changed" };
   return { head };
@@ -110,7 +111,10 @@ function parsed(text: string): unknown {
   }
 }
 
-/** The state that a backup holds. Throws an Error whose message ends a sentence that begins with the file: why it must not be used. */
+/**
+ * Decodes the registry state in a backup. If it is unusable, throws an error whose message is meant to follow the file
+ * name.
+ */
 export function stateIn({ head, body }: Extract<OpenedBackup, { problem: null }>): RegistryState {
   let state: RegistryState;
   try {

@@ -1,14 +1,14 @@
 import { Type, type Static } from "typebox";
 
-// What the command line reads of the answers under /v1/bootstrap, which docs/api/redis.md describes. Loose on purpose: a word or a
-// step that is not known here is shown as it came.
+// The parts of /v1/bootstrap responses (docs/api/redis.md) that the CLI reads. The schemas are deliberately loose:
+// unknown states and steps are displayed as received.
 
-/** Begins every join token, so that people and secret scanners recognise one. */
+/** Prefix of every join token, so that people and secret scanners recognize it. */
 export const JOIN_TOKEN_PREFIX = "muster1.";
 
 const Step = Type.Object({
   name: Type.String(),
-  /** `running`, `done`, `failed`. */
+  /** One of `running`, `done` or `failed`. */
   state: Type.String(),
   start_time: Type.Optional(Type.String()),
   end_time: Type.Optional(Type.String()),
@@ -17,7 +17,7 @@ export type BootstrapStep = Static<typeof Step>;
 
 const ErrorDetails = Type.Object({
   message: Type.Optional(Type.String()),
-  /** Of repair_required: whose place this host could take. */
+  /** For `repair_required`: the uid of the failed member that this host could replace. */
   replace_candidate: Type.Optional(Type.Integer()),
 });
 
@@ -38,7 +38,7 @@ export const BootstrapAnswer = Type.Object({
 });
 export type BootstrapAnswer = Static<typeof BootstrapAnswer>;
 
-/** Body of every error there. */
+/** Body of every error response under /v1/bootstrap. */
 export const BootstrapRefusal = Type.Object({
   error_code: Type.String(),
   description: Type.Optional(Type.String()),
@@ -46,7 +46,7 @@ export const BootstrapRefusal = Type.Object({
 });
 
 const Copy = Type.Object({
-  /** `store`, `file`, `agent`. */
+  /** Source of this registry copy: `store`, `file` or `agent`. */
   source: Type.String(),
   where: Type.String(),
   cluster_id: Type.String(),
@@ -54,16 +54,16 @@ const Copy = Type.Object({
   incarnation: Type.Integer(),
   term: Type.Integer(),
   index: Type.Integer(),
-  /** Of its last entry, by the log's own time; whole seconds, UTC. */
+  /** Log time of the copy's last entry, in whole seconds, UTC. */
   time: Type.String(),
-  /** Milliseconds since its holder last knew that it had everything; null when it never did. */
+  /** Time since this registry copy was last known to be up to date; null if it never was. */
   age_ms: Type.Union([Type.Number(), Type.Null()]),
 });
 export type RecoveryCopy = Static<typeof Copy>;
 
 /** POST /v1/bootstrap/validate/recover_cluster: what the recovery would do. */
 export const RecoveryOutline = Type.Object({
-  /** Best first. */
+  /** Registry copies to recover from, best first. */
   candidates: Type.Array(Copy),
   chosen: Copy,
   incarnation: Type.Integer(),

@@ -5,7 +5,7 @@ import { USER_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
 
 import { HostRow, IssueList } from "./issues.ts";
 
-// What the dashboard needs beside the rest of the native API: sessions, the live picture, and the last day.
+// Native API schemas specific to the dashboard: sessions, the live stream and the last day's history.
 
 const Nullable = <T extends Type.TSchema>(schema: T) => Type.Union([schema, Type.Null()]);
 const Figures = Type.Array(Nullable(Type.Number()));
@@ -35,17 +35,17 @@ const { lag: _asked, clock_offset_ms: _restless, ...hostFields } = HostRow.prope
 const LiveHost = Type.Object({
   ...hostFields,
   address: Type.String(),
-  /** Its rack; null: it has none. */
+  /** The host's rack; null if it has none. */
   zone: Nullable(Type.String()),
-  /** Over a minute. */
+  /** One-minute load average. */
   load: Nullable(Type.Number()),
 });
 export type LiveHost = Static<typeof LiveHost>;
 
-/** GET live, event `picture`: what the asked agent has in memory of its cluster. */
+/** GET live, event `picture`: the responding agent's in-memory view of its cluster. */
 export const Picture = Type.Object({
   cluster: Type.String(),
-  /** The asked host. */
+  /** Name of the responding host. */
   host: Type.String(),
   user: SessionUser,
   leader: Nullable(Type.String()),
@@ -57,32 +57,32 @@ export const Picture = Type.Object({
 });
 export type Picture = Static<typeof Picture>;
 
-/** Body of PUT live/{id}: all paths, with their queries, whose answers that stream is to tell from now on. */
+/** Body of PUT live/{id}: the full list of paths, with query strings, whose responses the stream sends. */
 export const WatchRequest = Type.Object({ watch: Type.Array(Type.String(), { maxItems: 1024 }) });
-/** Those of them that it will not tell, and why. */
+/** The requested paths that the live stream will not watch, with reasons. */
 export const Watching = Type.Object({
   refused: Type.Array(Type.Object({ url: Type.String(), message: Type.String() })),
 });
 export type Watching = Static<typeof Watching>;
 
-/** GET live, event `answer`: what a GET of a watched path gives. */
+/** GET live, event `answer`: the response to a GET of a watched path. */
 export interface WatchedAnswer {
   readonly url: string;
   readonly status: number;
   readonly body: unknown;
 }
 
-/** GET hosts/{name}/curves: a value a minute, the oldest first. All lists are equally long. */
+/** GET hosts/{name}/curves: one sample per minute, oldest first. All arrays have the same length. */
 export const Curves = Type.Object({
   at_ms: Type.Array(Type.Number()),
   load: Figures,
-  /** From 0 to 1, as `disk_used`, which is of its fullest disk. */
+  /** `memory_used` and `disk_used` range from 0 to 1; `disk_used` refers to the host's fullest disk. */
   memory_used: Figures,
   disk_used: Figures,
 });
 export type Curves = Static<typeof Curves>;
 
-/** GET hosts/{name}/changes: what the asked agent has seen change in a host since its own start, the oldest first. */
+/** GET hosts/{name}/changes: changes to a host observed since the responding agent started, oldest first. */
 export const HostChanges = Type.Object({
   changes: Type.Array(
     Type.Object({ at_ms: Type.Number(), what: Type.String(), from: Type.String(), to: Type.String() }),
@@ -90,10 +90,10 @@ export const HostChanges = Type.Object({
 });
 export type HostChanges = Static<typeof HostChanges>;
 
-/** GET hosts/{name}/round-trips: `rtt_ms[a][b]` is what `hosts[a]` has measured to `hosts[b]`. */
+/** GET hosts/{name}/round-trips: `rtt_ms[a][b]` is the round-trip time from `hosts[a]` to `hosts[b]`. */
 export const RoundTrips = Type.Object({ hosts: Type.Array(Type.String()), rtt_ms: Type.Array(Figures) });
 export type RoundTrips = Static<typeof RoundTrips>;
 
-/** GET elastic-clusters/{id}/sizes: each number of nodes that it has had, and since when; the last one is of now. */
+/** GET elastic-clusters/{id}/sizes: the node count over time; the last entry is current. */
 export const Sizes = Type.Object({ at_ms: Type.Array(Type.Number()), nodes: Type.Array(Type.Integer()) });
 export type Sizes = Static<typeof Sizes>;

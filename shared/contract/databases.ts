@@ -2,18 +2,18 @@ import { Type } from "typebox";
 
 import { REPLICA_SET_NODES_MAX, SET_NAME } from "#shared/registry/limits.ts";
 
-/** What is answered to an order that takes its time: see GET jobs/{id}. */
+/** Response to an asynchronous request; follow its progress with GET jobs/{id}. */
 export const StartedJob = Type.Object({ job: Type.Integer() });
 
 const Nullable = <T extends Type.TSchema>(schema: T) => Type.Union([schema, Type.Null()]);
 
-/** Sets that need somebody to look: the last backup is too old, there is none, or making one fails. */
+/** Replica sets whose backups are too old, missing or failing. */
 const LateSets = Type.Array(
   Type.Object({
     replicaset: Type.String(),
-    /** What applications call it. Absent: it has no name. */
+    /** The replica set's name, if it has one. */
     name: Type.Optional(Type.String()),
-    /** Names of its nodes. Absent in what earlier versions answer. */
+    /** Names of the replica set's nodes. Older agents omit this field. */
     nodes: Type.Optional(Type.Array(Type.String())),
     newest_ms: Nullable(Type.Number()),
     error: Nullable(Type.String()),
@@ -21,7 +21,7 @@ const LateSets = Type.Array(
 );
 export type LateSet = Type.Static<typeof LateSets>[number];
 
-/** GET databases: all that hosts declare, in the order of their hosts. */
+/** GET databases: all databases that hosts declare, ordered by host. */
 export const DatabaseList = Type.Object({
   databases: Type.Array(
     Type.Object({
@@ -29,17 +29,17 @@ export const DatabaseList = Type.Object({
       name: Type.String(),
       host: Type.String(),
       engine: Type.String(),
-      /** Null: in none. */
+      /** Null if the database is not in a replica set. */
       replicaset: Nullable(Type.String()),
-      /** What applications call that. Null: it has no name, or an earlier version answers. */
+      /** The replica set's name; null if it is unnamed or the responding agent is older. */
       called: Type.Optional(Nullable(Type.String())),
-      /** The next ones are null while it does not answer. */
+      /** `version`, `takes_writes` and `data_bytes` are null while the database is unresponsive. */
       version: Nullable(Type.String()),
       takes_writes: Nullable(Type.Boolean()),
       data_bytes: Nullable(Type.Number()),
-      /** Why it does not do what it is to. */
+      /** Why the database is not in its desired state. */
       error: Nullable(Type.String()),
-      /** What to know although it serves. */
+      /** A problem that does not stop the database from serving. */
       warning: Nullable(Type.String()),
     }),
   ),
@@ -53,11 +53,11 @@ export const BackupList = Type.Object({
     Type.Object({
       id: Type.String(),
       replicaset: Type.String(),
-      /** What applications call that. Null: it has no name, or is gone. */
+      /** The replica set's name; null if it is unnamed or deleted. */
       called: Type.Optional(Nullable(Type.String())),
       engine: Type.String(),
       engine_version: Type.String(),
-      /** Where it was taken. */
+      /** The node that the backup was taken from. */
       node: Type.String(),
       host: Type.String(),
       at_ms: Type.Integer(),
@@ -65,29 +65,29 @@ export const BackupList = Type.Object({
       bytes: Type.Integer(),
       sha256: Type.String(),
       checked: Type.String(),
-      /** A host that can reach it. */
+      /** A host that can access the backup. */
       found_at: Type.String(),
     }),
   ),
   late: LateSets,
-  /** Hosts that have not told of their backups: what only they can reach is missing above. Absent: the agent is too old to say. */
+  /** Hosts that did not report their backups, so the list may be incomplete. Older agents omit this field. */
   not_reached: Type.Optional(Type.Array(Type.String())),
 });
 export type BackupList = Type.Static<typeof BackupList>;
 
-/** POST databases: a replica set, whose databases the cluster puts on hosts. */
+/** POST databases: creates a replica set, for which the cluster chooses the hosts. */
 export const NewDatabase = Type.Object({
-  /** What its applications call it. */
+  /** The name by which applications refer to the database. */
   name: Type.String({ pattern: SET_NAME }),
   engine: Type.Optional(Type.String({ minLength: 1, maxLength: 64 })),
-  /** On as many hosts; 3, or as many as there are. */
+  /** Number of set members, one per host. Defaults to 3, or the number of hosts if smaller. */
   copies: Type.Optional(Type.Integer({ minimum: 1, maximum: REPLICA_SET_NODES_MAX })),
-  /** Of the data. MiB. */
+  /** Memory for the data, in MiB. */
   memory_mb: Type.Optional(Type.Integer({ minimum: 1, maximum: 2 ** 32 })),
   promise: Type.Optional(Type.Enum(["fast", "safe"])),
-  /** On which every host leads to it; one that is free when left out. */
+  /** Proxy port on every host. Defaults to a free port. */
   port: Type.Optional(Type.Integer({ minimum: 1024, maximum: 65_535 })),
-  /** The id of a backup whose data it gets, or the name of a database whose newest one is meant. */
+  /** Initial data: a backup ID, or a database name to use its latest backup. */
   from: Type.Optional(Type.String({ minLength: 1, maxLength: 512 })),
 });
 
@@ -100,9 +100,9 @@ export const ScaleRequest = Type.Object({
 export const SwitchRequest = Type.Union([
   Type.Null(),
   Type.Object({
-    /** The name of a host that has a copy; whichever is best when left out. */
+    /** Host of the replica to promote. Defaults to the best candidate. */
     to: Type.Optional(Type.String({ minLength: 1, maxLength: 512 })),
-    /** Where nobody takes the writes: that one goes on with what it has, and what it lacks is lost. */
+    /** If there is no primary, promotes the replica as it is; writes that it lacks are lost. */
     force: Type.Optional(Type.Literal(true)),
   }),
 ]);
@@ -111,79 +111,79 @@ export const SwitchRequest = Type.Union([
 export const UpgradeRequest = Type.Union([
   Type.Null(),
   Type.Object({
-    /** Copies are restarted, too, that run the newest program already. */
+    /** Also restarts set members that already run the newest version. */
     restart: Type.Optional(Type.Literal(true)),
   }),
 ]);
 
-/** PATCH databases/sets/{name}: what is absent stays as it is. */
+/** PATCH databases/sets/{name}: omitted fields are unchanged. */
 export const DatabaseChange = Type.Object({
-  /** What its applications call it from now on. */
+  /** New name of the database. */
   name: Type.Optional(Type.String({ pattern: SET_NAME })),
   promise: Type.Optional(Type.Enum(["fast", "safe"])),
   copies: Type.Optional(Type.Integer({ minimum: 1, maximum: REPLICA_SET_NODES_MAX })),
-  /** On which every host leads to it. */
+  /** Port on every host that proxies to the primary. */
   port: Type.Optional(Type.Integer({ minimum: 1024, maximum: 65_535 })),
-  /** On which every host leads to a copy that only reads; null: none. */
+  /** Port on every host that proxies to a read-only replica; null for none. */
   read_port: Type.Optional(Nullable(Type.Integer({ minimum: 1024, maximum: 65_535 }))),
-  /** Of the data of each copy. MiB; null: what the engine takes. */
+  /** Memory for each set member's data, in MiB; null leaves it to the engine. */
   memory_mb: Type.Optional(Nullable(Type.Integer({ minimum: 1, maximum: 2 ** 32 }))),
-  /** Of its engine, by their names; null: the engine's default again. */
+  /** Engine options by name; a null value restores the engine's default. */
   options: Type.Optional(Type.Record(Type.String({ minLength: 1, maxLength: 256 }), Type.Unknown())),
-  /** Its applications get in with another one, which GET tells. */
+  /** Rotates the application password; a GET returns the new one. */
   new_password: Type.Optional(Type.Literal(true)),
 });
 
-/** GET databases/sets/{name}: how it is, and how applications reach it. */
+/** GET databases/sets/{name}: status and connection details. */
 export const DatabaseAccess = Type.Object({
   name: Type.String(),
   replicaset: Type.String(),
-  /** Null: no host declares it. */
+  /** Null if no host declares the database. */
   engine: Nullable(Type.String()),
-  /** The one that takes writes first. */
+  /** Set members, primary first. */
   nodes: Type.Array(
     Type.Object({
       uuid: Type.String(),
       host: Type.String(),
       address: Type.String(),
       takes_writes: Type.Boolean(),
-      /** `waits`: it answers, but follows nobody now; `silent`: it does not answer. */
+      /** `waits`: responsive but not replicating; `silent`: unresponsive. */
       state: Type.Enum(["writes", "follows", "waits", "off", "silent"]),
-      /** What it lacks of the data of whoever takes the writes: in `unit`, and in seconds as its engine tells. Null: nobody knows. */
+      /** Replication lag: `lag` in `unit`, and `lag_s` in seconds as the engine reports it. Null if unknown. */
       lag: Nullable(Type.Number()),
       lag_s: Nullable(Type.Number()),
       data_bytes: Nullable(Type.Number()),
       version: Nullable(Type.String()),
-      /** The version that is installed on its host, where that is another one. */
+      /** The version installed on the host, if it differs from the running one. */
       installed: Nullable(Type.String()),
-      /** Why it does not do what it is to, and what to know although it serves. */
+      /** `error`: why the node is not in its desired state. `warning`: a problem that does not stop it serving. */
       error: Nullable(Type.String()),
       warning: Nullable(Type.String()),
     }),
   ),
   promise: Type.Enum(["fast", "safe"]),
-  /** As many are kept, on whatever hosts there are. Null: its operator looks after that. */
+  /** Number of set members that the cluster maintains automatically; null if the operator manages them. */
   copies: Nullable(Type.Integer()),
-  /** What `lag` and `at_risk` count. */
+  /** Unit of `lag` and `at_risk`. */
   unit: Nullable(Type.Enum(["bytes", "changes"])),
-  /** What would be lost now with the host that takes the writes. Null: all since the last backup, or nobody knows. */
+  /** Data that would be lost if the primary's host failed now. Null: all since the last backup, or unknown. */
   at_risk: Nullable(Type.Number()),
-  /** Null: none are made, or nobody tells. */
+  /** Null if backups are disabled or no host reports their status. */
   backup: Nullable(
     Type.Object({ newest_ms: Nullable(Type.Number()), error: Nullable(Type.String()), late: Type.Boolean() }),
   ),
-  /** On which every host leads to it, whichever takes the writes. Null: none. */
+  /** Port on every host that proxies to the current primary; null for none. */
   port: Nullable(Type.Integer()),
-  /** On which every host leads to a copy that only reads. Null: none. */
+  /** Port on every host that proxies to a read-only replica; null for none. */
   read_port: Nullable(Type.Integer()),
-  /** Hosts that do not have `port`. */
+  /** Hosts that are not listening on `port`. */
   closed: Type.Array(Type.Object({ host: Type.String(), reason: Type.String() })),
   user: Nullable(Type.String()),
-  /** Null: there is none, or it is shown to administrators only. */
+  /** Null if there is no password or the caller is not an administrator. */
   password: Nullable(Type.String()),
-  /** For clients of its engine. Each is good by itself. */
+  /** Connection URLs for database clients; any one is sufficient. */
   urls: Type.Array(Type.String()),
-  /** Where clients of Redis may ask who takes writes. */
+  /** Sentinel addresses where Redis clients can discover the primary. */
   sentinels: Type.Array(Type.String()),
 });
 export type DatabaseAccess = Type.Static<typeof DatabaseAccess>;
@@ -192,13 +192,13 @@ export type DatabaseAccess = Type.Static<typeof DatabaseAccess>;
 export const RenewRequest = Type.Union([
   Type.Null(),
   Type.Object({
-    /** Whether the data that it has is kept beside. */
+    /** Whether to retain a copy of the node's current data. */
     keep_copy: Type.Optional(Type.Boolean()),
   }),
 ]);
 
 /** POST databases/{node}/restore. */
 export const RestoreRequest = Type.Object({
-  /** Its id in GET databases/backups. */
+  /** Backup ID from GET databases/backups. */
   backup: Type.String({ minLength: 1, maxLength: 512 }),
 });

@@ -1,6 +1,6 @@
 import { Type } from "typebox";
 
-// What the command line reads of networks and tags in Ganeti's remote API, and of Senlin's clusters API.
+// The parts of Ganeti's network and tag responses, and of Senlin's clusters API, that the CLI reads.
 
 const Text = Type.String();
 const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
@@ -13,13 +13,13 @@ export const GanetiNetworks = Type.Array(
     network: Text,
     gateway: OrNull(Text),
     free_count: Type.Number(),
-    /** Each with its group, mode, link and VLAN. */
+    /** Connected node groups, each as name, mode, link and VLAN. */
     group_list: Type.Array(Type.Array(Text)),
     inst_list: Type.Array(Text),
   }),
 );
 
-/** Result of a job that empties a node: a job for each instance. */
+/** Result of a node evacuation job: one follow-up job per instance. */
 export const MovedInstances = Type.Object({ jobs: Type.Array(Type.Tuple([Type.Boolean(), Type.Integer()])) });
 
 const Status = { status: Text, status_reason: Text };

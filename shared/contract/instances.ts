@@ -2,7 +2,7 @@ import { Type, type Static } from "typebox";
 
 import { DiskTemplate } from "#shared/model/instances.ts";
 
-// What the command line reads of Ganeti's remote API (docs/api/ganeti.md).
+// The parts of Ganeti remote API responses (docs/api/ganeti.md) that the CLI reads.
 
 export const DISK_TEMPLATE_NAMES: readonly string[] = DiskTemplate.enum;
 
@@ -12,11 +12,11 @@ const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.N
 export const GanetiInstance = Type.Object({
   name: Type.String(),
   status: Type.String(),
-  /** What somebody wants of it: up, down or offline. */
+  /** Desired state: `up`, `down` or `offline`. */
   admin_state: Type.String(),
   pnode: OrNull(Type.String()),
   snodes: Type.Optional(Type.Array(Type.String())),
-  /** How its replica is; of one that is asked for alone. */
+  /** Status of the instance's replica. Only in single-instance responses. */
   replica: Type.Optional(Type.String()),
   os: Type.String(),
   disk_template: Type.String(),
@@ -28,10 +28,10 @@ export const GanetiInstance = Type.Object({
   uuid: Type.String(),
   tags: Type.Array(Type.String()),
   custom_hvparams: Type.Optional(Type.Record(Type.String(), Type.Unknown())),
-  /** What is wrong with it, and the port of its host at which it answers; of one that is asked for alone. */
+  /** The instance's current problem, and the host port it listens on. Only in single-instance responses. */
   trouble: Type.Optional(Type.String()),
   port: Type.Optional(Type.Number()),
-  /** How its program has ended when nobody had asked it to; of one that is asked for alone. Time in seconds since 1970. */
+  /** The instance's last unexpected exit; `time` is in Unix seconds. Only in single-instance responses. */
   last_end: Type.Optional(
     Type.Object({ reason: Type.String(), time: Type.Number(), output: Type.Array(Type.String()) }),
   ),
@@ -42,18 +42,18 @@ export const GanetiInstances = Type.Array(GanetiInstance);
 
 export const GanetiInfo = Type.Object({ enabled_disk_templates: Type.Array(Type.String()) });
 
-/** The message has HTML's entities for some characters. */
+/** Ganeti's error body. Some characters in `message` are escaped as HTML entities. */
 export const GanetiRefusal = Type.Object({ code: Type.Number(), message: Type.String() });
 
-// What instances use, in the native API (docs/api/native.md).
+// Resource usage of instances, in the native API (docs/api/native.md).
 
 const Figure = OrNull(Type.Number({ minimum: 0 }));
 
-/** Null: nobody can tell. Seconds and traffic are sums since its start. */
+/** Resource usage; null means unknown. CPU seconds and I/O are cumulative since the instance started. */
 export const Usage = Type.Object({
   measured_at_ms: Type.Number(),
   memory_bytes: Figure,
-  /** Processors that it has kept busy since the measurement before. */
+  /** Average number of CPUs in use since the previous measurement. */
   cpus: Figure,
   cpu_seconds: Figure,
   disk_used_bytes: Figure,
@@ -69,7 +69,7 @@ export const UsageOfInstance = Type.Object({
   uuid: Type.String(),
   host: OrNull(Type.String()),
   usage: OrNull(Usage),
-  /** Why there is none. */
+  /** Why `usage` is null. */
   reason: OrNull(Type.String()),
 });
 export type UsageOfInstance = Readonly<Static<typeof UsageOfInstance>>;
@@ -78,7 +78,7 @@ export const UsageList = Type.Object({ instances: Type.Array(UsageOfInstance) })
 
 // Consoles of instances, in the native API (docs/api/native.md).
 
-/** What one request may bring. Bytes. */
+/** Maximum console input per request. */
 export const CONSOLE_INPUT_BYTES_MAX = 48 * 1024;
 
 export const ConsoleKindName = Type.Enum(["serial", "vnc"]);
@@ -88,18 +88,18 @@ export const ConsoleRequest = Type.Union([
 ]);
 export const OpenedConsole = Type.Object({
   session: Type.String(),
-  /** What is typed goes nowhere. */
+  /** Whether console input is discarded. */
   read_only: Type.Optional(Type.Boolean()),
 });
-/** In base64. */
+/** Console input, base64-encoded. */
 export const ConsoleInput = Type.Object({
   data: Type.String({ maxLength: (CONSOLE_INPUT_BYTES_MAX / 3) * 4, pattern: "^[A-Za-z0-9+/]*={0,2}$" }),
 });
 export const ConsolePiece = Type.Object({
-  /** In base64; empty: nothing has come for a while. */
+  /** Base64 console output; empty if the poll timed out without any. */
   data: Type.String(),
-  /** Where to ask from next. */
+  /** Offset for the next read. */
   next: Type.Integer(),
-  /** Why nothing more will come. */
+  /** Why the console session ended; null while it is open. */
   ended: OrNull(Type.String()),
 });

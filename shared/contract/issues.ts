@@ -3,7 +3,7 @@ import { Type, type Static } from "typebox";
 import { LOG_LINES_MAX } from "#shared/lib/limits.ts";
 import { Finding as OneFinding, Issue as OneIssue } from "#shared/model/issues.ts";
 
-// What an operator looks at when something is wrong, in the native API (docs/api/native.md).
+// Diagnostic endpoints of the native API (docs/api/native.md).
 
 const Nullable = <T extends Type.TSchema>(schema: T) => Type.Union([schema, Type.Null()]);
 const Texts = Type.Array(Type.String());
@@ -17,23 +17,23 @@ export const IssueList = Type.Object({
 export type IssueList = Static<typeof IssueList>;
 export type Issue = Static<typeof OneIssue>;
 
-/** A host with what it does. What nobody has told is null. */
+/** A host and its workloads. Unreported values are null. */
 export const HostRow = Type.Object({
   name: Type.String(),
   role: Type.String(),
   liveness: Type.String(),
-  /** `drained` or `offline`; null: it serves. */
+  /** `drained` or `offline`; null if the host is in service. */
   out_of_service: Nullable(Type.String()),
   failed_since_ms: Nullable(Type.Integer()),
   software_version: Type.String(),
   cores: Nullable(Type.Integer()),
   total_memory: Nullable(Type.Number()),
   free_memory: Nullable(Type.Number()),
-  /** Of its fullest disk, from 0 to 1. */
+  /** Usage of the host's fullest disk, from 0 to 1. */
   disk_used: Nullable(Type.Number()),
-  /** Positive: ahead of the asked agent's. */
+  /** Positive if the host's clock is ahead of the responding agent's. */
   clock_offset_ms: Nullable(Type.Number()),
-  /** Entries of the log that the asked agent has and this host lacks. Only some hosts are asked. */
+  /** Number of log entries that this host is behind the responding agent. Only some hosts are queried. */
   lag: Nullable(Type.Integer()),
   databases: Type.Array(
     Type.Object({ name: Type.String(), replicaset: Nullable(Type.String()), takes_writes: Type.Boolean() }),
@@ -48,7 +48,7 @@ export type Overview = Static<typeof Overview>;
 
 const Name = Type.String({ minLength: 1, maxLength: 253 });
 
-/** Query of GET logs/{name}. `host`: whose copy of a database. `cursor`: of the answer before, for what has come since. */
+/** Query of GET logs/{name}. `host` selects a database's set member; `cursor` continues from the previous response. */
 export const LogQuery = Type.Object({
   kind: Type.Optional(Type.Enum(["database", "instance", "agent"])),
   host: Type.Optional(Name),
@@ -56,7 +56,7 @@ export const LogQuery = Type.Object({
   cursor: Type.Optional(Type.String({ maxLength: 512, pattern: "^\\d+:[\\w=;.]*$" })),
 });
 
-/** GET logs/{name}: what a database, an instance or the agent of a host has printed. */
+/** GET logs/{name}: log output of a database, an instance or an agent. */
 export const LogPiece = Type.Object({
   kind: Type.String(),
   host: Type.String(),
@@ -65,7 +65,7 @@ export const LogPiece = Type.Object({
 });
 export type LogPiece = Static<typeof LogPiece>;
 
-/** GET events/recent: the newest changes of the registry that the asked agent remembers, oldest first. `index`: where to go on. */
+/** GET events/recent: the responding agent's recent registry changes, oldest first. Resume from `index`. */
 export const RecentEvents = Type.Object({
   index: Type.Integer(),
   events: Type.Array(
@@ -75,13 +75,13 @@ export const RecentEvents = Type.Object({
       topic: Type.String(),
       op: Type.String(),
       id: Type.String(),
-      /** What the record is called now; null: it has no name, or is gone. */
+      /** The record's current name; null if it is unnamed or deleted. */
       name: Nullable(Type.String()),
     }),
   ),
 });
 export type RecentEvents = Static<typeof RecentEvents>;
 
-/** GET doctor: what the asked agent has measured just now. */
+/** GET doctor: results of the diagnostic checks that the responding agent just ran. */
 export const Findings = Type.Object({ host: Type.String(), findings: Type.Array(OneFinding) });
 export type Finding = Static<typeof OneFinding>;

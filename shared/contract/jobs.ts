@@ -7,16 +7,16 @@ const Nullable = <T extends Type.TSchema>(schema: T) => Type.Union([schema, Type
 const Head = {
   id: Type.Integer(),
   status: JobStatus,
-  /** Names of its operations. */
+  /** Names of the job's operations. */
   summary: Type.Array(Type.String()),
-  /** The user who asked for it. */
+  /** The user who submitted the job. */
   by: Type.String(),
   received_at_ms: Type.Integer(),
   started_at_ms: Nullable(Type.Integer()),
   ended_at_ms: Nullable(Type.Integer()),
 };
 
-/** GET jobs: those under way and the newest that have ended, by their ids. */
+/** GET jobs: active and recently finished jobs, ordered by ID. */
 export const JobHead = Type.Object(Head);
 export type JobHead = Static<typeof JobHead>;
 export const JobList = Type.Object({ jobs: Type.Array(JobHead) });
@@ -32,48 +32,51 @@ const JobOperation = Type.Object({
   name: Type.String(),
   params: Type.Record(Type.String(), Type.Unknown()),
   status: JobStatus,
-  /** Null until it has succeeded. */
+  /** Null until the operation has succeeded. */
   result: Type.Unknown(),
-  /** Why it failed; null when an operation before it did. */
+  /** Why the operation failed; null if an earlier operation was the cause. */
   error: Nullable(JobError),
 });
 
-/** What a part of the job's time went into. */
+/** One phase of a job's timeline. */
 const JobTime = Type.Object({
-  /** What it has waited for before it began: `jobs`, `lock`, `place`, `filter`; then the kinds of its steps, and `node` for what a step has waited for. */
+  /**
+   * For waits before the job started: `jobs`, `lock`, `place` or `filter`. Afterwards the step's kind, or `node` for a
+   * wait within a step.
+   */
   kind: Type.String(),
-  /** The place of its operation, from 0. */
+  /** Zero-based index of the operation. */
   operation: Type.Integer(),
-  /** For people. */
+  /** Human-readable description. */
   text: Type.String(),
   began_at_ms: Type.Integer(),
-  /** Null: it goes on. */
+  /** Null while the phase is in progress. */
   ended_at_ms: Nullable(Type.Integer()),
   waited_ms: Type.Integer(),
   ran_ms: Type.Integer(),
   host: Nullable(Type.String()),
-  /** Why it failed, unless its operation says so. */
+  /** Why the phase failed, unless the operation already reports the error. */
   error: Nullable(JobError),
 });
 
 /** GET and DELETE jobs/{id}. */
 export const Job = Type.Object({
   ...Head,
-  /** Of its last change: `?index=` with it waits for the next one. */
+  /** Log index of the job's last change. Pass it as `?index=` to wait for the next change. */
   index: Type.Integer(),
   operations: Type.Array(JobOperation),
-  /** From -20, the most urgent, to 19. */
+  /** Priority from -20 (most urgent) to 19. */
   priority: Type.Integer(),
-  /** Only the checks were made. */
+  /** Whether the job only runs its checks. */
   dry_run: Type.Boolean(),
-  /** Jobs that must have ended before, with one of these statuses; in whatever way when none is named. */
+  /** Jobs that must finish first with one of `statuses`; an empty list accepts any outcome. */
   depends: Type.Array(Type.Object({ job: Type.Integer(), statuses: Type.Array(JobEnd) })),
-  /** What it keeps others from changing; nothing once it has ended. */
+  /** Objects that the job locks; empty once it has finished. */
   locks: Type.Array(Type.Object({ object: Type.String(), shared: Type.Boolean() })),
   reason: Type.Array(Type.Object({ source: Type.String(), text: Type.String(), at_ms: Type.Integer() })),
-  /** Left out for jobs that were submitted before level 3 of the registry's rules. */
+  /** Absent for jobs submitted before rules level 3. */
   times: Type.Optional(Type.Array(JobTime)),
-  /** The newest lines; `operation` is the place of the one that a line is about, from 0. */
+  /** The most recent log lines; `operation` is a zero-based index into `operations`. */
   log: Type.Array(
     Type.Object({
       serial: Type.Integer(),

@@ -2,7 +2,10 @@ import { Type, type Static } from "typebox";
 
 import { Loss } from "#shared/model/losses.ts";
 
-/** Before the path of any write, in any dialect, this makes it a dry run. A path is safer than a header, which older agents would ignore. */
+/**
+ * Path prefix that turns any write, in any dialect, into a dry run. Safer than a header, which older agents would
+ * ignore.
+ */
 export const DRY_RUN_PATH = "/muster/v1/dry-run";
 
 /** The response to a dry run. */

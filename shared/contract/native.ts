@@ -3,17 +3,16 @@ import { Type, type Static } from "typebox";
 import { MEMBERS_MAX, TOKEN_NOTE_CHARS_MAX, TOKEN_TTL_MS_MAX } from "#shared/registry/limits.ts";
 import { HostFacts } from "#shared/model/hardware.ts";
 
-// muster's own API, prefix /muster/v1: what agents, the CLI and probes say to each other. Fields are only ever added.
-// Times are milliseconds since the epoch, sizes bytes; a field that cannot be known is null, never left out.
+// Schemas of muster's native API (/muster/v1), used by agents, the CLI and health probes. Fields are only ever added.
+// Times are epoch milliseconds and sizes are bytes; unknown values are null, never omitted.
 
-/** Longest a join token may be valid. Seconds. */
 export const TOKEN_TTL_S_MAX = TOKEN_TTL_MS_MAX / 1000;
 
 const Nullable = <T extends Type.TSchema>(schema: T) => Type.Union([schema, Type.Null()]);
 const Texts = Type.Array(Type.String());
 const Liveness = Type.Enum(["alive", "suspect", "dead", "left", "unknown"]);
 
-/** Every error of this API. `code` is the kind of shared/errors/kinds.ts, `facts` what that kind carries. */
+/** Error body of the native API. `code` is a kind from shared/errors/kinds.ts; `facts` holds its details. */
 export const NativeError = Type.Object({
   error: Type.Object({
     code: Type.String(),
@@ -23,14 +22,14 @@ export const NativeError = Type.Object({
 });
 export type NativeError = Static<typeof NativeError>;
 
-/** GET health/live, health/ready. `reason`: why it is not ready, in one sentence. */
+/** GET health/live and health/ready. `reason` explains in one sentence why the agent is not ready. */
 export const Health = Type.Object({
   status: Type.Enum(["live", "ready", "not_ready"]),
   reason: Nullable(Type.String()),
 });
 export type Health = Static<typeof Health>;
 
-/** GET mesh: who this agent is on the mesh, for joiners. Proves nothing: the mesh itself does. */
+/** GET mesh: this agent's mesh identity, for joining hosts. Unverified until the mesh authenticates it. */
 export const MeshContact = Type.Object({
   peer_id: Type.String(),
   mesh_addrs: Texts,
@@ -41,10 +40,13 @@ export const MeshContact = Type.Object({
 });
 export type MeshContact = Static<typeof MeshContact>;
 
-/** `leader`, `voter`: decide. `standby`: next to vote when a voter is lost. All hold the registry and serve the whole API. */
+/**
+ * `leader` and `voter` form the quorum; a `standby` is promoted when a voter is lost. Every role holds the registry and
+ * serves the whole API.
+ */
 const Role = Type.Enum(["leader", "voter", "standby", "learner"]);
 
-/** One member: what the cluster has agreed on, with its liveness and size as far as this agent has heard. */
+/** A member's registry record, plus its liveness and capacity as observed by this agent. */
 export const Member = Type.Object({
   name: Type.String(),
   uid: Type.Integer(),
@@ -53,9 +55,9 @@ export const Member = Type.Object({
   role: Role,
   status: Type.Enum(["joining", "active"]),
   liveness: Liveness,
-  /** Since when the cluster counts it as failed: dead for longer than the grace. One answer for all, unlike liveness. */
+  /** When the member was marked failed (dead beyond the grace period). Unlike liveness, all agents agree on it. */
   failed_since_ms: Nullable(Type.Integer()),
-  /** When it took the place of a host that had failed; null: it joined as itself. */
+  /** When the member replaced a failed host; null if it joined as a new member. */
   took_over_at_ms: Nullable(Type.Integer()),
   addr: Type.String(),
   external_addrs: Texts,
@@ -64,11 +66,11 @@ export const Member = Type.Object({
   rack_id: Nullable(Type.String()),
   software_version: Type.String(),
   added_at_ms: Type.Integer(),
-  /** Name of its node group; null: it is in none. Absent in what 0.1.0 answers. */
+  /** Name of the member's node group, or null. 0.1.0 omits this field. */
   group: Type.Optional(Nullable(Type.String())),
   cores: Nullable(Type.Integer()),
   total_memory: Nullable(Type.Number()),
-  /** Of the cluster's own record, without liveness and size: what If-Match of a change of this member takes. */
+  /** ETag of the member's registry record, for If-Match. Does not cover liveness or capacity. */
   etag: Nullable(Type.String()),
 });
 export type Member = Static<typeof Member>;
@@ -77,7 +79,7 @@ export type Member = Static<typeof Member>;
 export const MemberList = Type.Object({ members: Type.Array(Member) });
 export type MemberList = Static<typeof MemberList>;
 
-/** Body of PATCH members/{name}. `group`: name or uuid of the node group that it is to be in; null: none. */
+/** Body of PATCH members/{name}. `group` is the target node group's name or UUID; null for none. */
 export const MemberPatch = Type.Object(
   { group: Nullable(Type.String({ minLength: 1, maxLength: 128 })) },
   { additionalProperties: false },
@@ -86,23 +88,23 @@ export const MemberPatch = Type.Object(
 const AllocPolicy = Type.Enum(["preferred", "last_resort", "unallocable"]);
 const GroupFields = {
   name: Type.String({ minLength: 1, maxLength: 128 }),
-  /** Whether new instances may be placed here: freely, when nothing else has room, or not at all. */
+  /** Whether new instances may be placed in this group: freely, only as a last resort, or never. */
   alloc_policy: Type.Optional(AllocPolicy),
   tags: Type.Optional(Type.Array(Type.String({ minLength: 1, maxLength: 128 }), { maxItems: 4096 })),
 };
 
 /** Body of POST groups. */
 export const NewGroup = Type.Object(GroupFields, { additionalProperties: false });
-/** Body of PATCH groups/{name}: what is to change; `tags` as a whole. */
+/** Body of PATCH groups/{name}. `tags` replaces the whole list. */
 export const GroupPatch = Type.Partial(NewGroup, { additionalProperties: false });
 
-/** Hosts that belong together. */
+/** A node group: a named set of hosts. */
 export const Group = Type.Object({
   name: Type.String(),
   uuid: Type.String(),
   alloc_policy: AllocPolicy,
   tags: Texts,
-  /** Names of the hosts in it. */
+  /** Names of the hosts in the group. */
   members: Texts,
   created_at_ms: Type.Integer(),
   changed_at_ms: Type.Integer(),
@@ -115,32 +117,32 @@ export const GroupList = Type.Object({ groups: Type.Array(Group) });
 
 const RepairPolicy = Type.Enum(["replace", "open"]);
 
-/** GET and PATCH cluster: one record of the registry and nothing else, so that its ETag is what If-Match compares. */
+/** GET and PATCH cluster. Reflects exactly one registry record, so that its ETag works with If-Match. */
 export const Cluster = Type.Object({
   id: Type.String(),
   name: Type.String(),
   rack_aware: Type.Boolean(),
   created_at_ms: Type.Integer(),
-  /** 1 at first; each recovery adds one. */
+  /** Starts at 1 and increases with each cluster recovery. */
   incarnation: Type.Integer(),
-  /** When the cluster was last recovered from a copy; null: never. */
+  /** When the cluster was last recovered from a registry copy; null if never. */
   recovered_at_ms: Nullable(Type.Integer()),
   settings: Type.Object({
-    /** How many members at most vote or stand by to vote. */
+    /** Maximum number of voters plus standbys. */
     candidate_pool_size: Type.Integer(),
     /** How long a member must be dead before it counts as failed. */
     failed_after_ms: Type.Integer(),
-    /** While a member counts as failed: `replace`: only hosts that take its place may join; `open`: any may. */
+    /** Who may join while a member is failed: only its replacement (`replace`) or any host (`open`). */
     repair_policy: RepairPolicy,
-    /** Whether a replica takes the place of a replica set's master that is lost. Agents of 0.1.0 do not tell. */
+    /** Whether a replica is promoted automatically when its primary is lost. 0.1.0 omits this field. */
     automatic_failover: Type.Optional(Type.Boolean()),
-    /** How long a host must have counted as failed before its copies of databases are made anew elsewhere. Agents before 0.3.0 do not tell. */
+    /** How long a host must be failed before its database replicas are recreated elsewhere. Omitted before 0.3.0. */
     copy_after_ms: Type.Optional(Type.Integer()),
   }),
 });
 export type Cluster = Static<typeof Cluster>;
 
-/** Body of PATCH cluster: what is to change. */
+/** Body of PATCH cluster. */
 export const ClusterPatch = Type.Object(
   {
     settings: Type.Optional(
@@ -169,11 +171,11 @@ export const LeaderRequest = Type.Union([
   Type.Null(),
 ]);
 
-/** Answer of POST leader: who leads now. */
+/** Response to POST leader: the current leader. */
 export const Leader = Type.Object({ leader: Type.String(), leader_peer: Type.String() });
 export type Leader = Static<typeof Leader>;
 
-/** Answer of POST leave: the cluster that this host was in, and where its bootstrap stands. */
+/** Response to POST leave: the cluster that this host left, and the host's bootstrap state. */
 export const Left = Type.Object({
   cluster: Type.String(),
   state: Type.String(),
@@ -181,34 +183,34 @@ export const Left = Type.Object({
 });
 export type Left = Static<typeof Left>;
 
-/** POST cluster/yield: what became of the hosts of this incarnation. */
+/** POST cluster/yield: the outcome for each host of the cluster incarnation that was given up. */
 export const YieldedCluster = Type.Object({
   cluster: Type.String(),
-  /** The incarnation that goes on. */
+  /** The surviving cluster incarnation. */
   incarnation: Type.Integer(),
   hosts: Type.Array(
     Type.Object({
       host: Type.String(),
-      /** Path of the backup of all that it held. */
+      /** Path of the backup of the host's registry. */
       backup: Type.String(),
-      /** What it holds that the other incarnation has not; null when that is not known. */
+      /** Changes on this host that the surviving incarnation lacks; null if unknown. */
       only_here: Nullable(
         Type.Object({
-          /** Log entries. */
+          /** Number of log entries. */
           entries: Type.Integer(),
-          /** Records that were made or changed by them, as `zones/hall 3`, and how many more there are. */
+          /** Records changed by the diverging entries, such as `zones/hall 3`; `more` counts those omitted. */
           records: Texts,
           more: Type.Integer(),
         }),
       ),
     }),
   ),
-  /** Hosts that could not be told. */
+  /** Hosts that could not be notified. */
   not_reached: Texts,
 });
 export type YieldedCluster = Static<typeof YieldedCluster>;
 
-/** GET status: this agent. */
+/** GET status: the responding agent's status. */
 export const AgentStatus = Type.Object({
   agent: Type.Object({
     name: Type.String(),
@@ -224,12 +226,12 @@ export const AgentStatus = Type.Object({
   }),
   bootstrap: Type.Object({
     state: Type.Enum(["idle", "initiated", "running", "error", "completed"]),
-    /** Why a host that was in a cluster is `idle` again, or what stays open although it is `completed`. */
+    /** Why a former member is `idle` again, or what remains unfinished although the state is `completed`. */
     reason: Nullable(Type.String()),
     action: Nullable(Type.String()),
     started_at_ms: Nullable(Type.Integer()),
     ended_at_ms: Nullable(Type.Integer()),
-    /** Of the last attempt; of a member: of the recovery that it last tried. */
+    /** Error of the last bootstrap attempt or, on a member, of its last recovery attempt. */
     error_code: Nullable(Type.String()),
     error_details: Nullable(Type.Record(Type.String(), Type.Unknown())),
   }),
@@ -244,22 +246,27 @@ export const AgentStatus = Type.Object({
       members: Type.Integer(),
       /** Names of the hosts that the cluster counts as failed. */
       failed: Texts,
-      /** Level of the rules that all members go by (docs/UPGRADES.md). Absent in what 0.1.0 answers, which knows the first one. */
+      /** The cluster's active rules level (docs/UPGRADES.md). 0.1.0 supports only level 1 and omits this field. */
       level: Type.Optional(Type.Integer()),
-      /** The next level that the asked agent's program knows, and the hosts to be upgraded for it; null: there is none. */
+      /** The next rules level that this agent supports, and the hosts to upgrade first; null if there is none. */
       next_level: Type.Optional(Nullable(Type.Object({ level: Type.Integer(), held_back_by: Texts }))),
-      /** Another incarnation of the cluster that lives as well, and a host in it; null: none is known. Absent in what 0.1.0 answers. */
+      /**
+       * Another live incarnation of this cluster (split brain) and one of its hosts, or null. 0.1.0 omits this field.
+       */
       split: Type.Optional(Nullable(Type.Object({ incarnation: Type.Integer(), host: Type.String() }))),
-      /** Hosts whose clocks are off, as far as the asked agent measures them, itself among them; positive: ahead. Absent in what 0.2.0 answers. */
+      /**
+       * Hosts with clock skew as measured by this agent, possibly including itself; positive means ahead. 0.2.0 omits
+       * this field.
+       */
       clocks: Type.Optional(Type.Array(Type.Object({ host: Type.String(), offset_ms: Type.Number() }))),
-      /** Logins of registered nodes. Absent in what 0.1.0 answers. */
+      /** Encryption status of database logins. 0.1.0 omits this field. */
       logins: Type.Optional(
         Type.Object({
-          /** Whether they are encrypted before they are stored; false while a host has 0.1.0. */
+          /** Whether logins are stored encrypted; false while any host runs 0.1.0. */
           encrypted: Type.Boolean(),
-          /** Why the asked agent cannot read some; null: it can read all. */
+          /** Why this agent cannot decrypt some logins; null if it can decrypt all. */
           reason: Nullable(Type.String()),
-          /** The nodes that they belong to, as `HOSTNAME:NAME`. */
+          /** Nodes whose logins cannot be decrypted, as `HOSTNAME:NAME`. */
           unreadable: Texts,
         }),
       ),
@@ -273,32 +280,31 @@ export const AgentStatus = Type.Object({
     leader_peer: Nullable(Type.String()),
     applied: Type.Integer(),
     commit: Type.Integer(),
-    /** How old what is served here may be; null when it was never known to be new. */
+    /** Upper bound on the staleness of this agent's registry; null if it was never known to be current. */
     age_ms: Nullable(Type.Number()),
-    /** Names of the hosts that decide, and of those that stand by. */
+    /** Host names of the voters and of the standbys. */
     voters: Texts,
     standbys: Texts,
-    /** Whether a write can succeed now; else the voters that are missing, by name. */
+    /** Whether a write can succeed now. If not, `missing` names the unreachable voters. */
     quorum: Type.Boolean(),
     missing: Texts,
-    /** Why this agent applies nothing any more and what to do; null when all is well. */
+    /** Why this agent stopped applying log entries, and the remedy; null if it is healthy. */
     halted: Nullable(Type.String()),
-    /** Why writes are refused here for want of room; agents before 0.2.0 do not tell. */
+    /** Set when this agent rejects writes for lack of disk space. Omitted before 0.2.0. */
     disk_full: Type.Optional(Nullable(Type.String())),
   }),
-  /** Its own backups. Absent in what 0.1.0 answers. */
+  /** Status of this agent's registry backups. 0.1.0 omits this field. */
   backups: Type.Optional(
     Type.Object({
-      /** When a good one last held all that the agent did; null: there is none. */
+      /** When a valid backup last matched the agent's whole state; null if there is none. */
       last_success_ms: Nullable(Type.Integer()),
-      /** Why the last one could not be written, and what to do; null when it could. */
+      /** Why the last backup failed, and the remedy; null if it succeeded. */
       failure: Nullable(Type.String()),
     }),
   ),
 });
 export type AgentStatus = Static<typeof AgentStatus>;
 
-/** One host in brief. */
 export const HostSummary = Type.Object({
   name: Type.String(),
   uid: Nullable(Type.Integer()),
@@ -318,30 +324,30 @@ export type HostSummary = Static<typeof HostSummary>;
 export const HostList = Type.Object({ hosts: Type.Array(HostSummary) });
 export type HostList = Static<typeof HostList>;
 
-/** GET hosts/{name}: all that is known here of one host. */
+/** GET hosts/{name}: all details of one host. */
 export const Host = Type.Object({
   name: Type.String(),
   peer: Type.String(),
-  /** The cluster's record; null before this agent is in a cluster. */
+  /** The host's registry record; null until this agent is in a cluster. */
   member: Nullable(Member),
   liveness: Liveness,
-  /** Since this agent last had proof of life; null for never. */
+  /** Time since this agent last saw the host alive; null if never. */
   last_seen_ms_ago: Nullable(Type.Number()),
-  /** As measured from this agent; positive: the other clock is ahead. */
+  /** Round-trip time and clock offset measured by this agent. A positive offset means the host is ahead. */
   rtt_ms: Nullable(Type.Number()),
   clock_offset_ms: Nullable(Type.Number()),
-  /** Its clock is so far off that an operator should look. */
+  /** Whether the host's clock skew needs an operator's attention. */
   clock_alarm: Type.Boolean(),
-  /** Which report this is: (starts of its agent, count since). */
+  /** Version of the host's report: its agent's start count, and a counter within that run. */
   version: Nullable(Type.Object({ incarnation: Type.Integer(), count: Type.Integer() })),
-  /** Null when nothing has been heard of that host yet. */
+  /** Null until the host's first report arrives. */
   facts: Nullable(HostFacts),
 });
 export type Host = Static<typeof Host>;
 
 /**
- * GET events, event `changes`: what one index of the log changed. The event's id is the index, stamped with the history that it
- * belongs to; a reader that comes back with it as Last-Event-ID, to whichever agent, misses nothing and sees nothing twice.
+ * GET events, event `changes`: the changes made by one log entry. The event ID is the index tagged with its log
+ * history, so a client can resume at any agent with Last-Event-ID, without gaps or duplicates.
  */
 export const ChangesEvent = Type.Object({
   index: Type.Integer(),
@@ -353,13 +359,13 @@ export const ChangesEvent = Type.Object({
 export type ChangesEvent = Static<typeof ChangesEvent>;
 
 /**
- * GET events, events `start` and `reset`: changes after `index` follow. `reset`: what came before cannot be told any more;
- * read everything anew with `min_index` set to `index`, then go on.
+ * GET events, events `start` and `reset`: changes after `index` follow. `reset` means that earlier changes are no
+ * longer available; reload everything with `min_index` set to `index`, then continue.
  */
 export const PositionEvent = Type.Object({ index: Type.Integer() });
 export type PositionEvent = Static<typeof PositionEvent>;
 
-/** Body of POST tokens; may be left out. `ttl_s`: seconds until the token is of no use any more, a day when left out. */
+/** Optional body of POST tokens. `ttl_s` defaults to one day. */
 export const TokenRequest = Type.Union([
   Type.Object(
     {
@@ -371,7 +377,7 @@ export const TokenRequest = Type.Union([
   Type.Null(),
 ]);
 
-/** Answer of POST tokens. `token` lets one host join, and is told this once. */
+/** Response to POST tokens. `token` lets one host join and is returned only once. */
 export const NewJoinToken = Type.Object({
   id: Type.String(),
   token: Type.String(),
@@ -379,14 +385,14 @@ export const NewJoinToken = Type.Object({
 });
 export type NewJoinToken = Static<typeof NewJoinToken>;
 
-/** What has become of one join token. */
+/** Status of a join token. */
 export const JoinToken = Type.Object({
   id: Type.String(),
   note: Type.String(),
   created_by: Type.String(),
   created_at_ms: Type.Integer(),
   expires_at_ms: Type.Integer(),
-  /** Who joined with it; `name` is null when that host is no member any more. */
+  /** The host that joined with this token; `name` is null if it is no longer a member. */
   used_by: Nullable(Type.Object({ peer: Type.String(), name: Nullable(Type.String()) })),
   used_at_ms: Nullable(Type.Integer()),
   state: Type.Enum(["valid", "used", "expired"]),

@@ -1,8 +1,9 @@
 import { Type, type Static } from "typebox";
 
-// What the command line reads of the orchestrator's API (docs/api/orchestrator.md): the `data` of its answers. Logins into engines are no part of it.
+// The parts of orchestrator API responses (docs/api/orchestrator.md) that the CLI reads: their `data`, without database
+// logins.
 
-/** The envelope of an answer. `message` is the error's name, or `ok`. */
+/** Response envelope. `message` is the error name, or `ok`. */
 export const Envelope = Type.Object({
   error: Type.Object({ message: Type.String(), details: Type.Optional(Type.String()) }),
   data: Type.Unknown(),
@@ -20,7 +21,7 @@ export const DetectedNodes = Type.Array(
   Type.Object({ uuid: Type.String(), hostname: Type.String(), name: Type.String() }),
 );
 
-/** GET registry/node: by uuid. */
+/** GET registry/node: nodes keyed by UUID. */
 export const RegisteredNodes = Type.Record(
   Type.String(),
   Type.Object({
@@ -29,7 +30,7 @@ export const RegisteredNodes = Type.Record(
     uri: Type.String(),
     zone_id: Type.Integer(),
     cfg: Type.Record(Type.String(), Type.Unknown()),
-    /** What to know of a database although it serves. */
+    /** A problem that does not stop the database from serving. */
     warning: Type.Optional(Type.String()),
   }),
 );
@@ -44,7 +45,7 @@ export const Warned = Type.Object({ warnings: Type.Optional(Type.Array(Type.Stri
 /** POST replicaset. */
 export const NewReplicaSet = Type.Object({ replicaset_uuid: Type.String() });
 
-/** GET replicaset: by uuid, and in each the nodes by theirs. */
+/** GET replicaset: keyed by replica set UUID, then by node UUID. */
 export const ReplicaSets = Type.Record(
   Type.String(),
   Type.Record(
@@ -61,16 +62,16 @@ export const ReplicaSets = Type.Record(
 
 const NodeStatus = Type.Object({
   uuid: Type.String(),
-  /** Null: it cannot be reached. */
+  /** Null if the node is unreachable. */
   status: Type.Union([Type.String(), Type.Null()]),
   /** Requests per second. Null: not known. */
   total_rps: Type.Union([Type.Number(), Type.Null()]),
-  /** Of a database: the version that it follows, and why that is not the newest. */
+  /** The configuration version that a database has applied; `error` explains why it is not the latest. */
   applied_version: Type.Optional(Type.Union([Type.Integer(), Type.Null()])),
   error: Type.Optional(Type.Union([Type.String(), Type.Null()])),
-  /** What to know although it serves. */
+  /** A problem that does not stop the node from serving. */
   warning: Type.Optional(Type.String()),
-  /** Data that it had before it was made anew. */
+  /** Copies of the node's data retained from before it was reinitialized. */
   copies: Type.Optional(
     Type.Array(
       Type.Object({
@@ -84,18 +85,18 @@ const NodeStatus = Type.Object({
 });
 export type NodeStatus = Static<typeof NodeStatus>;
 
-/** Whether writes are answered before others have them, and what a failover would lose now. Null: nobody knows. */
+/** Requested and effective durability mode, and how much a failover would lose now (null if unknown). */
 export const SetPromise = Type.Object({
   wanted: Type.String(),
   holds: Type.String(),
   may_lose: Type.Union([Type.Number(), Type.Null()]),
   unit: Type.String(),
-  /** Only writes that come to this port of a host are safe. Absent: all are. */
+  /** If set, the `safe` guarantee covers only writes through this proxy port. */
   port: Type.Optional(Type.Integer()),
 });
 export type SetPromise = Static<typeof SetPromise>;
 
-/** Of a set's data. `late`: somebody has to look. */
+/** Backup status of a replica set. `late` means that it needs an operator's attention. */
 export const SetBackup = Type.Object({
   newest_ms: Type.Union([Type.Number(), Type.Null()]),
   late: Type.Boolean(),
@@ -103,7 +104,7 @@ export const SetBackup = Type.Object({
 });
 export type SetBackup = Static<typeof SetBackup>;
 
-/** GET replicaset/status. A storage is the master of a replica set. */
+/** GET replicaset/status. Each entry in `storages` is the primary of a replica set. */
 export const ReplicaSetStatus = Type.Object({
   cluster: Type.Object({
     routers: Type.Array(NodeStatus),
@@ -112,10 +113,10 @@ export const ReplicaSetStatus = Type.Object({
         NodeStatus,
         Type.Object({
           replicas: Type.Array(NodeStatus),
-          /** What applications call the set. Absent: they have its uuid. */
+          /** The replica set's name. If absent, applications use its UUID. */
           replicaset_name: Type.Optional(Type.String()),
           promise: Type.Optional(SetPromise),
-          /** Absent: none are to be made. */
+          /** Absent if backups are disabled. */
           backup: Type.Optional(SetBackup),
         }),
       ]),
@@ -125,9 +126,9 @@ export const ReplicaSetStatus = Type.Object({
 
 /** GET version/diff. */
 export const VersionDiff = Type.Object({
-  /** The version that is applied; 0 before the first. */
+  /** The applied configuration version; 0 before the first. */
   version: Type.Integer(),
-  /** What the next one would change. */
+  /** Changes that the next version would apply. */
   changes: Type.Array(
     Type.Object({
       what: Type.String(),
@@ -136,7 +137,7 @@ export const VersionDiff = Type.Object({
       fields: Type.Array(Type.String()),
     }),
   ),
-  /** What is allowed and yet mostly a slip. */
+  /** Warnings about configuration that is valid but probably a mistake. */
   warnings: Type.Optional(Type.Array(Type.String())),
 });
 export type VersionDiff = Static<typeof VersionDiff>;
@@ -145,18 +146,18 @@ export type VersionDiff = Static<typeof VersionDiff>;
 export const VersionNumber = Type.Object({ version: Type.Integer() });
 export type VersionNumber = Static<typeof VersionNumber>;
 
-/** POST clean/*. The managed databases that the call has left as they are; absent: none. */
+/** POST clean/*: the managed databases that the call left unchanged; absent if there are none. */
 export const Spared = Type.Object({ unchanged_databases: Type.Optional(Type.Array(Type.String())) });
 export type Spared = Static<typeof Spared>;
 
 /** POST version/{n}/rollback. */
 export const RolledBack = Type.Object({ ...VersionNumber.properties, ...Spared.properties });
 
-/** GET version/{n}: a whole configuration, in the forms of the lists above. */
+/** GET version/{n}: a complete configuration, in the formats of the list endpoints. */
 export const FrozenVersion = Type.Object({
   version: Type.Integer(),
   created_at_ms: Type.Number(),
-  /** The version that it brought back. */
+  /** For a rollback, the version that was restored. */
   restores: Type.Optional(Type.Integer()),
   zones: ZoneList,
   nodes: RegisteredNodes,
@@ -166,7 +167,7 @@ export const FrozenVersion = Type.Object({
 });
 export type FrozenVersion = Static<typeof FrozenVersion>;
 
-/** GET sharding/cfg: empty before sharding was asked for. Logins are part of the addresses. */
+/** GET sharding/cfg: empty until sharding is enabled. The addresses include logins. */
 export const ShardingConfig = Type.Object({
   bucket_count: Type.Optional(Type.Integer()),
   sharding: Type.Optional(
@@ -188,7 +189,7 @@ export const ShardingConfig = Type.Object({
 
 export type ShardingConfig = Static<typeof ShardingConfig>;
 
-/** Weights as people write them down: zones by id or name, numbers as texts, nothing as null. */
+/** Hand-written zone weights: zones by ID or name; values may be numeric strings or null. */
 export const SavedWeights = Type.Record(
   Type.String(),
   Type.Union([

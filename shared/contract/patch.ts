@@ -1,14 +1,14 @@
-// How the live stream tells what has changed in a value of JSON. The page has this file, too: it imports nothing.
+// JSON diff format of the live stream. The browser also loads this file, so it must not import anything.
 
-/** A key or an index, and what has changed there. Pairs, since a key may be `__proto__`. */
+/** Patches by key or index. Stored as pairs because a key may be `__proto__`. */
 type At = readonly (readonly [string | number, Patch])[];
 
 export type Patch =
-  /** The new value. */
+  /** Replaces the whole value. */
   | { readonly is: unknown }
-  /** Of an object that keeps its keys. */
+  /** Patches the values of an object whose keys are unchanged. */
   | { readonly at: At }
-  /** Of a list or a text: this slice of it, changed at these indexes of the slice, and `add` after it. */
+  /** For an array or string: takes the slice `from`..`to`, applies `at` to the slice, and appends `add`. */
   | {
       readonly from: number;
       readonly to: number;
@@ -16,11 +16,11 @@ export type Patch =
       readonly add: readonly unknown[] | string;
     };
 
-/** Most points that a curve, and most lines that a log is expected to have lost at its beginning. */
+/** The diff detects up to this many points dropped from the start of a time series. */
 const POINTS_GONE_MAX = 3;
 const LINES_GONE_MAX = 256;
 
-/** What makes `after` of `before`; null: they are equal. */
+/** Returns the patch that turns `before` into `after`; null if they are equal. */
 export function patchOf(before: unknown, after: unknown): Patch | null {
   if (before === after) return null;
   if (typeof before === "string" && typeof after === "string") return ofTexts(before, after);
@@ -32,7 +32,7 @@ export function patchOf(before: unknown, after: unknown): Patch | null {
   return at.length === 0 ? null : { at };
 }
 
-/** Leaves `before` as it is; what has not changed is shared with it. */
+/** Applies a patch without mutating `before`; unchanged parts are shared. */
 export function patched(before: unknown, patch: Patch): unknown {
   if ("is" in patch) return patch.is;
   const changes = new Map(patch.at);

@@ -2,24 +2,27 @@ import { Type, type Static } from "typebox";
 
 import { PASSWORD_CHARS_MAX } from "#shared/lib/limits.ts";
 
-// What a user has made, and taking it back: under /muster/v1/users/{name}.
+// Schemas for listing and revoking what a user created, under /muster/v1/users/{name}.
 
 const Since = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 const Nullable = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
 
 const Deed = Type.Object({
-  /** `password`: a user who was there before, and has a password or the role of an administrator from them. `token`: an unused join token. */
+  /**
+   * `password`: an existing account to which this user gave a password or the admin role. `token`: an unused join
+   * token.
+   */
   kind: Type.Enum(["user", "password", "receiver", "token", "job", "member"]),
-  /** By which the other paths of the API know it. */
+  /** The object's ID in other API endpoints. */
   id: Type.String(),
   name: Type.String(),
-  /** The user themselves, or somebody whom they had let in; null: nobody knows who made this user. */
+  /** The creator: this user, or one whom they granted access. Null for an account of unknown origin. */
   by: Nullable(Type.String()),
   at_ms: Type.Integer(),
 });
 export type Deed = Static<typeof Deed>;
 
-/** GET made?since_ms=…, in the order of time. `role`: null when there is no such user any more. */
+/** GET made?since_ms=…: what a user created, chronologically. `role` is null if the user was deleted. */
 export const Deeds = Type.Object({
   user: Type.String(),
   role: Nullable(Type.Enum(["admin", "operator", "viewer"])),
@@ -29,13 +32,13 @@ export type Deeds = Static<typeof Deeds>;
 
 export const DeedsQuery = Type.Object({ since_ms: Since });
 
-/** POST revoke. `password`: another one for the user, if there is still one. */
+/** POST revoke. `password` is the user's new password, if the user still exists. */
 export const Revocation = Type.Object({
   since_ms: Since,
   password: Type.Optional(Type.String({ maxLength: PASSWORD_CHARS_MAX })),
 });
 
-/** What of it was taken back, and what an administrator has to look at. */
+/** The revoked objects, and those left for an administrator to review. */
 export const Revoked = Type.Object({
   user: Type.String(),
   taken_back: Type.Array(Deed),

@@ -13,14 +13,14 @@ const Known = {
   output: Type.String(),
 };
 
-/** One service of one host, as the asked agent has heard of it. */
+/** A service on a host, as last reported to the responding agent. */
 const Service = Type.Object({
   host: Type.String(),
   ...Known,
-  /** It works and its host is alive. */
+  /** Whether the service is working and its host is alive. */
   up: Type.Boolean(),
   last_heartbeat_ms: OrNull(Type.Number()),
-  /** Something new may be placed on it: it is up, and neither it nor its cluster is disabled or frozen. */
+  /** Whether the service accepts new placements: it is up, and neither it nor its cluster is disabled or frozen. */
   open: Type.Boolean(),
 });
 export type Service = Static<typeof Service>;
@@ -28,7 +28,7 @@ export type Service = Static<typeof Service>;
 /** GET services, in order of the hosts' uids. */
 export const ServiceList = Type.Object({ services: Type.Array(Service) });
 
-/** Services of one kind that stand in for each other. */
+/** A group of interchangeable services of one kind. */
 export const ServiceCluster = Type.Object({
   id: Type.Integer(),
   name: Type.String(),
@@ -44,15 +44,18 @@ export const ServiceCluster = Type.Object({
   replication_status: OrNull(Type.String()),
   frozen: Type.Boolean(),
   active_backend_id: OrNull(Type.String()),
-  /** What If-Match of a change takes. */
+  /** ETag for If-Match on updates. */
   etag: OrNull(Type.String()),
 });
 export type ServiceCluster = Static<typeof ServiceCluster>;
 
-/** GET service-clusters, in the order in which they appeared. */
+/** GET service-clusters, in creation order. */
 export const ServiceClusterList = Type.Object({ clusters: Type.Array(ServiceCluster) });
 
-/** Body of PATCH service-clusters/{id}: replaces what is passed. Whether it is disabled is changed by itself, with a reason or without. */
+/**
+ * Body of PATCH service-clusters/{id}: replaces the given fields. `disabled` is changed on its own, optionally with a
+ * reason.
+ */
 export const ServiceClusterPatch = Type.Object(
   {
     disabled: Type.Optional(Type.Boolean()),
@@ -64,12 +67,12 @@ export const ServiceClusterPatch = Type.Object(
   { additionalProperties: false },
 );
 
-/** PUT local/services/{name}, and GET local/services: what the asked agent itself watches. */
+/** PUT local/services/{name} and GET local/services: a service that the responding agent monitors. */
 export const LocalService = Type.Object({ ...Known, disabled: Type.Boolean() });
 export type LocalService = Static<typeof LocalService>;
 export const LocalServiceList = Type.Object({ services: Type.Array(LocalService) });
 
-/** Body of PUT local/services/{name}/heartbeat; without one the service is well. */
+/** Body of PUT local/services/{name}/heartbeat. No body means that the service is healthy. */
 export const ServiceHeartbeat = Type.Union([
   Type.Object(
     { state: Type.Optional(State), output: Type.Optional(Text(4096)) },

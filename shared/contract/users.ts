@@ -1,10 +1,10 @@
 import { Type, type Static } from "typebox";
 
-// What the command line reads of the answers under /v1/users, which docs/api/redis.md describes.
+// The parts of /v1/users responses (docs/api/redis.md) that the CLI reads.
 
 export const User = Type.Object({
   uid: Type.Integer(),
-  /** What they log in with. */
+  /** The user's login name. */
   email: Type.String(),
   role: Type.String(),
   password_issue_date: Type.String(),

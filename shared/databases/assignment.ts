@@ -8,25 +8,26 @@ import type { Login, Peer, WantedEngine } from "./wanted-engine.ts";
 
 type State = Readonly<RegistryState>;
 
-/** What the applied configuration wants of a database. */
+/** What the applied configuration requires of a database node. */
 export interface Assignment {
   readonly version: number;
-  /** Of the replica set. */
+  /** The replica set's uuid. */
   readonly replicaset: string;
-  /** The one that is to take writes now, or did so last. It may not do so yet. Null: none was chosen so far. */
+  /** The current or most recent primary, which may not accept writes yet. Null if none was ever chosen. */
   readonly master: string | null;
   /**
-   * What the database is to be while it follows that node of its set. Null: that node replicates no more.
+   * Returns the node's desired state under the given primary, or null if that primary no longer replicates.
    *
-   * @param older takes options and logins from that version, if it is still known
+   * @param older Configuration version to take options and logins from, if it is still retained.
    */
   readonly following: (master: string, older?: number | null) => WantedEngine | null;
 }
 
 /**
- * Null: the node is in no set of the applied configuration, and is left alone. One that is off follows itself, alone.
+ * Returns null if the node is in no applied replica set and should be left alone. A node that is `off` is its own
+ * primary, without peers.
  *
- * @param open called by `following`, which throws what it throws
+ * @param open Decrypts logins. Its errors propagate from `desiredState`.
  */
 export function assignmentOf(state: State, uuid: string, open: OpenLogins = inClearText): Assignment | null {
   const applied = appliedConfiguration(state);
@@ -72,38 +73,41 @@ function optionsOf({ user, replUser, cfg }: OpenNode): Omit<WantedEngine, "repli
   return { user: loginOf(user), replUser: loginOf(replUser), cfg };
 }
 
-/** A password may contain colons, a name may not. */
+/** Parses `name:password`. The password may contain colons, the name may not. */
 export function loginOf(text: string | undefined): Login | null {
   if (text === undefined || text === "") return null;
   const [name = ""] = text.split(":", 1);
   return { name, password: text.slice(name.length + 1) };
 }
 
-/** What a node has to do for its set, beside following it. */
+/** Whether a node holds, or must release, the primary role of its replica set. */
 export type Mastership =
-  /** It may take writes while its agent holds the lease, once its data goes that far. */
+  /** The node may accept writes while its agent holds the lease, once its data reaches `position`. */
   | {
       readonly type: "holds";
       readonly replicaset: string;
       readonly term: number;
       readonly position: string | null;
-      /** Whether another one could take its place. */
+      /** Whether another node could take over as primary. */
       readonly hasOthers: boolean;
-      /** Whether anybody can have data of its set yet. */
+      /** Whether any node can have data of this replica set yet. */
       readonly hasBegun: boolean;
-      /** The version that is followed when another one takes its place: what names this one is no reason to come back. See Master. */
+      /**
+       * Configuration version to record when another node takes over, so that a version naming this node causes no
+       * failback. See `Master`.
+       */
       readonly version: number;
-      /** How long a lease may last now, if longer than usual. Milliseconds. */
+      /** Current lease duration, if it is longer than the default. */
       readonly leaseMs: number | null;
     }
-  /** It takes writes no more, and has to say so. */
+  /** The node must stop accepting writes and confirm that it has. */
   | { readonly type: "releases"; readonly replicaset: string; readonly term: number }
   | { readonly type: "none" };
 
 /**
- * What is to be released comes first.
+ * Returns the node's primary role. A pending release takes precedence.
  *
- * @param host where the node is asked for: on another one that declares it, it has nothing to do
+ * @param host The calling host. The node has no role on any other host that declares it.
  */
 export function mastershipOf(state: State, uuid: string, host: MemberId): Mastership {
   const masters = [...state.masters.values()].filter((master) => master.host === host);

@@ -11,7 +11,7 @@ type Origin = Pick<DatabaseBackup, "at" | "host" | "node">;
 const TAG_CHARS = 10;
 const TAGGED = new RegExp(String.raw`^(\d{4}-\d\d-\d\dT\d\d)(\d\d)(\d\dZ)-[\w.-]+\.([a-z\d]{${TAG_CHARS}})$`);
 
-/** An unfinished backup older than this is no longer being written. Milliseconds. */
+/** An unfinished backup older than this is no longer being written. */
 export const UNFINISHED_MS_MAX = 86_400_000;
 
 /** An id that is not among `taken`: two backups may be requested in the same second. */
@@ -42,7 +42,7 @@ function stemOf({ at, host, node }: Origin): string {
   return `${isoSeconds(epochMs(at)).replaceAll(":", "")}-${host}-${node}`.replaceAll(/[^\w.-]/g, "_");
 }
 
-/** The start of the cluster's random id. */
+/** Returns the cluster's backup tag, a prefix of its random id. */
 function tagOf({ cluster }: State): string {
   return (cluster?.id ?? "")
     .replaceAll(/[^a-z\d]/g, "")

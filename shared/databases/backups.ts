@@ -3,26 +3,26 @@ import { isOlder } from "#shared/lib/compare-versions.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import type { EngineStatus } from "#shared/model/engines.ts";
 
-/** Another one takes over when the one whose turn it is has not made a backup in this time. Milliseconds. */
+/** How long a node has to make a due backup before the next node takes over. */
 const TURN_MS = 15 * 60_000;
-/** A set whose last backup is older than so many intervals needs somebody to look. */
+/** A replica set's backup is overdue after this many intervals. */
 const LATE = 2;
-/** How long the first backup of a set may take to come: it is begun at once. Milliseconds. */
+/** Deadline for a replica set's first backup, which starts immediately. */
 const FIRST_MS_MAX = 3 * 3_600_000;
 
-/** A node that replicates in a set, as its host tells. */
+/** A replicating set member, as reported by its host. */
 export interface BackupSeat {
   readonly node: string;
   readonly isMaster: boolean;
-  /** Whether it answers and has data. */
+  /** Whether the node responds and has data. */
   readonly isWell: boolean;
-  /** Whether it never takes writes by itself, as one for reports or backups. */
+  /** Whether the node is never promoted automatically, such as a reporting or backup replica. */
   readonly isSpare: boolean;
 }
 
 /**
- * How long a node waits whether others back up its set, once that is due: nodes that are there for it come first, then other replicas, the master
- * last. Milliseconds.
+ * Returns how long a node waits for others to make a due backup. Spare replicas go first, then other replicas, then the
+ * primary.
  */
 export function backupDelayMs(seats: readonly BackupSeat[], node: string): number {
   const rankOf = (seat: BackupSeat): string =>
@@ -30,7 +30,7 @@ export function backupDelayMs(seats: readonly BackupSeat[], node: string): numbe
   const inTurn = seats.toSorted((a, b) => (rankOf(a) < rankOf(b) ? -1 : 1));
   const place = inTurn.findIndex((seat) => seat.node === node);
   if (place === -1) return Infinity;
-  // A replica that does not answer just now may be back soon.
+  // The primary always waits, since an unresponsive replica may return soon.
   const isLastResort = seats.length > 1 && inTurn[place]?.isMaster === true;
   return Math.max(place, Number(isLastResort)) * TURN_MS;
 }
@@ -50,18 +50,21 @@ export function isBackupLate(
   return intervalMs > 0 && isLate;
 }
 
-/** How the backups of one set are. */
+/** Combined backup status of one replica set. */
 export interface SetBackups {
-  /** When the newest one was made; null: there is none. */
+  /** Time of the newest backup, or null if there is none. */
   readonly newestMs: number | null;
-  /** When making one failed last, and why; null: it has not since the newest one. */
+  /** Time and cause of the last backup failure. Null if none occurred since the newest backup. */
   readonly failedMs: number | null;
   readonly error: string | null;
-  /** Whether somebody has to look. */
+  /** Whether the backups need an operator's attention. */
   readonly isAlarm: boolean;
 }
 
-/** What the hosts of a set tell together: any of them may know of a backup that others do not. Null: it is switched off on all of them, or none answers. */
+/**
+ * Merges the statuses from a set's hosts, since each may see backups that the others do not. Returns null if no
+ * responding host has backups enabled.
+ */
 export function backupsTold(told: readonly NonNullable<EngineStatus["backup"]>[]): SetBackups | null {
   if (told.length === 0) return null;
   const newestMs = latest(told.map((one) => one.newestMs));
@@ -90,12 +93,12 @@ const UNITS: Readonly<Record<string, number>> = {
 
 interface Taker {
   readonly engine: EngineKind;
-  /** Null: it does not run. */
+  /** Null if the database is not running. */
   readonly version: string | null;
   readonly cfg: Readonly<Record<string, unknown>>;
 }
 
-/** Why a database cannot have the data of a backup; null: nothing is known against it. */
+/** Returns why a backup cannot be restored into a database, or null if no obstacle is known. */
 export function unfitFor(
   { engine, engineVersion, memoryBytes }: Pick<DatabaseBackup, "engine" | "engineVersion" | "memoryBytes">,
   taker: Taker,
@@ -111,7 +114,7 @@ export function unfitFor(
   return `its data takes ${needed} of memory, more than ${option} lets this database have: raise that first`;
 }
 
-/** As Redis writes it, too; null: not set, or something else. */
+/** Parses a byte count, with optional Redis-style units. Returns null if it is unset or invalid. */
 export function bytesIn(value: unknown): number | null {
   if (typeof value === "number") return value;
   const [, number, unit = ""] = (typeof value === "string" && /^(\d+)([a-z]*)$/i.exec(value)) || [];
@@ -120,7 +123,8 @@ export function bytesIn(value: unknown): number | null {
 }
 
 /**
- * Which backups of one set go: those older than that, and the oldest ones as long as the disk lacks room. The newest one always stays.
+ * Selects a set's backups to delete: those before `beforeMs`, plus the oldest while disk space is short. The newest is
+ * always retained.
  */
 export function backupsToRemove(
   backups: readonly Pick<DatabaseBackup, "id" | "at" | "bytes">[],

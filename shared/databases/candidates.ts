@@ -5,7 +5,7 @@ import { compareRanks, holdsData, type Seat, type SetView } from "./set-view.ts"
 
 // Which replica may become the primary, and which is preferred: for a failover, a switchover, a drain and an agent that stops.
 
-/** How far a replica may lag and still take over from a drained host. Seconds. */
+/** How far a replica may lag and still take over from a drained host. */
 const DRAIN_LAG_S_MAX = 2;
 
 /** A member of a replica set. Its report is null while it does not respond. */

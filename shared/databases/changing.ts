@@ -22,47 +22,50 @@ import {
 } from "./founding.ts";
 import { keepsQuorum, majorityOf } from "./quorum.ts";
 
-// What is changed in the life of a database: of all its copies at once.
+// Plans changes to an existing database, applied to all of its replicas at once.
 
-/** By these names an agent says whether a copy would take other options, changes what the registry has of a set, and answers once a copy follows that. */
+/**
+ * Host tasks that validate options on a replica, update the set in the registry, and wait for a replica to apply the
+ * update.
+ */
 export const JUDGE = "databases.judge";
 export const CHANGE = "databases.change";
 export const FOLLOW = "databases.follow";
 
-/** Options of the engine, by their names; null: its own default again. */
+/** Engine options by name. A null value restores the engine's default. */
 const Options = Type.Record(Type.String({ minLength: 1, maxLength: 256 }), Type.Unknown());
 
-/** What changes of a replica set. Absent: as before. */
+/** A change to a replica set. Absent fields stay unchanged. */
 export const SetChange = Type.Object({
   replicaset: Uuid,
   name: Type.Optional(Type.String({ pattern: SET_NAME })),
   promise: Type.Optional(Type.Enum(["fast", "safe"])),
   port: Type.Optional(Type.Integer({ minimum: 1, maximum: 65_535 })),
-  /** Null: none. */
+  /** Null removes the read port. */
   read_port: Type.Optional(Type.Union([Type.Integer({ minimum: 1, maximum: 65_535 }), Type.Null()])),
-  /** Of the data of each copy. Bytes; null: what the engine takes. */
+  /** Memory limit per replica, in bytes. Null restores the engine's default. */
   memory: Type.Optional(Type.Union([Type.Integer({ minimum: 1 }), Type.Null()])),
   options: Type.Optional(Options),
-  /** Whoever carries it out draws one: no job ever holds it. */
+  /** The host that runs the task generates the password, so it is never stored in a job. */
   new_password: Type.Optional(Type.Literal(true)),
-  /** A login that the caller chose, sealed for the replica set. Agents before level 4 ignore it. */
+  /** A login that the caller chose, encrypted for the replica set. Agents before level 4 ignore it. */
   user: Type.Optional(SealedLogin),
 });
 export type SetChange = Readonly<Static<typeof SetChange>>;
 
 type Cfg = RegisteredNode["cfg"];
 
-/** The options of a copy after the change. */
+/** Returns a replica's options after the change. */
 export function cfgAfter(cfg: Cfg, { memory, options }: SetChange, engine: EngineKind): Cfg {
   const limit = memory === undefined ? {} : { [ENGINES[engine].memory.option]: memory };
   const changes = { ...options, ...limit };
-  // Redis takes them in any case of letters.
+  // Redis option names are case-insensitive.
   const named = new Set(Object.keys(changes).map((name) => name.toLowerCase()));
   const kept = Object.entries(cfg).filter(([name]) => !named.has(name.toLowerCase()));
   return Object.fromEntries([...kept, ...Object.entries(changes).filter(([, value]) => value !== null)]);
 }
 
-/** What gives a copy this password; to be applied with the next change. One without a login gets the name of its set as that. */
+/** Returns the command that stages a new password for a replica. The user name defaults to the set's name. */
 export function loginCommands(
   { uuid, user, replUser }: Pick<OpenNode, "uuid" | "user" | "replUser">,
   { name, password }: { readonly name: string; readonly password: string },
@@ -73,10 +76,10 @@ export function loginCommands(
   return { type: "node.update", uuid, user: text, ...(isSame ? { repl_user: text } : {}) };
 }
 
-/** Longest that it may take to change the registry, and a copy to follow it. Milliseconds. */
+/** Timeout for updating the registry, and for a replica to apply the update. */
 const CHANGE_MS_MAX = 120_000;
 
-/** The steps that change all copies: none changes where one would not take it. */
+/** Plans a change to all replicas. Nothing changes if any replica would reject it. */
 export function changeSteps(scene: Scene, { set, places }: KnownSet, asked: SetChange): Plan {
   const { registry } = scene;
   const copies = set.nodes.flatMap(({ uuid }) => {
@@ -97,7 +100,7 @@ export function changeSteps(scene: Scene, { set, places }: KnownSet, asked: SetC
   const { read_port: reads = null } = asked;
   if (reads !== null && reads !== set.readPort && (used.has(reads) || reads === asked.port))
     return refused(what, `the port ${reads} is in use`);
-  // One that gets its first name is led to as the others are from now on.
+  // A set that is named for the first time gets a proxy port, like other named databases.
   const isAdopted = asked.name !== undefined && set.port === undefined;
   const port = asked.port ?? (isAdopted ? portFor(scene, SET_PORTS) : null);
   if (asked.promise === "safe" && !keepsQuorum(engine, port === null ? set : { port }))

@@ -5,23 +5,24 @@ import type { Master } from "#shared/registry/records/master.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { placesOf } from "./seats.ts";
 
-// A master that hears no majority goes on for as long as every other member of its set agrees. Whoever agrees lets its own database take no
-// writes for as long as that lease can last; whoever knows of a later mastership does not agree. Nobody but those who are asked can take
-// the place of a master that has not said that it ends (Master.among). So there are never two, whatever the majority decides meanwhile.
+// Failsafe lease: a primary that cannot reach a quorum keeps running while every other set member grants it a lease. A
+// grantor blocks writes on its own database for the lease's duration, and refuses if it has seen a later primary term.
+// Only grantors can replace a primary that has not confirmed its release (`Master.among`), so there are never two
+// primaries, whatever the quorum decides.
 
-/** How long a host that has agreed lets its own database wait: the lease, and what clocks may differ in that time. Milliseconds. */
+/** How long a grantor blocks writes on its own database: the lease duration plus clock drift. */
 export const CONSENT_MS = ENGINE_LEASE_MS + 100;
 
-/** A database whose host is asked. */
+/** A set member whose host must grant the failsafe lease. */
 export interface Consenter {
   readonly node: string;
   readonly peer: MemberId;
 }
 
 /**
- * Who has to agree that the master goes on. Null: somebody cannot be asked, or it is not known who.
+ * Returns the members that must grant a failsafe lease, or null if they or their hosts are unknown.
  *
- * @param told whom the registry may name already as members of the set, though this copy of it does not yet
+ * @param announced Nodes that may already be set members although the local registry does not show it yet.
  */
 export function consentersOf(
   state: Readonly<RegistryState>,
@@ -46,16 +47,19 @@ export function consentersOf(
   return consenters;
 }
 
-/** What one database has agreed to: until then it takes no writes, whatever the registry says by then. */
+/**
+ * A failsafe lease granted by one database. Until it expires, that database accepts no writes, regardless of the
+ * registry.
+ */
 export class Consent {
   #untilMs: number;
 
-  /** @param untilMs where a former life of its agent has agreed to something: when that may have ended */
+  /** @param untilMs Latest possible expiry of a lease granted by the agent's previous run. */
   constructor(untilMs = -Infinity) {
     this.#untilMs = untilMs;
   }
 
-  /** Whether the master of that term may go on, as far as this host knows. */
+  /** Grants the lease to the primary of `term`. Returns false if this host has seen a later term. */
   give(known: Master | undefined, term: number, nowMs: number): boolean {
     if ((known?.term ?? 0) > term) return false;
     this.#untilMs = Math.max(this.#untilMs, nowMs + CONSENT_MS);

@@ -1,19 +1,19 @@
-/** The data that a database had before it was made anew. */
+/** A copy of a database's data from before it was reinitialized. */
 export interface KeptCopy {
   readonly name: string;
-  /** Since when it is kept. */
+  /** When the data was set aside. */
   readonly atMs: number;
   readonly bytes: number;
 }
 
-/** For so long the newest copy is kept whatever happens: somebody may still miss writes that only it has. Milliseconds. */
+/** Minimum retention of the newest data copy, which may hold writes that exist nowhere else. */
 const COPY_KEPT_MS = 7 * 86_400_000;
-/** Of one database, the one that is about to be made not counted. */
+/** Maximum retained data copies per database, excluding the one about to be created. */
 const COPIES_MAX = 3;
 
 /**
- * Which copies of one database go. Older ones: after a week, when there are too many, or at once where the disk lacks room, the oldest first. The
- * newest: only for the room, and never within a week.
+ * Selects a database's retained copies to delete, oldest first: after a week, above the count limit, or when disk space
+ * is short. The newest is deleted only for space, and never within a week.
  */
 export function copiesToRemove(
   copies: readonly KeptCopy[],

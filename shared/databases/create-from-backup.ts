@@ -20,7 +20,10 @@ const HEADROOM = 1.5;
 /** Options that count replicas: a smaller set could never acknowledge a write. */
 const COUNTS_REPLICAS = /^(?:min-(?:replicas|slaves)-to-write|replication_synchro_quorum)$/i;
 
-/** The job that creates a database with the backup's data and, where the request is silent, its settings. Throws bad_request if the data does not fit. */
+/**
+ * Returns the job that creates a database from a backup, whose settings serve as defaults. Throws `bad_request` if the
+ * data does not fit.
+ */
 export function createFromBackup(state: Readonly<RegistryState>, request: SetWish, backup: Backup): JobWish {
   const { replicaset, name } = request;
   const set = {
@@ -40,7 +43,7 @@ export function createFromBackup(state: Readonly<RegistryState>, request: SetWis
   );
 }
 
-/** Bytes; null: the engine's default. */
+/** Returns the memory limit in bytes, or null for the engine's default. */
 function memoryFor({ engine, memory: requested }: SetWish, backup: Backup): number | null {
   const memory = requested ?? backup.settings?.memory ?? null;
   const cfg = memory === null ? {} : { [ENGINES[engine].memory.option]: memory };
@@ -57,7 +60,7 @@ function formerPort(state: Readonly<RegistryState>, name: string, backup: Backup
   return port === null || usedPorts(state).has(port) ? null : port;
 }
 
-/** The saved options, without those that contradict the new set's promise or size. */
+/** Returns the saved options, except those that conflict with the new set's durability mode or size. */
 function optionsFor({ engine, promise, copies }: SetWish, { settings }: Backup): Record<string, unknown> {
   if (settings === undefined) return {};
   const unsafe =

@@ -1,20 +1,20 @@
-/** A database of a replica set in which nobody has taken a write yet, as it answers. */
+/** The reported state of a node in a replica set that has not accepted any write yet. */
 export interface Candidate {
   readonly node: string;
-  /** Ids of the history of its data: whoever shares one has data in common with it. None: it has no data. */
+  /** Replication history ids. Nodes that share one have data in common. Empty if the node has no data. */
   readonly history: readonly string[];
-  /** How much was written to its data. */
+  /** Amount of data written, used to rank the nodes. */
   readonly progress: number;
 }
 
-/** Who begins a replica set. Whoever has data comes before all that have none. */
+/** The choice of a replica set's first primary. Nodes with data take precedence over empty ones. */
 export type FirstMaster =
   | { readonly type: "chosen"; readonly node: string }
-  /** Two have data that is not the same: one of them would lose it. */
+  /** Two nodes have unrelated data, so one of them would lose it. */
   | { readonly type: "rivals"; readonly nodes: readonly [string, string] }
   | { readonly type: "nobody" };
 
-/** @param wish the one that the configuration names; among equals it is preferred, and of those without data only it is chosen */
+/** @param configuredPrimary Wins ties, and is the only empty node that can be chosen. */
 export function firstMaster(candidates: readonly Candidate[], wish: string): FirstMaster {
   const holders = candidates
     .filter(({ history }) => history.length > 0)

@@ -12,19 +12,19 @@ import { placesOf } from "./seats.ts";
 import { switchSteps, SwitchWish } from "./switching.ts";
 import { upgradeSteps, UpgradeWish } from "./upgrading.ts";
 
-/** The schemas of what can be ordered of replica sets as a whole, by their names. */
+/** Schemas of the orders that act on a whole replica set, by name. */
 export const DATABASE_ORDERS = {
   create_database: Type.Object({
     set: SetWish,
-    /** The backup to fill it from. Leaders before level 4 ignore the field. */
+    /** The backup to restore into the new database. Leaders before level 4 ignore the field. */
     restore: Type.Optional(RestoreWish),
   }),
   scale_database: Type.Object({
     replicaset: Uuid,
     count: Type.Integer({ minimum: 1, maximum: REPLICA_SET_NODES_MAX }),
-    /** For copies that are new. */
+    /** Uuids to assign to new replicas. */
     uuids: Type.Array(Uuid, { maxItems: REPLICA_SET_NODES_MAX }),
-    /** Those whose hosts are lost for good: others take their places. */
+    /** Replicas to replace because their hosts are permanently lost. */
     lost: Type.Optional(Type.Array(Uuid)),
   }),
   change_database: SetChange,
@@ -41,7 +41,7 @@ export type DatabaseOrder = {
 
 type Steps = JobWish["ops"][number]["steps"];
 
-/** The job for one, with what is done before and after it. */
+/** Returns the job for a database order, with optional steps before and after it. */
 export function databaseWish(
   order: DatabaseOrder,
   name: string,
@@ -59,7 +59,6 @@ export function databaseWish(
   };
 }
 
-/** The order as a step of a job. */
 export function planned(order: DatabaseOrder): Steps[number] {
   return { do: "plan", order, timeout_ms: PLAN_MS_MAX };
 }

@@ -17,16 +17,16 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { bytesIn } from "./backups.ts";
 import type { Place } from "./seats.ts";
 
-// How a replica set comes to be that somebody asked for by its name: which hosts get its databases, and what they are told.
+// Plans the creation, scaling and deletion of a named replica set: chooses hosts and builds their tasks.
 
-/** By these names an agent runs a database that the cluster has ordered, ends one, and makes a replica set have just these databases, or none. */
+/** Host tasks that start a cluster-managed database, remove one, and set a replica set's exact members. */
 export const HOST = "databases.host";
 export const DROP = "databases.drop";
 export const JOIN = "databases.join";
 
 const Port = Type.Integer({ minimum: 1, maximum: 65_535 });
 
-/** What a host is told of a database that it is to run. */
+/** Parameters of the task that starts a database on a host. */
 export const HostedDatabase = Type.Object({
   uuid: Uuid,
   name: Type.String({ pattern: SET_NAME }),
@@ -35,57 +35,63 @@ export const HostedDatabase = Type.Object({
 });
 export type HostedDatabase = Readonly<Static<typeof HostedDatabase>>;
 
-/** The port of a set: see ReplicaSet. Null: it has none. */
+/** The replica set's proxy port, or null if it has none. See `ReplicaSet`. */
 const SetPort = Type.Union([Port, Type.Null()]);
 
-/** What one agent is told of a set. Its databases run already; the logins of a new one are drawn there. */
+/**
+ * Parameters of the task that forms a replica set from running databases. The executing agent generates a new set's
+ * logins.
+ */
 export const WholeSet = Type.Object({
   replicaset: Uuid,
   name: Type.String({ pattern: SET_NAME }),
   engine: EngineKind,
   promise: Type.Enum(["fast", "safe"]),
-  /** Of the data of each. Bytes; null: what the engine takes. */
+  /** Memory limit per replica, in bytes. Null means the engine's default. */
   memory: Type.Union([Type.Integer({ minimum: 1 }), Type.Null()]),
   port: SetPort,
-  /** One that was reserved for it. Absent: the next one. */
+  /** A uid reserved for the replica set. Defaults to the next free one. */
   uid: Type.Optional(Count),
-  /** Options of the engine, but for the memory. Absent: none. */
+  /** Engine options other than the memory limit. */
   cfg: Type.Optional(Type.Record(Type.String(), Type.Unknown())),
   /** Options from a backup. Each is added to `cfg` if the engine accepts it. */
   saved_cfg: Type.Optional(Type.Record(Type.String(), Type.Unknown())),
-  /** What its applications log in with, encrypted for the first of its nodes. Absent: a login of the set's name is drawn. */
+  /** The application login, encrypted for the first node. If absent, one named after the set is generated. */
   user: Type.Optional(SealedLogin),
-  /** Of those that are registered already, only the uuid counts. None: the set ends. */
+  /** The set's members. For registered nodes only the uuid is used. An empty list deletes the set. */
   nodes: Type.Array(Type.Object({ uuid: Uuid, peer: Peer, port: Port }), {
     maxItems: REPLICA_SET_NODES_MAX,
   }),
 });
 export type WholeSet = Readonly<Static<typeof WholeSet>>;
 
-/** A replica set as somebody wants it; without a port it gets one that is free. All uuids are drawn before: one for each copy. */
+/** Spec of a new replica set. `copies` holds a pregenerated uuid per replica. A null port picks a free one. */
 export const SetWish = Type.Object({
   ...Type.Omit(WholeSet, ["nodes"]).properties,
   copies: Type.Array(Uuid, { minItems: 1, maxItems: REPLICA_SET_NODES_MAX }),
-  /** Whether each copy has to be in a rack of its own. Absent: as far as there are racks. */
+  /** Whether each replica must be in a different rack. By default, rack spreading is best effort. */
   apart: Type.Optional(Type.Boolean()),
 });
 export type SetWish = Readonly<Static<typeof SetWish>>;
 
-/** Of sets, as in Redis Enterprise; and of their databases, as every host has the port of a set for whoever takes its writes. */
+/**
+ * Port ranges for replica sets (as in Redis Enterprise) and for their nodes. They are separate because the proxy binds
+ * each set's port on every host.
+ */
 export const SET_PORTS = { first: 10_000, last: 19_999 };
 export const OWN_PORTS = { first: 20_000, last: 29_999 };
-/** Longest that a host may take to start an empty database, and a set to take its first writes. Milliseconds. */
+/** Timeout for starting an empty database, and for a new set to accept writes. */
 const START_MS_MAX = 120_000;
-/** What an engine needs beside its data: copies while it forks or writes. */
+/** Memory needed relative to data size, allowing for copies made while the engine forks or writes. */
 export const MEMORY_FACTOR = 1.5;
 const MIB = 2 ** 20;
 
 export type Plan = Pick<InstanceWork, "steps" | "log">;
 
 /**
- * The steps that make the set, and how its hosts were chosen.
+ * Returns the steps that create a replica set, and a log line naming the chosen hosts.
  *
- * @param restore the step that fills the new set from a backup
+ * @param restore The step that fills the new set from a backup.
  */
 export function foundSteps(
   scene: Scene,
@@ -130,13 +136,16 @@ export function foundSteps(
   return { steps, log: [`${name} gets ${found.hosts.map((host) => host.name).join(", ")}`] };
 }
 
-/** A set that is there, as its databases are placed now. */
+/** An existing replica set and the current locations of its nodes. */
 export interface KnownSet {
   readonly set: ReplicaSet;
   readonly places: ReadonlyMap<string, Place>;
 }
 
-/** What makes a set have so many copies. The one that takes writes stays; those go first whose hosts are lost or out of service. */
+/**
+ * Plans scaling a set to `count` replicas. The primary stays; replicas on lost or out-of-service hosts are removed
+ * first.
+ */
 export function scaleSteps(
   scene: Scene,
   { set, places }: KnownSet,
@@ -201,7 +210,7 @@ export function scaleSteps(
   };
 }
 
-/** What ends a set for good. */
+/** Plans the permanent deletion of a replica set. */
 export function dissolveSteps(scene: Scene, { set, places }: KnownSet): Plan {
   const nodes = set.nodes.flatMap(({ uuid }) => {
     const place = places.get(uuid);
@@ -219,7 +228,10 @@ export function dissolveSteps(scene: Scene, { set, places }: KnownSet): Plan {
   };
 }
 
-/** Redis Enterprise's API deletes a database also without its final backup. That step is lenient, and its result is `[null]` after a failure. */
+/**
+ * Detects a failed final backup, after which the Redis Enterprise API still deletes the database. That step is lenient,
+ * and its result is `[null]` on failure.
+ */
 function hasFinalBackupFailed(registry: Readonly<RegistryState>, { uuid }: ReplicaSet): boolean {
   return liveJobs(registry)
     .flatMap(({ ops }) => ops)
@@ -240,7 +252,7 @@ function joining(set: WholeSet, peer: MemberId): StepWish {
   return { do: "hosts", work: JOIN, timeout_ms: START_MS_MAX, tasks: [{ peer, params: { ...set } }] };
 }
 
-/** A host that is lost meanwhile ends its database by itself when it is back, so nobody waits for it. */
+/** The drop step is lenient, because a lost host removes its database by itself when it returns. */
 function dropping(
   nodes: readonly { readonly uuid: string; readonly peer: MemberId }[],
   options: { readonly keeps?: boolean } = {},
@@ -258,7 +270,7 @@ interface Wanted extends Omit<WholeSet, "nodes"> {
   readonly without?: ReadonlySet<MemberId>;
 }
 
-/** Hosts for so many copies; or why there are too few, host by host. */
+/** Chooses hosts for `count` replicas or, if too few qualify, returns each host's reason. */
 function hostsFor(
   scene: Scene,
   { count, without = new Set(), ...set }: Wanted,
@@ -272,7 +284,7 @@ function hostsFor(
   return { reasons: [`${count}${more} hosts are needed, and ${fit.length} can take a copy`, ...why] };
 }
 
-/** Why a host does not get a copy, in words that follow its name; null when it may. */
+/** Returns why a host cannot take a replica, phrased to follow its name, or null if it can. */
 function whyNot(
   scene: Scene,
   host: Member,
@@ -290,7 +302,10 @@ function whyNot(
   return whyOverbooked(scene, host.peer, memory);
 }
 
-/** Why a host cannot promise so many bytes more, in words that follow its name; null when it can. Databases take what they may only as they fill. */
+/**
+ * Returns why a host cannot reserve `more` bytes, phrased to follow its name, or null. Compares memory limits, since
+ * databases grow into them only later.
+ */
 export function whyOverbooked(scene: Scene, peer: MemberId, more: number): string | null {
   const { registry } = scene;
   const limits = (registry.members.get(peer)?.engines ?? []).map(({ uuid, engine }) => {
@@ -308,13 +323,13 @@ export function whyOverbooked(scene: Scene, peer: MemberId, more: number): strin
     : null;
 }
 
-/** What a database with these options may take for its data. Bytes; null: no limit. */
+/** Returns the memory limit in bytes under these options, or null if unlimited. */
 export function memoryOf(cfg: RegisteredNode["cfg"], engine: EngineKind): number | null {
   const { option, usual } = ENGINES[engine].memory;
   return bytesIn(cfg[option]) || usual;
 }
 
-/** As far apart as can be: in other racks first, then where there are the fewest databases, then where most memory is free. */
+/** Picks hosts, preferring unused racks, then the fewest databases, then the most free memory. */
 function spread(
   scene: Scene,
   hosts: readonly Member[],
@@ -347,18 +362,18 @@ function compare(a: readonly number[], b: readonly number[]): number {
   return at === -1 ? 0 : (a[at] ?? 0) - (b[at] ?? 0);
 }
 
-/** Those of databases and replica sets, on whatever host. */
+/** Returns the ports used by nodes and replica sets anywhere in the cluster. */
 export function usedPorts(registry: Readonly<RegistryState>): ReadonlySet<number> {
   const used = new Set<number>();
   for (const node of registry.nodes.values()) used.add(portOf(node));
   for (const { port, readPort } of registry.replicaSets.values())
     for (const one of [port, readPort]) if (one !== undefined) used.add(one);
-  // Of those that are about to be.
+  // Include the ports of databases that are still being created.
   for (const { params } of tasksOf(registry, [HOST, JOIN])) used.add(Number(params["port"]));
   return used;
 }
 
-/** What hosts are asked to do, or will be. */
+/** Returns the host tasks of these types from all unfinished jobs. */
 function tasksOf(registry: Readonly<RegistryState>, works: readonly string[]): HostsStep["tasks"] {
   const steps = liveJobs(registry).flatMap(({ ops }) => ops.flatMap((op) => op.steps));
   return steps.flatMap((step) => (step.do === "hosts" && works.includes(step.work) ? step.tasks : []));
@@ -369,7 +384,7 @@ interface PortRange {
   readonly last: number;
 }
 
-/** The first one that neither the cluster has given away nor another program has on some host. */
+/** Returns the first port that is neither allocated nor used by another program on any host. */
 export function portFor(scene: Scene, range: PortRange): number | null {
   const { registry } = scene;
   const taken = [...registry.members.keys()].flatMap((peer) => heardFrom(scene, peer)?.takenPorts ?? []);
@@ -377,12 +392,11 @@ export function portFor(scene: Scene, range: PortRange): number | null {
   return port;
 }
 
-/** In the order in which they are given. */
+/** Yields the unused ports in allocation order. */
 export function* freePorts(used: ReadonlySet<number>, { first, last }: PortRange): Generator<number> {
   for (let port = first; port <= last; port += 1) if (!used.has(port)) yield port;
 }
 
-/** Where a node listens. */
 export function portOf({ uri }: Pick<RegisteredNode, "uri">): number {
   return Number(uri.slice(uri.lastIndexOf(":") + 1));
 }

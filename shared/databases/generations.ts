@@ -1,16 +1,16 @@
 import type { Generation } from "#shared/model/engines.ts";
 import type { Master } from "#shared/registry/records/master.ts";
 
-// After a backup was restored to a replica set, data from before it is still on hosts that were away, and may go further than what the set has now.
-// So each database knows to which restore of its set its data goes back, and what has an older one counts for nothing.
+// After a restore, hosts that were down still hold pre-restore data, which may be ahead of the set. Each database
+// therefore records which restore its data derives from, and older generations are ignored.
 
-/** Whether data is from before the last backup that was restored to the set of this master. */
+/** Returns whether data predates the replica set's latest restore. */
 export function isFormer(master: Master | null | undefined, generation: Generation | undefined): boolean {
   if (master?.restore === undefined) return false;
   return generation?.replicaset !== master.replicaset || generation.index < master.restore.index;
 }
 
-/** What a database says counts for the set; null: nothing, as its data is from before a restore. */
+/** Returns the report, or null if the database's data predates the latest restore. */
 export function countingReport<R extends { readonly generation?: Generation }>(
   master: Master | null | undefined,
   report: R | null,

@@ -1,21 +1,23 @@
 import type { EngineReport } from "#shared/model/engines.ts";
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 
-/** A database of this host that is in a replica set, as it was a moment ago. */
+/** Recent status of a database on this host that belongs to a replica set. */
 export interface OwnDatabase {
   readonly uuid: string;
   readonly engine: EngineKind;
-  /** The uuid of its replica set, and what that is called. */
+  /** The replica set's uuid and name. */
   readonly replicaset: string;
   readonly setName: string;
   readonly isOff: boolean;
-  /** Whether the port of its set waits for replicas. An engine with a quorum of its own reports its promise instead. */
+  /**
+   * Whether the set's proxy port waits for replicas. An engine with its own quorum reports its durability mode instead.
+   */
   readonly confirmsAtPort: boolean;
-  /** Whether its host is neither drained nor offline. */
+  /** Whether the host is neither drained nor offline. */
   readonly inService: boolean;
-  /** Null: it does not answer. */
+  /** Null if the database is unresponsive. */
   readonly report: EngineReport | null;
-  /** What it lacks of its master's data, in the unit of its engine; null: nobody knows. */
+  /** Replication lag in the engine's unit, or null if unknown. */
   readonly lag: number | null;
 }
 
@@ -25,13 +27,13 @@ export interface Answer {
 }
 
 interface Wish {
-  /** What it may lack at most; null: it does not matter. */
+  /** Maximum allowed replication lag, or null for no limit. */
   readonly lagMax: number | null;
-  /** Tags that it has to have. There are none. */
+  /** Whether the query requires tags. Databases have none, so replica checks then fail. */
   readonly hasTags: boolean;
 }
 
-/** What has to hold of a database. "Patroni REST API", health check endpoints. */
+/** The condition behind each health check endpoint, following the "Patroni REST API". */
 const CHECKS: Readonly<Record<string, (database: OwnDatabase, wish: Wish) => boolean>> = {
   primary: isPrimary,
   "read-write": isPrimary,
@@ -46,16 +48,16 @@ const CHECKS: Readonly<Record<string, (database: OwnDatabase, wish: Wish) => boo
 };
 
 /**
- * Answers `/CHECK` or `/SET/CHECK`. Without a set the only database of the host is meant, without a check whether it takes writes.
+ * Handles `/CHECK` and `/SET/CHECK`. The set defaults to the host's only database, the check to `primary`.
  *
- * @param query as in the URL
+ * @param query The URL's query parameters.
  */
 export function checkHealth(
   path: readonly string[],
   query: Iterable<readonly [string, string]>,
   databases: readonly OwnDatabase[],
 ): Answer {
-  // Whoever hears this answer has it from an agent that works.
+  // Responding at all proves that the agent is alive.
   if (path.at(-1) === "liveness") return { status: 200, body: { state: "running" } };
   const wish = wishIn(query);
   if (wish === null) return wrong(400, "lag is a number, or one with kB, MB, GB or TB");
@@ -76,11 +78,11 @@ export function checkHealth(
 }
 
 function isRunning({ report }: OwnDatabase): boolean {
-  // One that loads its data answers, and refuses all else.
+  // A database that is still loading reports its status but refuses other requests.
   return report !== null && report.history?.length !== 0;
 }
 
-/** A full master still has to be found by those who make room in it. */
+/** A full primary still passes the check, so that clients can reach it to free space. */
 function isPrimary(database: OwnDatabase): boolean {
   return isRunning(database) && !database.isOff && database.report?.takesWrites === true;
 }
@@ -117,7 +119,7 @@ const UNITS: Readonly<Record<string, number>> = {
   tb: 2 ** 40,
 };
 
-/** Null: it cannot be read. */
+/** Returns null if `lag` is malformed. */
 function wishIn(query: Iterable<readonly [string, string]>): Wish | null {
   const wishes = [...query];
   const lag = wishes.find(([name]) => name === "lag")?.[1];

@@ -2,15 +2,18 @@ import type { EngineReport, Position } from "#shared/model/engines.ts";
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import { isInLine } from "#shared/model/positions.ts";
 
-/** For how long a replica may lack what its master has, and still take its place when that is lost. Milliseconds. */
+/** How long a replica may lag behind its primary and remain a failover candidate. */
 export const BEHIND_MS_MAX = 5000;
 
-/** Whether a replica has all that the master had when it was asked before. */
+/** Returns whether a replica has reached the position in the primary's earlier report. */
 export function hasAll(engine: EngineKind, replica: EngineReport | null, master: EngineReport): boolean {
   return replica !== null && ENGINES[engine].measure.reaches(replica.position, master.position);
 }
 
-/** What the registry is to be told of where a master began; undefined: it knows enough. A Redis counts nothing before its first replica. */
+/**
+ * Returns the primary's start position to store in the registry, or undefined if no update is needed. Redis counts no
+ * offset until its first replica connects.
+ */
 export function beginningOf(
   engine: EngineKind,
   { position }: EngineReport,
@@ -21,12 +24,12 @@ export function beginningOf(
   return known !== undefined && isInLine(measure, position, known) ? undefined : position;
 }
 
-/** Who has all data of the master, but for what it has got since a moment ago. */
+/** Tracks the replicas that were caught up with the primary within `BEHIND_MS_MAX`. */
 export class Heirs {
-  /** When each was last seen to have all. Monotonic. */
+  /** Monotonic time at which each replica was last seen caught up. */
   readonly #seenMs = new Map<string, number>();
 
-  /** @param known those that had all data of the master before this one */
+  /** @param known Replicas that were in sync with the previous primary. */
   constructor(known: readonly string[], nowMs: number) {
     for (const node of known) this.#seenMs.set(node, nowMs);
   }
@@ -35,7 +38,7 @@ export class Heirs {
     this.#seenMs.set(node, nowMs);
   }
 
-  /** In the order of the nodes of the set. */
+  /** Returns those of `nodes` that are in sync, in the given order. */
   among(nodes: readonly string[], nowMs: number): readonly string[] {
     return nodes.filter((node) => nowMs - (this.#seenMs.get(node) ?? -Infinity) <= BEHIND_MS_MAX);
   }

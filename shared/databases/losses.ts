@@ -19,17 +19,17 @@ import { BACK_UP, RENEW, RESTORE } from "./orders.ts";
 import type { Place } from "./seats.ts";
 import { UPGRADE, type CopyUpgrade } from "./upgrading.ts";
 
-/** The databases before a change. */
+/** The state of the databases before a proposed change. */
 export interface DatabaseFacts {
   readonly registry: Readonly<RegistryState>;
   readonly places: ReadonlyMap<string, Place>;
-  /** What a node's host reports of it; undefined: the host does not answer. */
+  /** Returns a node's reported status, or undefined if its host is unresponsive. */
   readonly statusOf: (node: string) => EngineStatus | undefined;
 }
 
 type Params = Readonly<Record<string, unknown>>;
 
-/** What the tasks of a planned job would lose. */
+/** Returns the data or availability losses that a planned job's tasks would cause. */
 export function taskLosses(
   facts: DatabaseFacts,
   steps: readonly Extract<StepWish, { do: "hosts" }>[],
@@ -45,7 +45,7 @@ export function taskLosses(
   return steps.flatMap(({ work, tasks }) => tasks.flatMap(({ params }) => byWork[work]?.(params) ?? []));
 }
 
-/** What applying this version would lose. */
+/** Returns the losses that applying a configuration version would cause. */
 export function versionLosses(facts: DatabaseFacts, next: ConfigVersion): Loss[] {
   const { replicaSets = [], buckets = next.buckets } = appliedConfiguration(facts.registry) ?? {};
   const resharding = `The bucket count changes from ${buckets} to ${next.buckets}: the sharded data is given up on all storages.`;
@@ -231,7 +231,7 @@ function nameOf({ uuid, name = uuid }: ReplicaSet): string {
   return name;
 }
 
-/** ` (1200 keys, 3.0 MiB)`; empty while no replica answers. */
+/** Formats a database's size as ` (1200 keys, 3.0 MiB)`. Empty if no replica responds. */
 function sizeOf({ statusOf }: DatabaseFacts, { master, nodes }: ReplicaSet): string {
   const [report] = [master, ...nodes.map(({ uuid }) => uuid)].flatMap((node) => statusOf(node)?.report ?? []);
   if (report === undefined) return "";

@@ -7,13 +7,13 @@ import { placesOf } from "./seats.ts";
 
 interface LostCopies {
   readonly set: ReplicaSet;
-  /** Uuids of its nodes. */
+  /** Uuids of the lost nodes. */
   readonly lost: readonly string[];
 }
 
 /**
- * Replica sets that the cluster keeps whole, and whose databases are on hosts that have been failed for long, or have left. Not those that nobody serves: who has their
- * newest data is a question for an operator.
+ * Returns the managed replica sets with nodes on hosts that failed long ago or left. Skips sets without a primary,
+ * where an operator must decide which node has the newest data.
  */
 export function lostCopies(state: Readonly<RegistryState>, now: EpochMs): readonly LostCopies[] {
   const kept = [...state.replicaSets.values()].filter(({ copies }) => copies !== undefined);

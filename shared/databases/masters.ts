@@ -4,21 +4,18 @@ import { rank, whyExcluded, whyIneligible } from "./candidates.ts";
 import { holdsData, isHeir, isUp, mayBegin, seatOf, type MasterStep, type SetView } from "./set-view.ts";
 import { restored, successor } from "./succession.ts";
 
-/**
- * How long after its release a master that says nothing may still take writes: its lease, and what clocks may differ in that time.
- * Milliseconds.
- */
+/** How long an unresponsive primary may still accept writes after its release: its lease plus clock drift. */
 export const RELEASE_MS_MAX = ENGINE_LEASE_MS + 100;
 
-/** The same of this one, which may have a longer lease while its agent is away. */
+/** Returns `RELEASE_MS_MAX` plus any lease extension that the primary has while its agent is away. */
 export function releaseMsOf(master: Master | null): number {
   return RELEASE_MS_MAX + Math.max(0, (master?.leaseMs ?? 0) - ENGINE_LEASE_MS);
 }
 
-/** A master gives up by itself when it cannot take writes. One that cannot even do that is replaced after this time. Milliseconds. */
+/** A primary that neither accepts writes nor steps down by itself is replaced after this time. */
 export const IDLE_MS_MAX = 20_000;
 
-/** A master has to have lasted this long before it is relieved: one after the other might fail. Milliseconds. */
+/** Minimum time as primary before a drain moves the role, in case primaries fail one after another. */
 export const RELIEVED_AFTER_MS = 60_000;
 
 export function nextStep(view: SetView): MasterStep {
@@ -28,7 +25,7 @@ export function nextStep(view: SetView): MasterStep {
   return review(view, master, master.node);
 }
 
-/** Releases a master that is lost, or that another one is to follow. */
+/** Releases a primary that is lost or due for a switchover. */
 function review(view: SetView, master: Master, node: string): MasterStep {
   const { wish } = view;
   const { replicaset, term, version } = master;
@@ -40,12 +37,12 @@ function review(view: SetView, master: Master, node: string): MasterStep {
     version: followed,
   });
   const seat = seatOf(view, node);
-  // It was taken out of the set, or has moved to another host.
+  // The primary was removed from the set or moved to another host.
   const isGone = seat === undefined || (seat.peer !== null && seat.peer !== master.host);
   if (isGone) return release(null, version);
-  // An agent that is away on purpose is not dead: its lease tells how long it is waited for.
+  // An agent that stopped deliberately does not count as dead. Its extended lease sets the grace period.
   const isLost = seat.peer === null || (master.leaseMs === undefined && view.isDown(seat.peer));
-  // The version that names it was followed. Another wish stays open until it can be.
+  // A version that names this primary counts as fulfilled. One that names another node stays pending.
   const isLapsed = view.isLapsed && hasOthers(view, master);
   const isReplaced = view.failover && (isLost || isLapsed || isStuck(view, master, node));
   if (isReplaced) return release(null, wish === node ? view.version : version);
@@ -53,7 +50,7 @@ function review(view: SetView, master: Master, node: string): MasterStep {
   if (wish !== node && view.version > version && named !== undefined && mayBegin(view, named)) {
     const primary = { node, report: view.reportOf(node) };
     const candidate = { ...named, report: view.reportOf(wish) };
-    // One that is lost tells nothing any more.
+    // A lost primary cannot report, so do not wait for it.
     const isReady =
       (isLost || hasBegun(view, master, node)) &&
       whyIneligible(candidate, { type: "version", primary }) === null;
@@ -82,28 +79,31 @@ function drain(view: SetView, master: Master, node: string): MasterStep {
   return { type: "master.release", replicaset, term, next: best.node, version };
 }
 
-/** Whether its host is alive, but cut off from the registry or not well, while another one could go on. */
+/** Returns whether the primary's host is alive but partitioned or unhealthy, and a replica could take over. */
 function isStuck(view: SetView, master: Master, node: string): boolean {
   if (view.idleMs < IDLE_MS_MAX) return false;
-  // Where nobody has written yet, there is nothing to go on with.
+  // A set that was never written to needs no failover.
   const hasWritten = master.begun === true || hasData(view, node) === true;
   return hasWritten && hasOthers(view, master);
 }
 
-/** Whether the host of another one is up that could go on. */
+/** Returns whether another failover candidate's host is up. */
 function hasOthers(view: SetView, master: Master): boolean {
   return view.seats.some(
     (seat) => seat.node !== master.node && isUp(view, seat) && isHeir(view, master, seat),
   );
 }
 
-/** Whether a master has all that its set had before. One that still waits for that could not tell the next one what to wait for. */
+/**
+ * Returns whether the primary has all of the set's earlier data. Until then it cannot give a successor the position to
+ * wait for.
+ */
 function hasBegun(view: SetView, master: Master, node: string): boolean {
   const isFirst = master.begun !== true || master.former === null;
   return isFirst || view.reportOf(node)?.takesWrites === true;
 }
 
-/** Null while it does not answer. */
+/** Returns whether the node has data, or null if it is unresponsive. */
 function hasData(view: SetView, node: string): boolean | null {
   const seat = seatOf(view, node);
   const report = view.reportOf(node);

@@ -4,10 +4,10 @@ import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 type Statuses = readonly (EngineStatus | null)[];
 
 /**
- * Which node of a replica set is to move out of the agent's user next: replicas first, and no second one before the first is back. Null: none has to, or
- * the set cannot do without one now.
+ * Returns the next node to move from the agent's user into its own unit: replicas first, one at a time. Null if none
+ * needs it or the set cannot spare one now.
  *
- * @param before what its hosts said of them a moment ago, `now` what they say since; null: nothing
+ * `before` and `now` are consecutive status reports of the nodes, with null for no response.
  */
 export function nextToMove(engine: EngineKind, before: Statuses, now: Statuses): string | null {
   const master = before.find((one) => one?.report?.takesWrites === true)?.report;

@@ -1,7 +1,7 @@
 import type { ConfigVersion } from "#shared/registry/records/config-version.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 
-/** What a node of a replica set is called where it is told of: as its host, where others of its set have the same name. */
+/** Returns a node's name, or its host name if another node in the set has the same name. */
 export function nameIn(
   { nodes }: Pick<ConfigVersion, "nodes">,
   set: Pick<ReplicaSet, "nodes"> | undefined,

@@ -2,7 +2,7 @@ import { appliedConfiguration } from "#shared/registry/queries/configuration.ts"
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** What the agent of its host knows of a database that the cluster has ordered. */
+/** An agent's local state for a database that the cluster provisioned. */
 interface Ordered {
   readonly uuid: string;
   readonly applied: number | null;
@@ -10,8 +10,10 @@ interface Ordered {
 }
 
 /**
- * Why a database that the cluster has ordered is not wanted any more; null: it is, or nobody can tell. `unused`: its replica set never came to be, and it has no data.
- * `replaced`: its set goes on without it. `deleted`: its set is no more.
+ * Returns why a cluster-provisioned database is obsolete, or null if it is needed or that is unclear.
+ * - `unused`: its replica set was never created, so it has no data.
+ * - `replaced`: its set continues without it.
+ * - `deleted`: its set no longer exists.
  */
 export function endOfOrdered(
   state: Readonly<RegistryState>,
@@ -27,7 +29,7 @@ export function endOfOrdered(
   const isIts = ({ uuid: replicaset }: { readonly uuid: string }): boolean =>
     replicaset === follows?.replicaset;
   const set = replicaSets.find(isIts);
-  // A registry that was recovered from an older copy may know neither the node nor its set, nor the version that it has followed.
+  // A registry recovered from an older copy may lack the node, its set and its applied version.
   const hadSet = state.configVersions.get(applied ?? 0)?.replicaSets.some(isIts) === true;
   if (set === undefined && hadSet && version > (applied ?? 0)) return "deleted";
   const isWithout = set !== undefined && !set.nodes.some((node) => node.uuid === uuid);

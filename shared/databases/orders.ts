@@ -3,15 +3,15 @@ import { Type } from "typebox";
 import type { JobWish, StepWish } from "#shared/jobs/wish.ts";
 import { Peer, Uuid } from "#shared/registry/records/fields.ts";
 
-// What jobs ask of the hosts of databases.
+// Jobs that reinitialize, back up and restore databases.
 
-/** By this name an agent makes a database anew with the data of its master. */
+/** Host task that reinitializes a replica from its primary. */
 export const RENEW = "databases.renew";
 
-/** By this name an agent backs up the data of a replica set at a database of its. */
+/** Host task that backs up a replica set from one of its nodes. */
 export const BACK_UP = "databases.backup";
 
-/** By this name an agent gives the replica set of a database the data of a backup. */
+/** Host task that restores a backup into a node's replica set. */
 export const RESTORE = "databases.restore";
 
 export interface RestoreParams {
@@ -25,10 +25,10 @@ export interface RestoreParams {
 export interface RenewParams {
   /** Uuid of the node. */
   readonly node: string;
-  /** Whether the data that it has is kept beside. */
+  /** Whether to retain a copy of the node's current data. */
   readonly keeps: boolean;
 }
-/** What gives a replica set the data of a backup: whoever takes its writes gets that first. */
+/** Request to restore a backup into a replica set. The primary receives the data first. */
 export const RestoreWish = Type.Object({
   replicaset: Uuid,
   /** Id of the backup, and a host that can reach it. */
@@ -36,7 +36,7 @@ export const RestoreWish = Type.Object({
   from: Peer,
 });
 
-/** Longest that the data of a master may take to be copied. Milliseconds. */
+/** Timeout for copying a database's data. */
 const COPY_MS_MAX = 6 * 3_600_000;
 
 /** @param peer the host of the node */
@@ -48,7 +48,7 @@ export function backUpWish(peer: string, node: string): JobWish {
   return wish("DATABASE_BACKUP", BACK_UP, peer, { node });
 }
 
-/** @param replicaset that of the node: two backups are not restored to it at once */
+/** @param replicaset The node's replica set, which is locked to prevent concurrent restores. */
 export function restoreWish(peer: string, replicaset: string, params: RestoreParams): JobWish {
   const { locks = [], ...rest } = wish("DATABASE_RESTORE", RESTORE, peer, { ...params });
   return { ...rest, locks: [...locks, lockOf(replicaset)] };
@@ -71,7 +71,7 @@ function copying(work: string, peer: string, params: Readonly<Record<string, unk
   return { do: "hosts", work, timeout_ms: COPY_MS_MAX, tasks: [{ peer, params }] };
 }
 
-/** Of whoever works on a database or a replica set, by its uuid or its name. */
+/** Returns the job lock for a node or replica set, by uuid or name. */
 export function lockOf(id: string): { readonly object: string } {
   return { object: `databases/${id}` };
 }

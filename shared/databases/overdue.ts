@@ -18,7 +18,7 @@ type State = Readonly<RegistryState>;
 const SLOW_WHEN_BUSY: ReadonlySet<string> = new Set([HOST, JOIN, JUDGE, CHANGE, FOLLOW]);
 const BUSY_FACTOR = 5;
 
-/** How long a step may take while its hosts are alive. Milliseconds. */
+/** Returns a step's timeout while its hosts are alive. */
 export function busyTimeoutMs({ work, timeout_ms }: HostsStep): number {
   return SLOW_WHEN_BUSY.has(work) ? timeout_ms * BUSY_FACTOR : timeout_ms;
 }
@@ -67,7 +67,10 @@ export function overdueOutcome(
   }
 }
 
-/** Whether JOIN is complete: the set has the requested members, and has had its first primary unless it is being deleted. */
+/**
+ * Returns whether the join task is complete: the set has the requested members and, unless it is being deleted, has had
+ * a primary.
+ */
 export function isJoined(state: State, set: Pick<WholeSet, "replicaset" | "nodes">): boolean {
   return (
     hasMembers(state, set) &&
@@ -75,7 +78,10 @@ export function isJoined(state: State, set: Pick<WholeSet, "replicaset" | "nodes
   );
 }
 
-/** CHANGE writes the set and a configuration version in one log entry. The job's lock keeps other jobs from doing that since the step began. */
+/**
+ * Detects the change task's commit, which writes the set and a configuration version in one log entry. The job's lock
+ * rules out another job having done so since the step began.
+ */
 function isCommitted(state: State, job: number, { replicaset }: SetChange): boolean {
   const index = versionOf(state, "replicaSets", replicaset);
   const isApplied = state.configVersions

@@ -6,7 +6,10 @@ import type { Login } from "./wanted-engine.ts";
 // A server cannot see which port a client came through, but it can see the client's user. So the proxy logs the application in as a variant of its
 // user, with the same password and other permissions. This prevents mistakes; it does not restrain a client that names a variant on purpose.
 
-/** The level from which all agents know these users, and every member of a `safe` Redis keeps an append-only file. */
+/**
+ * The rules level from which all agents support port users, and every member of a `safe` Redis keeps an append-only
+ * file.
+ */
 export const PORT_USERS_LEVEL = 4;
 
 /** `safe` may write where the application's own user may not. `read` may never write. */

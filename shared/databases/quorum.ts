@@ -2,22 +2,25 @@ import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import type { ConfigVersion } from "#shared/registry/records/config-version.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 
-// Where a set promises `safe`, a write is answered once a quorum of its databases has it. Whoever has heard all but fewer than a quorum has heard of
-// each write that was answered.
+// In `safe` mode a write is acknowledged once a quorum of the set has it. Any group that omits fewer than a quorum of
+// the nodes therefore holds every acknowledged write.
 
-/** The option of Tarantool that says how many have a write before it is answered, the master among them. */
+/** Tarantool option: how many nodes, including the primary, must have a write before it is acknowledged. */
 export const QUORUM = "replication_synchro_quorum";
 
 export function majorityOf(size: number): number {
   return Math.floor(size / 2) + 1;
 }
 
-/** Whether a write to a set can be answered only once a quorum has it. Redis answers before: the port of the set holds that back, for those who come there. */
+/**
+ * Returns whether a set can delay acknowledgements until a quorum has the write. For Redis the proxy does this, only
+ * for clients of the set's port.
+ */
 export function keepsQuorum(engine: EngineKind | undefined, { port }: Pick<ReplicaSet, "port">): boolean {
   return engine !== undefined && (ENGINES[engine].hasQuorum || port !== undefined);
 }
 
-/** How many databases have a write before it is answered; null: the master alone. */
+/** Returns how many nodes must have a write before it is acknowledged, or null if only the primary. */
 export function quorumOf({ nodes }: ConfigVersion, set: ReplicaSet): number | null {
   if (set.promise !== "safe") return null;
   const present = set.nodes.filter(({ off }) => !off).map(({ uuid }) => uuid);
@@ -28,7 +31,7 @@ export function quorumOf({ nodes }: ConfigVersion, set: ReplicaSet): number | nu
   return Math.min(majorityOf(present.length), ...chosen);
 }
 
-/** Whether one of these has each write that was answered in a set of that size. */
+/** Returns whether this many nodes of a set are certain to hold every acknowledged write between them. */
 export function isEnough(answers: number, size: number, quorum: number): boolean {
   return answers > size - quorum;
 }

@@ -7,15 +7,15 @@ import type { ConfigVersion } from "#shared/registry/records/config-version.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { Seat, SetView } from "./set-view.ts";
 
-/** Where a database is. */
+/** The host on which a database node runs. */
 export interface Place {
   readonly peer: MemberId;
   readonly engine: EngineKind;
-  /** Whether its host is neither drained nor offline. */
+  /** Whether the host is neither drained nor offline. */
   readonly inService: boolean;
 }
 
-/** All declared databases by their uuids. Of several hosts that declare one, the same has it as for detectedNode. */
+/** Returns the location of every declared database by uuid. Duplicates resolve as in `detectedNode`. */
 export function placesOf(state: Readonly<RegistryState>): ReadonlyMap<string, Place> {
   const masters = hostsOfMasters(state);
   const newestFirst = membersByUid(state).toReversed();
@@ -29,7 +29,7 @@ export function placesOf(state: Readonly<RegistryState>): ReadonlyMap<string, Pl
   return places;
 }
 
-/** The databases that replicate in each set; a set in which no node is a database that a host declares has none. */
+/** Returns each set's replicating members. The list is empty if no host declares any of the set's nodes. */
 export function seatsOf(
   { replicaSets, nodes }: ConfigVersion,
   places: ReadonlyMap<string, Place>,
@@ -37,7 +37,7 @@ export function seatsOf(
   const known = new Map(nodes.map((node) => [node.uuid, node]));
   return new Map(
     replicaSets.map((set) => {
-      // All databases of a set have the same engine: of one that is not declared now, it is taken from the others.
+      // All nodes of a set share one engine, so an undeclared node's engine is taken from the others.
       const engine = set.nodes.map(({ uuid }) => places.get(uuid)?.engine).find((one) => one !== undefined);
       const serving = engine === undefined ? [] : set.nodes.filter(({ off }) => !off);
       const seats = serving.map(({ uuid }): Seat => {
@@ -69,8 +69,8 @@ export function appliedSeats(
 }
 
 /**
- * Everything that was ever in a replica set before this version: sets and nodes, by their uuids. Who is not among them cannot have taken
- * writes. Null: not all versions are known any more.
+ * Returns the uuids of all sets and member nodes in earlier versions. No others can have accepted writes. Null if the
+ * version history is incomplete.
  */
 export function usedBefore(
   { cluster, configVersions }: Readonly<RegistryState>,
@@ -88,7 +88,7 @@ export function isPriority(option: string): boolean {
   return /^(?:replica|slave)-priority$/i.test(option);
 }
 
-/** The option of Redis by which Sentinel chooses, with the names and values that it has there. muster goes by it whatever the engine. */
+/** Reads `replica-priority` with Redis Sentinel's names and semantics. Muster uses it for every engine. */
 export function priorityOf(cfg: Readonly<Record<string, unknown>>): number {
   const [, value] = Object.entries(cfg).find(([name]) => isPriority(name)) ?? [];
   const priority = Number(value ?? USUAL_PRIORITY);

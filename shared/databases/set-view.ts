@@ -4,45 +4,48 @@ import type { CommandOf } from "#shared/registry/commands.ts";
 import type { Master } from "#shared/registry/records/master.ts";
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 
-/** A database that replicates in a set. */
+/** A replicating member of a replica set. */
 export interface Seat {
   readonly node: string;
   readonly engine: EngineKind;
   readonly zone: number;
-  /** The host that declares it; null: none does now. */
+  /** The host that declares the node, or null if none currently does. */
   readonly peer: MemberId | null;
-  /** Whether that host is neither drained nor offline. */
+  /** Whether the node's host is neither drained nor offline. */
   readonly inService: boolean;
-  /** Among equals the lowest one gets the writes; 0: never, unless an operator names it. See priorityOf. */
+  /** Promotion tie-breaker: the lowest wins, and 0 means only if an operator names it. See `priorityOf`. */
   readonly priority: number;
 }
 
 /** A replica set of the applied configuration, as the leader sees it. */
 export interface SetView {
   readonly replicaset: string;
-  /** Of the applied configuration. */
+  /** Version of the applied configuration. */
   readonly version: number;
-  /** The master that it names. */
+  /** The primary that the configuration names. */
   readonly wish: string;
   readonly seats: readonly Seat[];
   readonly master: Master | null;
-  /** Milliseconds since it has been certain that nobody takes writes; negative: that is still to come. Of no meaning while there is a master. */
+  /** Time since it became certain that no node accepts writes; negative until then. Only valid without a primary. */
   readonly freeMs: number;
-  /** Milliseconds since the master was last known to take writes, or named. Of no meaning while there is none. */
+  /** Time since the primary was named or last known to accept writes. Only valid with a primary. */
   readonly idleMs: number;
-  /** Milliseconds since the record of the master is as it is. */
+  /** Time since the primary record last changed. */
   readonly lastsMs: number;
-  /** Whether the lease of the master has run out for certain because its host has not asked for another one. */
+  /** Whether the primary's lease has definitely expired because its host did not renew it. */
   readonly isLapsed: boolean;
-  /** Whether a host is well, as far as anybody can tell. */
+  /** Whether a host appears healthy. */
   readonly isUp: (peer: MemberId) => boolean;
   /** Whether a host has failed for certain. Some hosts are neither up nor down. */
   readonly isDown: (peer: MemberId) => boolean;
-  /** How many databases have a write before it is answered: see quorumOf. */
+  /** Number of nodes that must have a write before it is acknowledged. See `quorumOf`. */
   readonly quorum: number | null;
-  /** Whether a replica takes the place of a failed master although nobody asks for it. */
+  /** Whether automatic failover is enabled. */
   readonly failover: boolean;
-  /** Null while its host has not answered, or the database has not. Where there is no master, it was asked after the last one had ended. */
+  /**
+   * Returns a node's report, or null if it or its host has not responded. Without a primary, only reports requested
+   * after the last one stopped count.
+   */
   readonly reportOf: (node: string) => EngineReport | null;
   /** Whether a report is missing only because no recent query to its host has ended yet. */
   readonly isPending: (node: string) => boolean;
@@ -50,11 +53,11 @@ export interface SetView {
 
 export type MasterCommand = CommandOf<"master.release"> | CommandOf<"master.grant">;
 
-/** What is to be done for a set now: a command, or asking databases how they are. Null: nothing. */
+/** The next action for a replica set: a command, a status query, or null for none. */
 export type MasterStep =
   | MasterCommand
   | { readonly type: "ask"; readonly nodes: readonly string[] }
-  /** Two have different data before anybody was the master: somebody has to decide which one is to go. */
+  /** Two nodes have unrelated data before the first election. An operator must decide which to discard. */
   | { readonly type: "rivals"; readonly nodes: readonly [string, string] }
   | null;
 
@@ -66,32 +69,35 @@ export function isUp(view: SetView, seat: Seat | undefined): boolean {
   return seat !== undefined && seat.peer !== null && view.isUp(seat.peer);
 }
 
-/** Whether writes may come to it: its host is up, and in service as long as any is. Without failover, only an operator decides that. */
+/**
+ * Returns whether the member's host is up and in service. Being out of service is tolerated if no live host is in
+ * service or automatic failover is off.
+ */
 export function mayBegin(view: SetView, seat: Seat | undefined): boolean {
   if (seat === undefined || !isUp(view, seat)) return false;
   return seat.inService || !view.failover || !view.seats.some((one) => one.inService && isUp(view, one));
 }
 
 /**
- * Whether a database may take the place of the master when that is lost: it had all data until a moment before, as far as anybody knows. Others
- * have older data, or are not meant to lead; they may only when an operator has named them since.
+ * Returns whether a node may replace a lost primary: it is believed to have been in sync just before. A stale or
+ * priority 0 node qualifies only if an operator has named it since.
  */
 export function isHeir(view: SetView, master: Master, { node, priority }: Seat): boolean {
   if (node === (master.node ?? master.former)) return true;
-  // The former master may go on with the consent of all that it knows of, and this one would not be asked.
+  // The former primary may keep running on a failsafe lease, which excludes members unknown to it.
   const wasThere = master.released || (master.among?.includes(node) ?? true);
   if (isNamed(view, master, node)) return wasThere;
-  // Where a write was answered by several, it is not the master's agent that knows who has all.
+  // With quorum writes, the primary's in-sync list does not determine which nodes have all data.
   const mayHaveAll = view.quorum === null ? (master.synced?.includes(node) ?? true) : wasThere;
   return priority > 0 && mayHaveAll;
 }
 
-/** Whether an operator has asked for it since the last master was lost. */
+/** Returns whether an operator has named this node as primary since the last one was lost. */
 export function isNamed({ wish, version }: SetView, master: Master, node: string): boolean {
   return master.node === null && node === wish && version > (master.endedIn ?? master.version);
 }
 
-/** What a replica of Redis got all at once, as it began to replicate, does not count as progress. */
+/** Also checks the history, since a Redis replica's initial full sync does not advance its position. */
 export function holdsData({ position, history = [] }: EngineReport, engine: EngineKind): boolean {
   return history.length > 0 || ENGINES[engine].measure.progress(position) > 0;
 }

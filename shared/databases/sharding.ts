@@ -3,17 +3,17 @@ import { inClearText, type OpenLogins } from "#shared/registry/queries/logins.ts
 import { shardingConfig } from "#shared/registry/queries/sharding.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** What a database is told of the sharding, for each role that it has. */
+/** A node's vshard configuration for each of its roles. */
 export interface Sharding {
   readonly storage?: object;
   readonly router?: object;
 }
 
 /**
- * The applied configuration for vshard, with the masters that take writes now: those may be others than the ones that were wished for. Null:
- * nothing is sharded, or this node has no part in it.
+ * Returns a node's vshard configuration with the actual primaries, which may differ from the configured ones. Null if
+ * nothing is sharded or the node has no role.
  *
- * @param open throws what it throws
+ * @param open Decrypts logins. Its errors propagate.
  */
 export function shardingOf(
   state: Readonly<RegistryState>,

@@ -19,26 +19,29 @@ import {
   type SetView,
 } from "./set-view.ts";
 
-/** How long a set without a master waits for the positions of databases whose hosts are alive. Milliseconds. */
+/** How long an election waits for the positions of nodes whose hosts are alive. */
 export const REPORTS_MS_MAX = 2000;
-/** How long it waits for a replica to get everything that the former master has told that it had. Milliseconds. */
+/** How long an election waits for a replica to reach the former primary's final position. */
 export const WHOLE_MS_MAX = 30_000;
-/** How long it waits for those that do not answer where all others have restarted, as after a power cut: they may have what these have lost. Milliseconds. */
+/**
+ * How long an election waits for unresponsive nodes when all others have restarted, as after a power cut. They may hold
+ * writes that the others lost.
+ */
 export const RETURN_MS_MAX = 15_000;
-/** A replica that has restarted has got back what it had lost after so long. Seconds. */
+/** Uptime after which a restarted replica is assumed to have recovered the data it lost. */
 const CAUGHT_UP_S = 60;
-/** Two notes of what hosts had are of one time when they differ by less: clocks do, too. Milliseconds. */
+/** Data timestamps closer than this count as simultaneous, to allow for clock skew. */
 const SAME_TIME_MS = 5000;
-/** Where writes are confirmed, the questions about that count in positions, but are in no file: at most so many times as much as the writes. */
+/** Maximum ratio of write confirmation traffic to writes. That traffic advances positions but is not persisted. */
 const CONFIRMED_TIMES_MAX = 8;
-/** What a file may have more than was sent to replicas: which database is meant. Bytes. */
+/** Bytes that a data file may hold beyond the replication stream, for selecting the logical database. */
 const UNSENT_BYTES = 128;
 
-/** What becomes of a set in which nobody takes writes. */
+/** Returns the next election step for a replica set that has no primary. */
 export function successor(view: SetView): MasterStep {
   const { master, reportOf } = view;
   if (master === null || reportOf(master.former ?? "")?.stuck !== true) return successorIn(view);
-  // What nobody has but one that is stuck was never answered, and may never reach anybody.
+  // Writes held only by a stuck primary were never acknowledged and may never replicate; do not wait for them.
   const isShared = answersOf(view, master).some(({ isWhole }) => isWhole);
   return successorIn(isShared ? view : { ...view, master: { ...master, position: null } });
 }
@@ -57,10 +60,10 @@ function successorIn(view: SetView): MasterStep {
   const answers = answersOf(view, master);
   const chosen = mostAdvanced(view, master, { answers, isComplete: silent.length === 0 });
   if (chosen === undefined) return askAll;
-  // Since its power failed, it may lack what the former master has on its disk, or a replica that had power and cannot be reached now.
+  // After a power loss, the chosen node may lack writes held by the former primary or an unreachable replica.
   const mayBeOutdone = mayLackItsEnd(view, chosen) && silent.some((seat) => isHeir(view, master, seat));
   if (mayBeOutdone && view.freeMs < RETURN_MS_MAX && !isAsked(view, master)) return askAll;
-  // What the former one had may still be on its way.
+  // The former primary's last writes may still be in flight.
   if (!chosen.isWhole && master.position !== null && view.freeMs < WHOLE_MS_MAX) return askAll;
   if (view.quorum === null || chosen.isWhole) return grant(view, chosen.node, chosen.report.position);
   const named = answers.find(
@@ -72,12 +75,12 @@ function successorIn(view: SetView): MasterStep {
 
 function mayLackItsEnd({ master, quorum }: SetView, { node, report }: Candidate): boolean {
   if (report.restored === true) return true;
-  // With a quorum, a write is on the disk before anybody hears of it.
+  // With a write quorum, each write is on disk before it is acknowledged.
   if (report.reloaded !== true || quorum !== null) return false;
   return node === master?.former || report.uptimeS < CAUGHT_UP_S;
 }
 
-/** Where a write was answered once a quorum had it: none of these may be missing, whoever has it. Null: nobody can tell yet. */
+/** Returns a grant that preserves every quorum-acknowledged write, or null if that cannot be ensured yet. */
 function withAllAnswered(
   view: SetView,
   master: Master,
@@ -88,7 +91,8 @@ function withAllAnswered(
   const isCertain = coversAll(view, master, certain) || coversAll(view, master, [chosen]);
   if (isCertain || isNamed(view, master, chosen.node)) return byPosition;
   if (!coversAll(view, master, answers)) return null;
-  // Too many have restarted, and cannot tell who got the last writes. Who answered them had each on its disk before.
+  // Too many nodes restarted to determine which has the last writes. The primary that acknowledged them had each on
+  // disk first.
   const seat = view.seats.find(({ node }) => node === (master.writer?.node ?? master.former));
   if (seat !== undefined && isSilent(view, seat)) return null;
   const last = answers.find(({ node }) => node === seat?.node);
@@ -101,7 +105,7 @@ function knowsItsEnd(one: Candidate): boolean {
   return ENGINES[one.engine].measure.outlastsCrash || hasGoneOn(one) || one.report.isAll === true;
 }
 
-/** Whether a master has come back with a disk from an earlier time. */
+/** Returns whether the last primary came back with an older state of its disk. */
 function isOutdated(last: Candidate, answers: readonly Candidate[]): boolean {
   const { progress } = ENGINES[last.engine].measure;
   const { position, atMost } = last.report;
@@ -110,12 +114,17 @@ function isOutdated(last: Candidate, answers: readonly Candidate[]): boolean {
   return isOlder(last, answers) || answers.some((one) => one.progress > end);
 }
 
-/** Whether its data is from a clearly earlier time than that of another one. It may not have served for long enough to know. */
+/**
+ * Returns whether a node's data is clearly older than another's. A node that ran only briefly may have no timestamp.
+ */
 function isOlder({ report: { dataAt: own = Infinity } }: Candidate, others: readonly Candidate[]): boolean {
   return others.some(({ report: { dataAt = 0 } }) => dataAt - own > SAME_TIME_MS);
 }
 
-/** Whether one of these has each write that was answered: as the set is now, and as its last master knew it. */
+/**
+ * Returns whether the nodes together hold every acknowledged write, under both the current membership and the last
+ * primary's.
+ */
 function coversAll({ seats, quorum }: SetView, master: Master, answers: readonly Candidate[]): boolean {
   const now = seats.map(({ node }) => node);
   const before = master.among && [...master.among, ...(master.former === null ? [] : [master.former])];
@@ -125,23 +134,22 @@ function coversAll({ seats, quorum }: SetView, master: Master, answers: readonly
   });
 }
 
-/** A backup is restored to the set: the node that gets it takes the writes as soon as it has loaded that data. */
+/** Promotes the node that receives a restored backup, as soon as it has loaded the data. */
 export function restored(view: SetView, node: string): MasterStep {
   const report = view.reportOf(node);
   const isLoaded = report !== null && report.history?.length !== 0;
-  // Somebody may go on with the consent of those that he knew, and would not ask this one.
+  // The former primary may keep running on a failsafe lease, which excludes members unknown to it.
   const { released = false, among } = view.master ?? {};
   const isKnown = released || node === view.master?.former || (among?.includes(node) ?? true);
   if (!isLoaded || !isKnown || seatOf(view, node) === undefined) return { type: "ask", nodes: [node] };
   return { ...grant(view, node, report.position), version: view.version };
 }
 
-/** Whether the former master may still take writes, as others have agreed to that: what they have now is not all that they will have. */
+/** Returns whether the former primary may still write under a failsafe lease, so positions are not final. */
 function mayGoOn({ master, seats, reportOf }: SetView): boolean {
   return master?.released === false && seats.some(({ node }) => reportOf(node)?.agreed === true);
 }
 
-/** Chooses the first master of a set. */
 function begin(view: SetView, silent: readonly Seat[], ask: MasterStep): MasterStep {
   const { master, seats, wish, failover, reportOf } = view;
   const answering = seats.filter((seat) => !silent.includes(seat));
@@ -158,13 +166,16 @@ function begin(view: SetView, silent: readonly Seat[], ask: MasterStep): MasterS
   return !failover || other === undefined ? ask : grant(view, other.node, master?.position ?? null);
 }
 
-/** One that has just started says what it has once it has loaded that. */
+/** A node that is still loading its data counts as not having reported. */
 function isSilent({ reportOf }: SetView, { node }: Seat): boolean {
   const report = reportOf(node);
   return report === null || report.history?.length === 0;
 }
 
-/** Nobody waits for a former master that did not even say that it ends, nor for one that could not tell what it has. */
+/**
+ * Returns whether to wait for a node's report. The former primary is awaited only if it confirmed its release and its
+ * position survives a crash.
+ */
 function isAwaited(view: SetView, seat: Seat): boolean {
   const { master } = view;
   const isFormer = seat.node === master?.former;
@@ -184,7 +195,10 @@ function grant(view: SetView, node: string, position: Position | null): MasterCo
   };
 }
 
-/** Without failover, nobody else begins before the former master has told how far it was, unless an operator has named another one since. */
+/**
+ * Without automatic failover, the election waits for the former primary's position unless an operator has named another
+ * node.
+ */
 function waitsForFormer(view: SetView, master: Master): boolean {
   const { former } = master;
   return former !== null && view.reportOf(former) === null && !isAsked(view, master);
@@ -200,15 +214,15 @@ function holds({ report, engine, isWhole }: Candidate): boolean {
 
 interface Candidate extends Seat {
   readonly report: EngineReport;
-  /** Whether it has all that the former master has told that it had. */
+  /** Whether the node has reached the former primary's final reported position. */
   readonly isWhole: boolean;
-  /** Whether it has writes of the last master; null: its position does not tell. */
+  /** Whether the node has writes from the last primary. Null if its position is inconclusive. */
   readonly hasFollowed: boolean | null;
-  /** How much it has that counts: not what a master has written after it was deposed. */
+  /** Replication progress, excluding writes that a primary made after being deposed. */
   readonly progress: number;
 }
 
-/** All databases that have data, but for those that have given up following the set, or cannot lead it. */
+/** Returns the nodes that have reported, except diverged or stuck ones. */
 function answersOf(view: SetView, master: Master): readonly Candidate[] {
   const { position: wanted, began } = master;
   return view.seats.flatMap((seat): Candidate[] => {
@@ -220,16 +234,16 @@ function answersOf(view: SetView, master: Master): readonly Candidate[] {
     const own = { ...seat, report, isWhole, hasFollowed: null, progress: measure.progress(report.position) };
     if (began === undefined) return [own];
     if (isInLine(measure, report.position, began.at)) return [{ ...own, hasFollowed: true }];
-    // What one has noted before it restarted may be older than the last master.
+    // A position recorded before a restart may predate the last primary.
     if (!hasGoneOn(own) && (seat.node !== began.after || seat.node === master.former)) return [own];
     return [{ ...own, hasFollowed: false, progress: Math.min(own.progress, measure.progress(began.at)) }];
   });
 }
 
-/** How far its data goes: who has written last counts more than how much. */
+/** Returns a sort key for a node's data. Writes from a later primary outrank a larger amount. */
 function dataRankOf({ engine, report, isWhole, hasFollowed }: Candidate): readonly number[] {
   return [
-    // A registry that was recovered may not know of the last restore.
+    // A recovered registry may lack the latest restore.
     report.generation?.index ?? 0,
     Number(isWhole),
     report.turn ?? Number(hasFollowed),
@@ -242,9 +256,8 @@ function furthest(answers: readonly Candidate[]): Candidate | undefined {
 }
 
 /**
- * The heir with the most data. Among equals, `rank` decides.
- * A database without data is none to choose: those that have some would take over its emptiness. Only the former master may have
- * written without anybody who replicates; that is so when nobody else has anything.
+ * Returns the eligible node with the most data; `rank` breaks ties. An empty node is never chosen, since replication
+ * would wipe the others. If all nodes report no data, the former primary is chosen, as it may have unreplicated writes.
  */
 function mostAdvanced(
   view: SetView,
@@ -255,7 +268,7 @@ function mostAdvanced(
   const holders = answers.filter(holds);
   const able = heirsAmong(view, master, { holders, isComplete });
   if (holders.length === 0 && isComplete) return answers.find(({ node }) => node === former);
-  // With a quorum nothing is guessed: see withAllAnswered.
+  // With a write quorum, no heuristics apply. See `grantWithAcknowledgedWrites`.
   const heirs = view.quorum === null ? withLastMoment(able, former) : able;
   const last = view.quorum === null ? lastWriter(heirs, former) : undefined;
   if (last !== undefined) return last;
@@ -263,8 +276,8 @@ function mostAdvanced(
 }
 
 /**
- * Those that could take the place of the master. Who has caught up only a moment before it was lost is not known as one of them: that one comes first
- * where its data goes further than that of all others, as after the power cut of a master that had not written everything to its disk.
+ * Returns the nodes that may replace the primary. A replica that caught up too recently to be recorded as in sync takes
+ * precedence if it is ahead of all others, as when a power cut cost the primary its unflushed writes.
  */
 function heirsAmong(
   view: SetView,
@@ -281,7 +294,10 @@ function heirsAmong(
   return further.length > 0 ? further : heirs;
 }
 
-/** Who has lost its power may lack the last moment, which a replica has that had not: unless it is known to have all of that one's data. */
+/**
+ * Prefers nodes that kept running, since a node that lost power may lack the last writes. A restarted node stays
+ * eligible if it provably has all their data.
+ */
 function withLastMoment(all: readonly Candidate[], former: string | null): readonly Candidate[] {
   const heirs = all.filter((one) => !hasGoneOn(one) || !all.some((other) => outdoes(other, one, former)));
   const others = heirs.filter(hasGoneOn);
@@ -291,7 +307,7 @@ function withLastMoment(all: readonly Candidate[], former: string | null): reado
   return heirs.filter((one) => others.includes(one) || hasAll(one));
 }
 
-/** Whether one that has restarted surely has writes on its disk that the other one has never got: that one lagged, or was deposed. */
+/** Returns whether a restarted node certainly has writes on disk that a lagging or deposed `other` lacks. */
 function outdoes(one: Candidate, other: Candidate, former: string | null): boolean {
   const { measure } = ENGINES[one.engine];
   if (measure.outlastsCrash || one.report.restored !== true || one.hasFollowed === false) return false;
@@ -302,7 +318,10 @@ function outdoes(one: Candidate, other: Candidate, former: string | null): boole
   return isComparable && Math.max(one.progress, endOf(one) - UNWRITTEN_BYTES - UNSENT_BYTES) > other.progress;
 }
 
-/** Whether it has not restarted since it got its last data. One that knows nothing of its data after a restart tells that it has none. */
+/**
+ * Returns whether the node has not restarted since its last write. A node that lost its position in a restart reports
+ * zero progress.
+ */
 function hasGoneOn({ engine, report }: Candidate): boolean {
   return report.restored !== true && ENGINES[engine].measure.progress(report.position) > 0;
 }
@@ -313,7 +332,7 @@ function goesFurther({ engine, report }: Candidate, { report: other }: Candidate
   return most !== null && reaches(report.position, most) && !reaches(most, report.position);
 }
 
-/** How far its data goes about. Each that has restarted counts that in the same way, so that it can be compared where the position cannot. */
+/** Estimates where a node's data ends. The estimate is comparable across restarted nodes, unlike positions. */
 function endOf({ engine, report: { atMost } }: Candidate): number {
   return atMost === undefined ? 0 : ENGINES[engine].measure.progress(atMost);
 }
@@ -325,8 +344,8 @@ function endsLater({ engine, report: { atMost } }: Candidate, { report: other }:
 }
 
 /**
- * The former master, where all heirs have restarted since: whatever they had came from it, and their positions are older than their data. Not
- * when its own data is from a clearly earlier time, nor where another one got more of it to the disk.
+ * Chooses the former primary if all candidates have restarted: their data came from it, and their positions are stale.
+ * The exceptions are if its data is clearly older or another node flushed more to disk.
  */
 function lastWriter(heirs: readonly Candidate[], former: string | null): Candidate | undefined {
   const last = heirs.find(({ node }) => node === former);

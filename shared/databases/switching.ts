@@ -8,30 +8,29 @@ import { rank, whyExcluded } from "./candidates.ts";
 import { refused, type KnownSet, type Plan } from "./founding.ts";
 import { appliedSeats, priorityOf, type Place } from "./seats.ts";
 
-// Another copy takes the writes because somebody wants it, not because the one before has failed.
+// Plans a switchover: a requested change of primary, as opposed to a failover.
 
-/** By this name an agent hands the writes of a database on its host to another copy, and answers once that one takes them. */
+/** Host task that hands the primary role to a replica, and completes once that replica accepts writes. */
 export const SWITCH = "databases.switch";
 
-/** What it is told. */
 export const HandOver = Type.Object({
   replicaset: Uuid,
-  /** Who takes the writes now. */
+  /** The current primary. */
   node: Uuid,
-  /** Who may take them next, the best first. */
+  /** Candidates for the new primary, best first. */
   to: Type.Array(Uuid, { minItems: 1, maxItems: REPLICA_SET_NODES_MAX }),
 });
 export type HandOver = Readonly<Static<typeof HandOver>>;
 
 export const SwitchWish = Type.Object({
   replicaset: Uuid,
-  /** The name of a host, or a copy by its uuid, name or `HOST:NAME`. Absent: whichever is best. */
+  /** Switchover target: a host name, or a replica's uuid, name or `HOST:NAME`. Defaults to the best replica. */
   to: Type.Optional(Type.String({ minLength: 1, maxLength: 512 })),
-  /** Where nobody takes the writes: that copy goes on with what it has, whatever others had beyond that. */
+  /** If there is no primary, promotes the target even if other replicas have newer data. */
   force: Type.Optional(Type.Literal(true)),
 });
 
-/** Longest that a replica may need to get the last writes. Milliseconds. */
+/** Switchover timeout, which covers the target catching up. */
 const SWITCH_MS_MAX = 120_000;
 
 interface Copy {
@@ -110,7 +109,7 @@ export function mayLead(scene: Scene, copy: Copy): boolean {
   return whyNot(scene, copy) === null;
 }
 
-/** An operator names the copy that is to go on. The leader lets it take the writes as soon as nobody else can. */
+/** Plans the promotion of an operator-chosen replica. The leader grants it once no other node can write. */
 function goingOn(scene: Scene, replicaset: string, { uuid, node, place }: Copy): Plan {
   const { hostname: host } = node;
   if (heardFrom(scene, place?.peer ?? "") === null)
@@ -130,7 +129,7 @@ function goingOn(scene: Scene, replicaset: string, { uuid, node, place }: Copy):
   };
 }
 
-/** Why a copy may not take the writes, in words that follow its name; null: it may. */
+/** Returns why a replica cannot be promoted, phrased to follow its name, or null if it can. */
 function whyNot(scene: Scene, { off, node, place }: Copy): string | null {
   if (off) return "is off";
   const host = scene.registry.members.get(place?.peer ?? "");

@@ -9,9 +9,9 @@ import { refused, type KnownSet, type Plan } from "./founding.ts";
 import { majorityOf } from "./quorum.ts";
 import { copiesOf, mayLead } from "./switching.ts";
 
-// The copies of a database start anew with the program that is installed on their hosts: replicas first, and whoever takes the writes once another one does.
+// Plans a rolling restart onto the installed engine version: replicas first, then the primary after a switchover.
 
-/** By these names an agent restarts a copy whose program is older than the one that is installed, and has the new one take over what older ones have left. */
+/** Host tasks that restart an outdated replica, and migrate what the older engine version left behind. */
 export const UPGRADE = "databases.upgrade";
 export const COMPLETE = "databases.complete_upgrade";
 
@@ -19,26 +19,25 @@ const Nodes = Type.Array(Uuid, { maxItems: REPLICA_SET_NODES_MAX });
 
 export const UpgradeWish = Type.Object({
   replicaset: Uuid,
-  /** Those are restarted, too, that run the newest program already. */
+  /** Also restarts replicas that already run the installed version. */
   restart: Type.Optional(Type.Literal(true)),
-  /** Copies whose turn it was. */
+  /** Replicas that have already been processed. */
   done: Type.Optional(Nodes),
 });
 export type UpgradeWish = Readonly<Static<typeof UpgradeWish>>;
 
-/** What the host of a copy is told. */
 export const CopyUpgrade = Type.Object({
   replicaset: Uuid,
   node: Uuid,
   restart: Type.Boolean(),
-  /** Who may take the writes if this one does. */
+  /** Switchover candidates, in case this node is the primary. */
   to: Nodes,
   /** For the job's log, if the replica is restarted: why writes stop meanwhile. */
   warning: Type.Optional(Type.String()),
 });
 export type CopyUpgrade = Readonly<Static<typeof CopyUpgrade>>;
 
-/** Longest that a copy may take to load its data. Milliseconds. */
+/** Timeout for a restarted replica to load its data. */
 const LOAD_MS_MAX = 3_600_000;
 
 export function upgradeSteps(scene: Scene, known: KnownSet, { restart, done = [] }: UpgradeWish): Plan {
@@ -68,7 +67,7 @@ export function upgradeSteps(scene: Scene, known: KnownSet, { restart, done = []
   const away = done.length > 0 ? [] : all.filter((copy) => !reachable.some(({ uuid }) => uuid === copy.uuid));
   const log = away.map(({ node }) => `${node.hostname} does not answer: its copy stays as it is`);
   if (left.length > next.length) {
-    // Who takes the writes may be another one by then.
+    // Plan the rest later, since the primary may have changed by then.
     const order = {
       what: "upgrade_database",
       replicaset,

@@ -8,10 +8,10 @@ import { keepsQuorum, quorumOf } from "./quorum.ts";
 import { placesOf } from "./seats.ts";
 
 /**
- * What to tell of a database whose set waits for others, since they had data last that it lacks: who these are, what it has itself, and how to go
- * on with that. Null: its set does not wait, or it could go on at once.
+ * Explains which nodes with newer data an election is waiting for, what data this node has, and how to force its
+ * promotion. Returns null if the set is not waiting or this node could be promoted now.
  *
- * @param until when its data was complete last, as people read it
+ * @param until Formatted time at which the node's data was last complete.
  */
 export function waitsForNewer(
   state: Readonly<RegistryState>,

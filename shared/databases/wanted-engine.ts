@@ -1,6 +1,6 @@
 import type { Position } from "#shared/model/engines.ts";
 
-/** `login:password` taken apart. */
+/** A parsed `login:password` pair. */
 export interface Login {
   readonly name: string;
   readonly password: string;
@@ -9,35 +9,38 @@ export interface Login {
 /** Another database of the same replica set. */
 export interface Peer {
   readonly uuid: string;
-  /** `HOST:PORT`. */
+  /** The peer's address as `HOST:PORT`. */
   readonly address: string;
 }
 
-/** What a database is to be. Everything is replaced: what is absent here is to be absent there. */
+/** The complete desired state of a database. Anything absent from it is removed from the database. */
 export interface WantedEngine {
   /** What the application logs in as; null for none. */
   readonly user: Login | null;
-  /** As whom the databases of a set reach each other; null for none. */
+  /** The replication login, or null for none. */
   readonly replUser: Login | null;
   /** The engine's own options, as the operator wrote them. */
   readonly cfg: Readonly<Record<string, unknown>>;
-  /** Null: in no replica set, or taken out of replication. It then keeps its data and takes writes. */
+  /** Null if the database does not replicate in any set. It then keeps its data and accepts writes. */
   readonly replicaSet: {
     readonly uuid: string;
-    /** The one that takes writes. May be this database itself. */
+    /** The primary, which may be this database itself. */
     readonly master: Peer;
-    /** All others that replicate, the master among them, without this database. */
+    /** All other replicating members, including the primary. */
     readonly peers: readonly Peer[];
-    /** Somebody has had its data before: a master without data must get it from the others, and never begins the set anew. */
+    /** Whether the set has had data. If so, an empty primary must fetch it instead of bootstrapping a new set. */
     readonly exists?: boolean;
-    /** How far its data has to go before the present master takes writes: who has more has writes that are not in the set. Absent: nobody knows. */
+    /**
+     * Position that the primary must reach before accepting writes. A node beyond it has writes that the set lacks.
+     * Absent if unknown.
+     */
     readonly from?: Position;
-    /** A write is to be answered once enough others have it. Absent: at once. */
+    /** If set, writes are acknowledged only once enough replicas have them. */
     readonly promise?: "safe";
     /** Redis: the application may write only through the port of the set. See port-users.ts. */
     readonly writesViaPort?: true;
     readonly hasReadPort?: true;
-    /** It belongs to the set, but neither replicates nor takes writes. */
+    /** The node belongs to the set but neither replicates nor accepts writes. */
     readonly isOff?: boolean;
   } | null;
 }

@@ -7,7 +7,7 @@ import type { Adjustment } from "./sizes.ts";
 import { policyType, propertiesOf } from "./specs.ts";
 import type { CRITERIA, RECOVERIES } from "./types/policy-types.ts";
 
-/** When policies of a type act; the smaller ones first (Senlin clusters API). */
+/** The order in which policy types apply, lowest first (Senlin clusters API). */
 const PRIORITIES: Readonly<Record<string, number>> = {
   "senlin.policy.scaling": 100,
   "senlin.policy.batch": 200,
@@ -32,9 +32,9 @@ export interface Scaling {
   readonly lastOp: Binding["lastOp"];
 }
 
-/** Who is told of nodes that are to go, and how long these wait. */
+/** The webhook that is notified before nodes are deleted, and how long their deletion waits. */
 export interface Hook {
-  /** Null: nobody; who waits is to be looked up. */
+  /** If null, no webhook is called and clients must poll for waiting nodes. */
   readonly url: string | null;
   readonly timeoutS: number;
 }
@@ -49,7 +49,7 @@ export interface Deletion {
 
 export interface Batches {
   readonly minInService: number;
-  /** -1: no limit. */
+  /** Maximum batch size, or -1 for no limit. */
   readonly maxSize: number;
   readonly pauseS: number;
 }
@@ -57,7 +57,7 @@ export interface Batches {
 export interface Zone {
   readonly name: string;
   readonly weight: number;
-  /** Most nodes in it; left out or -1: no limit. */
+  /** Maximum number of nodes in the zone. Unlimited if omitted or -1. */
   readonly cap?: number;
 }
 
@@ -67,12 +67,12 @@ interface Affinity {
 }
 
 export interface Health {
-  /** How long a node is left alone after it was made or changed. Seconds. */
+  /** How long after its creation or last update a node is exempt from recovery. */
   readonly patienceS: number;
   readonly recovery: (typeof RECOVERIES)[number];
 }
 
-/** What the enabled policies of a cluster want of its actions. Of each kind but scaling there is one at most. */
+/** The settings of an elastic cluster's enabled policies. Only scaling policies can occur more than once. */
 export interface Acting {
   readonly scaling: readonly Scaling[];
   readonly deletion: Deletion | null;

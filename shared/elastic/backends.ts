@@ -9,13 +9,13 @@ import { actingPolicies } from "./acting.ts";
 import { balancingOf, type Balancing } from "./balancing.ts";
 import { policyType, propertiesOf } from "./specs.ts";
 
-/** Where a node takes requests. */
+/** The address at which a node serves requests. */
 export interface Backend {
   readonly address: string;
   readonly port: number;
 }
 
-/** Whether a node of this cluster may be sent requests, as far as the registry knows. */
+/** Returns whether the load balancer may route to a node, according to the registry. */
 export function takesRequests(
   { action }: Pick<ElasticCluster, "action">,
   { status, port, leaving }: ElasticNode,
@@ -23,7 +23,7 @@ export function takesRequests(
   return status === "active" && port !== null && (leaving === null || leaving !== action);
 }
 
-/** What a host that balances has to do for a cluster; null: nothing. */
+/** Returns the load balancer that a host must run for an elastic cluster, or null if none. */
 export function balancerOn(
   scene: Scene,
   self: MemberId,
@@ -40,7 +40,7 @@ function isIn({ registry }: Scene, peer: MemberId, zone: string | null): boolean
   return zone === null || groupOf(registry, registry.members.get(peer) ?? {})?.name === zone;
 }
 
-/** Where those nodes answer that may be sent requests, and of which their hosts do not say that they have stopped. */
+/** Returns the addresses of the routable nodes, except those that their hosts report as not running. */
 function backendsOf(scene: Scene, cluster: ElasticCluster): readonly Backend[] {
   const { registry } = scene;
   return nodesOfCluster(registry, cluster.id).flatMap((node) => {
@@ -55,8 +55,8 @@ function backendsOf(scene: Scene, cluster: ElasticCluster): readonly Backend[] {
 }
 
 /**
- * Where clients reach the nodes of a cluster once it has this policy. A sentence: nowhere, and what to do about it. Null: the policy is about something
- * else.
+ * Returns the client-facing address that a load-balancing policy would give a cluster, or an error message. Returns
+ * null for other policies.
  */
 export function entranceOf(
   scene: Scene,

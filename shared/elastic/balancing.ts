@@ -2,23 +2,23 @@ import { textOf } from "./fields.ts";
 
 /** How requests are spread over the nodes of a cluster (Senlin clusters API: loadbalance). */
 export interface Balancing {
-  /** Where clients connect. */
+  /** The port that clients connect to. */
   readonly port: number;
-  /** What clients are told; null: the address of a host that balances. */
+  /** The address advertised to clients. Null uses the address of a host that runs the balancer. */
   readonly address: string | null;
-  /** -1: as many as the balancer takes. */
+  /** -1 uses the balancer's default limit. */
   readonly connectionsMax: number;
-  /** Longest silence of a client, and of a node, while something is to come. Milliseconds. */
+  /** Inactivity timeouts for the client side and the node side of a connection. */
   readonly clientMs: number;
   readonly nodeMs: number;
-  /** Whether it looks into requests; else only connections are spread. */
+  /** Whether to balance HTTP requests rather than TCP connections. */
   readonly isHttp: boolean;
   readonly method: "leastconn" | "roundrobin" | "source";
-  /** By which clients come back to the same node; `isOwn`: nodes know nothing of it. */
+  /** The session persistence cookie. `isOwn` means that the balancer sets it and nodes never see it. */
   readonly cookie: { readonly name: string; readonly isOwn: boolean } | null;
-  /** Null: nobody asks the nodes. */
+  /** Null disables health checks. */
   readonly monitor: Monitor | null;
-  /** The node group whose hosts balance; null: all. */
+  /** The node group whose hosts run the balancer, or null for all hosts. */
   readonly zone: string | null;
 }
 
@@ -27,17 +27,17 @@ interface Monitor {
   readonly timeoutS: number;
   readonly fall: number;
   readonly isTls: boolean;
-  /** Null: a connection is enough. */
+  /** Null if a successful connection counts as healthy. */
   readonly http: { readonly method: string; readonly path: string; readonly codes: string } | null;
 }
 
 type Values = Readonly<Record<string, unknown>>;
 
 const METHODS = { LEAST_CONNECTIONS: "leastconn", ROUND_ROBIN: "roundrobin", SOURCE_IP: "source" } as const;
-/** Of the balancer's own cookie, as OpenStack's load balancers call it. */
+/** Name of the balancer's own persistence cookie, as in OpenStack's load balancers. */
 const COOKIE = "SRV";
 
-/** What a policy with these properties wants; null: nothing, or what `balancingFault` refuses. */
+/** Parses a load-balancing policy's properties. Returns null if it is disabled or invalid. */
 export function balancingOf(said: Values): Balancing | null {
   const { pool, vip, monitor } = partsOf(said);
   if (balancingFault(said) !== null || pool["admin_state_up"] !== true || vip["admin_state_up"] !== true)
@@ -81,7 +81,7 @@ function textOrNull(value: unknown): string | null {
   return textOf(value) === "" ? null : textOf(value);
 }
 
-/** What a text may look like that the balancer's configuration gets. Nothing in it ends a word there. */
+/** Patterns for strings written to HAProxy's configuration. They exclude characters that would end a token. */
 const TEXTS = {
   cookie_name: [/^[\w.-]{1,64}$/, "may have letters, digits and _ . - only"],
   url_path: [/^\/[!-&(-~]{0,1023}$/, "must begin with / and have no spaces and quotes"],
@@ -97,7 +97,7 @@ const NUMBERS = [
   ["health_monitor", "max_retries", 1, 100],
 ] as const;
 
-/** What is wrong with the properties of such a policy, or more than a balancer can do; null: nothing. */
+/** Returns an error message if a load-balancing policy's properties are invalid or unsupported, otherwise null. */
 export function balancingFault(said: Values): string | null {
   const { pool, vip, monitor } = partsOf(said);
   for (const [part, name, min, max] of NUMBERS) {

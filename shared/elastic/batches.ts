@@ -1,7 +1,7 @@
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { Batches } from "./acting.ts";
 
-/** In which groups the nodes of a cluster are updated (Senlin clusters API: batch). Those that are no good come first. */
+/** Splits a cluster's nodes into update batches, unhealthy nodes first (Senlin clusters API: batch). */
 export function batchesOf(
   nodes: readonly ElasticNode[],
   { minInService, maxSize }: Pick<Batches, "minInService" | "maxSize">,

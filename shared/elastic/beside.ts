@@ -6,10 +6,10 @@ import { textOf } from "./fields.ts";
 
 type State = Pick<RegistryState, "elasticNodes" | "elasticClusters" | "profiles">;
 
-/** What a profile of containers names as the place for them: a node, or a cluster of nodes. */
+/** The node or cluster that a container profile names as its host. */
 interface Named {
   readonly what: "node" | "cluster";
-  /** Its id or its name. */
+  /** An ID or a name. */
   readonly identity: string;
 }
 
@@ -25,12 +25,15 @@ function idOf({ elasticNodes, elasticClusters }: State, { what, identity }: Name
   const all = what === "node" ? elasticNodes : elasticClusters;
   const id = identity.toLowerCase();
   if (all.has(id)) return id;
-  // Of several that are called so it is the first one, whichever agent is asked.
+  // If several share the name, pick the lowest ID so that all agents agree.
   const called = [...all.values()].filter(({ name }) => name === identity).map((one) => one.id);
   return called.toSorted()[0] ?? null;
 }
 
-/** The nodes on whose hosts those of a profile are to run; null: anywhere. A sentence: what the profile names is not there. */
+/**
+ * Returns the nodes whose hosts a profile's nodes must run on, null if unconstrained, or an error message if the target
+ * does not exist.
+ */
 export function nodesBeside(
   state: State,
   profile: Pick<Profile, "type" | "spec">,
@@ -43,7 +46,7 @@ export function nodesBeside(
   return named.what === "node" && node !== undefined ? [node] : nodesOfCluster(state, id);
 }
 
-/** Ids of the profiles whose nodes run beside this node, or this cluster. */
+/** Returns the IDs of the profiles that name this node or cluster as their host. */
 export function profilesBeside(state: State, what: Named["what"], id: string): readonly string[] {
   return [...state.profiles.values()]
     .filter((profile) => {

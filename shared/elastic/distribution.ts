@@ -1,8 +1,8 @@
 import type { Zone } from "./acting.ts";
 
 /**
- * How many of `count` nodes come into each zone, or out of it when `count` is negative, so that each has its share (Senlin clusters API: zone
- * and region placement). Null when not all of them have a place.
+ * Returns how many nodes to add to each zone, or remove if `count` is negative, to match the weights (Senlin clusters
+ * API: zone and region placement). Null if they do not all fit.
  */
 export function distributed(
   zones: readonly Zone[],
@@ -28,7 +28,7 @@ export function distributed(
   return left === 0 ? plan : null;
 }
 
-/** The same for nodes that are in these places now. Without zones all of them belong together. */
+/** Like `distributeByWeight`, given each existing node's zone. Without zones, all nodes form one group. */
 export function distributedAmong(
   zones: readonly Zone[] | null,
   places: readonly (string | null)[],

@@ -1,23 +1,23 @@
-/** A property of a spec: what may be given for it, and what it means when it is left out. */
+/** The schema of one spec property: its allowed values and default. */
 export interface Field {
   readonly type: "String" | "Integer" | "Boolean" | "Map" | "List";
   readonly description: string;
   readonly required?: true;
-  /** Whether a profile that differs in this alone can be given to nodes that are there. */
+  /** Whether existing nodes can switch to a profile that differs only in this property. */
   readonly updatable?: true;
   readonly default?: unknown;
   readonly allowed?: readonly string[];
-  /** Of a map: its properties. Of a list: its items, under `*`. */
+  /** The schema of a map's properties, or of a list's items under the key `*`. */
   readonly schema?: Fields;
 }
 export type Fields = Readonly<Record<string, Field>>;
 
 type Values = Readonly<Record<string, unknown>>;
 
-/** Something is wrong with a spec. The message is a whole sentence, in the words of the Senlin clusters API. */
+/** An invalid spec. The message is a full sentence, worded as in the Senlin clusters API. */
 export class SpecFault extends Error {}
 
-/** The values of a spec's properties, with defaults in the place of what is left out. Throws SpecFault. */
+/** Validates a spec's properties and fills in defaults. Throws `SpecValidationError`. */
 export function valuesOf(fields: Fields, given: Values): Record<string, unknown> {
   const strange = Object.keys(given).find((name) => !Object.hasOwn(fields, name));
   if (strange !== undefined) throw new SpecFault(`Unrecognizable spec item '${strange}'`);
@@ -32,7 +32,7 @@ export function valuesOf(fields: Fields, given: Values): Record<string, unknown>
   );
 }
 
-/** A map that is left out has the defaults of its properties, unless it could not be without some. */
+/** Returns the default values of an omitted map, or null if it has required properties. */
 function optional(schema: Fields): Values | null {
   return Object.values(schema).some(({ required }) => required === true) ? null : valuesOf(schema, {});
 }
@@ -45,7 +45,7 @@ function valueOf(field: Field, value: unknown): unknown {
   return plain;
 }
 
-/** Whatever a value of JSON is, as a text; nothing is an empty one. */
+/** Converts a JSON value to a string. Null and undefined become the empty string. */
 export function textOf(value: unknown): string {
   if (value === null || value === undefined) return "";
   return typeof value === "string" ? value : JSON.stringify(value);

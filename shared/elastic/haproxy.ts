@@ -3,21 +3,21 @@ import { ELASTIC_CLUSTER_NODES_MAX } from "#shared/registry/limits.ts";
 import type { Backend } from "./backends.ts";
 import type { Balancing } from "./balancing.ts";
 
-// HAProxy's configuration says how requests are spread; which nodes there are, it is told while it runs (its Management Guide, 9.3). So connections go on
-// whatever comes and goes.
+// HAProxy's configuration file defines only how requests are balanced. Backends are set at runtime (Management Guide,
+// 9.3), so connections survive when nodes come and go.
 
-/** Nobody but the agent and HAProxy, which may be another user, gets into the folder that it works in. */
+/** HAProxy may run as another user. The open mode is safe because only it and the agent can enter the directory. */
 const OPEN = "mode 666";
 
-/** Its socket, in the folder that it works in. */
+/** Name of the admin socket in HAProxy's working directory. */
 export const ADMIN_SOCKET = "admin";
-/** Connections at once, unless the policy says more. The service may open 65,536 files, and each takes two. */
+/** Default connection limit. The service may open 65,536 files, and each connection takes two. */
 const CONNECTIONS_MAX = 8000;
 
-/** Longest silence of a connection into which it does not look, as of a WebSocket. Milliseconds. */
+/** Inactivity timeout for tunneled connections such as WebSockets. */
 const TUNNEL_MS = 3_600_000;
 
-/** @param key the same on all hosts, so that cookies are, too */
+/** @param key Must be equal on all hosts, so that their persistence cookies match. */
 export function haproxyConfig(
   { port, connectionsMax, clientMs, nodeMs, isHttp, method, cookie, monitor }: Balancing,
   { listen, key }: { readonly listen: string; readonly key: string },
@@ -36,7 +36,7 @@ export function haproxyConfig(
       `timeout client ${clientMs}ms`,
       `timeout server ${nodeMs}ms`,
       `timeout tunnel ${Math.max(TUNNEL_MS, nodeMs)}ms`,
-      // A node that does not answer gives its request to the next one.
+      // Retry on another node if one does not respond.
       "retries 3",
       "option redispatch 1",
       ...(isHttp ? ["option forwardfor", "timeout http-request 10s"] : []),
@@ -79,17 +79,17 @@ function sections(all: Readonly<Record<string, readonly string[]>>): string {
   return `${["# Made by muster, which makes it anew.", ...lines].join("\n")}\n`;
 }
 
-/** One of its places for nodes. */
+/** One of HAProxy's preallocated server slots. */
 interface Slot extends Backend {
   readonly name: string;
-  /** Whether it gets requests, if it answers. */
+  /** Whether the slot is enabled, and so receives requests while healthy. */
   readonly isOpen: boolean;
 }
 
-/** In maintenance; another bit says that the configuration had it so. */
+/** The `srv_admin_state` bit for maintenance. A different bit marks servers disabled in the configuration. */
 const FORCED_MAINTENANCE = 1;
 
-/** What it says to `show servers state nodes`. */
+/** Parses the output of `show servers state nodes`. */
 export function slotsIn(said: string): readonly Slot[] {
   const [, head = "", ...lines] = said.split("\n");
   const names = head.replace(/^# /, "").split(" ");
@@ -110,12 +110,12 @@ export function slotsIn(said: string): readonly Slot[] {
   });
 }
 
-/** The commands that make it send requests to these nodes and no others. */
+/** Returns the commands that make HAProxy route to exactly these backends. */
 export function slotChanges(slots: readonly Slot[], backends: readonly Backend[]): readonly string[] {
   const keyOf = ({ address, port }: Backend): string => `${address} ${port}`;
   const missing = new Map(backends.map((backend) => [keyOf(backend), backend]));
   const closed = slots.flatMap((slot) => {
-    // Whoever is found here has its place, and a second one is too much.
+    // The first enabled slot for a backend is kept. Any duplicate is disabled.
     const isWanted = slot.isOpen && missing.delete(keyOf(slot));
     return slot.isOpen && !isWanted ? [`set server nodes/${slot.name} state maint`] : [];
   });

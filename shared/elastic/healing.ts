@@ -2,16 +2,16 @@ import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { actingPolicies, type Health } from "./acting.ts";
 
-/** Shortest time between two attempts to bring a node back. Seconds. */
+/** Minimum time between two attempts to recover a node. */
 const PATIENCE_S_MIN = 5;
 
-/** A node that its cluster's health policy wants brought back. */
+/** A node that must be recovered under its cluster's health policy. */
 export interface Patient {
   readonly node: ElasticNode;
   readonly recovery: Health["recovery"];
 }
 
-/** Nodes that have failed, in clusters that nothing else is at work on. One that was just made or changed is left alone for a while. */
+/** Returns the failed nodes of clusters with no action in progress, except recently created or updated ones. */
 export function patients(state: Readonly<RegistryState>, nowMs: number): readonly Patient[] {
   const healing = new Map(
     [...state.elasticClusters.values()].flatMap((cluster) => {

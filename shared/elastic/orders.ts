@@ -36,17 +36,17 @@ import { coolingPolicy, resizePlan, scalePlan } from "./plans/sizing.ts";
 import { ADJUSTMENTS } from "./sizes.ts";
 import { RECOVERIES } from "./types/policy-types.ts";
 
-// What can be ordered of elastic clusters and their nodes. Each action of the Senlin clusters API is a job with one operation, whose steps the leader plans
-// when its turn comes: what is to be done depends on how the cluster is then.
+// Orders for elastic clusters and their nodes. Each Senlin action is a job with one operation. The leader plans its
+// steps when it is due, because they depend on the cluster's state at that time.
 
 type Steps = readonly StepWish[];
 type State = Readonly<RegistryState>;
 
 interface Kind<S extends TObject = TObject> {
   readonly body: S;
-  /** What the action is called. */
+  /** Returns the Senlin action name. */
   readonly name: (order: Static<S>) => string;
-  /** It does not wait until nothing else is at work on the cluster. */
+  /** Set if the action does not wait for other actions on the cluster. */
   readonly isBeside?: true;
 }
 
@@ -95,7 +95,7 @@ const KINDS = {
   scale: clusterKind({
     body: Type.Object({
       event: Type.Enum(["CLUSTER_SCALE_OUT", "CLUSTER_SCALE_IN"]),
-      /** By how many nodes; null: as the policies say. */
+      /** Number of nodes to add or remove. Null defers to the scaling policies. */
       count: OrNull(Whole),
     }),
     name: ({ event }) => event,
@@ -129,7 +129,7 @@ const KINDS = {
     ofCluster: delNodesPlan,
   }),
   replace_nodes: clusterKind({
-    /** Those that go, each with the one that takes its place. */
+    /** Maps each old node to its replacement. */
     body: Type.Object({ pairs: Type.Record(Uuid, Uuid) }),
     name: () => "CLUSTER_REPLACE_NODES",
     ofCluster: (ask, cluster, { pairs }) => replaceNodesPlan(ask, cluster, new Map(Object.entries(pairs))),
@@ -191,7 +191,7 @@ const KINDS = {
     body: Type.Object({
       node: Uuid,
       changes: Type.Object({ name, role, metadata, tainted }),
-      /** With another one it gets another instance. */
+      /** A new profile recreates the node's instance. */
       profile: OrNull(Uuid),
     }),
     name: () => "NODE_UPDATE",
@@ -226,32 +226,32 @@ export type ElasticOrder = {
   readonly [W in What]: { readonly what: W } & Static<(typeof KINDS)[W]["body"]>;
 }[What];
 
-/** The schemas of all of them, by their names. */
+/** The schema of each elastic order, by kind. */
 export const ELASTIC_ORDERS: Readonly<Record<What, TObject>> = Object.fromEntries(
   Object.entries(KINDS).map(([what, { body }]) => [what, body]),
 ) as never;
 
-/** Any kind, once it is known that the order is one of it. */
+/** Type-erased order kind, for use once an order is known to match it. */
 type AnyKind = Kind & Partial<ClusterKind & NodeKind & FreeKind>;
 
 function kindOf({ what }: ElasticOrder): AnyKind {
   return KINDS[what] as unknown as AnyKind;
 }
 
-/** Who wants an action, and what callers are shown of it. */
+/** An action's ID and cause, and the inputs shown to API clients. */
 export interface Wanted {
-  /** Id of the action, drawn anew. */
+  /** A newly generated action ID. */
   readonly action: string;
   readonly cause: "RPC Request" | "Health Policy" | "Receiver";
   readonly inputs: Readonly<Record<string, unknown>>;
 }
 
-/** What an action is for. */
+/** The cluster or node that an action applies to. */
 export interface Subject {
-  /** Id of the cluster or the node, and its name now. */
+  /** ID of the cluster or node. `of` is its current name. */
   readonly target: string;
   readonly of: string;
-  /** Id of the cluster that it has to do with. */
+  /** ID of the affected cluster, if any. */
   readonly cluster: string | null;
   readonly timeoutS: number;
 }
@@ -264,7 +264,7 @@ export function nodeSubject({ id, name: of, cluster }: Pick<ElasticNode, "id" | 
   return { target: id, of, cluster, timeoutS: NODE_TIMEOUT_S } satisfies Subject;
 }
 
-/** An action of steps that are known already. */
+/** Builds the job for an action whose steps are already known. */
 export function actionWish(
   { action, cause, inputs }: Wanted,
   name: string,
@@ -274,7 +274,7 @@ export function actionWish(
   return { ops: [{ name, params: { id: action, cause, ...subject, inputs }, steps }] };
 }
 
-/** An action that the leader plans. `before`: what is done first. */
+/** Builds the job for an action that the leader plans. The steps in `before` run first. */
 export function orderWish(
   wanted: Wanted,
   subject: Subject,
@@ -288,7 +288,7 @@ export function orderWish(
 
 const LINE = "messages/";
 
-/** The lock of those that wait for a cluster, one after the other, for as long as it takes. */
+/** Returns the lock on which a cluster's queued actions wait in order, without a time limit. */
 export function lineOf({ id }: Pick<ElasticCluster, "id">): { readonly object: string } {
   return { object: `${LINE}${id}` };
 }
@@ -297,7 +297,7 @@ export function isInLine({ locks = [] }: Pick<JobWish, "locks">): boolean {
   return locks.some(({ object }) => object.startsWith(LINE));
 }
 
-/** Whether it is an order's turn: most wait until nothing else is at work on their cluster. */
+/** Returns whether an order can be planned now. Most wait until their cluster has no action in progress. */
 export function isElasticDue(
   { elasticClusters }: State,
   order: ElasticOrder,
@@ -307,7 +307,7 @@ export function isElasticDue(
   return action === null || kindOf(order).isBeside === true;
 }
 
-/** The steps that carry out an order as things are now. */
+/** Expands an order into steps, based on the current state. */
 export function elasticSteps(
   ask: Ask,
   order: ElasticOrder,
@@ -319,7 +319,7 @@ export function elasticSteps(
   if (ofNode !== undefined) {
     const node = registry.elasticNodes.get("node" in order ? order.node : "");
     if (node !== undefined) return ofNode(ask, node, order);
-    // What is gone by now needs no deletion.
+    // Deleting a node that is already gone succeeds.
     return order.what === "delete_node" ? [] : failing("The node could not be found.");
   }
   const cluster = registry.elasticClusters.get(id ?? "");
@@ -328,7 +328,7 @@ export function elasticSteps(
     : ofCluster(ask, cluster, order, at);
 }
 
-/** Why a cluster does not scale yet, in the words of the Senlin clusters API, and for how long; null when it does. */
+/** Returns the Senlin message and the remaining time if a cooldown blocks scaling, otherwise null. */
 export function cooldown(
   registry: Pick<State, "policies">,
   cluster: ElasticCluster,

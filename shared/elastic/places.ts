@@ -9,23 +9,26 @@ import type { Acting } from "./acting.ts";
 import { distributedAmong } from "./distribution.ts";
 import { isIn, zonesIn, type Spot } from "./regions.ts";
 
-/** Nodes that are placed alike. */
+/** A group of nodes with the same placement. */
 export interface PlacedNodes extends Spot {
   readonly count: number;
   readonly place: Place;
 }
 
 interface Options {
-  /** The cluster's nodes that stay. */
+  /** The cluster's remaining nodes. */
   readonly nodes: readonly ElasticNode[];
   readonly policies: Pick<Acting, "regions" | "zones" | "affinity">;
-  /** Where they are to be in any case. */
+  /** The region and zone to use unless a policy chooses one. */
   readonly spot: Spot;
-  /** On whose hosts their profile wants them; null: any. */
+  /** Nodes whose hosts the profile requires, or null for any host. */
   readonly beside: readonly ElasticNode[] | null;
 }
 
-/** Finds hosts for so many new nodes, as the policies of their cluster want. A sentence: they cannot have it as they do. */
+/**
+ * Chooses hosts for `count` new nodes under the cluster's policies. Returns an error message if these cannot be
+ * satisfied.
+ */
 export function placed(
   scene: Scene,
   template: NodeTemplate,
@@ -48,7 +51,7 @@ export function placed(
   return [...all.values()];
 }
 
-/** How many new nodes come into each region, and there into each zone; null: not all of them have a place. */
+/** Returns the number of new nodes per region and zone, or null if they do not all fit. */
 function partsOf(
   { registry }: Scene,
   count: number,
@@ -114,10 +117,10 @@ function toPlace(found: ReturnType<typeof allocate>[number] | undefined): Place 
   return { host: found.host.peer, memory_room: found.memoryRoom };
 }
 
-/** Only the hosts that are there, and of these nodes; all, without either. */
+/** Restricts allocation to hosts in the region and zone and, if given, to the hosts of the colocation nodes. */
 function hostsIn(scene: Scene, spot: Spot, beside: Options["beside"]): Wishes {
   const { registry } = scene;
-  // That policy is for instances as Ganeti's users make them, with disks and network cards.
+  // The instance policy is meant for Ganeti-style instances with disks and NICs, so it is ignored.
   const any = { ignorePolicy: true };
   if (spot.region === null && spot.zone === null && beside === null) return any;
   const inside = [...registry.members.values()].filter((member) => isIn(registry, member, spot));

@@ -3,22 +3,21 @@ import type { NodeGroup } from "#shared/registry/records/group.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** A node group has its region as a tag: `region:east`. */
+/** A node group's region is set by a tag such as `region:east`. */
 const TAG = "region:";
-/** That of all others, by the name that OpenStack gives to the only one. */
+/** The region of untagged node groups, named like OpenStack's default region. */
 const ONLY = "RegionOne";
 
 function regionOf({ tags }: Pick<NodeGroup, "tags">): string {
   return tags.find((tag) => tag.startsWith(TAG) && tag !== TAG)?.slice(TAG.length) ?? ONLY;
 }
 
-/** Where nodes are placed: a region, and in it a node group; null: any. */
+/** A region and a zone (node group) for placing nodes. Null matches any. */
 export interface Spot {
   readonly region: string | null;
   readonly zone: string | null;
 }
 
-/** Whether a host is there. */
 export function isIn(
   registry: RegistryState,
   member: Pick<Member, "group">,
@@ -29,13 +28,13 @@ export function isIn(
   return (zone === null || group.name === zone) && (region === null || regionOf(group) === region);
 }
 
-/** Of these node groups the names of those in a region. */
+/** Returns the names of the node groups in a region. */
 export function zonesIn(registry: RegistryState, region: string | null): ReadonlySet<string> {
   const groups = allGroups(registry).filter((group) => region === null || regionOf(group) === region);
   return new Set(groups.map(({ name }) => name));
 }
 
-/** Regions and zones that a policy names and that are not there, with the word for them; null: all are. */
+/** Returns the regions or zones that a policy names but that do not exist, or null if all exist. */
 export function missingPlaces(
   registry: RegistryState,
   properties: Readonly<Record<string, unknown>>,

@@ -1,40 +1,40 @@
 import { ELASTIC_CLUSTER_NODES_MAX } from "#shared/registry/limits.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 
-// The arithmetic of sizes, and its sentences, are those of the Senlin clusters API.
+// Cluster size calculations and error messages follow the Senlin clusters API.
 
 export const ADJUSTMENTS = ["EXACT_CAPACITY", "CHANGE_IN_CAPACITY", "CHANGE_IN_PERCENTAGE"] as const;
 
 export interface Adjustment {
   readonly type: (typeof ADJUSTMENTS)[number];
   readonly number: number;
-  /** Least change in nodes; counts for percentages only. */
+  /** Minimum change in nodes. Applies only to percentage adjustments. */
   readonly minStep: number;
 }
 
 export interface SizeWish {
   readonly adjustment: Adjustment | null;
   readonly minSize: number | null;
-  /** -1: no limit. */
+  /** -1 means no limit. */
   readonly maxSize: number | null;
-  /** Refuse what breaks a limit, instead of going as far as it lets. */
+  /** Whether to reject a size outside the limits instead of clamping it. */
   readonly strict: boolean;
 }
 
 type Sizes = Pick<ElasticCluster, "minSize" | "maxSize" | "desired">;
 
-/** How many nodes there are to be instead of `current`; what limits say of it comes later. */
+/** Returns the target node count, before limits are applied. */
 function adjusted({ type, number, minStep }: Adjustment, current: number): number {
   if (type === "EXACT_CAPACITY") return Math.trunc(number);
   if (type === "CHANGE_IN_CAPACITY") return current + Math.trunc(number);
   const exact = (current * number) / 100;
   const change = Math.abs(exact) < 1 ? Math.sign(exact) : Math.trunc(exact);
   if (minStep <= Math.abs(change)) return current + change;
-  // No change at all counts as a negative one.
+  // A change of zero is treated as negative.
   return change > 0 ? current + minStep : current - minStep;
 }
 
-/** The sizes that a cluster gets; or a sentence that says why it does not. */
+/** Returns a cluster's sizes after a resize request, or an error message. */
 export function resized(cluster: Sizes, current: number, wish: SizeWish): Sizes | string {
   const { adjustment, strict } = wish;
   const minSize = wish.minSize ?? cluster.minSize;
@@ -50,7 +50,7 @@ export function resized(cluster: Sizes, current: number, wish: SizeWish): Sizes 
 const MAX = ELASTIC_CLUSTER_NODES_MAX;
 const TOO_MANY = `greater than the maximum number of nodes allowed per cluster (${MAX}).`;
 
-/** The first of the limits that is broken. */
+/** Returns the error message for the first violated size limit, or null. */
 export function faultIn(
   cluster: Sizes,
   {

@@ -4,17 +4,17 @@ import { SpecFault, textOf, valuesOf } from "./fields.ts";
 import { POLICY_TYPES, type SpecType } from "./types/policy-types.ts";
 import { PROFILE_TYPES, type ProfileType } from "./types/profile-types.ts";
 
-/** Shortest time between two looks at a node's health that the Senlin clusters API takes. Seconds. */
+/** The shortest health check interval that the Senlin clusters API accepts. */
 const INTERVAL_S_MIN = 60;
 
 type Spec = Readonly<Record<string, unknown>>;
 
-/** `os.nova.server-1.0` */
+/** Returns a versioned type name such as `os.nova.server-1.0`. */
 export function fullNameOf({ name, version }: Pick<SpecType, "name" | "version">): string {
   return `${name}-${version}`;
 }
 
-/** The type that a spec names, with its version. A number is as good as a text: 1 is 1.0. Throws SpecFault. */
+/** Returns a spec's versioned type name. A numeric version 1 means "1.0". Throws `SpecFault`. */
 export function namedType({ type, version }: Spec): string {
   for (const [name, value] of Object.entries({ type, version })) {
     if (value === undefined || value === null)
@@ -32,7 +32,7 @@ export function profileType(name: string): ProfileType | undefined {
   return PROFILE_TYPES.find((type) => fullNameOf(type) === name);
 }
 
-/** What a spec says, with all defaults. Throws SpecFault. */
+/** Returns a spec's properties with defaults filled in. Throws `SpecFault`. */
 export function propertiesOf({ fields }: SpecType, { properties }: Spec): Record<string, unknown> {
   if (properties === undefined || properties === null)
     throw new SpecFault("Required spec item 'properties' not provided");
@@ -54,7 +54,7 @@ function deletionFault({ grace_period, hooks }: Spec): string | null {
   return isPlain ? null : "the 'url' of a webhook must be http://… or https://…, without a name and password";
 }
 
-/** What the fields by themselves do not tell; null when nothing is wrong. */
+/** Checks the policy constraints that field schemas cannot express. Returns an error message or null. */
 export function policyFault({ name }: SpecType, properties: Spec): string | null {
   if (name === "senlin.policy.scaling") {
     const { number, min_step, cooldown } = properties["adjustment"] as Record<string, number>;

@@ -14,7 +14,7 @@ import { textOf } from "./fields.ts";
 import { profileType, propertiesOf } from "./specs.ts";
 import type { ProfileType } from "./types/profile-types.ts";
 
-/** Flavors that Nova came with, by name; they are known by their places from 1 as well. VCPUs, MiB, GiB of disk. */
+/** Nova's default flavors: vCPUs, memory in MiB, disk in GiB. The first five also have the IDs 1 to 5. */
 const FLAVORS: Readonly<Record<string, readonly [vcpus: number, memory: number, disk: number]>> = {
   "m1.tiny": [1, 512, 1],
   "m1.small": [1, 2048, 20],
@@ -24,10 +24,10 @@ const FLAVORS: Readonly<Record<string, readonly [vcpus: number, memory: number, 
   "m1.nano": [1, 64, 1],
   "m1.micro": [1, 128, 1],
 };
-/** For the image of a guest whose profile names no size. MiB. */
+/** Root disk size in MiB for a guest whose profile specifies none. */
 const ROOT_DISK = 10 * 1024;
 
-/** `2x4096`: processors and MiB. Null: no such flavor. */
+/** Parses a flavor name, an ID, or vCPUs and MiB as in `2x4096`. Returns null if unknown. */
 function flavorOf(text: string): Pick<Wanted, "vcpus" | "memory" | "rootDisk"> | null {
   const [, cpus, mib] = /^([1-9]\d{0,3})x([1-9]\d{0,8})$/.exec(text) ?? [];
   if (cpus !== undefined && mib !== undefined)
@@ -39,7 +39,7 @@ function flavorOf(text: string): Pick<Wanted, "vcpus" | "memory" | "rootDisk"> |
 
 type Values = Readonly<Record<string, unknown>>;
 
-/** What a profile makes instances like, for the systems that hosts offer now; or a sentence that says why it makes none. */
+/** Returns a profile's instance template, given the systems that hosts now offer, or an error message. */
 export function templateOf(
   scene: Scene,
   { type, spec }: Pick<Profile, "type" | "spec">,
@@ -56,17 +56,17 @@ export function templateOf(
   return kind === null ? `No host offers the system '${wanted.system}'.` : template({ kind, ...wanted });
 }
 
-/** The level of the registry's rules whose agents look into the profile for what an instance is told. */
+/** The rules level from which agents read long instance parameters from the profile. */
 const LONG_SINCE = 3;
 
-/** What does not fit into the record of an instance: its host takes it from the profile. */
+/** Returns the parameters too long for an instance record. The host reads them from the profile instead. */
 function longOf(params: Readonly<Record<string, string>>): Record<string, string> {
   return Object.fromEntries(
     Object.entries(params).filter(([, value]) => value.length > INSTANCE_PARAM_CHARS_MAX),
   );
 }
 
-/** All that an instance is told: its own, and long texts of the profile that its node was made by. */
+/** Returns an instance's parameters, including the long ones from its elastic node's profile. */
 export function paramsOf(
   { profiles, elasticNodes }: Pick<RegistryState, "profiles" | "elasticNodes">,
   { uuid, params, metadata }: Pick<Instance, "uuid" | "params" | "metadata">,
@@ -81,7 +81,7 @@ export function paramsOf(
     : { ...longOf(wanted.params), ...params };
 }
 
-/** What the fields of a spec by themselves do not tell; null when nothing is wrong. */
+/** Checks the profile constraints that field schemas cannot express. Returns an error message or null. */
 export function profileFault({ name }: Pick<ProfileType, "name">, said: Values): string | null {
   if (name === "os.heat.stack" && said["template"] === null && textOf(said["template_url"]) === "")
     return "Both template and template_url are not specified.";
@@ -100,7 +100,7 @@ function textsFault(params: Readonly<Record<string, string>>): string | null {
   return large === undefined ? null : `The '${large}' may have ${PROFILE_TEXT_CHARS_MAX} characters at most`;
 }
 
-/** Why a profile makes no instances wherever it is tried, though it can be kept; null when it may make some. */
+/** Returns an error message if the flavor is unknown. Such a profile can be stored but creates no instances. */
 export function flavorFault({ name }: Pick<ProfileType, "name">, said: Values): string | null {
   const flavor = textOf(said["flavor"]);
   if (name !== "os.nova.server" || flavorOf(flavor) !== null) return null;
@@ -108,17 +108,17 @@ export function flavorFault({ name }: Pick<ProfileType, "name">, said: Values): 
 }
 
 interface Wanted extends Pick<NodeTemplate, "system" | "vcpus" | "params"> {
-  /** MiB, and so are the disks. */
+  /** Memory and disk sizes are in MiB. */
   readonly memory: number;
   readonly disks: readonly number[];
-  /** What a guest gets where the profile cannot name disks. */
+  /** Root disk size for a guest whose profile type cannot specify disks. */
   readonly rootDisk?: number;
 }
 
-/** What an instance has whose profile cannot say. */
+/** Resources for instances whose profile type cannot specify any. */
 const PLAIN = { memory: 128, vcpus: 1, disks: [], rootDisk: ROOT_DISK } as const;
 
-/** By the type's name: what the properties of a profile want, or a sentence that says why they cannot have it. */
+/** Per profile type, a function that turns its properties into instance settings or an error message. */
 const WANTED = new Map<string, (said: Values) => Wanted | string>([
   [
     "muster.instance",
@@ -146,12 +146,11 @@ const WANTED = new Map<string, (said: Values) => Wanted | string>([
   ["os.heat.stack", () => "There is no Heat here that could make a stack."],
 ]);
 
-/** That property, where it is given. */
 function given(said: Values, name: string): Values {
   return said[name] === null ? {} : { [name]: said[name] };
 }
 
-/** The node group that a profile wants its nodes in; null: any. */
+/** Returns the node group that a profile requires for its nodes, or null for any. */
 export function zoneOfProfile({ spec }: Pick<Profile, "spec">): string | null {
   const zone = (spec["properties"] as Values | undefined)?.["availability_zone"];
   return typeof zone === "string" && zone !== "" ? zone : null;
@@ -170,7 +169,7 @@ function texts(values: Values | null): Record<string, string> {
   return Object.fromEntries(Object.entries(values ?? {}).map(([name, value]) => [name, textOf(value)]));
 }
 
-/** What runs a system, as the first host says that offers it. */
+/** Returns a system's instance kind, according to the first host that offers it. */
 function kindOf(scene: Scene, system: string): InstanceKind | null {
   for (const peer of scene.registry.members.keys()) {
     const offered = heardFrom(scene, peer)?.instances?.systems.find(({ name }) => name === system);

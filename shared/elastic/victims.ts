@@ -10,7 +10,10 @@ interface Options {
   readonly random: Pick<Prng, "shuffle">;
 }
 
-/** Which nodes of a cluster go: those that are no good first, then as the deletion policy says, from the regions and zones that have too many. */
+/**
+ * Selects nodes to remove: unhealthy ones first, then by the deletion policy's criteria from over-represented regions
+ * and zones.
+ */
 export function victimsOf(
   { profiles }: Pick<RegistryState, "profiles">,
   nodes: readonly ElasticNode[],
@@ -24,7 +27,7 @@ export function victimsOf(
     YOUNGEST_FIRST: (node: ElasticNode) => -madeAt(node),
     OLDEST_PROFILE_FIRST: ({ profile }: ElasticNode) => profiles.get(profile)?.createdAt ?? 0,
   };
-  // Nodes that were made together have their numbers in order.
+  // Nodes created at the same time are ordered by index.
   const sign = { RANDOM: 0, OLDEST_FIRST: 1, YOUNGEST_FIRST: -1, OLDEST_PROFILE_FIRST: 1 }[criteria];
   const order = random
     .shuffle(nodes)
@@ -49,7 +52,7 @@ interface Level {
   readonly of: (node: ElasticNode) => string | null;
 }
 
-/** So many of these nodes, the first ones of each place that has too many. */
+/** Picks `count` nodes, taking the first ones of each over-represented region or zone. */
 function surplus(
   nodes: readonly ElasticNode[],
   count: number,

@@ -4,34 +4,34 @@ import type { CommandOf } from "#shared/registry/commands.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import { foundBad, foundWell } from "./plans/clusters.ts";
 
-/** An instance that is started anew must have run for so long: before, it may be the old one that still runs. Milliseconds. */
+/** A restarted instance must be seen running for this long, since earlier reports may be of the old process. */
 const STEADY_MS = 1500;
-/** One that does not run has failed after that; its host may still be trying. Milliseconds. */
+/** A non-running instance counts as failed after this long, although its host may still be retrying. */
 const FAILED_MS = 3000;
-/** One whose action has ended before it, through a cancel or for lack of time. Milliseconds. */
+/** Time after which a non-running node fails if its action was canceled or timed out. */
 const ABANDONED_MS = 30_000;
 
-/** How an instance is, as far as its node is concerned. */
+/** An instance's state, reduced to what matters for its elastic node. */
 type Sight = "runs" | "down" | "broken" | "unheard" | "gone";
 
-/** What a leader has seen of a node, and since when. Monotonic. */
+/** The leader's latest observation of a node, and the monotonic time since which it has held. */
 export interface Sighting {
   readonly what: string;
   readonly sinceMs: number;
 }
 
 interface Word {
-  /** Whether time alone may bring something new. */
+  /** Whether the result may change through elapsed time alone. */
   readonly isOpen: boolean;
   readonly finished: CommandOf<"elasticnode.finished">["nodes"];
   readonly found: CommandOf<"elasticnode.found">["nodes"];
 }
 
 /**
- * What there is to say of the nodes of elastic clusters: which ones are done with what was asked of them, and how the others are. `seen` is kept
- * from one look to the next.
+ * Determines which elastic nodes have finished their pending work and which have changed status. The caller retains
+ * `observations` between calls.
  *
- * @param live ids of actions that are under way
+ * @param live IDs of the actions in progress.
  */
 export function lookAtNodes(
   scene: Scene,
@@ -79,7 +79,7 @@ function sightOf(view: InstanceView | undefined): Sight {
   return state === "failed" || state === "ended" ? "broken" : "down";
 }
 
-/** Null: it has worked. Undefined: it is not over yet. */
+/** Returns why a node's work failed, null if it succeeded, or undefined if it is still in progress. */
 function failureOf(
   { work, operation }: ElasticNode,
   {
@@ -108,6 +108,6 @@ interface Seen {
 function foundOf({ id }: ElasticNode, { sight, forMs, isWanted }: Seen) {
   if (sight === "runs") return foundWell(id);
   if (forMs < FAILED_MS) return null;
-  // What somebody has stopped is no failure.
+  // A deliberately stopped instance is a warning, not an error.
   return foundBad(id, isWanted || sight === "gone" ? "error" : "warning");
 }

@@ -1,8 +1,8 @@
 import type { ErrorFacts, ErrorKind, Refusal } from "#shared/errors/kinds.ts";
 
 /**
- * An expected failure, told to the caller in the words of the caller's dialect. Anything else that is thrown is a
- * defect and becomes an internal error with an incident id.
+ * An expected failure, reported in the error format of the caller's API dialect. Any other exception is a bug and
+ * becomes an internal error with an incident ID.
  */
 export class AppError<K extends ErrorKind = ErrorKind> extends Error {
   override readonly name = "AppError";
@@ -16,7 +16,7 @@ export class AppError<K extends ErrorKind = ErrorKind> extends Error {
     this.facts = facts;
   }
 
-  /** The same as data, for the log and the wire. */
+  /** Converts the error to plain data for the log and the wire. */
   toRefusal(): Refusal {
     return { kind: this.kind, facts: this.facts } as Refusal;
   }
@@ -31,7 +31,7 @@ export function isKind<K extends ErrorKind>(error: unknown, kind: K): error is A
   return error instanceof AppError && error.kind === kind;
 }
 
-/** Whether the text names a kind of the closed list: for what comes off a wire or a disk. */
+/** Whether a string read from the network or disk is a known error kind. */
 export function isErrorKind(text: string): text is ErrorKind {
   return Object.hasOwn(SENTENCES, text);
 }

@@ -1,11 +1,11 @@
 import type { ErrorKind } from "./kinds.ts";
 
 /**
- * What kind of trouble an error is, whatever it is about. Dialects translate classes and name single kinds only where they make an
- * exception, so a new kind needs nothing there. A class with one kind is called like it.
+ * Broad category of an error. API dialects map classes, and individual kinds only as exceptions, so a new kind needs no
+ * dialect change. A class with a single kind shares its name.
  */
 export type ErrorClass =
-  /** A value of the request is missing or wrong. */
+  /** A value in the request is missing or invalid. */
   | "bad_input"
   | "too_large"
   | "method_not_allowed"
@@ -13,25 +13,25 @@ export type ErrorClass =
   | "forbidden"
   | "too_many_attempts"
   | "not_found"
-  /** What the request would make is there already, or its name is taken. */
+  /** The object to create already exists, or its name is taken. */
   | "exists"
-  /** Something else still needs what the request would take away. */
+  /** The object to remove is still in use. */
   | "in_use"
-  /** Another request, or the present state, stands against it. */
+  /** The request conflicts with another request or with the current state. */
   | "conflict"
-  /** The host or the record does not meet a condition of the cluster for what is asked. */
+  /** The host or record does not meet the cluster's requirements for this operation. */
   | "unmet_condition"
   | "precondition_failed"
   | "idempotency_key_reused"
-  /** It cannot be done at the moment. Nothing was changed. */
+  /** The operation is temporarily unavailable. Nothing was changed. */
   | "unavailable"
-  /** Another agent was asked and failed. */
+  /** A request to another agent failed. */
   | "peer_failure"
-  /** Nobody answered in time; the request may take effect all the same. */
+  /** No response arrived in time; the request may still take effect. */
   | "timeout"
   | "internal_error";
 
-/** The class of each kind. Callers see it as a status or a number, so a kind that was released keeps its class. */
+/** The class of each error kind. It determines the status code, so it must not change after release. */
 const CLASSES = {
   bad_request: "bad_input",
   config_error: "bad_input",

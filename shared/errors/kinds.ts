@@ -1,17 +1,17 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** Why a request cannot be read: the field at fault (a JSON path such as `node.paths.persistent_path`) and the rule. */
+/** A validation error: the invalid field (a JSON path such as `node.paths.persistent_path`) and the violated rule. */
 export interface BadField {
   readonly field: string;
   readonly rule: string;
 }
 
 /**
- * The closed list of everything that can be wrong, with the facts each one carries. A new kind also gets its class (classes.ts)
- * and its sentence (app-error.ts), or it does not compile; the dialects need nothing.
+ * All error kinds and the details that each carries. The compiler requires a class (classes.ts) and a message
+ * (app-error.ts) for a new kind; API dialects need no change.
  */
 export interface ErrorFacts {
-  // The request itself.
+  // Request errors.
   bad_request: BadField;
   not_found: { readonly what: string };
   method_not_allowed: { readonly allowed: readonly string[] };
@@ -23,14 +23,14 @@ export interface ErrorFacts {
   idempotency_key_reused: { readonly key: string };
   overloaded: { readonly what: string };
 
-  // The cluster.
+  // Cluster state errors.
   not_in_cluster: object;
   quorum_lost: { readonly leader: MemberId | null; readonly missing: readonly string[] };
-  /** The command was sent but nobody said what became of it. It may take effect; only with the key that it had is it safe to repeat it. */
+  /** The command was sent but not acknowledged, and may take effect. Retry only with the same idempotency key. */
   outcome_unknown: { readonly key: string | null };
-  /** `min_index` or a blocking read was not reached in time. */
+  /** Timed out waiting for the log index of `min_index` or of a blocking read. */
   index_not_reached: { readonly index: number; readonly wanted: number };
-  /** The disk of the host that would have to write has no room; nothing was written. */
+  /** The writing host's disk is full; nothing was written. */
   disk_full: {
     readonly host: string;
     readonly path: string;
@@ -39,15 +39,15 @@ export interface ErrorFacts {
   };
   request_expired: object;
   unknown_command: { readonly type: string };
-  /** `needs` is what was asked for (`group.create`); `members` are the names of the hosts that hold it back. */
+  /** `needs` is the requested feature, such as `group.create`; `members` names the hosts to upgrade. */
   upgrade_required: { readonly needs: string; readonly members: readonly string[] };
 
-  // Between agents.
+  // Agent-to-agent errors.
   peer_unreachable: { readonly peer: string };
   peer_timeout: { readonly peer: string };
   peer_refused: { readonly peer: string; readonly reason: string };
 
-  // Bootstrap (bootstrap requests, "Error codes").
+  // Bootstrap errors (Redis Enterprise bootstrap requests, "Error codes").
   bootstrap_in_progress: object;
   already_in_cluster: object;
   config_error: BadField;
@@ -64,7 +64,7 @@ export interface ErrorFacts {
   rack_id_required: { readonly current_rack_ids: readonly string[] };
   socket_directory_mismatch: { readonly expected: string; readonly actual: string };
   node_config_mismatch: { readonly setting: string; readonly expected: string; readonly actual: string };
-  /** `errno`: as the system calls it (`ENOENT`), where the system said so. */
+  /** `errno` is the system error code, such as `ENOENT`, if there is one. */
   path_error: { readonly path: string; readonly cause: string; readonly errno?: string };
   internal_error: { readonly incident: string };
 
@@ -73,9 +73,9 @@ export interface ErrorFacts {
   member_removed: { readonly peer: MemberId };
   member_not_found: { readonly peer: string };
   member_name_exists: { readonly name: string };
-  /** Who votes, leads or belongs to the cluster cannot be changed like this now. `what` completes "cannot …". */
+  /** A change of voters, leader or membership is not allowed now. `what` follows "cannot" in the message. */
   change_refused: { readonly what: string; readonly reason: string };
-  /** A rack is given once and stays. */
+  /** A member's rack cannot be changed once set. */
   member_has_rack: { readonly name: string; readonly rack_id: string };
   cluster_exists: object;
   user_exists: { readonly name: string };
@@ -92,7 +92,7 @@ export interface ErrorFacts {
   node_not_registered: { readonly node: string };
   node_in_use: { readonly node: string; readonly replicaset: string };
 
-  /** Logins of nodes are encrypted, and cannot be read or changed at this agent now. */
+  /** This agent currently cannot decrypt or encrypt database logins. */
   logins_unavailable: { readonly reason: string };
 
   // Replica sets and configuration versions (Orchestrator API reference).
@@ -104,7 +104,7 @@ export interface ErrorFacts {
   cfg_error: { readonly where: string; readonly reason: string };
 
   // Node groups.
-  /** `uuid`: that of the group that is there. */
+  /** `uuid` identifies the existing group. */
   group_exists: { readonly name: string; readonly uuid?: string };
   group_not_found: { readonly group: string };
   group_in_use: { readonly group: string; readonly members: readonly string[] };
@@ -112,18 +112,18 @@ export interface ErrorFacts {
   // Instances.
   instance_exists: { readonly instance: string };
   instance_not_found: { readonly instance: string };
-  /** What was asked for does not go with what is wanted of it now. `what` completes "cannot … it". */
+  /** The operation conflicts with the instance's desired state. `what` is the operation's verb. */
   instance_marked: {
     readonly instance: string;
     readonly wanted: "up" | "down" | "offline";
     readonly what: string;
   };
-  /** `reasons`: for each host, or several at once, why it cannot take the instance. */
+  /** `reasons` explains why each host, or group of hosts, cannot take the instance. */
   no_host_fits: { readonly instance: string; readonly reasons: readonly string[] };
   // Networks of instances.
   network_exists: { readonly name: string; readonly uuid: string };
   network_not_found: { readonly network: string };
-  /** `by`: groups that are connected to it, or instances in it. */
+  /** `by` lists the node groups or instances that use the network. */
   network_in_use: { readonly network: string; readonly by: readonly string[] };
   network_refused: { readonly reason: string };
 
@@ -131,21 +131,21 @@ export interface ErrorFacts {
   service_cluster_not_found: { readonly cluster: string };
 
   // Elastic clusters (Senlin clusters API).
-  /** `what`: what is still needed; `by`: by what. */
+  /** The object `what` is still used by `by`. */
   elastic_in_use: { readonly what: string; readonly by: string };
   elastic_cluster_locked: { readonly cluster: string; readonly action: string };
-  /** A whole sentence. */
+  /** `reason` is the complete error message. */
   elastic_refused: { readonly reason: string };
 
-  // Tags, and who may vote (Ganeti remote API).
-  /** The first tag that is not allowed, cut where it is too long. `limit`: characters of a tag, or tags of one object. */
+  // Tags and voter eligibility (Ganeti remote API).
+  /** `tag` is the first invalid tag, truncated if too long. `limit` is the maximum tag length or tag count. */
   tag_refused: {
     readonly tag: string;
     readonly rule: "characters" | "length" | "number";
     readonly limit: number;
   };
   tags_not_found: { readonly tags: readonly string[] };
-  /** The leader's role changes only with the leader. */
+  /** The leader's role cannot change until leadership is transferred. */
   member_leads: { readonly name: string };
   too_few_candidates: { readonly left: number; readonly needed: number };
   policy_refused: { readonly reason: string };
@@ -155,7 +155,7 @@ export interface ErrorFacts {
 
 export type ErrorKind = keyof ErrorFacts;
 
-/** A refusal as data: what a reducer answers, what crosses the wire between agents. */
+/** An error as plain data, as returned by reducers and sent between agents. */
 export type Refusal = {
   readonly [K in ErrorKind]: { readonly kind: K; readonly facts: ErrorFacts[K] };
 }[ErrorKind];

@@ -1,35 +1,35 @@
-// What Redis answers, in both versions of its protocol, followed byte by byte.
+// Streaming parser for Redis replies in RESP2 and RESP3.
 // https://redis.io/docs/latest/develop/reference/protocol-spec/
 
 const [LF, MINUS, PLUS, ZERO, NINE] = [10, 45, 43, 48, 57];
 const of = (signs: string): ReadonlySet<number> => new Set(signs.split("").map((sign) => sign.charCodeAt(0)));
-/** A length follows, and as many bytes with a line's end. */
+/** RESP types followed by a length, that many bytes, and CRLF. */
 const TEXTS = of("$=!");
-/** A count follows, and as many values, or pairs of them. */
+/** RESP types followed by a count and that many values (arrays) or pairs (maps). */
 const LISTS = of("*~>");
 const MAPS = of("%|");
 const ALL = of("+-:_#,($=!*~>%|");
-/** What is said of the value that follows. */
+/** RESP3 attribute: metadata about the next value. */
 const ATTRIBUTE = 124;
-/** What nobody has asked for. */
+/** RESP3 push: an unsolicited message. */
 const PUSH = 62;
 
-/** What a command of a transaction is answered with until that is carried out. */
+/** Redis's reply to a command that is queued in a transaction. */
 const QUEUED = "+QUEUED";
 
-/** Tells the answers in a stream apart, wherever it is cut into pieces. */
+/** Finds reply boundaries in a stream, regardless of how it is chunked. */
 export class AnswerReader {
-  /** Values that are still to come until the answer is whole; 0: the next byte begins one. */
+  /** Values remaining in the current reply. At 0, the next byte starts a new reply. */
   #values = 0;
-  /** Bytes of a text that are still to come. */
+  /** Bytes remaining in the current bulk string. */
   #bytes = 0;
-  /** Of the line that is being read: its first byte, its number and where it stands. 0: it has not begun. */
+  /** Parser state of the current line: its type byte (0 before the line starts) and its number so far. */
   #sign = 0;
   #number = 0;
   #isNegative = false;
   #begin = "";
 
-  /** Of the answer that was read last: its first byte. */
+  /** Type byte of the most recent reply. */
   type = 0;
 
   get isWhole(): boolean {
@@ -44,7 +44,7 @@ export class AnswerReader {
     return this.type === MINUS;
   }
 
-  /** Whether it is one line of text, of which `isQueued` is only known at its end. */
+  /** Whether the reply is a simple string. `isQueued` is valid only once that is complete. */
   get isStatus(): boolean {
     return this.type === PLUS;
   }
@@ -53,7 +53,7 @@ export class AnswerReader {
     return this.#begin === QUEUED;
   }
 
-  /** Reads to the end of an answer, or of these bytes. Answers with where that is; null: this is no answer. */
+  /** Reads to the end of the reply or the chunk and returns that offset. Returns null for invalid RESP. */
   read(bytes: Uint8Array, from: number): number | null {
     let at = from;
     if (this.#values === 0) {
@@ -79,7 +79,7 @@ export class AnswerReader {
         if (byte === PLUS && this.isStatus) this.#begin = "+";
       } else if (byte === LF) this.#endLine();
       else if (this.isStatus) {
-        // As far as it can still be that word, and one sign more.
+        // Keep one character more than `+QUEUED`, which is enough for an exact comparison.
         if (byte !== 13 && this.#begin.length <= QUEUED.length) this.#begin += String.fromCharCode(byte);
       } else if (byte === MINUS) this.#isNegative = true;
       else if (byte >= ZERO && byte <= NINE) this.#number = this.#number * 10 + byte - ZERO;

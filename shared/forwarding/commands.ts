@@ -1,42 +1,41 @@
-// What a client of Redis sends, followed byte by byte: nothing is copied or held.
+// Streaming parser for Redis commands. It neither copies nor buffers the stream.
 // https://redis.io/docs/latest/develop/reference/protocol-spec/
 
-/** A command as far as it matters who has to answer it: in small letters. */
+/** The parts of a Redis command that the proxy needs, in lower case. */
 export interface SentCommand {
   readonly name: string;
-  /** Its first argument; empty where there is none. */
+  /** The command's first argument, or empty if there is none. */
   readonly argument: string;
-  /** The index after its last byte, in the bytes that completed it. */
+  /** Offset just past the command in the chunk that completed it. */
   readonly end: number;
 }
 
-/** Longest word that is read; those that matter are shorter. */
+/** Command words are truncated to this length. All relevant ones are shorter. */
 const WORD_MAX = 32;
-/** Longest line of a command that is written as plain text; Redis's own limit. */
+/** Maximum length of an inline command, as in Redis. */
 const LINE_MAX = 64 * 1024;
 
 const [LF, CR, STAR, DOLLAR, MINUS, ZERO, NINE] = [10, 13, 42, 36, 45, 48, 57];
 
-/** Tells the commands in a stream apart, wherever it is cut into pieces. */
+/** Finds command boundaries in a stream, regardless of how it is chunked. */
 export class CommandReader {
-  /** What the next byte belongs to. */
   #part: "begin" | "line" | "count" | "length" | "word" | "rest" = "begin";
-  /** Of the number that is being read. */
+  /** The count or length being parsed. */
   #number = 0;
   #isNegative = false;
-  /** Words of the command that are still to come, and bytes of the present one, with its end. */
+  /** Words remaining in the command, and bytes remaining in the current word including CRLF. */
   #words = 0;
   #bytes = 0;
   #read: string[] = [];
   #word = "";
   #line = "";
 
-  /** The name of the command that has begun and not ended; null: none has, or its name is incomplete. */
+  /** The name of the partly received command. Null if there is none or its name is incomplete. */
   get incompleteName(): string | null {
     return this.#part === "begin" ? null : (this.#read[0]?.toLowerCase() ?? null);
   }
 
-  /** The commands that end in these bytes; null: they are none that Redis would understand. Nothing can be said of what follows then. */
+  /** Returns the commands that this chunk completes. Null means invalid input: the rest cannot be parsed. */
   push(bytes: Uint8Array): readonly SentCommand[] | null {
     const found: SentCommand[] = [];
     let at = 0;
@@ -55,7 +54,7 @@ export class CommandReader {
       if (this.#part === "line") {
         if (byte !== LF) this.#line += String.fromCharCode(byte);
         else this.#endLine(found, at);
-        // Letters, digits or blanks: a TLS handshake has others at once.
+        // Reject control characters in inline commands, which detects a TLS handshake at once.
         if (this.#line.length > LINE_MAX || (byte < 32 && byte !== LF && byte !== CR && byte !== 9))
           return null;
       } else if (!this.#digit(byte)) return null;
@@ -64,7 +63,6 @@ export class CommandReader {
     return found;
   }
 
-  /** Through the bytes of a word. */
   #pass(bytes: Uint8Array, from: number, found: SentCommand[]): number {
     const to = Math.min(bytes.length, from + this.#bytes);
     if (this.#part === "word")
@@ -80,7 +78,7 @@ export class CommandReader {
     return to;
   }
 
-  /** False: it has no place in a number. */
+  /** Consumes one byte of a number. Returns false if it is invalid there. */
   #digit(byte: number): boolean {
     if (byte >= ZERO && byte <= NINE) this.#number = this.#number * 10 + byte - ZERO;
     else if (byte === MINUS) this.#isNegative = true;
@@ -95,7 +93,7 @@ export class CommandReader {
     this.#isNegative = false;
     if (isCount) {
       this.#words = number;
-      // Redis passes over an empty command.
+      // Redis ignores an empty command.
       this.#part = number === 0 ? "begin" : "length";
     } else {
       this.#bytes = number + 2;

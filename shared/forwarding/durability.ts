@@ -6,15 +6,15 @@
 export interface ServerState {
   readonly replicationId: string;
   readonly offset: number;
-  /** Of a replica: its last sync is over. */
+  /** Replicas only: whether the last sync has finished and the link is up. */
   readonly isLinked: boolean;
   readonly hasCompleteAof: boolean;
-  /** Of a primary: how many replicas are connected, and how many syncs it has begun. */
+  /** Primaries only: the number of connected replicas, and of syncs started. */
   readonly replicas: number;
   readonly syncs: number;
 }
 
-/** Numbers of a section that is missing are NaN. */
+/** Parses `INFO` output. Numbers from a missing section are NaN. */
 export function serverStateOf(info: string): ServerState {
   const field = (name: string): string | undefined => {
     const at = info.indexOf(`\n${name}:`);
@@ -38,9 +38,9 @@ export interface Durable {
 }
 
 /**
- * Null: the replica may lose what it has acknowledged.
+ * Returns a replica's durable offset, or null if it may lose acknowledged writes.
  *
- * @param primary read before `replica`
+ * @param primary Must be read before `replica`.
  */
 export function durableAfter(
   before: Durable | null,

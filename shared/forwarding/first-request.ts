@@ -2,7 +2,7 @@ import { CommandReader } from "./commands.ts";
 import { uintAt } from "./iproto-filter.ts";
 import { concat } from "./request-filter.ts";
 
-/** Holds the length of a TLS record or of a Tarantool packet. */
+/** Enough bytes to read the length of a TLS record or a Tarantool packet. */
 const HEAD_BYTES = 9;
 
 /** Finds the end of a connection's first request: a Redis command, a Tarantool packet or a TLS record. */
@@ -18,7 +18,7 @@ export class FirstRequest {
     const [type = 0, version = 3, , high = 0, low = 0] = this.#head;
     // A TLS handshake record: RFC 8446, 5.1.
     if (type === 0x16 && version === 3) return this.#bytes >= 5 + high * 256 + low;
-    // A MessagePack integer.
+    // A Tarantool packet starts with its length as a MessagePack integer.
     if (type >= 0xcc && type <= 0xcf) {
       const size = uintAt(this.#head, 0);
       return size !== null && this.#bytes >= size.end + size.value;

@@ -1,39 +1,39 @@
 import { AnswerReader } from "./answers.ts";
 import { CommandReader, type SentCommand } from "./commands.ts";
 
-/** Whether enough databases have the writes whose answers wait for that. */
+/** Replication status of the writes whose replies are being held back. */
 export interface Gate {
   state: "waits" | "open" | "lost";
 }
 
-/** Answers, and parts of such, that may go to the client together. */
+/** Whole or partial replies that are released to the client together. */
 interface Segment {
-  /** Null: nothing holds them back but what is before them. */
+  /** Null if the segment waits only for earlier segments. */
   readonly gate: Gate | null;
   readonly pieces: Uint8Array[];
-  /** How many begin in it. */
+  /** Number of replies that start in this segment. */
   answers: number;
 }
 
-/** What the client gets in place of the answer to a write of which it is not known whether it will last. */
+/** Error sent to the client instead of the reply to a write whose replication was not confirmed. */
 export const UNKNOWN =
   "-UNKNOWN whether this write lasts: too few databases of the set have confirmed it in time\r\n";
 
-/** So many answered commands are forgotten at once. */
+/** Completed commands are dropped from the queue in batches of this size. */
 const FORGOTTEN_AT_ONCE = 1024;
 
 /** A script chooses its own reply, so even an error may follow a write. */
 const SCRIPTS = new Set(["eval", "evalsha", "fcall"]);
 
-/** Commands that have no answer, many, or one that never ends. */
+/** Returns whether a command produces no reply, several replies, or an endless one. */
 function isUncounted({ name, argument }: SentCommand): boolean {
   const never = ["monitor", "sync", "psync", "replconf"];
   return name.endsWith("subscribe") || never.includes(name) || (name === "client" && argument === "reply");
 }
 
 /**
- * Holds back the answers to writes on one connection to Redis until others have them, in the order of the commands. Where it cannot be told which
- * answer belongs to which command, as after a subscription or over TLS, all that comes after a write is held back for a moment.
+ * Holds back replies to writes on one Redis connection until they are replicated, preserving order. If replies cannot
+ * be matched to commands, as with subscriptions or TLS, everything after a write is held briefly.
  */
 export class HeldAnswers {
   readonly #mayWrite: (command: string) => boolean;
@@ -46,24 +46,24 @@ export class HeldAnswers {
   #next = 0;
   #isCounted = true;
   #hasWritten = false;
-  /** Of the answer that is being read. Undefined: none. */
+  /** Confirmation gate of the reply being read. Undefined before the first reply. */
   #current: Gate | null | undefined;
-  /** Of one line that has not ended: it is not known yet whether it has to wait. */
+  /** Chunks of an incomplete status line, for which it is not yet known whether it must be held. */
   #line: Uint8Array[] = [];
   #held: Segment[] = [];
   #heldBytes = 0;
 
-  /** @param mayWrite by the name of a command, in small letters */
+  /** @param mayWrite Classifies a command by its lowercase name. */
   constructor(mayWrite: (command: string) => boolean) {
     this.#mayWrite = mayWrite;
   }
 
-  /** How much is held back. */
+  /** Number of bytes held back. */
   get bytes(): number {
     return this.#heldBytes;
   }
 
-  /** The client sends this; to be told before the database gets it. */
+  /** Tracks data from the client. Call before forwarding it to the database. */
   sent(bytes: Uint8Array): void {
     if (!this.#isCounted && this.#hasWritten) return;
     const commands = this.#commands.push(bytes);
@@ -79,7 +79,10 @@ export class HeldAnswers {
     }
   }
 
-  /** The database answers this. Gives the gate that some of it waits for: to be opened once others have what was written until now. Null: none of it does. */
+  /**
+   * Buffers data from the database. Returns a gate to open once all writes so far are replicated, or null if none of
+   * the data must wait.
+   */
   got(bytes: Uint8Array): Gate | null {
     const gate: Gate = { state: "waits" };
     let isUsed = false;
@@ -88,7 +91,7 @@ export class HeldAnswers {
       const begins = this.#answers.isWhole;
       const to = this.#isCounted ? this.#answers.read(bytes, at) : null;
       if (to === null) {
-        // Nothing can be said of single answers from here on.
+        // From here on, replies cannot be matched to commands.
         this.#isCounted = false;
         this.#flushLine(this.#hasWritten ? gate : null);
         this.#hold(bytes.subarray(at), this.#hasWritten ? gate : null, 0);
@@ -112,7 +115,10 @@ export class HeldAnswers {
     return isUsed ? gate : null;
   }
 
-  /** What the client may have now. `ends`: an answer is lost that nothing can take the place of, so that the connection has to end. */
+  /**
+   * Returns the data that may be sent to the client now. `ends` means that an unconfirmed reply cannot be replaced by
+   * an error, so the connection must close.
+   */
   take(): { readonly pieces: readonly (Uint8Array | string)[]; readonly ends: boolean } {
     const pieces: (Uint8Array | string)[] = [];
     let done = 0;
@@ -128,7 +134,7 @@ export class HeldAnswers {
     return { pieces, ends: false };
   }
 
-  /** Whether the answer that begins now belongs to a write that was carried out. */
+  /** Returns whether the reply that is starting belongs to an executed write. */
   #mustWait(): boolean {
     const { isPush, isError, isQueued } = this.#answers;
     if (isPush) return false;
@@ -169,7 +175,7 @@ export class HeldAnswers {
   }
 }
 
-/** Both as one, where they lie beside each other; null: they do not. */
+/** Merges two adjacent views of the same buffer. Returns null if they are not adjacent. */
 function joined(one: Uint8Array, next: Uint8Array): Uint8Array | null {
   const { buffer, byteOffset, length } = one;
   if (buffer !== next.buffer || byteOffset + length !== next.byteOffset) return null;

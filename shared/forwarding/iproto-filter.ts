@@ -6,18 +6,19 @@ import { concat, REFUSED, type Filtered, type RequestFilter } from "./request-fi
 
 const KEY = { type: 0x00, sync: 0x01, tuple: 0x21, function: 0x22, user: 0x23 };
 const [AUTH, CALL] = [7, 10];
-/** INSERT, REPLACE, UPDATE, DELETE, UPSERT, INSERT_ARROW. */
+/** Request types that write: INSERT, REPLACE, UPDATE, DELETE, UPSERT and INSERT_ARROW. */
 const WRITES: ReadonlySet<number> = new Set([2, 3, 4, 5, 9, 17]);
-/** So much of a request is buffered; the rest is streamed. Bytes. */
+/** How much of a request is buffered. The rest is streamed. */
 const HEAD_BYTES_MAX = 4096;
-/** The longest MessagePack integer. Bytes. */
+/** Size of the longest MessagePack integer. */
 const UINT_BYTES_MAX = 9;
 
 const UTF8 = new TextEncoder();
 
 /**
- * Keeps writes from a Tarantool primary. The application logs in as the read-only variant of its user (the scramble does not depend on the name).
- * Calls, `eval` and SQL of other users pass, as they may be reads. If they write, `safe` still holds: Tarantool itself waits for the quorum.
+ * Blocks writes to a Tarantool primary. The application logs in as the read-only variant of its user (the scramble does
+ * not depend on the name). Calls, `eval` and SQL of other users pass, as they may be reads. If they write, `safe` still
+ * holds: Tarantool itself waits for the quorum.
  */
 export class IprotoFilter implements RequestFilter {
   readonly #application: string | null;
@@ -51,7 +52,7 @@ export class IprotoFilter implements RequestFilter {
     }
   }
 
-  /** Bytes are the request to send instead. */
+  /** Classifies a request. A byte array result is the request to send instead. */
   #decide(head: Uint8Array): "pass" | "malformed" | Uint8Array {
     const header = headerOf(head);
     if (header === null) return "malformed";
@@ -69,7 +70,7 @@ interface Decoded {
   readonly end: number;
 }
 
-/** A MessagePack type: the markers that hold a small number themselves, and the markers that so many bytes follow. */
+/** Builds a decoder for a MessagePack type from its range of fixed markers and the byte widths of the others. */
 const decoder =
   (first: number, last: number, widths: Readonly<Record<number, number>>) =>
   (bytes: Uint8Array, at: number): Decoded | null => {
@@ -82,7 +83,7 @@ const decoder =
 export const uintAt = decoder(0x00, 0x7f, { 0xcc: 1, 0xcd: 2, 0xce: 4, 0xcf: 8 });
 const mapAt = decoder(0x80, 0x8f, { 0xde: 2, 0xdf: 4 });
 const arrayAt = decoder(0x90, 0x9f, { 0xdc: 2, 0xdd: 4 });
-/** Also binary data. */
+/** Decodes the length of a MessagePack string or binary value. */
 const textAt = decoder(0xa0, 0xbf, { 0xd9: 1, 0xda: 2, 0xdb: 4, 0xc4: 1, 0xc5: 2, 0xc6: 4 });
 
 /** `sync` stays encoded, as it may have 64 bits. */
@@ -102,7 +103,7 @@ function headerOf(head: Uint8Array): { type: number; sync: ArrayLike<number>; en
   return { type, sync, end };
 }
 
-/** The same AUTH request for the read-only variant of `user`; null: it names somebody else. */
+/** Rewrites an AUTH request to the read-only variant of `user`. Returns null if it names another user. */
 function rename(request: Uint8Array, body: number, user: string): Uint8Array | null {
   let key = uintAt(request, mapAt(request, body)?.end ?? Infinity);
   if (key?.value === KEY.tuple) {

@@ -5,7 +5,7 @@ import { CommandReader as ArgumentReader, Unreadable } from "#shared/sentinel/co
 import { CommandReader } from "./commands.ts";
 import type { Filtered, RequestFilter } from "./request-filter.ts";
 
-/** An incomplete command is buffered up to this size. A longer one is no login, and is streamed. Bytes. */
+/** An incomplete command is buffered up to this size. A longer one cannot be a login and is streamed. */
 const LOGIN_BYTES_MAX = 16 * 1024;
 
 const UTF8 = new TextEncoder();
@@ -22,7 +22,7 @@ export class LoginRewriter implements RequestFilter {
   readonly #commands = new CommandReader();
   /** The part of an incomplete command that has not been passed on. */
   #pending: Uint8Array[] = [];
-  /** The size of that command so far. */
+  /** Bytes received so far of the incomplete command. */
   #size = 0;
   #hasOtherUser = false;
 
@@ -30,7 +30,7 @@ export class LoginRewriter implements RequestFilter {
     this.#user = user;
   }
 
-  /** Whether the client has ever tried to log in as somebody other than the application. */
+  /** Whether the client has ever tried to log in as a user other than the application's. */
   get hasOtherUser(): boolean {
     return this.#hasOtherUser;
   }
@@ -71,7 +71,7 @@ export class LoginRewriter implements RequestFilter {
     return { pieces, ends: false };
   }
 
-  /** Null: the command stays as it is. */
+  /** Returns the login command with the port's user name, or null to leave it unchanged. */
   #rename(command: "auth" | "hello", sent: readonly string[]): readonly string[] | null {
     const { login, role } = this.#user;
     const words = command === "auth" && sent.length === 2 ? sent.toSpliced(1, 0, DEFAULT_USER) : sent;
@@ -80,7 +80,7 @@ export class LoginRewriter implements RequestFilter {
     while (words[at]?.toLowerCase() === "setname") at += 2;
     const name = words[at]?.toLowerCase() === "auth" ? words[at + 1] : undefined;
     if (name === login.name) return words.with(at + 1, portUser(name, role));
-    // The operator's own users have no variants.
+    // Operator-defined users have no port-specific variants.
     this.#hasOtherUser ||= name !== undefined;
     return null;
   }
@@ -91,7 +91,7 @@ export function implicitLogin({ login, role }: PortLogin): Uint8Array | null {
   return isOpen(login) ? encode(["AUTH", portUser(login.name, role), ""]) : null;
 }
 
-/** Null: the command is malformed. */
+/** Returns the command's words, or null if it is malformed. */
 function decode(pieces: readonly Uint8Array[]): readonly string[] | null {
   const reader = new ArgumentReader();
   for (const piece of pieces) reader.push(String.fromCharCode(...piece));

@@ -12,31 +12,34 @@ export type Server = Readonly<Static<typeof Server>>;
 
 const Safe = Type.Object({
   replicas: Type.Integer({ minimum: 1 }),
-  /** As whom they are asked. Null: the database asks for no login. */
+  /** Login used for confirming writes, or null if the database requires none. */
   login: Nullable(Login),
 });
 export type Safe = Readonly<Static<typeof Safe>>;
 
-/** Where connections to the port of a replica set lead. */
+/** The proxy's route for one replica set port. */
 const Route = Type.Object({
   replicaset: Type.String(),
   port: Port,
-  /** Who takes writes; null: nobody for now. */
+  /** The node to proxy to, or null if none is currently available. */
   target: Nullable(Type.Object({ host: Type.String(), port: Port })),
-  /** Grows with each change of the master: the same one may have been another's replica in between. */
+  /** Increases with each primary change, since the same target may have been a replica in between. */
   term: Type.Integer(),
-  /** Redis answers before it replicates: the answer to a write is held back until so many replicas have it. Null: it is not. */
+  /**
+   * Number of replicas that must have a write before its reply is released, since Redis replies before replicating.
+   * Null disables this.
+   */
   safe: Nullable(Safe),
   /** With `safe`: all replicas. Absent while older agents may run one without an append-only file: then WAIT alone decides. */
   peers: Type.Optional(Type.Array(Server)),
-  /** The target of a read port is the primary: the proxy keeps writes from it. `login` is the registered one. */
+  /** Set when a read port targets the primary, so the proxy must block writes. `login` is the registered one. */
   readOnly: Type.Optional(Type.Object({ protocol: Type.Enum(["resp", "iproto"]), login: Nullable(Login) })),
 });
 export type Route = Readonly<Static<typeof Route>>;
 
-/** What a host's forwarder is told: all there is, each time. One line of JSON. */
+/** The proxy's complete configuration, which the agent sends as one line of JSON on each change. */
 export const Orders = Type.Object({
-  /** IP addresses. */
+  /** IP addresses to listen on. */
   listen: Type.Array(Type.String()),
   routes: Type.Array(Route),
 });
@@ -47,25 +50,25 @@ export interface Orders {
 
 const Count = Type.Integer({ minimum: 0 });
 
-/** How the port of a replica set is on this host. */
+/** Status of a replica set's port on this host. */
 const PortReport = Type.Object({
   replicaset: Type.String(),
   port: Port,
-  /** Why clients may not get in, in words; null: they do. */
+  /** Why clients may be unable to connect, or null if the port works. */
   trouble: Nullable(Type.String()),
-  /** Connections: now, since the forwarder has begun, and those of them for which there was no room or no master in time. */
+  /** Connection counts: open now, accepted since the proxy started, and refused for lack of capacity or a primary. */
   open: Count,
   taken: Count,
   refused: Count,
-  /** Bytes that clients have sent and got. */
+  /** Bytes that clients have sent and received. */
   sent: Count,
   got: Count,
 });
 export type PortReport = Readonly<Static<typeof PortReport>>;
 
-/** What a forwarder tells its agent. One line of JSON. */
+/** The proxy's status report to its agent, as one line of JSON. */
 export const ForwarderReport = Type.Object({
-  /** Of its software. */
+  /** The proxy's software version. */
   version: Type.String(),
   ports: Type.Array(PortReport),
 });

@@ -4,7 +4,7 @@ import { CommandReader } from "./commands.ts";
 import { LoginRewriter } from "./login-rewriter.ts";
 import { concat, REFUSED, type Filtered, type RequestFilter } from "./request-filter.ts";
 
-/** Commands that change no data. Without a login, the proxy cannot ask Redis for them. */
+/** Commands that change no data. Hard-coded, since the proxy cannot query Redis without a login. */
 const READS: ReadonlySet<string> = new Set(
   `auth client command discard echo exec hello info lastsave multi ping quit readonly readwrite reset role script select time unwatch watch
   psubscribe publish pubsub punsubscribe ssubscribe subscribe sunsubscribe unsubscribe eval_ro evalsha_ro fcall_ro
@@ -23,7 +23,7 @@ const READS: ReadonlySet<string> = new Set(
 /** The start of a command that has a read-only form since Redis 7.0. */
 const SCRIPT = /^(\*\d+\r\n)\$\d+\r\n(eval|evalsha|fcall)\r\n/i;
 const SCRIPT_BYTES_MAX = 32;
-/** The most that is buffered before a command's name is known; Redis's limit for an inline command. Bytes. */
+/** Buffer limit until a command's name is known. Equals Redis's limit for an inline command. */
 const PENDING_BYTES_MAX = 64 * 1024;
 const TLS_HANDSHAKE = 0x16;
 
@@ -35,8 +35,9 @@ export function isTls(first: Uint8Array | undefined): boolean {
 }
 
 /**
- * Keeps writes from a Redis primary. The application logs in as the read-only variant of its user, and may then send anything. Other users get only
- * the commands that cannot write. TLS ends at Redis, so it passes unchanged, writes included.
+ * Blocks writes to a Redis primary. The application logs in as the read-only variant of its user and may then send
+ * anything. Other users get only commands that cannot write. TLS terminates at Redis, so it passes unchanged, including
+ * writes.
  */
 export class RespFilter implements RequestFilter {
   readonly #logins: LoginRewriter | null;
@@ -47,7 +48,7 @@ export class RespFilter implements RequestFilter {
   /** Whether the rest of the current command is sent; null: undecided. */
   #passes: boolean | null = null;
 
-  /** @param login the registered one */
+  /** @param login The application's registered login. */
   constructor(login: Login | null) {
     this.#logins = login && new LoginRewriter({ login, role: "read" });
   }

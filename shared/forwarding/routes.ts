@@ -16,14 +16,16 @@ import { watchedSets, type WatchedNode, type WatchedSet } from "#shared/sentinel
 import type { Route, Server } from "./messages.ts";
 
 interface Scene {
-  /** This host. */
   readonly self: MemberId;
   readonly isAlive: (peer: MemberId) => boolean;
-  /** `login:password` of a node; undefined: it asks for no login. */
+  /** Returns a node's `login:password`, or undefined if it requires no login. */
   readonly userOf: (node: RegisteredNode) => string | undefined;
 }
 
-/** Where the ports of all applied replica sets lead. Ports that databases have are left out: clients are there already, and a host would call itself. */
+/**
+ * Returns the proxy routes of all applied replica sets. Skips ports on which a database listens itself, since a host
+ * would proxy to itself.
+ */
 export function routesOf(state: Readonly<RegistryState>, scene: Scene): readonly Route[] {
   const applied = appliedConfiguration(state);
   if (applied === null) return [];
@@ -69,7 +71,10 @@ export function routesOf(state: Readonly<RegistryState>, scene: Scene): readonly
   return routes.filter(({ port }) => !own.has(port));
 }
 
-/** The replica that this host reads from: its own one, else one of those that follow, so that hosts spread. Never one that is being promoted. */
+/**
+ * Picks this host's read replica: the local one, else an in-sync one by hash to spread load. Never picks one that is
+ * being promoted.
+ */
 function readerOf(
   { replicas }: WatchedSet,
   {

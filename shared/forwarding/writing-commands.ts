@@ -1,13 +1,13 @@
-/** Where the answer of `COMMAND` has what, for each command. https://redis.io/docs/latest/commands/command/ */
+/** Field indexes in each entry of the `COMMAND` reply. https://redis.io/docs/latest/commands/command/ */
 const [NAME, FLAGS, SUBCOMMANDS] = [0, 2, 9];
-/** It carries out what was queued before, and its own flags say nothing of that. */
+/** EXEC runs the queued commands, so it may write although its flags do not show that. */
 const CARRIES_OUT = "exec";
 
 /**
- * Whether commands may change data, by their names in small letters. Scripts say of their keys only that there may be some; one that nobody knows
- * counts as a write.
+ * Returns a predicate for whether a lowercase command name may change data. Scripts are recognized only by
+ * `movablekeys`. Unknown commands count as writes.
  *
- * @param commands what Redis has answered to `COMMAND`
+ * @param commands Redis's reply to `COMMAND`.
  */
 export function writersAmong(commands: unknown): (name: string) => boolean {
   const known = new Map(listOf(commands).map((command) => [nameOf(command), writes(command)]));

@@ -20,7 +20,7 @@ import type { Member } from "#shared/registry/records/member.ts";
 import { fullness, roomOf, type HostRoom } from "./room.ts";
 import { heardFrom, whyUnfit, type Scene } from "./scene.ts";
 
-/** What of an instance says where it can be. */
+/** The instance fields that determine where it can be placed. */
 export type Guest = Pick<
   Instance,
   "uuid" | "name" | "kind" | "system" | "memory" | "vcpus" | "spindles" | "disks" | "nics" | "wanted"
@@ -28,34 +28,34 @@ export type Guest = Pick<
   Pick<Instance, "hvparams"> & { readonly kind: InstanceKind; readonly diskTemplate: DiskTemplate };
 
 export interface Wishes {
-  /** Only on these hosts. */
+  /** Restricts placement to these hosts. */
   readonly among?: ReadonlySet<MemberId>;
-  /** On none of these. */
+  /** Excludes these hosts from placement. */
   readonly without?: ReadonlySet<MemberId>;
-  /** Hosts of things that it should be far from: another zone is better than another host, and that is better than the same. */
+  /** Soft anti-affinity: prefer a different zone from these hosts, or failing that a different host. */
   readonly apartFrom?: readonly MemberId[];
-  /** Its size may break the instance policy, which is only an opinion then. */
+  /** Allows an instance size that violates the instance policy. */
   readonly ignorePolicy?: boolean;
-  /** Who is to have the replica of a new one. */
+  /** The host for a new instance's disk replica. */
   readonly secondary?: MemberId;
-  /** A host may take it whose replica is behind. */
+  /** Allows a host whose disk replica is behind. */
   readonly evenIfBehind?: boolean;
-  /** Or one that has none: its disks are made anew. */
+  /** Allows a host without a replica, because the disks will be recreated empty. */
   readonly isEmptied?: boolean;
 }
 
-/** Where an instance fits. */
+/** The placement chosen for an instance. */
 export interface Allocation {
   readonly host: Member;
-  /** Of a new one with mirrored disks. */
+  /** The replica host, for a new instance with mirrored disks. */
   readonly secondary?: Member;
-  /** What all instances of the host may take of its memory together. MiB. */
+  /** Total memory that the host's instances may use, in MiB. */
   readonly memoryRoom: number;
-  /** How it was chosen, for the log of a job. */
+  /** Lines for the job log that explain the choice of host. */
   readonly log: readonly string[];
 }
 
-/** Nowhere: why, host by host. */
+/** No host fits. Lists why each was rejected. */
 export interface NoRoom {
   readonly host: null;
   readonly reasons: readonly string[];
@@ -64,14 +64,14 @@ export interface NoRoom {
 interface Candidate {
   readonly host: Member;
   readonly room: HostRoom;
-  /** Of two hosts the one with the smaller first number that differs is better. */
+  /** Scores are compared lexicographically, and the lower one wins. */
   readonly score: readonly number[];
   readonly fullness: number;
 }
 
 /**
- * Finds a host for each of several instances, as if those before were there already. It depends on nothing but what is passed: two agents that
- * know the same choose the same.
+ * Chooses a host for each instance, counting the earlier ones as already placed. Deterministic, so agents with the same
+ * view choose the same hosts.
  */
 export function allocate(
   scene: Scene,
@@ -100,7 +100,7 @@ export function allocate(
   });
 }
 
-/** Finds another host for the replica of an instance: one on which it could run now, of the same group unless others are wished for. */
+/** Chooses a new host for an instance's disk replica: one that could run it now, by default in the same node group. */
 export function allocateReplica(
   scene: Scene,
   instance: Instance,
@@ -160,7 +160,7 @@ function choose(
   return { host, memoryRoom: room.memory, log: [chosen, ...said] };
 }
 
-/** Why this host cannot take it, in words that follow its name, or how well it could. */
+/** Scores a host for an instance, or returns why it is unsuitable as a phrase to follow the host's name. */
 function judge(
   scene: Scene,
   guest: Guest,
@@ -181,7 +181,7 @@ function judge(
   const { inVolumes } = DISK_TEMPLATES[guest.diskTemplate];
   if (inVolumes && room.volumes === null) return "has no volume group (muster config check says why)";
   const group = groupOf(scene.registry, host);
-  // Whoever names the host may put it into a closed group.
+  // An explicitly requested host may be in an unallocable group.
   if (group?.allocPolicy === "unallocable" && wishes.among === undefined) return "is in an unallocable group";
   const policy = policyOf(scene.registry, group);
   const broken = wishes.ignorePolicy === true ? null : whyAgainst(policy, guest);
@@ -207,11 +207,11 @@ function judge(
   return { host, room, score, fullness: full };
 }
 
-/** Whether the host that tells this name of its shared folder has the disks of an instance there, or could make them. */
+/** Returns whether the shared directory with this ID holds the instance's disks, or could if they do not exist yet. */
 function sharesDisks({ registry, membership }: Scene, { uuid }: Guest, shared: string | null): boolean {
   const known = registry.instances.get(uuid);
   const peer = known?.made === true ? placeOf(known) : null;
-  // Also of a host that does not answer any more.
+  // Use the current host's last report even if it is unresponsive.
   const theirs = peer === null ? null : (membership.view(peer).report?.instances?.shared ?? null);
   return shared !== null && (theirs === null || theirs === shared);
 }
@@ -224,7 +224,7 @@ function shortOf(room: HostRoom, after: HostLoad, policy: InstancePolicy): strin
   return null;
 }
 
-/** Why an instance is not one that the policy allows, in words that follow the name of a host; null when it is. */
+/** Returns how an instance violates the policy, as a phrase to follow a host's name, or null if it complies. */
 function whyAgainst(policy: InstancePolicy, guest: Guest): string | null {
   const { diskTemplate, disks } = guest;
   if (!policy["disk-templates"].includes(diskTemplate))
@@ -247,7 +247,7 @@ function whyAgainst(policy: InstancePolicy, guest: Guest): string | null {
     : `allows no instances with the ${first} ${values[first ?? "disk-size"].join()}`;
 }
 
-/** Where a host is: the zone of which it was registered as a node, or else its rack; null: nobody has said. */
+/** Returns a host's failure domain: its registered zone, else its rack, else null. */
 function zoneOf({ registry }: Scene, { uuid, rack_id }: Member): string | null {
   const zone = registry.nodes.get(uuid)?.zoneId;
   return zone === undefined ? (rack_id?.toLowerCase() ?? null) : `zone ${zone}`;
@@ -266,7 +266,7 @@ function withGuest(load: HostLoad, guest: Guest): HostLoad {
   };
 }
 
-/** What it takes of its host's own disks in files. */
+/** Returns the local file storage that an instance's disks need. */
 function sizeOf(guest: Guest): number {
   return hasOwnDisks(guest) && !DISK_TEMPLATES[guest.diskTemplate].inVolumes
     ? guest.disks.reduce((sum, { size }) => sum + size, 0)

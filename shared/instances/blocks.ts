@@ -1,22 +1,22 @@
 import { Type, type Static } from "typebox";
 
-// Two copies of a disk are compared, and made the same, block by block.
+// Block ranges, used to compare and synchronize two copies of a disk.
 
-/** Bytes; each disk has a whole number of them. */
+/** Every disk size is a multiple of the block size. */
 export const BLOCK_BYTES = 256 * 1024;
-/** So many runs of a disk go into one message. */
+/** Maximum number of block ranges per disk in one message. */
 export const RUNS_MAX = 4096;
 
-/** Blocks from the first number up to the second, which is left out. */
+/** A half-open range of block numbers. */
 export const Run = Type.Tuple([Type.Integer({ minimum: 0 }), Type.Integer({ minimum: 0 })]);
 export type Run = Static<typeof Run>;
 
-/** Those that these bytes touch. */
+/** Returns the blocks that a byte range overlaps. */
 export function runOf(start: number, length: number): Run {
   return [Math.floor(start / BLOCK_BYTES), Math.ceil((start + length) / BLOCK_BYTES)];
 }
 
-/** All their blocks in order, each once, and those in gaps of up to so many. */
+/** Sorts and merges ranges, also bridging gaps of up to `gap` blocks. */
 export function united(runs: readonly Run[], gap = 0): Run[] {
   const all: Run[] = [];
   for (const [from, to] of runs.toSorted(([a], [b]) => a - b)) {
@@ -27,7 +27,7 @@ export function united(runs: readonly Run[], gap = 0): Run[] {
   return all;
 }
 
-/** No more than RUNS_MAX, with the smallest gaps closed. */
+/** Closes the smallest gaps until at most `BLOCK_RANGES_MAX` ranges remain. */
 export function coarsened(runs: readonly Run[]): Run[] {
   let fewer = united(runs);
   for (let gap = 1; fewer.length > RUNS_MAX; gap *= 2) fewer = united(fewer, gap);
@@ -38,7 +38,7 @@ export function countOf(runs: readonly Run[]): number {
   return runs.reduce((sum, [from, to]) => sum + to - from, 0);
 }
 
-/** Their numbers, so many at a time. */
+/** Yields the ranges' block numbers in batches of `size`. */
 export function* batchesOf(runs: readonly Run[], size: number): Generator<number[]> {
   let batch: number[] = [];
   for (const [from, to] of runs)

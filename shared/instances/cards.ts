@@ -5,16 +5,16 @@ import type { Member } from "#shared/registry/records/member.ts";
 import type { Network } from "#shared/registry/records/network.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** Locally administered; Ganeti's own default, which clients are told as `mac_prefix`. */
+/** A locally administered prefix. It is Ganeti's default, reported to clients as `mac_prefix`. */
 const MAC_PREFIX = "aa:00:00";
 
-/** Stands for any address of the card's network that nobody has. */
+/** Placeholder IP that requests any free address in the NIC's network. */
 export const POOL = "pool";
 
-/** A card as somebody asks for it: without a hardware address it gets one, and with POOL one of its network. */
+/** A requested NIC. A null `mac` is generated, and an `ip` of `POOL` is allocated from its network. */
 export type WantedNic = Omit<InstanceNic, "mac"> & { readonly mac: string | null };
 
-/** A card with what its network says of it on its host. An empty link: it is connected to nothing of the host. */
+/** A NIC with its network's settings for one host applied. An empty `link` means no host device is attached. */
 export interface ConnectedCard extends Omit<InstanceNic, "network"> {
   readonly network: Network | undefined;
   readonly mode: string;
@@ -39,7 +39,10 @@ export function connected(
   };
 }
 
-/** What a guest's card is given; null: it finds one itself. Only the first of `all` that has a gateway gets that. */
+/**
+ * Returns a guest NIC's static address, or null if it must obtain its own. Only the first NIC in `all` with a gateway
+ * is given one.
+ */
 export function fixedAddressOf(
   card: ConnectedCard,
   all: readonly ConnectedCard[],
@@ -54,7 +57,7 @@ export function nameServersOf(params: Instance["params"]): readonly string[] {
   return (params["dns"] ?? "").split(/[\s,]+/).filter((one) => one !== "");
 }
 
-/** With an address for each, made of the card's uuid; no other instance has it. */
+/** Gives each NIC that lacks a MAC address an unused one, derived from its UUID. */
 export function withMacs(
   { instances }: Pick<RegistryState, "instances">,
   nics: readonly WantedNic[],
@@ -67,7 +70,10 @@ export function withMacs(
   });
 }
 
-/** With an address out of the network for each that wants any; a sentence when one is full. `others`: cards that are to come, too. */
+/**
+ * Allocates an address to each NIC that requests `POOL`, or returns an error message if a network is full. `others` are
+ * further NICs about to be created.
+ */
 export function withAddresses(
   registry: Pick<RegistryState, "instances" | "networks">,
   nics: readonly WantedNic[],
@@ -80,7 +86,7 @@ export function withAddresses(
       given.push(nic);
       continue;
     }
-    // Also those that stand after it and say which one they want.
+    // Also avoid addresses that later NICs request explicitly.
     const beside = [...others, ...nics, ...given].filter((one) => one.network === network.uuid);
     const taken = beside.flatMap(({ ip }) => (ip === null || ip === POOL ? [] : [ip]));
     const ip = freeAddress(registry, network, taken);

@@ -1,13 +1,17 @@
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { fixedAddressOf, nameServersOf, type ConnectedCard } from "./cards.ts";
 
-// What cloud-init finds on a disk with the label CIDATA (its documentation: "NoCloud"). JSON is YAML, and keeps users' text text.
+// Contents of cloud-init's CIDATA seed disk (its documentation: "NoCloud"). JSON is valid YAML and safely quotes user
+// input.
 
 type Seeded = Pick<Instance, "uuid" | "name" | "installed" | "params"> & {
   readonly cards: readonly ConnectedCard[];
 };
 
-/** The files by their names. Of its parameters these count: `user_data`, as it is; `ssh_key`, one on each line; `dns`, addresses with commas. */
+/**
+ * Returns the seed files by name. Uses the parameters `user_data` (verbatim), `ssh_key` (one per line) and `dns`
+ * (comma-separated).
+ */
 export function seedFiles({
   uuid,
   name,
@@ -16,7 +20,7 @@ export function seedFiles({
   cards,
 }: Seeded): Readonly<Record<string, string>> {
   const keys = (params["ssh_key"] ?? "").split(/[\r\n]+/).flatMap((one) => one.trim() || []);
-  // Another id makes cloud-init begin anew.
+  // A reinstall changes the instance ID, which makes cloud-init run again.
   const meta = { "instance-id": `${uuid}-${installed}`, "local-hostname": name, "public-keys": keys };
   const dns = nameServersOf(params);
   const ethernets = cards.map((card, place) => [`eth${place}`, ethernetOf(card, dns, cards)] as const);

@@ -3,7 +3,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { heardFrom, type Scene } from "./scene.ts";
 
-/** What others are told of a copy of an instance. */
+/** Returns the summary of an instance export that is reported to other hosts. */
 export function exportOf(instance: Instance): InstanceExport {
   const { name, system, kind, diskTemplate, memory, vcpus, spindles, disks, nics } = instance;
   const sizes = disks.map(({ size }) => size);
@@ -12,12 +12,12 @@ export function exportOf(instance: Instance): InstanceExport {
   return { name, system, kind, diskTemplate, ...format, memory, vcpus, spindles, disks: sizes, networks };
 }
 
-/** The copies that a host keeps, while it answers. */
+/** Returns the exports stored on a host, or none if it is unresponsive. */
 export function exportsOn(scene: Scene, { peer }: Member): readonly InstanceExport[] {
   return heardFrom(scene, peer)?.instances?.exports ?? [];
 }
 
-/** Who keeps a copy by that name; letter case makes no difference. */
+/** Finds an export and its host by name, ignoring case. */
 export function findExport(
   scene: Scene,
   name: string,

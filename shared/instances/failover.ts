@@ -5,24 +5,25 @@ import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** The tags by which Ganeti is told what it may repair by itself (harep(1)), and those of them that let an instance begin anew elsewhere. */
+/** Ganeti's auto-repair tags (harep(1)), which allow or block restarting an instance on another host. */
 const REPAIR = "ganeti:watcher:autorepair:";
 const MOVING = /^(?:failover|reinstall)$/;
 const STAYING = /^(?:suspend(?::.*)?|fix-storage|migrate)$/;
 
-/** What the leader knows of the hosts of an instance. */
+/** The leader's view of an instance's hosts. */
 export interface HostsView {
   readonly registry: RegistryState;
   readonly isMember: (peer: MemberId) => boolean;
-  /** Whether a host has failed for certain, and can hold no lease any more. */
+  /** Whether a host has definitely failed and can no longer hold a lease. */
   readonly isLost: (peer: MemberId) => boolean;
-  /** Whether the lease of the former host is over for certain. Of no meaning while there is a host. */
+  /** Whether the former host's lease has definitely expired. Meaningless while the instance has a host. */
   readonly isFree: boolean;
 }
 
 /**
- * What the leader has to do so that an instance runs: take it from its host, or give it to another one. Null: nothing, or nothing that would help.
- * One whose disks are on a host that is lost waits for that host; one that was lost before its disks had come goes back to them.
+ * Returns whether the leader must release an instance from its host or place it on a new one; null if neither is needed
+ * or would help. An instance whose disks are on a lost host waits for it. If its new host is lost before the disks
+ * arrive, it returns to their source.
  */
 export function nextStep(instance: Instance, view: HostsView): "release" | "place" | null {
   const { host, released, made, wanted, deleting, source } = instance;
@@ -37,7 +38,10 @@ export function nextStep(instance: Instance, view: HostsView): "release" | "plac
     : null;
 }
 
-/** Why it does not begin anew elsewhere when its host is lost; null: it does. Its own tags count, else those of the host's group, else the cluster's. */
+/**
+ * Returns why an instance does not fail over when its host is lost, or null if it does. Tag precedence: instance, node
+ * group, cluster.
+ */
 export function whyItWaits(registry: RegistryState, instance: Instance): string | null {
   const host = instance.host ?? "";
   if (isPinned(instance)) return `its disks are on ${nameOf(registry, host)}`;

@@ -16,7 +16,7 @@ const MIB = 2 ** 20;
 
 type State = Readonly<RegistryState>;
 
-/** What an instance loses between its record `before` and the state in which a plan's commands are applied. */
+/** Returns the data and uptime that an instance loses between `before` and the state after a plan's commands. */
 export function instanceLosses(before: Instance, state: State): Loss[] {
   const { uuid, name, disks } = before;
   const after = state.instances.get(uuid);
@@ -36,7 +36,7 @@ export function instanceLosses(before: Instance, state: State): Loss[] {
   return [...removed, ...replicaLosses(state, before, after), ...downtime(before, after)];
 }
 
-/** What the tasks of a planned job would lose. */
+/** Returns the data and uptime losses that a planned job's host tasks would cause. */
 export function instanceTaskLosses(
   scene: Scene,
   { work, tasks }: Extract<StepWish, { do: "hosts" }>,
@@ -57,7 +57,7 @@ export function instanceTaskLosses(
   });
 }
 
-/** What the instances on a host lose when the host leaves the cluster. */
+/** Returns the data and uptime that a host's instances lose if it leaves the cluster. */
 export function instanceDepartureLosses(state: State, peer: string): Loss[] {
   const host = nameOf(state, peer);
   return [...state.instances.values()].flatMap((instance) => {

@@ -4,15 +4,15 @@ import type { HypervisorParameters } from "#shared/model/hypervisor-parameters.t
 import type { DiskForm } from "#shared/model/instances.ts";
 import { PLAIN_UUID } from "#shared/registry/records/fields.ts";
 
-// A virtual machine in the words of QEMU (qemu(1), and its "QMP Reference Manual").
+// Describes a VM as QEMU options and QMP arguments (qemu(1) and the "QMP Reference Manual").
 
-/** Places on the bus for cards and disks; the screen is before them, and the disk for cloud-init after them. */
+/** PCI slots for NICs and disks. The display adapter precedes them and the cloud-init disk follows. */
 const SLOTS = { first: 3, last: 30 };
 const SEED_SLOT = 31;
-/** What QEMU needs beside the memory of its guest: for itself, and for each MiB of that. MiB. */
+/** QEMU's memory overhead: a fixed amount plus a fraction of guest memory. */
 const OWN_MIB = 192;
 const OWN_PART = 1 / 64;
-/** And for the code that an emulator has translated: with a quarter of this, Debian has it thrown away 30 times while it boots. MiB. */
+/** The emulator's translation cache. With a quarter of this size, it is flushed 30 times while Debian boots. */
 const TRANSLATED_MIB = 256;
 
 const Word = Type.String({ pattern: String.raw`^\w[\w.-]{0,63}$` });
@@ -25,18 +25,18 @@ const Card = Type.Object({
   ...Device,
   mac: Type.String({ pattern: "^[0-9a-f:]{17}$" }),
   model: Word,
-  /** What it is connected to on its host: another text for whatever needs another connection. */
+  /** Identifies the NIC's host-side connection. A different value means that it must be reconnected. */
   link: Type.String(),
 });
 export type MachineDisk = Readonly<Static<typeof Disk>>;
 export type MachineCard = Readonly<Static<typeof Card>>;
 
-/** All that a guest sees of its machine. Its memory fits no other: so that is what a host builds to which it moves. */
+/** A VM's guest-visible hardware. A migration target must reproduce it exactly to load the guest's memory. */
 export const Machine = Type.Object({
   type: Word,
   cpu: Word,
   accelerator: Type.Enum(["kvm", "tcg"]),
-  /** MiB. */
+  /** Guest memory in MiB. */
   memory: Type.Integer({ minimum: 1 }),
   vcpus: Type.Integer({ minimum: 1 }),
   localTime: Type.Boolean(),
@@ -45,23 +45,23 @@ export const Machine = Type.Object({
 });
 export type Machine = Readonly<Static<typeof Machine>>;
 
-/** What the registry wants a machine to have. */
+/** A VM's desired disks and NICs, from the registry. */
 export interface Devices {
   readonly disks: readonly Omit<MachineDisk, "slot">[];
   readonly cards: readonly Omit<MachineCard, "slot">[];
 }
 
-/** What a host's QEMU can do. */
+/** The capabilities of a host's QEMU. */
 export interface Hypervisor {
-  /** Its types of machine, the newest first. */
+  /** Supported machine types, newest first. */
   readonly types: readonly string[];
-  /** Why guests are emulated here; null: they have KVM. */
+  /** Why guests are emulated on this host, or null if KVM is available. */
   readonly whyEmulated: string | null;
-  /** Whether it can end when the kernel of its guest panics. */
+  /** Whether QEMU supports exiting when the guest kernel panics. */
   readonly endsAtPanic: boolean;
 }
 
-/** One that starts anew. Throws with the reason when this host cannot run it. */
+/** Returns the hardware for a cold start of a VM. Throws if this host cannot run it. */
 export function newMachine(
   { memory, vcpus, ...devices }: Devices & Pick<Machine, "memory" | "vcpus">,
   parameters: HypervisorParameters,
@@ -83,7 +83,7 @@ export function newMachine(
   return { ...empty, ...changesTo(empty, devices).added };
 }
 
-/** Throws with the reason when this host cannot build it. */
+/** Throws if this host's QEMU lacks the VM's machine type or accelerator. */
 export function demandFit({ type, accelerator }: Machine, { types, whyEmulated }: Hypervisor): void {
   if (!types.includes(type))
     throw new Error(`this host's QEMU has no machine ${type}; its newest is ${types[0]}`);
@@ -97,11 +97,13 @@ export function cardModelOf({ nic_type: type }: HypervisorParameters): string {
 interface Changes {
   readonly removed: Pick<Machine, "disks" | "cards">;
   readonly added: Pick<Machine, "disks" | "cards">;
-  /** With their new sizes. */
+  /** Disks to enlarge, with their new sizes. */
   readonly grown: readonly MachineDisk[];
 }
 
-/** What is to be done to a machine, in this order. A card that is to be another way is changed for a new one. Throws when there is no room on its bus. */
+/**
+ * Returns the devices to remove, add and grow. A changed NIC is removed and re-added. Throws if no PCI slot is free.
+ */
 export function changesTo(machine: Machine, wanted: Devices): Changes {
   const isSame = (one: Devices["cards"][number], other: MachineCard): boolean =>
     one.uuid === other.uuid && one.mac === other.mac && one.link === other.link;
@@ -134,27 +136,27 @@ export function isUnchanged({ removed, added, grown }: Changes): boolean {
   return [removed.disks, removed.cards, added.disks, added.cards, grown].every(({ length }) => length === 0);
 }
 
-/** What its process may take. */
+/** Returns the resource limits for a VM's QEMU process, including overhead. */
 export function processLimitsOf({ memory, vcpus, accelerator }: Machine): Pick<Machine, "memory" | "vcpus"> {
   const own = OWN_MIB + (accelerator === "tcg" ? TRANSLATED_MIB : 0);
   return { memory: Math.ceil(memory * (1 + OWN_PART)) + own, vcpus: vcpus + 1 };
 }
 
-/** By these names QEMU knows a device, and what is behind it on the host. */
+/** QEMU IDs of a device and of its host-side backend. */
 export const deviceName = ({ slot }: { readonly slot: number }): string => `slot${slot}`;
 export const backendName = ({ slot }: { readonly slot: number }): string => `back${slot}`;
 export const fileName = ({ slot }: { readonly slot: number }): string => `file${slot}`;
 
 type Options = Readonly<Record<string, unknown>>;
 
-/** What reads a disk, and what that reads from. No file that a header names as its base is opened. */
+/** QEMU's format and protocol drivers per disk form. A backing file named in a header is never opened. */
 const DRIVERS = {
   raw: { format: { driver: "raw" }, driver: "file" },
   qcow2: { format: { driver: "qcow2", backing: null }, driver: "file" },
   volume: { format: { driver: "raw" }, driver: "host_device" },
 } as const satisfies Record<DiskForm, unknown>;
 
-/** Never guessed: a guest could write the head of another format, with the name of any file of the host in it. */
+/** The disk format is never probed: a guest could write another format's header that references any host file. */
 export function diskBackend(
   disk: MachineDisk,
   on: string | { readonly node: string },
@@ -169,12 +171,12 @@ export function diskBackend(
 }
 
 export function diskDevice(disk: MachineDisk): Options {
-  // The guest finds it in /dev/disk/by-id, which has room for 20 characters.
+  // The serial appears in the guest's /dev/disk/by-id and is limited to 20 characters.
   const serial = disk.uuid.replaceAll("-", "").slice(0, 20);
   return { driver: "virtio-blk-pci", ...placeOf(disk), drive: backendName(disk), serial, werror: "stop" };
 }
 
-/** Where a card leads: to a device of the host; or to a network of its own, from which a port of the host may lead to one of the guest. */
+/** A NIC's backend: a host tap device, or user-mode networking with an optional host-to-guest port forward. */
 export type Connection = { readonly tap: string } | { readonly forward: readonly [number, number] | null };
 
 export function cardBackend(card: MachineCard, connection: Connection): Options {
@@ -184,7 +186,7 @@ export function cardBackend(card: MachineCard, connection: Connection): Options 
   return { type: "user", id, ...(forward && { hostfwd: [{ str: `tcp::${forward[0]}-:${forward[1]}` }] }) };
 }
 
-/** Without a program to boot from the network: its size differs between versions of QEMU, and is part of the guest's memory. */
+/** Omits the network boot ROM, which is part of guest memory and differs in size between QEMU versions. */
 export function cardDevice(card: MachineCard): Options {
   return { driver: card.model, ...placeOf(card), netdev: backendName(card), mac: card.mac, romfile: "" };
 }
@@ -193,21 +195,21 @@ function placeOf(device: { readonly slot: number }): Options {
   return { id: deviceName(device), addr: device.slot.toString(16) };
 }
 
-/** What a machine finds on its host. */
+/** The host-specific inputs to a VM's QEMU command line. */
 export interface Surroundings {
   readonly name: string;
   readonly uuid: string;
   readonly fileOf: (disk: MachineDisk) => string;
-  /** Of its disks; left out: raw files. */
+  /** The disk format. Raw files if omitted. */
   readonly form?: DiskForm | undefined;
   readonly connectionOf: (card: MachineCard) => Connection;
-  /** Files in the folder where it works. */
+  /** File names in QEMU's working directory. */
   readonly files: Readonly<Record<"monitor" | "mirror" | "serial" | "vnc" | "seed", string>>;
-  /** Null: it boots from its first disk. */
+  /** The kernel for direct boot, or null to boot from the first disk. */
   readonly kernel: { readonly path: string; readonly initrd: string | null; readonly append: string } | null;
-  /** Its memory comes from another host, and it does not run before it is told to. */
+  /** Whether the VM receives its memory from another host. It stays paused until resumed. */
   readonly isAwaited: boolean;
-  /** Its disks have a replica: it has a second monitor for that, and does not run before it is told to. */
+  /** Whether the disks have a replica. The VM then has a second monitor and starts paused. */
   readonly isMirrored: boolean;
   readonly endsAtPanic: boolean;
 }
@@ -219,7 +221,10 @@ type Option = readonly [name: string, value?: string | Options];
 const ALWAYS: readonly Option[] = [["nodefaults"], ["no-user-config"], ["sandbox", SANDBOX]];
 const socket = (path: string): string => `socket,path=${path},server=on,wait=off`;
 
-/** The arguments of QEMU. It reads commands from its input, and what the guest prints goes to descriptor 4: see machine.sh. */
+/**
+ * Returns QEMU's arguments. It reads monitor commands from stdin and writes serial output to descriptor 4; see
+ * machine.sh.
+ */
 export function argumentsOf(machine: Machine, around: Surroundings): readonly string[] {
   const { files, kernel, uuid } = around;
   const seed = { driver: "file", filename: files.seed, locking: "off", "read-only": true };
@@ -259,7 +264,7 @@ export function argumentsOf(machine: Machine, around: Surroundings): readonly st
   ]);
 }
 
-/** Those of a QEMU without a guest, which takes the writes to a replica. */
+/** Returns the arguments for a QEMU without a guest, which only receives writes to a disk replica. */
 export function replicaArgumentsOf(
   disks: readonly MachineDisk[],
   around: Pick<Surroundings, "name" | "files" | "fileOf">,
@@ -288,7 +293,7 @@ function wordsOf(options: readonly Option[]): readonly string[] {
   });
 }
 
-/** Only newer versions take JSON for the backend of a card. None of its values has a comma. */
+/** Only newer QEMU versions accept JSON for `-netdev`, so it uses key=value pairs. No value contains a comma. */
 function textOf(name: string, options: Options): string {
   if (name !== "netdev") return JSON.stringify(options);
   const { hostfwd = [], ...plain } = options as { readonly hostfwd?: readonly { readonly str: string }[] };

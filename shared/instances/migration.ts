@@ -6,7 +6,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { MIGRATE } from "./moves.ts";
 
-/** What a host notes down beside a machine before it sends it, or awaits it: see `migration` and `term` of Instance. */
+/** What a host persists before it sends or receives a VM; see `migration` and `term` in `Instance`. */
 export const MigrationPart = Type.Object({
   side: Type.Enum(["source", "destination"]),
   index: Type.Integer(),
@@ -15,10 +15,10 @@ export const MigrationPart = Type.Object({
 export type MigrationPart = Readonly<Static<typeof MigrationPart>>;
 
 /**
- * What becomes of a machine that has a part in a migration. Two have the same memory, and at most one of them ever runs again: so only an end that the
- * log has decided counts.
+ * Decides whether this host's copy of a migrating VM resumes, is killed, or waits. At most one of the two copies may
+ * run again, so only an outcome committed to the log counts.
  *
- * @param applied how far this host has the log; less after a restart than it had before
+ * @param applied This host's applied log index, which may be lower after a restart than before it.
  */
 export function fateOf(
   { side, index, term }: MigrationPart,
@@ -27,12 +27,12 @@ export function fateOf(
 ): "open" | "runs" | "ends" {
   if (applied < index || instance?.migration?.index === index) return "open";
   if (instance?.host !== self) return "ends";
-  // It may have been elsewhere meanwhile, and have come back by another way.
+  // The VM may have moved away and come back since this migration.
   const isOwn = side === "source" ? instance.term === term : instance.cameBy === index;
   return isOwn ? "runs" : "ends";
 }
 
-/** Whether a job still waits for it to be sent. */
+/** Returns whether a job is still waiting for this instance to be migrated. */
 export function isMigrationAsked(state: Readonly<RegistryState>, uuid: string): boolean {
   return liveJobs(state).some((job) => {
     const step = awaitedStep(job);

@@ -22,23 +22,23 @@ import {
 } from "./steps.ts";
 import { instanceView } from "./views.ts";
 
-// How instances go to other hosts.
+// Plans moves of instances between hosts.
 
-/** By this name an agent sends a virtual machine to another host while that runs. */
+/** Name of the host task that migrates a running VM. */
 export const MIGRATE = "instances.migrate";
 
-/** How a virtual machine that runs takes its memory along: `live`, or standing still meanwhile. */
+/** Whether a VM keeps running (`live`) or is paused while its memory is migrated. */
 export type MigrationMode = "live" | "non-live";
-/** Left out: whatever moves ends on its host, and begins anew on the other. */
+/** Without `migration`, the instance is stopped and then started on the new host. */
 type Moving = Wishes & { readonly migration?: MigrationMode };
 
-/** Lets another host run it, whether the present one answers or not. */
+/** Plans moving an instance to another host, whether or not its current host is responsive. */
 export function moveInstance(scene: Scene, instance: Instance, wishes: Moving = {}): InstanceWork {
   const [work] = moveAll(scene, [instance], wishes);
   return work as InstanceWork;
 }
 
-/** The same for all instances of a host, each with what is to be done for it. */
+/** Plans a move for each instance on a host. */
 export function evacuateHost(
   scene: Scene,
   peer: MemberId,
@@ -49,19 +49,19 @@ export function evacuateHost(
   return instances.map((instance, i) => ({ instance, work: works[i] as InstanceWork }));
 }
 
-/** All of them are on the same host. */
+/** The instances must all be on the same host. */
 function moveAll(scene: Scene, instances: readonly Instance[], wishes: Moving): readonly InstanceWork[] {
   const [first] = instances;
   if (first === undefined) return [];
   const from = hostOf(scene, first);
   const isThere = from !== null && answers(scene, from);
-  // Disks that only their host has come along, so that has to answer.
+  // Local disks must be copied, which requires their host to be responsive.
   const free = instances.filter((one) => isThere || !isPinned(one) || !one.made);
   const found = allocate(scene, free, {
     without: new Set([placeOf(first) ?? ""]),
     ignorePolicy: true,
     ...wishes,
-    // Its host brings the replica up to date first.
+    // A responsive source host resyncs the replica before the move.
     ...(isThere && { evenIfBehind: true }),
   });
   return instances.map((instance) => {
@@ -84,12 +84,12 @@ function moveAll(scene: Scene, instances: readonly Instance[], wishes: Moving): 
   });
 }
 
-/** Whether it has memory that can come along, as far as anybody can tell. */
+/** Returns whether an instance appears to be a running VM whose memory can be migrated. */
 export function canMigrate(scene: Scene, instance: Instance): boolean {
   const { kind, wanted } = instance;
   if (!INSTANCE_KINDS[kind].isMachine || wanted !== "up") return false;
   const { host, report } = instanceView(scene, instance);
-  // Word of one that has just come there may still be on its way.
+  // A missing report is accepted, since the VM may have only just arrived on its host.
   return host !== null && answers(scene, host) && report?.state !== "ended" && report?.state !== "failed";
 }
 

@@ -15,22 +15,23 @@ import type { Scene } from "./scene.ts";
 import { failing, PLAN_MS_MAX, type InstanceWork } from "./steps.ts";
 import { createInstance, importInstance, remakeDisks, type NewInstance } from "./work.ts";
 
-// What has to be done somewhere: the leader chooses the host when the order's turn comes, so that no two are given the same room.
+// Instance orders that need a host. The leader chooses it when the order is due, so that capacity is never allocated
+// twice.
 
-/** Where it may be done: everything that is said has to hold. */
+/** Placement constraints, all of which must hold. */
 const Where = Type.Object({
   host: Type.Optional(Peer),
-  /** Uuid of a node group. */
+  /** UUID of a node group. */
   group: Type.Optional(Uuid),
-  /** Not on the host that has it now. */
+  /** Excludes the instance's current host. */
   elsewhere: Type.Optional(Type.Boolean()),
-  /** There if it can be, else anywhere: somebody was told so. */
+  /** A preferred host that was already reported to the client. Another is used if it does not fit. */
   likely: Type.Optional(Peer),
-  /** Its size may break the instance policy. */
+  /** Allows an instance size that violates the instance policy. */
   ignorePolicy: Type.Optional(Type.Boolean()),
-  /** Who is to have the replica of a new one. */
+  /** The host for a new instance's disk replica. */
   secondary: Type.Optional(Peer),
-  /** Where its host does not answer, what its replica lacks is given up. */
+  /** If the current host is unresponsive, accepts losing the writes that the replica lacks. */
   evenIfBehind: Type.Optional(Type.Boolean()),
 });
 export type Where = Readonly<Static<typeof Where>>;
@@ -48,11 +49,11 @@ const Wish = Type.Unsafe<NewInstance>(
   Type.Object({ ...said, nics: Type.Array(Nic, { maxItems: INSTANCE_NICS_MAX }) }),
 );
 
-/** What new instances have in common. */
+/** Fields common to the orders that create an instance. */
 const New = {
   wish: Wish,
   where: Where,
-  /** By what the job's answer calls the host that it has come to. */
+  /** Whether the job's result identifies the chosen host by name or by UUID. */
   tells: Type.Enum(["name", "uuid"]),
 };
 
@@ -68,7 +69,7 @@ const KINDS = {
     body: Type.Object(New),
     work: (scene, { wish }, wishes) => createInstance(scene, wish, wishes),
   }),
-  /** With the disks of an export. */
+  /** Creates an instance from an export's disks. */
   import_instance: kind({
     body: Type.Object({
       ...New,
@@ -76,7 +77,7 @@ const KINDS = {
     }),
     work: (scene, { wish, from }, wishes) => importInstance(scene, wish, from, wishes),
   }),
-  /** From another cluster. */
+  /** Receives an instance from another cluster. */
   receive_instance: kind({
     body: Type.Object({
       ...New,
@@ -101,7 +102,7 @@ const KINDS = {
       withInstance(scene, instance, (known) => replaceDisks(scene, known, mode, wishes)),
   }),
   remake_disks: kind({
-    /** `places`: those of the disks; left out, all that are lost. */
+    /** `places` lists disk indexes. If omitted, all lost disks are recreated. */
     body: Type.Object({
       instance: Uuid,
       where: Where,
@@ -119,19 +120,19 @@ export type InstanceOrder = {
   readonly [W in What]: { readonly what: W } & Static<(typeof KINDS)[W]["body"]>;
 }[What];
 
-/** The schemas of all of them, by their names. */
+/** The schema of each instance order, by kind. */
 export const INSTANCE_ORDERS: Readonly<Record<What, TObject>> = Object.fromEntries(
   Object.entries(KINDS).map(([what, { body }]) => [what, body]),
 ) as never;
 
-/** What a dialect submits of it: the leader plans the rest. */
+/** Wraps an order in the single step that a dialect submits and the leader expands. */
 export function ordered(order: InstanceOrder): Omit<InstanceWork, "host"> {
   const uuid = "instance" in order ? order.instance : order.wish.uuid;
   const steps = [{ do: "plan", order, timeout_ms: PLAN_MS_MAX }] as const;
   return { steps, locks: [{ object: `instances/${uuid}` }], log: [] };
 }
 
-/** The steps that carry out an order as things are now, and how its host was chosen. */
+/** Expands an order into steps based on the current state, with log lines that explain the choice of host. */
 export function instanceSteps(scene: Scene, order: InstanceOrder): Pick<InstanceWork, "steps" | "log"> {
   const { work } = KINDS[order.what] as unknown as Kind;
   const { likely, ...where } = order.where;
@@ -144,7 +145,7 @@ export function instanceSteps(scene: Scene, order: InstanceOrder): Pick<Instance
   return { steps: [...steps, ...answer], log };
 }
 
-/** The same in the words of an allocation. `instance`: what is to go somewhere, if it is there already. */
+/** Converts a placement request to allocator constraints. `instance` is the one to place, if it already exists. */
 export function wishesOf({ registry }: Scene, where: Where, instance?: Instance): Wishes {
   const { host, group, elsewhere = false, ignorePolicy, secondary, evenIfBehind } = where;
   const at = instance === undefined ? null : placeOf(instance);

@@ -7,17 +7,17 @@ import { heardFrom, type Scene } from "./scene.ts";
 import { hostOf, MAKE_MS_MAX, onHost } from "./steps.ts";
 import { shownParamsOf } from "./views.ts";
 
-// What the scripts of Ganeti's OS definitions are told of a virtual machine: ganeti-os-interface(7).
+// The inputs that Ganeti OS definition scripts receive about a VM; see ganeti-os-interface(7).
 
 type Texts = Readonly<Record<string, string>>;
 
-/** By this name an agent asks a definition whether it takes these parameters. */
+/** Name of the host task that checks parameters against an OS definition. */
 export const VERIFY = "instances.verify";
 
-/** Parameters that every machine takes. */
+/** Parameters that every VM accepts. */
 const OF_MACHINES = new Set(["ssh_key", "user_data", "dns", "guest_port", "port"]);
 
-/** The systems that a definition stands for, as Ganeti names them. A name with a variant stands for that one alone. */
+/** Lists the systems that an OS definition provides, named as in Ganeti. `name+variant` selects a single variant. */
 export function systemsOfDefinition(
   name: string,
   variants: readonly string[],
@@ -28,7 +28,11 @@ export function systemsOfDefinition(
   return variants.map((variant) => ({ name: `${name}+${variant}`, variant }));
 }
 
-/** Those that are the definition's; or what is wrong with the others. @param known null: it is too old to say, and gets none */
+/**
+ * Returns the parameters that the OS definition declares, or an error message for an unknown one.
+ *
+ * @param known Null if the definition predates parameters, in which case it receives none.
+ */
 export function parametersFor(given: Texts, known: readonly string[] | null): Texts | string {
   if (known === null) return {};
   const unknown = Object.keys(given).find((name) => !known.includes(name) && !OF_MACHINES.has(name));
@@ -38,7 +42,7 @@ export function parametersFor(given: Texts, known: readonly string[] | null): Te
   return `it has no parameter '${unknown}'${meant === null ? "" : `; did you mean ${meant}?`}`;
 }
 
-/** What has to go well before its disks are emptied for this system and these parameters. */
+/** Returns the steps that verify a system and its parameters before an instance's disks are erased. */
 export function verifying(
   scene: Scene,
   instance: Instance,
@@ -47,7 +51,7 @@ export function verifying(
   const { system = instance.system, params = instance.params } = changes;
   const host = hostOf(scene, instance);
   if (host === null) return [];
-  // Also with a variant that it does not have, or with none.
+  // Match the OS definition even if the variant is unknown or omitted.
   const isNamed = ({ name }: { readonly name: string }): boolean =>
     name.split("+")[0] === system.split("+")[0];
   const offered = heardFrom(scene, host.peer)?.instances?.systems ?? [];
@@ -58,7 +62,7 @@ export function verifying(
   ];
 }
 
-/** The variables that tell of it. */
+/** Returns the environment variables that describe an instance to OS scripts. */
 export function factsOf(
   instance: Instance,
   here: { readonly host: string; readonly cards: readonly ConnectedCard[] },
@@ -74,7 +78,7 @@ export function factsOf(
       MTIME: instance.changedAt / 1000,
       PRIMARY_NODE: here.host,
       SECONDARY_NODES: "",
-      // Its disks are younger than its stay on this host.
+      // It is a reinstall if the installation is newer than the instance's assignment to this host.
       REINSTALL: instance.installed > instance.term ? 1 : null,
     }),
     ...named("INSTANCE_BE", {
@@ -92,7 +96,7 @@ export function factsOf(
   ]);
 }
 
-/** Null: there is no such variable. */
+/** A null value omits the variable. */
 type Values = Readonly<Record<string, string | number | boolean | null>>;
 
 function ofCard({ mac, uuid, name, ip, mode, link, network }: ConnectedCard, type: string): Values {
@@ -118,7 +122,7 @@ function ofCard({ mac, uuid, name, ip, mode, link, network }: ConnectedCard, typ
   };
 }
 
-/** Flags as Python prints them. */
+/** Prefixes the variable names and formats booleans as Python does. */
 function named(prefix: string, values: Values): (readonly [string, string])[] {
   return Object.entries(values).flatMap(([key, value]) => {
     if (value === null) return [];

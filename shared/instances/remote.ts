@@ -20,27 +20,27 @@ import {
 } from "./steps.ts";
 import { creationsOf, deleteInstance, type NewInstance } from "./work.ts";
 
-// How an instance goes to another cluster, as Ganeti's `move-instance` drives it: here it is prepared, there it is awaited, here it is sent. Both clusters
-// know each other by a secret that only their hosts read; what jobs hold and tell of it is signed with it, and proves nothing without it.
+// Moves an instance between clusters, as driven by Ganeti's `move-instance`: the source prepares, the target listens,
+// the source sends. The clusters authenticate with a shared secret that only their hosts read. Data in jobs is signed
+// with it and grants nothing without it.
 
-/** By these names an agent tells how its cluster proves itself, sends an instance, and takes one. */
+/** Names of the host tasks that produce the handshake, send an instance, and receive one. */
 export const PREPARE = "instances.prepare";
 export const SEND = "instances.send";
 export const RECEIVE = "instances.receive";
 
-/** With this begins the line of a job's log that tells where an instance is awaited; JSON follows. */
+/** Prefix of the job log line that gives the import's endpoint as JSON. */
 export const AWAITED = "remote-import ";
 
-/** Longest that a host may take for what it has to say. Milliseconds. */
 const ANSWER_MS_MAX = 60_000;
 
-/** What the other cluster has told of itself, as it came: the hosts check it. */
+/** The receiving cluster's details, not yet verified. The sending host verifies them. */
 export interface Recipient {
-  /** For each disk where it is awaited. */
+  /** The signed endpoint for each disk. */
   readonly disks: readonly unknown[];
-  /** By which this cluster proves itself, as `prepareInstance` has told it. */
+  /** This cluster's signed key name, as returned by `prepareInstance`. */
   readonly key: unknown;
-  /** By which the other one does. */
+  /** The receiving cluster's signed certificate. */
   readonly certificate: string;
 }
 
@@ -49,7 +49,7 @@ export interface Origin {
   readonly certificate: string;
 }
 
-/** Answers with what the other cluster has to be told. */
+/** Plans the task whose result is the handshake to pass to the receiving cluster. */
 export function prepareInstance(scene: Scene, instance: Instance): InstanceWork {
   const { uuid, name, disks } = instance;
   const host = hostOf(scene, instance);
@@ -60,7 +60,10 @@ export function prepareInstance(scene: Scene, instance: Instance): InstanceWork 
   return failing({ kind: "change_refused", facts: { what: `prepare ${name} for another cluster`, reason } });
 }
 
-/** `leaves`: it is deleted here once it is there, and runs in one of the two clusters only. Else the other one gets a copy. */
+/**
+ * Plans sending an instance to another cluster. With `leaves` it is then deleted here and never runs in both; otherwise
+ * it is copied.
+ */
 export function sendInstance(
   scene: Scene,
   instance: Instance,
@@ -75,7 +78,7 @@ export function sendInstance(
   return workOn(uuid, host, [send, ...(leaves ? deleteInstance(scene, instance).steps : [])]);
 }
 
-/** Nothing is made before all of it has come. */
+/** Plans receiving an instance from another cluster. It is created only once it has fully arrived. */
 export function receiveInstance(
   scene: Scene,
   wish: NewInstance,

@@ -18,13 +18,13 @@ import {
 } from "./steps.ts";
 
 /**
- * Which of the two copies of an instance's disks is made anew from the other (Ganeti remote API: `replace-disks`): that of its host, the replica where it is,
- * the replica on another host, or only what the replica lacks.
+ * Which copy of mirrored disks is rebuilt from the other (Ganeti remote API: `replace-disks`): the primary's, the
+ * replica in place, the replica on a new host, or only the replica's missing writes.
  */
 export const REPLACEMENTS = ["on_primary", "on_secondary", "new_secondary", "auto"] as const;
 export type Replacement = (typeof REPLACEMENTS)[number];
 
-/** One that runs goes on meanwhile. */
+/** Plans rebuilding one copy of an instance's mirrored disks. A running instance keeps running. */
 export function replaceDisks(
   scene: Scene,
   instance: Instance,

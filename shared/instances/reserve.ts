@@ -1,46 +1,46 @@
-/** A disk as `df` shows it. Bytes. */
+/** A file system's size and free space, as `df` shows them. */
 export interface DiskRoom {
   readonly totalBytes: number;
   readonly freeBytes: number;
 }
 
-/** How full a disk was, and what each instance had on it beside its disks, by uuid. Bytes. */
+/** A disk's free space and each instance's usage in bytes, by UUID, excluding its virtual disks. */
 export interface Weighed extends DiskRoom {
   readonly taken: ReadonlyMap<string, number>;
 }
 
-/** What instances leave to the agent and the databases of their host: of a small disk only that part. Bytes. */
+/** Disk space that instances must leave for the agent and databases. Small disks reserve `RESERVE_FRACTION`. */
 const RESERVE_BYTES_MAX = 2 * 1024 ** 3;
 const RESERVE_PART = 0.1;
-/** So many times the reserve are left when it is time to know who takes the rest. */
+/** Per-instance usage is tracked once free space falls below this multiple of the reserve. */
 const SHORT = 3;
-/** No disk takes more in a second. Bytes. */
+/** Assumed upper bound on any disk's write rate. */
 const FASTEST_BYTES = 2 * 1024 ** 3;
 export const LOOK_MS_MIN = 100;
 const LOOK_MS_MAX = 10_000;
-/** Who has taken less of what is gone has not filled it. */
+/** An instance is blamed for filling the disk only if it accounts for at least this share of the growth. */
 const PART_MIN = 0.25;
 
 export function reserveOf({ totalBytes }: DiskRoom): number {
   return Math.min(RESERVE_BYTES_MAX, totalBytes * RESERVE_PART);
 }
 
-/** Whether the reserve may be touched soon, so that it is time to know what everybody has. */
+/** Returns whether free space is close enough to the reserve that per-instance usage must be tracked. */
 export function isShort(disk: DiskRoom): boolean {
   return disk.freeBytes < SHORT * reserveOf(disk);
 }
 
-/** Until a disk that has room now could be short of it. */
+/** Returns the delay until the next check: the shortest time in which the disk could run low. */
 export function nextLookMs(disk: DiskRoom): number {
   const ms = (1000 * (disk.freeBytes - SHORT * reserveOf(disk))) / FASTEST_BYTES;
   return Math.min(LOOK_MS_MAX, Math.max(LOOK_MS_MIN, ms));
 }
 
-/** The instance that has to end so that the reserve stays; null: nobody, as there is room, or others fill the disk. */
+/** Returns the instance to kill to protect the reserve. Null if there is enough space or no instance is to blame. */
 export function fillerOf(before: Weighed, now: Weighed): string | null {
   const gone = before.freeBytes - now.freeBytes;
   if (now.freeBytes >= reserveOf(now) || gone <= 0) return null;
-  // What one had that has just begun is its own from before.
+  // A newly started instance's existing files do not count as growth.
   const grown = [...now.taken].map(([uuid, bytes]) => ({
     uuid,
     bytes: bytes - (before.taken.get(uuid) ?? bytes),
@@ -49,7 +49,7 @@ export function fillerOf(before: Weighed, now: Weighed): string | null {
   return most !== undefined && most.bytes >= gone * PART_MIN ? most.uuid : null;
 }
 
-/** How long the files of a reinstalled or replaced instance are kept. Milliseconds. */
+/** How long the files of a reinstalled or replaced instance are kept. */
 const RETIRED_MS_MAX = 24 * 3_600_000;
 
 /** Whether retired files may stay. They never take the space of instances, nor the tenth of a disk that backups leave free. */

@@ -5,19 +5,19 @@ import { heardFrom, type Scene } from "./scene.ts";
 
 const MIB = 1024 * 1024;
 
-/** What a host has for instances, whether they use it already or not. Sizes in MiB. */
+/** A host's total capacity for instances, including what they already use. Sizes are in MiB. */
 export interface HostRoom {
-  /** What is left of its memory by everything else that runs there. */
+  /** Memory not used by anything other than instances. */
   readonly memory: number;
-  /** The same of its disk. */
+  /** Disk space not used by anything other than instances. */
   readonly disk: number;
-  /** And of its volume group; null: it has none. */
+  /** Capacity of the host's volume group, or null if it has none. */
   readonly volumes: number | null;
   readonly cores: number;
   readonly spindles: number;
 }
 
-/** Null while the host does not answer. */
+/** Returns null while the host is unresponsive. */
 export function roomOf(scene: Scene, member: Member): HostRoom | null {
   const report = heardFrom(scene, member.peer);
   if (report === null) return null;
@@ -32,7 +32,7 @@ export function roomOf(scene: Scene, member: Member): HostRoom | null {
   };
 }
 
-/** How much of what a host has is in use: of whatever there is least of. 0: nothing, 1: all. */
+/** Returns the utilization of a host's scarcest resource, from 0 (unused) to 1 (full). */
 export function fullness(room: HostRoom, load: HostLoad, vcpuRatio: number): number {
   const parts = [
     [load.memory, room.memory],

@@ -14,19 +14,19 @@ interface HostHeard {
   readonly liveness: "alive" | "suspect" | "dead" | "left" | "unknown";
 }
 
-/** The cluster as one agent knows it: its registry, and what it has heard of the hosts (its Membership). */
+/** One agent's view of the cluster: its registry and the hosts' gossiped state. */
 export interface Scene {
   readonly registry: Readonly<RegistryState>;
   readonly membership: { view(peer: MemberId): HostHeard };
 }
 
-/** What a host says, while it answers; null of another. */
+/** Returns a host's latest report, or null unless the host is alive or suspect. */
 export function heardFrom({ membership }: Scene, peer: MemberId): HostHeard["report"] {
   const { liveness, report } = membership.view(peer);
   return liveness === "alive" || liveness === "suspect" ? report : null;
 }
 
-/** Why a host gets nothing new now, in words that follow its name; null when it may. */
+/** Returns why a host cannot take new workloads, as a phrase to follow its name, or null if it can. */
 export function whyUnfit(scene: Scene, { peer, status, outOfService }: Member): string | null {
   if (outOfService !== undefined) return `is ${outOfService}`;
   if (status === "joining") return "has not joined yet";

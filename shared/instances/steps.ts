@@ -8,29 +8,32 @@ import type { Member } from "#shared/registry/records/member.ts";
 import type { NoRoom } from "./allocation.ts";
 import { heardFrom, type Scene } from "./scene.ts";
 
-// What everything that is done with instances is made of.
+// Building blocks for the jobs that operate on instances.
 
-/** What one operation of a job consists of. What it cannot be done for is a step that fails, so that callers find it in the job. */
+/**
+ * The plan for one job operation. An impossible operation becomes a failing step, so that callers find the error in the
+ * job.
+ */
 export interface InstanceWork {
   readonly steps: readonly StepWish[];
-  /** For the job as a whole. */
+  /** Locks held for the whole job. */
   readonly locks: NonNullable<JobWish["locks"]>;
-  /** Lines with which the operation's log begins. */
+  /** Initial lines of the operation's log. */
   readonly log: readonly string[];
-  /** Where the instance is afterwards; null: nowhere, or nobody knows. */
+  /** The instance's host after the operation, or null if none or unknown. */
   readonly host: Member | null;
 }
 
-/** By this name an agent makes an instance on its host be as the registry wants it, and answers when it is. */
+/** Name of the host task that completes once an instance matches the registry. */
 export const SETTLE = "instances.settle";
-/** By this name it answers when the replica of an instance on its host has caught up. */
+/** Name of the host task that completes once an instance's disk replica has caught up. */
 export const CATCH_UP = "instances.catch-up";
 
-/** How long an order may wait for its plan, which a leader makes at once. Milliseconds. */
+/** How long an order may wait to be planned. A leader normally plans it immediately. */
 export const PLAN_MS_MAX = 600_000;
-/** Longest that disks may take to be made, or to come from another host. Milliseconds. */
+/** Time limit for creating disks or copying them from another host. */
 export const MAKE_MS_MAX = 6 * 3_600_000;
-/** Longest that an instance may take to start, or to be gone once its time to end is over. Milliseconds. */
+/** Time limit for an instance to start, or to stop after its grace period. */
 export const START_MS_MAX = 120_000;
 
 export function hostOf({ registry }: Scene, instance: Instance): Member | null {

@@ -6,7 +6,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { heardFrom, type Scene } from "./scene.ts";
 
-/** How an instance is, in the words of Ganeti's remote API. */
+/** An instance's status, as named by Ganeti's remote API. */
 type InstanceStatus =
   | "running"
   | "ADMIN_down"
@@ -18,17 +18,17 @@ type InstanceStatus =
   | "ERROR_nodeoffline"
   | "ERROR_wrongnode";
 
-/** What the registry holds of an instance, with what its host says of it. */
+/** An instance's registry record combined with its host's report. */
 export interface InstanceView {
   readonly instance: Instance;
-  /** Where it is, or is to be next; null: nowhere, or on a host that is no member any more. */
+  /** The instance's current or next host. Null if it has none or the host is no longer a member. */
   readonly host: Member | null;
   readonly status: InstanceStatus;
-  /** Null while its host does not answer, or has not heard of it yet. */
+  /** Null while the host is unresponsive or has not reported the instance yet. */
   readonly report: InstanceReport | null;
 }
 
-/** All instances by their names. */
+/** Returns views of all instances, sorted by name. */
 export function instanceViews(scene: Scene): InstanceView[] {
   const reports = new Reports(scene);
   return instancesByName(scene.registry).map((instance) => viewOf(scene, reports, instance));
@@ -38,7 +38,7 @@ export function instanceView(scene: Scene, instance: Instance): InstanceView {
   return viewOf(scene, new Reports(scene), instance);
 }
 
-/** Whether it runs now, as far as anybody knows; null: nobody does. */
+/** Returns whether the instance's host reports it as running, or null without a report. */
 export function isRunning({ report }: Pick<InstanceView, "report">): boolean | null {
   return report === null ? null : report.state === "up" || report.state === "stopping";
 }
@@ -50,7 +50,7 @@ export function shownParamsOf({ kind, params }: Instance, showsSecrets: boolean)
   return showsSecrets ? shown : (withoutSecrets(shown) as Instance["params"]);
 }
 
-/** What all hosts say of instances. */
+/** Indexes all hosts' instance reports by instance UUID. */
 class Reports {
   readonly #byInstance = new Map<string, { readonly peer: MemberId; readonly report: InstanceReport }[]>();
 
@@ -79,7 +79,7 @@ function viewOf(scene: Scene, reports: Reports, instance: Instance): InstanceVie
   const peer = placeOf(instance);
   const host = (peer === null ? undefined : scene.registry.members.get(peer)) ?? null;
   const said = reports.of(instance.uuid, peer);
-  // The registry knows of a migration a moment before its two hosts say what has become of it.
+  // The registry records a finished migration shortly before the two hosts' reports reflect it.
   const hasMigrated = instance.cameBy !== undefined;
   const report = hasMigrated && said?.state === "starting" ? { ...said, state: "up" as const } : said;
   const isElsewhere = reports.runsElsewhere(instance.uuid, hasMigrated ? [peer, instance.former] : [peer]);
@@ -93,7 +93,7 @@ function statusOf(
 ): InstanceStatus {
   const { wanted } = instance;
   const idle = wanted === "offline" ? "ADMIN_offline" : wanted === "down" ? "ADMIN_down" : "ERROR_down";
-  // Nobody has placed it yet.
+  // An instance that has not been placed yet does not count as being on a failed host.
   if (host === null) return placeOf(instance) === null ? idle : "ERROR_nodedown";
   if (host.outOfService === "offline") return "ERROR_nodeoffline";
   if (heardFrom(scene, host.peer) === null) return "ERROR_nodedown";

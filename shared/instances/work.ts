@@ -29,20 +29,20 @@ import {
   type InstanceWork,
 } from "./steps.ts";
 
-// How each thing that can be done with instances is done: all dialects ask here, and add the names and parameters by which their callers know it.
+// Plans every instance operation. All dialects use these plans and add their own operation names and parameters.
 
-/** An instance as somebody asks for it. All uuids are drawn before. */
+/** A request for a new instance, with all UUIDs already generated. */
 export type NewInstance = Omit<
   CommandOf<"instance.create">,
   "type" | "host" | "memory_room" | "secondary" | "nics" | "disks"
 > & { readonly nics: readonly WantedNic[]; readonly disks: Instance["disks"] };
 
-/** By these names an agent writes an export of an instance, makes an instance's disks those of an export, and makes lost disks anew. */
+/** Names of the host tasks that export an instance, import an export's disks, and recreate lost disks. */
 export const EXPORT = "instances.export";
 export const IMPORT = "instances.import";
 export const REMAKE = "instances.remake";
 
-/** What it is given to end by itself when nobody says. Seconds. */
+/** Default time that an instance gets to stop gracefully. */
 const GRACE_S = 120;
 
 export function createInstance(scene: Scene, wish: NewInstance, wishes: Wishes = {}): InstanceWork {
@@ -50,7 +50,7 @@ export function createInstance(scene: Scene, wish: NewInstance, wishes: Wishes =
   return work as InstanceWork;
 }
 
-/** Several at once, each placed as if those before were there already. */
+/** Plans creating several instances, counting the earlier ones as already placed. */
 export function createInstances(
   scene: Scene,
   wanted: readonly NewInstance[],
@@ -70,7 +70,7 @@ export function createInstances(
   });
 }
 
-/** A new instance with the host that was found for it. */
+/** A new instance's create command and chosen host. */
 interface Creation extends Pick<Allocation, "host" | "log"> {
   readonly create: CommandOf<"instance.create">;
 }
@@ -109,12 +109,15 @@ export function creationsOf(
   });
 }
 
-/** One that runs goes on. */
+/** Plans starting an instance. One that is already running is unaffected. */
 export function startInstance(scene: Scene, instance: Instance): InstanceWork {
   return orderTo(scene, instance, { type: "instance.start", uuid: instance.uuid }, START_MS_MAX);
 }
 
-/** Also on a host that does not answer: it stays down when that is back. `offline`: nobody may start it until it is stopped again. */
+/**
+ * Plans a stop, even on an unresponsive host, where the instance stays down after recovery. `offline` forbids starts
+ * until the next plain stop.
+ */
 export function stopInstance(
   scene: Scene,
   instance: Instance,
@@ -128,7 +131,7 @@ export function stopInstance(
   return orderTo(scene, instance, stop, START_MS_MAX + graceS * 1000);
 }
 
-/** What runs ends and begins anew; without time to end when `graceS` is 0. */
+/** Plans a restart. With a `graceS` of 0, the instance is killed immediately. */
 export function restartInstance(scene: Scene, instance: Instance, graceS = GRACE_S): InstanceWork {
   const restart: Command = { type: "instance.restart", uuid: instance.uuid, grace_s: graceS };
   return orderTo(scene, instance, restart, START_MS_MAX + graceS * 1000);
@@ -151,13 +154,13 @@ export function reinstallInstance(
   return { ...work, steps: [...verifying(scene, instance, changes), ...work.steps, madeBy(uuid)] };
 }
 
-/** It has to be down. */
+/** Plans a rename. The instance must be stopped. */
 export function renameInstance(scene: Scene, instance: Instance, name: string): InstanceWork {
   const { uuid } = instance;
   return workOn(uuid, hostOf(scene, instance), [commands({ type: "instance.rename", uuid, name })]);
 }
 
-/** Replaces what is passed; also on a host that does not answer. */
+/** Plans replacing the given instance fields, even if its host is unresponsive. */
 export function changeInstance(
   scene: Scene,
   instance: Instance,
@@ -172,7 +175,7 @@ export function changeInstance(
   const host = hostOf(scene, instance);
   const more = inVolumesOf({ ...instance, disks: changes.disks ?? instance.disks }) - inVolumesOf(instance);
   if (host !== null && more > 0) {
-    // A disk never shrinks again, and its machine would not start without all of it.
+    // Check capacity first: a disk cannot shrink again, and the VM would not start without its full size.
     const taken = hostLoads(scene.registry).get(host.peer)?.volumes ?? 0;
     const free = Math.max(0, (heardFrom(scene, host.peer)?.instances?.volumes ?? 0) - taken);
     if (!answers(scene, host)) return unreachable(host);
@@ -187,14 +190,14 @@ export function changeInstance(
   return orderTo(scene, instance, change, MAKE_MS_MAX);
 }
 
-/** Makes a disk larger: by its place among the disks, up to this size. MiB. */
+/** Plans growing the disk at `index` to `size` MiB. */
 export function growDisk(scene: Scene, instance: Instance, place: number, size: number): InstanceWork {
   const disks = instance.disks.map((disk, i) => (i === place ? { ...disk, size } : disk));
   if (place < disks.length) return changeInstance(scene, instance, { disks });
   return failing({ kind: "not_found", facts: { what: `disk ${place} of ${instance.name}` } });
 }
 
-/** Keeps a copy of it on a host, under its name, in place of the one before. What runs stands still meanwhile. */
+/** Plans an export to a host, replacing any earlier one of that name. A running instance is stopped meanwhile. */
 export function exportInstance(scene: Scene, instance: Instance, to: Member): InstanceWork {
   const { uuid } = instance;
   const host = hostOf(scene, instance);
@@ -204,7 +207,7 @@ export function exportInstance(scene: Scene, instance: Instance, to: Member): In
   return workOn(uuid, host, [onHost(EXPORT, to, { uuid, from: host.peer }, MAKE_MS_MAX)]);
 }
 
-/** A new instance with the disks of an export. */
+/** Plans creating an instance from an export's disks. */
 export function importInstance(
   scene: Scene,
   wish: NewInstance,
@@ -236,8 +239,8 @@ export function importInstance(
 }
 
 /**
- * Makes lost disks anew, empty: all that are lost, or those at these places. Where a host is wished for, it takes the instance, if all of its
- * disks are lost: with their host, perhaps. It has to be down.
+ * Plans recreating a stopped instance's lost disks as empty ones: all, or the indexes in `places`. It moves to another
+ * requested host only if all its disks, or their host, are lost.
  */
 export function remakeDisks(
   scene: Scene,
@@ -276,7 +279,7 @@ export function remakeDisks(
   return workOn(uuid, place.host, steps, place.log);
 }
 
-/** Stops it and removes its disks. `force`: also when its host does not answer, which then removes nothing. */
+/** Plans stopping an instance and deleting its disks. `force` allows an unresponsive host, whose files then remain. */
 export function deleteInstance(
   scene: Scene,
   instance: Instance,
@@ -302,7 +305,7 @@ export function deleteInstance(
   return workOn(uuid, host, [...unmirrored, commands(stop, { type: "instance.delete", uuid }), gone]);
 }
 
-/** A command that its host has to carry out. */
+/** Plans a command followed by a wait for the instance's host to apply it. */
 function orderTo(scene: Scene, instance: Instance, command: Command, timeoutMs: number): InstanceWork {
   const { uuid } = instance;
   const host = hostOf(scene, instance);

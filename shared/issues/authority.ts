@@ -4,10 +4,10 @@ import { membersByUid } from "#shared/registry/queries/members.ts";
 
 import { troublesAt, type Found, type Known } from "./found.ts";
 
-/** A host that has joined, or whose cluster has a new key for logins, fetches that key sooner. Milliseconds. */
+/** Time allowed for a host to fetch the login key after it joins or the key is rotated. */
 const FETCHED_MS = 60_000;
 
-/** Hosts whose certificates the cluster's authority does not issue, although nobody has given them others. */
+/** Reports hosts whose certificates come neither from the cluster's CA nor from an operator. */
 export function authorityIssues(known: Known): Found[] {
   const authority = known.registry.cluster?.authority;
   if (authority === undefined) return [];
@@ -59,7 +59,7 @@ export function constraintIssues(known: Known): Found[] {
   );
 }
 
-/** The hosts that have had this trouble since a time at least; null: none. */
+/** Returns the hosts that have reported this kind of issue since `before` or earlier, or null if none. */
 function toldOf(known: Known, kind: TroubleKind, before = Infinity) {
   const told = membersByUid(known.registry).flatMap(({ peer, name }) =>
     troublesAt(known, peer).flatMap((one) =>

@@ -7,7 +7,7 @@ import { yieldTo } from "./remedies.ts";
 
 export const START_AGENT = "systemctl restart muster";
 
-/** What is wrong with the cluster as a whole. */
+/** Returns the issues that affect the cluster as a whole. */
 export function clusterIssues(known: Known): Found[] {
   return [...splitOf(known), ...majorityOf(known), ...versionsOf(known)];
 }
@@ -29,7 +29,7 @@ function splitOf({ split, registry }: Known): Found[] {
   ];
 }
 
-/** An election that can end by itself is no issue, and an agent that stands still knows nothing of the others. */
+/** Reports lost quorum, unless an election can still succeed or this agent is halted and its view is stale. */
 function majorityOf({ consensus, registry, self, now }: Known): Found[] {
   const { quorum, electing, halted, ageMs, config } = consensus;
   if (quorum || electing || halted !== null) return [];

@@ -17,7 +17,7 @@ import { allowFailover, backUp, giveMemory, renewCopy, switchWriter } from "./re
 
 const MIB = 2 ** 20;
 
-/** A database that replicates in a set, with what its host says of it. */
+/** A replica set member and the issues that its host reports for it. */
 interface Copy {
   readonly node: RegisteredNode;
   readonly engine: EngineKind;
@@ -27,7 +27,7 @@ interface Copy {
   readonly troubles: readonly Trouble[];
 }
 
-/** A replica set; `typed` is what commands call it. */
+/** A replica set and its members. `cliName` is how suggested commands refer to it. */
 interface Whole {
   readonly set: ReplicaSet;
   readonly name: string;
@@ -35,7 +35,7 @@ interface Whole {
   readonly copies: readonly Copy[];
 }
 
-/** What is wrong with the replica sets that are applied. */
+/** Returns the issues of all applied replica sets. */
 export function databaseIssues(known: Known): Found[] {
   const { registry, membership } = known;
   const applied = appliedConfiguration(registry);
@@ -53,7 +53,7 @@ export function databaseIssues(known: Known): Found[] {
       return [{ node, engine, peer, host, isThere: isThere(membership.view(peer)), troubles }];
     });
     const name = set.name ?? set.uuid;
-    // No host runs any of it: its operator only keeps it in the registry.
+    // Skip a set that exists only in the registry and runs on no host.
     return copies.length === 0 ? [] : [{ set, name, typed: typedName(name, set.uuid), copies }];
   });
   return [
@@ -75,13 +75,13 @@ function withoutWriter(
   { registry, membership, consensus, now }: Known,
   { set, name, typed, copies }: Whole,
 ): Found[] {
-  // The record may be old then, and a master may go on with the consent of its set.
+  // Without quorum the primary record may be stale, and the primary may be running on a failsafe lease.
   if (!consensus.quorum) return [];
   const master = registry.masters.get(set.uuid);
   const writer = copies.find(({ node }) => node.uuid === master?.node);
   const isLost = (copy: Copy): boolean => ["dead", "left"].includes(membership.view(copy.peer).liveness);
   const isDown = (copy: Copy): boolean => copy.troubles.some(({ kind }) => kind === "database_down");
-  // An agent that was stopped in good order leaves its database a lease for the time.
+  // A gracefully stopped agent leaves its primary an extended lease.
   const silentMs = (copy: Copy): number => membership.view(copy.peer).lastSeenMsAgo ?? 0;
   const isAway = writer !== undefined && silentMs(writer) < (master?.leaseMs ?? 0);
   if (writer !== undefined && !isDown(writer) && (isAway || !isLost(writer))) return [];
@@ -91,7 +91,7 @@ function withoutWriter(
     ),
   );
   const lost = copies.filter(isLost);
-  // It is being made, or its writes are being handed over.
+  // No host reports a problem, so the set is being created or switched over.
   if (complaints.length === 0 && lost.length === 0) return [];
   const last = copies.find(({ node }) => node.uuid === (master?.node ?? master?.former));
   const awaited = last !== undefined && isLost(last) ? last : lost[0];
@@ -155,7 +155,7 @@ function copyIssues({ set, name, typed, copies }: Whole, hasWriter: boolean): Fo
           },
         ];
       if (kind === "database_full") return [{ ...about, kind, ...full(name, set, copy, why) }];
-      // All else follows from that.
+      // Without a primary, the remaining replica issues are only symptoms.
       if (!hasWriter) return [];
       if (kind === "database_adrift")
         return [
@@ -239,7 +239,7 @@ function full(name: string, { uuid }: ReplicaSet, { node, engine, host }: Copy, 
   return { ...issue, remedy: "Delete data, or give it twice the memory if its hosts have that:", ...twice };
 }
 
-/** Any host of a set may have a backup that the others do not know of. */
+/** Reports a failed or overdue backup. All hosts must agree on overdue, since each may see different backups. */
 function notBackedUp({ set, name, copies }: Whole): Found[] {
   const heard = copies.filter((copy) => copy.isThere);
   const ofKind = (wanted: string) =>

@@ -7,11 +7,14 @@ import { roughly, someOf } from "#shared/lib/wording.ts";
 
 import { CERTIFICATE_NOTICE_MS, type Served } from "./troubles.ts";
 
-/** Every write of the registry waits for a sync and a round trip. Beyond these, elections begin without a reason. Milliseconds. */
+/**
+ * Latency limits for fsync and round trips, which every registry write waits for. Higher latencies cause spurious
+ * elections.
+ */
 const SYNC_MS_MAX = 100;
 const ROUND_TRIP_MS_MAX = 200;
 
-/** One try to connect. `error`: the system's code; null: it was taken. */
+/** The result of one connection attempt. `error` is the system error code, or null on success. */
 export const Knock = Type.Object({
   what: Type.String({ maxLength: 16 }),
   host: Type.String({ maxLength: 512 }),
@@ -20,12 +23,12 @@ export const Knock = Type.Object({
 });
 export type Knock = Static<typeof Knock>;
 
-/** What a host has measured of itself and of the ways to some others. */
+/** A host's measurements of itself and of its connectivity with a sample of other hosts. */
 export interface Measured {
   readonly host: string;
   readonly now: number;
   readonly folder: string;
-  /** Or why nothing could be written. */
+  /** Latency of a synced write, or the error if writing failed. */
   readonly syncMs: number | string;
   /** The directory for database backups. Absent: they go to an object store. */
   readonly backups?: { readonly path: string; readonly fault: string | null };
@@ -36,12 +39,12 @@ export interface Measured {
     readonly host: string;
     readonly rttMs: number | null;
     readonly there: readonly Knock[];
-    /** Null: it does not answer, or its agent is too old to try. */
+    /** The other host's probes of this one. Null if it is unresponsive or its agent is too old. */
     readonly back: readonly Knock[] | null;
   }[];
 }
 
-/** Of each check what is wrong, or one line that says what was found well. */
+/** Runs the doctor checks. Each returns its problems, or one line describing what passed. */
 export function findingsOf(measured: Measured): Finding[] {
   return [ports, names, mesh, disk, backupDirectory, clock, certificate].flatMap((check) => check(measured));
 }
@@ -56,7 +59,7 @@ function waysOf({ host, others }: Measured) {
   ]);
 }
 
-/** One address of each kind is enough: hosts tell all that they have. */
+/** One reachable address per kind (API, mesh) is enough, since hosts advertise all of theirs. */
 function ports(measured: Measured): Finding[] {
   const { others } = measured;
   const closed = waysOf(measured).flatMap(({ from, to, knocks }) =>

@@ -8,7 +8,7 @@ import type { ServiceReport } from "#shared/model/services.ts";
 import type { Trouble } from "#shared/model/troubles.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** Every kind of issue with its severity. Causes stand before their effects: the list is in this order. */
+/** All issue kinds and their severities, in display order: causes come before their effects. */
 export const ISSUE_KINDS = {
   split: "critical",
   majority_lost: "critical",
@@ -43,31 +43,31 @@ export const ISSUE_KINDS = {
 } as const;
 type IssueKind = keyof typeof ISSUE_KINDS;
 
-/** What a rule finds: see Issue in the model. */
+/** The output of an issue rule. See `Issue` in the model. */
 export interface Found {
   readonly kind: IssueKind;
   readonly subject: string;
   readonly hosts: readonly string[];
-  /** By the asked agent's clock; null: nobody has noted it. */
+  /** Start time by the local agent's clock, or null if it was not recorded. */
   readonly since: number | null;
   readonly summary: string;
   readonly meaning: string;
   readonly remedy: string;
   readonly command: string;
-  /** Left out: on any host. */
+  /** Host on which to run the command. If omitted, any host will do. */
   readonly on?: string;
-  /** With its command from remedies.ts. */
+  /** The remedy action that corresponds to `command`. See remedies.ts. */
   readonly action?: RemedyAction;
 }
 
-/** What an agent has heard of a host: see its Membership. */
+/** An agent's view of another host. See `Membership`. */
 export interface Heard {
   readonly report: {
     readonly facts: HostFacts;
     readonly services?: readonly ServiceReport[];
     readonly instances?: HostInstances;
     readonly closedPorts?: readonly ClosedPort[];
-    /** Absent: its agent is too old to tell. */
+    /** Absent if the host's agent is too old to report issues. */
     readonly troubles?: readonly Trouble[];
   } | null;
   readonly liveness: "alive" | "suspect" | "dead" | "left" | "unknown";
@@ -76,7 +76,7 @@ export interface Heard {
   readonly clockAlarm: boolean;
 }
 
-/** All that the rules go by. An agent has it in memory: nobody is asked. */
+/** All inputs of the issue rules. They are in the agent's memory, so no host is queried. */
 export interface Known {
   readonly now: EpochMs;
   readonly self: MemberId;
@@ -97,7 +97,10 @@ export function isThere({ liveness }: Heard): boolean {
   return liveness === "alive" || liveness === "suspect";
 }
 
-/** What a host says while it answers, with times by the asked agent's clock. What a silent one said last may be over. */
+/**
+ * Returns a host's reported issues, with times converted to the local clock. Empty for an unresponsive host, whose last
+ * report may be outdated.
+ */
 export function troublesAt({ membership }: Pick<Known, "membership">, peer: MemberId): readonly Trouble[] {
   const heard = membership.view(peer);
   const told = isThere(heard) ? (heard.report?.troubles ?? []) : [];

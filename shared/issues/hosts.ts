@@ -10,7 +10,7 @@ import { undrain } from "./remedies.ts";
 
 const AGENT_LOG = "journalctl -u muster -p warning -n 30 --no-pager";
 
-/** What is wrong with hosts and their agents. */
+/** Returns the issues of hosts and their agents. */
 export function hostIssues(known: Known): Found[] {
   const members = membersByUid(known.registry);
   return [
@@ -39,7 +39,7 @@ export function hostIssues(known: Known): Found[] {
   ];
 }
 
-/** Where most others differ from this host, it is its own clock that is off. Positive: ahead. */
+/** Returns hosts with skewed clocks (positive means ahead). If most peers are skewed, blames this host instead. */
 export function clocksOff({
   self,
   membership,
@@ -58,7 +58,7 @@ export function clocksOff({
   return off.map(({ host, offsetMs }) => ({ host, offsetMs }));
 }
 
-/** Of one that was taken out of service nobody expects an answer. One that is not heard of yet may be well. */
+/** Reports unresponsive hosts, except those that are out of service or have not been seen yet. */
 function silentOnes({ registry, membership, self, now }: Known, members: readonly Member[]): Found[] {
   const silent = members.filter(({ peer, status, outOfService: out, failedAt }) => {
     const heard = membership.view(peer);
@@ -117,7 +117,7 @@ type Told = Pick<Found, "kind" | "summary" | "meaning" | "remedy" | "command"> &
   readonly subject?: string;
 };
 
-/** Null: it is about a database or an instance, or of a kind that only newer agents know. */
+/** Returns null for database and instance issues, and for kinds that only newer agents support. */
 function told(
   { membership, consensus }: Known,
   { name, peer }: Member,
@@ -134,7 +134,7 @@ function told(
         command: AGENT_LOG,
       };
     case "behind":
-      // Without a majority all are.
+      // Without quorum, every host is behind.
       if (!consensus.quorum) return null;
       return {
         kind: "host_behind",

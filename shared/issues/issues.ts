@@ -11,9 +11,9 @@ const RULES = [clusterIssues, hostIssues, authorityIssues, constraintIssues, dat
 const ORDER = Object.keys(ISSUE_KINDS);
 
 /**
- * All that is wrong, in the order of ISSUE_KINDS.
+ * Returns all current issues in the order of `ISSUE_KINDS`.
  *
- * @param before the list as it was made last: what has no date of its own keeps the one at which it was first listed
+ * @param before The previous list. An issue without its own start time keeps the time it was first listed.
  */
 export function issuesOf(known: Known, before: readonly Issue[] = []): Issue[] {
   if (known.registry.cluster === null) return [];

@@ -1,7 +1,7 @@
 import { shellWord, typedName } from "#shared/lib/wording.ts";
 import type { RemedyAction, RemedyCall } from "#shared/model/issues.ts";
 
-// The remedies that the API can carry out. Each is said once: as a command for a shell, and as the calls which that command makes.
+// Remedies that the API can execute. Each defines a CLI command together with its equivalent API calls.
 
 const NATIVE = "/muster/v1";
 
@@ -25,7 +25,7 @@ const typed = ({ name, uuid }: Named): string => typedName(name, uuid);
 const setPath = ({ uuid }: Named): string => `${NATIVE}/databases/sets/${encodeURIComponent(uuid)}`;
 const instancePath = ({ uuid }: Named): string => `/2/instances/${encodeURIComponent(uuid)}`;
 
-/** It is the side of the asked agent that yields. */
+/** Resolves a cluster split by dissolving the side of the agent that receives the request. */
 export function yieldTo(other: string): Remedy {
   return remedy(
     "cluster yield",
@@ -111,7 +111,7 @@ export function remakeDisks(instance: Named): Remedy {
       done: `${instance.name} has new disks`,
       warning: `${instance.name} starts with empty disks in place of the missing ones. Their data is lost for good: if they can be mounted or restored, do that instead.`,
     },
-    // That job fails for the missing disks, and has stopped it all the same.
+    // The shutdown job fails because of the missing disks, but still stops the instance.
     { method: "PUT", path: `${path}/shutdown`, may_fail: true },
     { method: "POST", path: `${path}/recreate-disks`, body: {} },
     { method: "PUT", path: `${path}/startup` },
@@ -158,7 +158,7 @@ export function recoverNodes(cluster: Named): Remedy {
   );
 }
 
-/** @param binary null: no other cluster of services has this name */
+/** @param binary Disambiguates the service cluster. Null if its name is unique. */
 export function enableServices(
   { name, id }: { readonly name: string; readonly id: number },
   binary: string | null,

@@ -9,19 +9,19 @@ import { appliedSetOf } from "#shared/registry/queries/configuration.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-// What a host finds wrong with itself. Texts have no numbers that move: each change is told to all hosts.
+// Detects a host's own issues. Messages contain no fluctuating numbers, since every change is gossiped.
 
 const DAY_MS = 86_400_000;
 export const CERTIFICATE_NOTICE_MS = 14 * DAY_MS;
-/** A disk fills from this part on that is free, and until the second one is again: one that wavers is told of once. */
+/** Free space thresholds with hysteresis: the issue starts below `low` and ends at `enough`. */
 const FREE_SHARE = { low: 0.1, enough: 0.12 };
 const BEHIND_MS = 30_000;
-/** Where backups are made only when somebody asks, one is expected this often. */
+/** How often a manual backup is expected when automatic backups are off. */
 const ASKED_BACKUP_MS = 2 * DAY_MS;
-/** An instance runs well again this long after its last end: the longest wait before a start, and a minute. */
+/** A failing instance counts as recovered this long after its last exit: the maximum backoff plus a minute. */
 const STEADY_MS = 120_000;
 
-/** A trouble as one look finds it. `since`: where its beginning is known. */
+/** A host issue as found by one poll. `since` is set if its start time is known. */
 export interface Seen {
   readonly kind: TroubleKind;
   readonly of: string;
@@ -29,12 +29,12 @@ export interface Seen {
   readonly since?: number;
 }
 
-/** The certificate that a host's API shows. */
+/** The certificate that a host's API serves. */
 export interface Served {
   readonly path: string;
   readonly notAfter: number;
   readonly maker: Maker;
-  /** The cluster has an authority, whose key this host cannot decrypt. */
+  /** Whether the cluster has a CA whose key this host cannot decrypt. */
   readonly lacksKey: boolean;
   /** Names of this host that clients need, and that the cluster's CA may not sign. */
   readonly forbidden?: readonly string[];
@@ -45,7 +45,7 @@ export interface OwnAgent {
   readonly diskFull: { readonly path: string } | null;
   readonly ageMs: number | null;
   readonly storage: readonly StoragePath[];
-  /** Null: the API does without TLS. */
+  /** Null if the API does not use TLS. */
   readonly certificate: Served | null;
   readonly backupFailure: string | null;
   readonly logins: { readonly reason: string | null; readonly unreadable: readonly string[] };
@@ -89,9 +89,9 @@ export function agentTroubles(own: OwnAgent, before: readonly Trouble[], now: nu
 }
 
 /**
- * Of the databases that replicate in a set.
+ * Detects the issues of local databases that belong to a replica set.
  *
- * @param askedBackups where this host makes no backups by itself: when the newest one of each set was made; else null
+ * @param manualBackups Time of each set's newest backup if automatic backups are off, otherwise null.
  */
 export function databaseTroubles(
   registry: Readonly<RegistryState>,
@@ -128,12 +128,12 @@ function faultOf({ uuid, report, error }: EngineStatus, writer: string | null): 
   return why === undefined ? null : { kind: "database_faulty", why };
 }
 
-/** An instance since it was last ordered to start: whoever restarts it begins anew. */
+/** Returns an instance id that changes with each requested start or restart, which resets its issues. */
 export function runOf({ uuid, started, restarted }: Instance): string {
   return `${uuid}/${Math.max(started, restarted)}`;
 }
 
-/** One that fails stays in trouble for the moments in which it runs. */
+/** Detects failing instances. A crash-looping instance keeps its issue during the moments that it runs. */
 export function instanceTroubles(
   { instances }: Pick<RegistryState, "instances">,
   reports: readonly InstanceReport[],
@@ -148,7 +148,7 @@ export function instanceTroubles(
   });
 }
 
-/** What a look has found, each since the look that found it first. */
+/** Converts observations to host issues, keeping the time at which each was first seen. */
 export function dated(seen: readonly Seen[], before: readonly Trouble[], now: number): Trouble[] {
   return seen.slice(0, TROUBLES_PER_HOST_MAX).map(({ kind, of, why, since = now }) => ({
     kind,

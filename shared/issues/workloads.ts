@@ -6,7 +6,7 @@ import { isThere, troublesAt, type Found, type Known } from "./found.ts";
 import { catchUp, enableServices, moveToReplica, recoverNodes, remakeDisks, restart } from "./remedies.ts";
 import { runOf } from "./troubles.ts";
 
-/** What is wrong with instances, elastic clusters and services. */
+/** Returns the issues of instances, elastic clusters and services. */
 export function workloadIssues(known: Known): Found[] {
   const members = membersByUid(known.registry).filter(({ peer }) => isThere(known.membership.view(peer)));
   return [
@@ -61,7 +61,7 @@ function instancesOn(known: Known, { peer, name: host }: Member): Found[] {
   });
 }
 
-/** Agents and databases are services, too, and have issues of their own. */
+/** Reports failing services, except agents and databases, which have their own issue kinds. */
 function servicesOn({ membership }: Known, { peer, name: host, engines = [] }: Member): Found[] {
   const { report, clockOffsetMs } = membership.view(peer);
   const isOwn = (name: string, binary: string): boolean =>

@@ -1,10 +1,10 @@
 import { hasEnded, type Job } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** Jobs that have ended and are listed; the older ones are archived: to be had by their ids, until they are forgotten. */
+/** Number of finished jobs in listings. Older ones are archived: retrievable by id until they are purged. */
 const LISTED_MAX = 512;
 
-/** The jobs of lists, by their ids: all that have not ended, and the newest of the others. */
+/** Returns all unfinished jobs and the most recent finished ones, sorted by id. */
 export function listedJobs({ jobs }: Pick<RegistryState, "jobs">): readonly Job[] {
   const byId = [...jobs.values()].sort((a, b) => b.id - a.id);
   let ended = 0;

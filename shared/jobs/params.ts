@@ -3,11 +3,11 @@ import { isSecret, maskedText } from "#shared/lib/secrets.ts";
 import { JOB_PARAMS_CHARS_MAX } from "#shared/registry/limits.ts";
 
 const MASK = "[secret]";
-/** How much of a value is shown: characters, items, levels. The tighter one is for operations with very many values. */
+/** Truncation limits for job parameters. The tight limits apply to operations with very many values. */
 const ROOMY = { chars: 1024, items: 128, depth: 8 };
 const TIGHT = { chars: 64, items: 16, depth: 4 };
 
-/** What a job keeps of the parameters of an operation: no secrets, and nothing longer than anybody reads. */
+/** Returns an operation's parameters as stored in its job, with secrets masked and long values truncated. */
 export function shownParams(params: Readonly<Record<string, unknown>>): Record<string, unknown> {
   for (const room of [ROOMY, TIGHT]) {
     const shown = shownIn(params, room, 0) as Record<string, unknown>;

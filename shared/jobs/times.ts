@@ -9,31 +9,31 @@ import type { Job, JobTime } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 type State = Pick<RegistryState, "elasticClusters" | "elasticNodes" | "instances" | "members">;
-/** As many hosts are named that have not answered yet. */
+/** Maximum number of pending hosts that are listed by name. */
 const NAMED_MAX = 3;
 
-/** What texts take names from; `called`: the instance that an operation is about, as its caller named it. */
+/** Sources of display names. `instanceName` is the operation's instance, as named by the caller. */
 type Names = Omit<State, "members"> & { readonly called: unknown };
 
-/** What a part of a job's time went into, for people. Milliseconds. */
+/** One human-readable entry in a job's timeline. Durations are in milliseconds. */
 export interface ShownTime {
   readonly do: JobTime["do"];
-  /** The place of its operation. */
+  /** Index of the entry's operation within the job. */
   readonly op: number;
   readonly text: string;
   readonly beganAt: EpochMs;
-  /** Null: it goes on. */
+  /** Null while the entry is in progress. */
   readonly endedAt: EpochMs | null;
-  /** Nothing was done meanwhile, as far as the cluster knows. */
+  /** Time spent waiting, with no known work in progress. */
   readonly waited: number;
   readonly ran: number;
-  /** While it goes on: those that have not answered. */
+  /** The host involved or, while in progress, the hosts that have not reported yet. */
   readonly host: string | null;
-  /** Why it failed, unless its operation says so. */
+  /** The failure reason, unless the operation already reports it. */
   readonly error: Refusal | null;
 }
 
-/** In the order in which it began: a node of an elastic cluster stands after the step that has waited for it. */
+/** Returns a job's timeline in start order. Elastic cluster nodes follow the step that waited for them. */
 export function shownTimes(state: State, job: Job): readonly ShownTime[] {
   const nodes: ShownTime[] = [];
   const shown = (job.times ?? []).flatMap((time) => {
@@ -42,11 +42,11 @@ export function shownTimes(state: State, job: Job): readonly ShownTime[] {
     nodes.push(one);
     return [];
   });
-  // That step may be forgotten.
+  // Append the nodes whose waiting step is no longer recorded.
   return [...shown, ...nodes];
 }
 
-/** The same as lines of the job's log; what took no time has none. */
+/** Formats a job's timeline as log lines, omitting entries that took no time. */
 export function timeLines(state: State, job: Job): readonly Job["log"][number][] {
   return (job.times ?? []).flatMap((time) => {
     const { serial } = time;
@@ -92,11 +92,11 @@ function silentHosts({ members }: State, job: Job): string | null {
 
 function ranFor({ do: what, ms = 0, ran, error }: JobTime): number {
   if (what === "commands" || what === "node") return ms;
-  // A host that has told nothing may never have begun.
+  // A host that never reported may not have started its task.
   return what === "hosts" ? (ran ?? (error === undefined ? ms : 0)) : 0;
 }
 
-/** What is done or waited for, to be read with the time that it took. */
+/** Describes what a timeline entry did or waited for. */
 function textOf(
   names: Names,
   { do: what, on = "", behind, field, hosts = 1, former, open }: JobTime,
@@ -133,7 +133,7 @@ function awaited(names: Names, on: string, field: string | undefined): string {
   return text === undefined ? `for the ${field} of ${subject}` : text.replace("$", () => subject);
 }
 
-/** By topic and field. */
+/** Descriptions of wait conditions, by registry topic and field. */
 const CONDITIONS: Readonly<Record<string, string>> = {
   "elasticClusters working": "for the nodes of $",
   "elasticClusters waiting": "until the nodes that leave $ may go",
@@ -141,7 +141,7 @@ const CONDITIONS: Readonly<Record<string, string>> = {
   "instances host": "until $ has come to its new host",
 };
 
-/** What hosts do, by the name of the work. */
+/** Descriptions of host tasks, by task name. */
 export const WORKS: Readonly<Record<string, string>> = {
   "instances.settle": "make, start or stop the instance",
   "instances.migrate": "send the machine",
@@ -172,7 +172,7 @@ export const WORKS: Readonly<Record<string, string>> = {
   "storage.repair": "repair the storage",
 };
 
-/** `instances/UUID` by its name, as far as that is known (still). */
+/** Converts a key such as `instances/UUID` to a display name, falling back to the id. */
 function subjectOf({ instances, elasticNodes, elasticClusters, called }: Names, object: string): string {
   const [topic = "", id = ""] = object.split("/");
   switch (topic) {

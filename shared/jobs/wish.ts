@@ -7,33 +7,33 @@ type NewJob = CommandOf<"job.submit">;
 type NewOp = NewJob["ops"][number];
 type NewStep = NewOp["steps"][number];
 
-/** One part of an operation. Steps are done one after the other. */
+/** One step of an operation. Steps run sequentially. */
 export type StepWish =
-  /** Takes effect as a whole or not at all. Answers with a list of what the commands answer. */
+  /** Applies the commands atomically. The step's result is the list of their results. */
   | { readonly do: "commands"; readonly commands: readonly Command[]; readonly only?: "rollback" }
-  /** What the operation results in, whatever its other steps answer. */
+  /** Sets the operation's result, overriding the results of its other steps. */
   | { readonly do: "answer"; readonly result: unknown }
   | Exclude<NewStep, { readonly do: "commands" | "answer" }>;
 
 /** One operation of a job; Ganeti calls it an opcode. */
 interface OpWish {
-  /** As the dialect calls it: `OP_GROUP_ADD`. */
+  /** The operation's name in its API dialect, such as `OP_GROUP_ADD`. */
   readonly name: string;
-  /** What callers are shown of it. Secrets in it are masked by their names, and what is long is shortened. */
+  /** Parameters displayed to callers. Secrets are masked by key name, and long values are truncated. */
   readonly params: Readonly<Record<string, unknown>>;
   readonly steps: readonly StepWish[];
-  /** Lines with which its log begins. */
+  /** Initial lines of the operation's log. */
   readonly log?: readonly string[];
 }
 
-/** What a dialect wants done. An operation that has only commands is done when its job's number is told. */
+/** A job to submit. An operation with only registry commands is complete when the job id is returned. */
 export interface JobWish extends Partial<
   Pick<NewJob, "priority" | "depends" | "locks" | "reason" | "dry_run">
 > {
   readonly ops: readonly OpWish[];
 }
 
-/** The command that submits it. */
+/** Returns the registry command that submits a job. */
 export function jobCommand(
   { ops, ...wish }: JobWish,
   { name, login }: { readonly name: string; readonly login?: Login },

@@ -1,6 +1,6 @@
 /**
- * States what cannot be otherwise. Also active in production: a broken invariant must stop the agent, not spread.
- * Never used on input from a peer or a client; that is rejected with an AppError.
+ * Asserts an invariant, also in production: a violation must stop the agent rather than spread. Never use it on peer or
+ * client input; reject that with an `AppError`.
  */
 export function assert(condition: boolean, invariant: string): asserts condition {
   if (!condition) throw new InvariantBroken(invariant);

@@ -2,7 +2,7 @@ import { NotText, textOf } from "./text-bytes.ts";
 
 const KEY = /^AGE-SECRET-KEY-(?:PQ-)?1[0-9A-Z]{58}$/;
 
-/** The keys in a file that `age-keygen` wrote, or what is wrong with the file, in words that follow its path. Never quotes the file. */
+/** Parses an `age-keygen` file, or returns an error to print after its path. Errors never quote the file. */
 export function backupKeysIn(bytes: Uint8Array): readonly string[] | string {
   try {
     const keys = textOf(bytes)

@@ -1,17 +1,17 @@
 import { NotText, textOf } from "./text-bytes.ts";
 
-/** By which requests to an object store are signed. */
+/** Credentials for signing object store requests. */
 export interface BucketKey {
   readonly accessKeyId: string;
   readonly secretAccessKey: string;
-  /** Only temporary credentials have one. */
+  /** Set only for temporary credentials. */
   readonly sessionToken?: string;
 }
 
 /** A secret key may contain colons, so the session token has a line of its own. */
 const KEY_FILE = /^([^\s:]+):(\S+)(?:[^\S\r\n]*[\r\n]\s*([\w+/=.~-]+))?$/;
 
-/** What a file with `ACCESS_KEY:SECRET_KEY` holds, as people save it; a text completes "FILE …" and says why it is of no use. */
+/** Parses an `ACCESS_KEY:SECRET_KEY` file, or returns an error to print after its path. */
 export function bucketKeyIn(bytes: Uint8Array): BucketKey | string {
   try {
     const [, accessKeyId, secretAccessKey, sessionToken] = KEY_FILE.exec(textOf(bytes).trim()) ?? [];

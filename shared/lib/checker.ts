@@ -3,7 +3,7 @@ import { Compile, type Validator } from "typebox/compile";
 
 export type Checker<T extends TSchema = TSchema> = Pick<Validator<{}, T>, "Check" | "Errors">;
 
-/** Checks values against a schema that is compiled when the first one comes: an agent knows many, and needs few to start. */
+/** Returns a validator that compiles its schema on first use; few schemas are needed at startup. */
 export function checkerOf<const T extends TSchema>(schema: T): Checker<T> {
   let validator: Validator<{}, T> | null = null;
   const compiled = (): Validator<{}, T> => (validator ??= Compile(schema));

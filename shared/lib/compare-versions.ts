@@ -1,26 +1,27 @@
-/** `x.y.z`, as in package.json, and what may follow after a dash. */
+/** Matches `x.y.z`, as in package.json, with an optional suffix after a dash. */
 const VERSION = /^(\d{1,9})\.(\d{1,9})\.(\d{1,9})(?:-([0-9A-Za-z.-]{1,32}))?$/;
 
-/** Redis Enterprise's versions, whose bootstrap requests begin with 4.0 and reach 100.0: `7.4.2-54`, `7.8`. */
+/**
+ * Matches Redis Enterprise versions such as `7.4.2-54` or `7.8`. Those in bootstrap requests range from 4.0 to 100.0.
+ */
 const VENDORS_VERSION = /^([4-9]|[1-9]\d{1,3})(\.\d{1,9}){1,3}(-\d{1,9})?$/;
 
-/** Whether the text is a version that can be compared, or one of the vendor's. */
+/** Whether the string is a muster or Redis Enterprise version. */
 export function isVersion(text: string): boolean {
   return VERSION.test(text) || isVendorsVersion(text);
 }
 
 /**
- * Whether a `required_version` counts on the scale of the vendor whose bootstrap requests are spoken here. Templates for that product have
- * one, and what they ask for, the requests of that version, every agent has.
+ * Whether a `required_version` refers to Redis Enterprise. Bootstrap templates for that product include one, and every
+ * agent supports that version's requests.
  */
 export function isVendorsVersion(text: string): boolean {
   return VENDORS_VERSION.test(text);
 }
 
 /**
- * Whether `version` comes before `wanted`; compared are the three numbers, and what follows a dash when it is a number on both sides
- * (Redis Enterprise has builds: `7.4.2-54`). Whatever cannot be compared comes before everything. Both are versions of this product: those of
- * the vendor whose dialect is spoken count on another scale.
+ * Whether `version` precedes `required`, by the three numbers and then a numeric build suffix (`7.4.2-54`). True if
+ * either cannot be parsed. Both must be muster versions; Redis Enterprise uses a different scale.
  */
 export function isOlder(version: string, wanted: string): boolean {
   const a = numbersOf(version);

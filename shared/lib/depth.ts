@@ -1,6 +1,6 @@
 /**
- * Whether arrays and objects nest deeper than `limit` levels (a bare value has none). Walks without recursion, so that
- * the answer does not depend on the size of the stack; JSON.stringify and canonicalJson do recurse.
+ * Whether arrays and objects nest deeper than `limit` (a scalar has depth 0). Iterative, so unlike `JSON.stringify` and
+ * `canonicalJson` it does not depend on the stack size.
  */
 export function nestsDeeperThan(value: unknown, limit: number): boolean {
   let level: object[] = isContainer(value) ? [value] : [];
@@ -15,7 +15,7 @@ export function nestsDeeperThan(value: unknown, limit: number): boolean {
   return false;
 }
 
-/** The same check for a JSON text before it is parsed, in one pass and without allocating. */
+/** Whether unparsed JSON nests deeper than `limit`. Takes one pass and does not allocate. */
 export function textNestsDeeperThan(json: string, limit: number): boolean {
   let depth = 0;
   let isInString = false;

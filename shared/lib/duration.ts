@@ -6,12 +6,12 @@ const UNITS_MS: Readonly<Record<string, number>> = {
   d: 86_400_000,
 };
 
-/** `3.20 s` */
+/** Formats milliseconds like `3.20 s`. */
 export function inSeconds(ms: number): string {
   return `${(ms / 1000).toFixed(2)} s`;
 }
 
-/** `500ms`, `90s`, `30m`, `12h` or `7d` in milliseconds; null when it is anything else. */
+/** Parses `500ms`, `90s`, `30m`, `12h` or `7d` into milliseconds; null if invalid. */
 export function durationMs(text: string): number | null {
   const [, count, unit = ""] = /^(\d{1,9})(ms|[smhd])$/.exec(text) ?? [];
   return count === undefined ? null : Number(count) * (UNITS_MS[unit] ?? 1);

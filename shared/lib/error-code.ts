@@ -1,4 +1,4 @@
-/** What the system, Node or a library calls this kind of failure, such as `ENOENT`; null where it has no such name. */
+/** Returns an error's `code`, such as `ENOENT`; null if it has none. */
 export function errorCode(error: unknown): string | null {
   return error instanceof Error && "code" in error && typeof error.code === "string" ? error.code : null;
 }

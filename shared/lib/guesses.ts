@@ -1,7 +1,7 @@
-/** After this long without a wrong guess the count starts anew. */
+/** The failure count resets after this long without a failed login. */
 const FORGET_MS = 15 * 60_000;
 
-/** Wrong guesses of one guesser. Times are monotonic. */
+/** One caller's failed login attempts. Times are monotonic. */
 export interface WrongGuesses {
   readonly count: number;
   readonly lastMs: number;
@@ -18,14 +18,14 @@ export function oneMore(before: WrongGuesses, nowMs: number): WrongGuesses {
 }
 
 /**
- * Whose turn it is among those who wait, oldest first, by their wrong guesses: whoever has made the fewest. Of equals it is the last that
- * came: a guesser fills the line, and who knows the secret comes once.
+ * Given the failure counts of queued logins (oldest first), picks the one with the fewest. Ties go to the newest,
+ * because an attacker fills the queue while a legitimate user arrives once.
  */
 export function nextOf(waiting: readonly number[]): number {
   return waiting.lastIndexOf(Math.min(...waiting));
 }
 
-/** Who has to go when too many wait: the one whose turn would come last. */
+/** Picks the login to drop from a full queue: the one that would be served last. */
 export function lastOf(waiting: readonly number[]): number {
   return waiting.indexOf(Math.max(...waiting));
 }

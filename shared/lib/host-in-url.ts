@@ -1,4 +1,4 @@
-/** The address in the form of a URL's host: IPv6 in brackets. */
+/** Formats an address for use in a URL, with brackets around IPv6. */
 export function hostInUrl(address: string): string {
   return address.includes(":") ? `[${address}]` : address;
 }

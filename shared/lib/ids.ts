@@ -1,4 +1,7 @@
-/** A host in the mesh and in the log: its libp2p peer id as text (`12D3KooW…`), made of its own key. Opaque to protocols. */
+/**
+ * Identifies a host in the mesh and the log: its libp2p peer ID (`12D3KooW…`), derived from its key. Opaque to
+ * protocols.
+ */
 export type MemberId = string;
 
 const UUID = /^[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}$/i;

@@ -1,13 +1,13 @@
-// IPv4 addresses as numbers, for pools of them.
+// IPv4 addresses as numbers, for address pools.
 
 /** A network such as `192.0.2.0/24`. */
 export interface Subnet {
   readonly first: number;
-  /** How many addresses it has, the first and the last included. */
+  /** Number of addresses, including the network and broadcast addresses. */
   readonly size: number;
 }
 
-/** Null for what is no address. */
+/** Parses an IPv4 address into a number; null if invalid. */
 export function addressNumber(text: string): number | null {
   if (!/^\d{1,3}(?:\.\d{1,3}){3}$/.test(text)) return null;
   const bytes = text.split(".").map(Number);
@@ -19,7 +19,7 @@ export function addressText(number: number): string {
   return [24, 16, 8, 0].map((bits) => Math.floor(number / 2 ** bits) % 256).join(".");
 }
 
-/** Null for what is no network: its address must be the first one in it. */
+/** Parses an IPv4 CIDR; null if it is invalid or has host bits set. */
 export function subnetOf(text: string): Subnet | null {
   const [, address = "", bits = ""] = /^([\d.]+)\/(\d{1,2})$/.exec(text) ?? [];
   const first = addressNumber(address);
@@ -28,7 +28,7 @@ export function subnetOf(text: string): Subnet | null {
   return first % size === 0 ? { first, size } : null;
 }
 
-/** The place of an address in a network; null for one outside. */
+/** Returns an address's offset within a subnet; null if it is outside. */
 export function placeIn({ first, size }: Subnet, address: string): number | null {
   const number = addressNumber(address);
   return number === null || number < first || number >= first + size ? null : number - first;

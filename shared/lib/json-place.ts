@@ -1,27 +1,26 @@
 import { lostNumber } from "./lost-numbers.ts";
 
-/** One token, after white space (RFC 8259): a mark, a text, or another value. */
+/** Matches one JSON token after whitespace (RFC 8259): punctuation, a string or another value. */
 const TOKEN =
   // oxlint-disable-next-line no-control-regex -- RFC 8259, section 7: they must be escaped
   /[ \t\r\n]*(?:([{}[\],:])|("(?:[^"\\\u0000-\u001f]|\\(?:["\\/bfnrt]|u[0-9a-fA-F]{4}))*")|(?:-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?|true|false|null)(?![\w.+-]))/y;
 
 type Wanted = "value" | "value or ]" | "key" | "key or }" | ":" | "next" | "end";
 
-/** An object or a list that is not closed yet. */
 interface Open {
   readonly mark: "{" | "[";
   readonly keys: Set<string>;
 }
 
-/** `line 3, column 7`, and the key that stands there for the second time in one object; null: the text is no JSON from there on. */
+/** A JSON error at a location such as `line 3, column 7`. `duplicateKey` is null for syntax errors. */
 export interface JsonFault {
   readonly place: string;
   readonly twice: string | null;
 }
 
 /**
- * The first place at which a text is no JSON, or repeats a key. The engine's own messages tell the place of some mistakes only, and quote
- * the text, in which there may be a password. Null: there is none.
+ * Finds the first syntax error or duplicate key; null if there is none. `JSON.parse` errors often lack a position and
+ * quote the input, which may contain a password.
  */
 export function faultIn(text: string): JsonFault | null {
   const open: Open[] = [];
@@ -46,7 +45,7 @@ export function faultIn(text: string): JsonFault | null {
   return wanted === "end" && text.slice(at).trim() === "" ? null : { place: placeOf(text, at), twice: null };
 }
 
-/** Of the first character from there on that is no white space. */
+/** Formats the line and column of the first non-whitespace character at or after `at`. */
 function placeOf(text: string, at: number): string {
   let place = at;
   while (place < text.length && " \t\r\n".includes(text.charAt(place))) place += 1;
@@ -54,7 +53,7 @@ function placeOf(text: string, at: number): string {
   return `line ${before.length}, column ${(before.at(-1)?.length ?? 0) + 1}`;
 }
 
-/** What may follow a token; null when the token itself may not stand there. */
+/** Returns the parser state after a token; null if the token is not allowed here. */
 function after(wanted: Wanted, token: string, open: Open[]): Wanted | null {
   const closed = (): Wanted => (open.length === 0 ? "end" : "next");
   const isValue = wanted === "value" || wanted === "value or ]";
@@ -75,7 +74,7 @@ function after(wanted: Wanted, token: string, open: Open[]): Wanted | null {
   return closed();
 }
 
-/** JSON as people write it into files, with comments and a comma too many; or what is wrong with it, which completes "FILE: …". */
+/** Parses JSON that may have comments and trailing commas, or returns an error to print after the file name. */
 export function savedJson(text: string): { readonly value: unknown } | { readonly fault: string } {
   const json = withoutComments(text);
   const fault = faultIn(json);
@@ -93,10 +92,7 @@ const COMMENT = /"(?:[^"\\\n]|\\.)*"|\/\/[^\n]*|#[^\n]*|\/\*[^]*?\*\//g;
 
 const LAST_COMMA = /"(?:[^"\\\n]|\\.)*"|,(?=\s*[}\]])/g;
 
-/**
- * JSON with what people put into settings besides turned into white space, so that all else stays in its place: comments (`//`, `#`, `/*`),
- * and a comma behind the last entry.
- */
+/** Replaces comments (`//`, `#`, `/*`) and trailing commas with spaces, preserving positions. */
 function withoutComments(text: string): string {
   const blank = (found: string): string =>
     found.startsWith('"') ? found : found.replaceAll(/[^\r\n]/g, " ");

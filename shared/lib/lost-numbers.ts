@@ -1,9 +1,12 @@
-/** Only such texts can hold a number that is changed; all others need not be read twice. */
+/** Fast pre-check: only matching JSON can contain a number that loses precision. */
 const MAY_LOSE = /\d{16}|\d[eE][+-]?\d{3}/;
-/** Strings match only to be skipped. The shortest number that can be lost has five characters: `1e999`. */
+/** Strings are matched only to skip them. The shortest lossy number has five characters: `1e999`. */
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|([-\d][-+.\deE]{4,})/g;
 
-/** The first number of a valid JSON text that JavaScript cannot keep as it is written: beyond 2^53 or the range of doubles. Null: there is none. */
+/**
+ * Returns the first number in valid JSON that JavaScript cannot represent (beyond 2^53 or the range of doubles), or
+ * null.
+ */
 export function lostNumber(json: string): string | null {
   if (!MAY_LOSE.test(json)) return null;
   for (const [, number] of json.matchAll(STRING_OR_NUMBER))

@@ -1,4 +1,4 @@
-/** The candidate that differs least from the given text, if it could be a slip of the hand; for "did you mean". */
+/** Returns the most similar candidate if the difference could be a typo, for "did you mean" hints. */
 export function nearest(given: string, candidates: readonly string[]): string | null {
   let best: string | null = null;
   let least = Math.max(2, Math.floor(given.length / 4)) + 1;

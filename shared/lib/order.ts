@@ -4,8 +4,8 @@ export function byText(a: string, b: string): number {
 }
 
 /**
- * JSON with the keys of every object in code-unit order, so that equal values give equal text. Every applied entry comes by
- * here, on every agent: what is in order already is written by JSON.stringify in one go, at a third of the cost.
+ * Serializes JSON with keys in code unit order, so equal values give equal text. Runs for every applied log entry, so
+ * already sorted input takes a `JSON.stringify` fast path at a third of the cost.
  */
 export function canonicalJson(value: unknown): string {
   return isCanonical(value) ? JSON.stringify(value) : sortedJson(value);
@@ -32,7 +32,7 @@ function sortedJson(value: unknown): string {
   if (Array.isArray(value)) return `[${value.map((item) => sortedJson(item)).join(",")}]`;
   const record = value as Record<string, unknown>;
   let text = "";
-  // Without a comparison of its own, sort() orders texts by code units.
+  // The default `sort()` orders strings by code unit.
   for (const key of Object.keys(record).sort()) {
     const item = record[key];
     if (item === undefined) continue;

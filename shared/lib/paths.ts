@@ -1,10 +1,10 @@
-/** Whether an absolute path is a folder, or lies below it. Both as they are written, without `.` and `..`. */
+/** Whether an absolute path is the given directory or inside it. Neither may contain `.` or `..`. */
 export function isUnder(path: string, folder: string): boolean {
   const base = folder.replace(/\/+$/, "");
   return path === base || path.startsWith(`${base}/`);
 }
 
-/** Whether the root helper accepts a path for a unit's settings. */
+/** Whether the root helper accepts a path in a systemd unit's settings. */
 export function isPlain(path: string): boolean {
   return !/[:"'\\%\p{Cc}]| (?:\/|$)/u.test(path);
 }

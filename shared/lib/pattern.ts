@@ -1,21 +1,22 @@
-// Regular expressions of callers. JavaScript's own can take years for a text of a line, and nobody else is served meanwhile; these take time
-// in proportion to text and pattern, and have what can be had so: no back references, no looking around.
-// Source: K. Thompson, "Regular expression search algorithm", 1968; R. Cox, "Regular expression matching: the virtual machine approach".
+// Matcher for user-supplied regular expressions. JavaScript's engine can backtrack exponentially and block the agent;
+// this one is linear in text and pattern, and so has no backreferences or lookaround.
+// Source: K. Thompson, "Regular expression search algorithm", 1968; R. Cox, "Regular expression matching: the virtual
+// machine approach".
 
 const PATTERN_CHARS_MAX = 256;
 const REPEATS_MAX = 64;
 const STEPS_MAX = 4096;
 
-/** What compiling and running one step cost, in comparisons of two short strings. */
+/** Cost of compiling and of running one instruction, in short-string comparisons. */
 const COMPILE_COST = 200;
 const RUN_COST = 8;
 
-/** Is called with the cost of work, in comparisons of two short strings. Throws to stop the work. */
+/** Charges work, in short-string comparisons, against a budget. Throws to abort the work. */
 export type Spend = (comparisons: number) => void;
 
 type Has = (char: string) => boolean;
 
-/** One step of the program; `to` are places of steps. */
+/** One regex VM instruction; `to` holds instruction indexes. */
 type Step =
   | { readonly do: "take"; readonly has: Has }
   | { readonly do: "fork"; to: readonly number[] }
@@ -23,7 +24,7 @@ type Step =
 
 type Part = (program: Step[]) => void;
 
-/** Whether the pattern is found anywhere in a text. Null for a pattern that is none, or beyond these limits. */
+/** Compiles a pattern into an unanchored search. Null if it is invalid or exceeds the size limits. */
 export function patternOf(
   source: string,
   spend: Spend = () => undefined,
@@ -41,7 +42,7 @@ export function patternOf(
   }
   program.push({ do: "found" });
   spend((source.length + program.length) * COMPILE_COST);
-  // A character class is one step, and takes time in proportion to its length.
+  // A character class is one instruction but takes time proportional to its length.
   const stepCost = RUN_COST + parser.longestClass;
   return (text) => isFoundIn(program, text, (steps) => spend(steps * stepCost));
 }
@@ -51,7 +52,7 @@ function isFoundIn(program: readonly Step[], text: string, count: (steps: number
   count(chars.length);
   let places = new Set<number>();
   for (let at = 0; at <= chars.length; at += 1) {
-    // It may begin anywhere.
+    // A match may start at any position.
     const isFound = follow(program, places, 0, { isStart: at === 0, isEnd: at === chars.length });
     count(places.size);
     if (isFound) return true;
@@ -71,7 +72,7 @@ function isFoundIn(program: readonly Step[], text: string, count: (steps: number
   return false;
 }
 
-/** Adds every place that is reached without taking a character; true when that is the end of the program. */
+/** Adds all instructions reachable without consuming a character. Returns true on reaching a match. */
 function follow(
   program: readonly Step[],
   places: Set<number>,
@@ -108,7 +109,7 @@ const CLASSES: Readonly<Record<string, RegExp>> = {
 };
 const SPACES: Readonly<Record<string, string>> = { n: "\n", t: "\t", r: "\r" };
 
-/** By recursive descent; each method answers null where the pattern is broken. */
+/** Recursive descent regex parser. Methods return null on a syntax error. */
 class Parser {
   longestClass = 0;
   readonly #chars: readonly string[];
@@ -175,7 +176,7 @@ class Parser {
     if (counts === null) return null;
     const [least, most] = counts;
     if (least === 1 && most === 1) return one;
-    // Lazy or not, it is found.
+    // A lazy quantifier does not affect whether there is a match.
     this.#skip("?");
     const again = this.#peek();
     if (again === "*" || again === "+" || again === "?") return null;
@@ -183,7 +184,7 @@ class Parser {
       const start = program.length;
       for (let i = 0; i < least; i += 1) {
         one(program);
-        // An empty group adds no steps, so STEPS_MAX would never stop its nested repeats.
+        // An empty group emits no instructions, so `INSTRUCTIONS_MAX` would never stop its nested repeats.
         if (program.length === start) break;
       }
       if (most === Infinity) loop(program, one);
@@ -214,7 +215,7 @@ class Parser {
     if (known !== undefined) return (one) => known.test(one);
     const space = SPACES[char];
     if (space !== undefined) return (one) => one === space;
-    // Letters and digits would mean something that there is not here.
+    // Other alphanumeric escapes denote unsupported features.
     return /\w/.test(char) ? null : (one) => one === char;
   }
 
@@ -242,7 +243,7 @@ class Parser {
   }
 }
 
-/** Null for signs that stand for something only after or within another. */
+/** Returns the matcher for a literal or `.`; null for a misplaced metacharacter. */
 function plain(char: string): Has | null {
   if (char === ".") return (one) => one !== "\n";
   return "*+?)".includes(char) ? null : (one) => one === char;
@@ -273,7 +274,7 @@ function loop(program: Step[], one: Part): void {
   fork.to = [...fork.to, program.length];
 }
 
-/** A fork whose first way is the next step. */
+/** Emits a fork whose first branch is the next instruction. */
 function forkAt(program: Step[]): { to: readonly number[] } {
   const fork = { do: "fork" as const, to: [program.length + 1] as readonly number[] };
   add(program, fork);

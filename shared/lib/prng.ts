@@ -1,6 +1,6 @@
 /**
- * A small seeded generator (sfc32, Chris Doty-Humphrey, PractRand): the same seed gives the same numbers on every
- * machine. For simulations and for jitter whose seed the caller drew; never for secrets.
+ * Seeded pseudorandom generator (sfc32, Chris Doty-Humphrey, PractRand), deterministic across machines. For simulations
+ * and jitter; never for secrets.
  */
 export class Prng {
   #a: number;
@@ -15,7 +15,7 @@ export class Prng {
     for (let i = 0; i < 15; i += 1) this.uint32();
   }
 
-  /** A whole number in [0, 2^32). */
+  /** Returns a random integer in [0, 2^32). */
   uint32(): number {
     const sum = (this.#a + this.#b + this.#counter) | 0;
     this.#counter = (this.#counter + 1) | 0;
@@ -26,17 +26,17 @@ export class Prng {
     return sum >>> 0;
   }
 
-  /** A number in [0, 1). */
+  /** Returns a random number in [0, 1). */
   next(): number {
     return this.uint32() / 0x1_0000_0000;
   }
 
-  /** A whole number in [0, limit). */
+  /** Returns a random integer in [0, limit). */
   below(limit: number): number {
     return Math.floor(this.next() * limit);
   }
 
-  /** A whole number in [low, high], both included. */
+  /** Returns a random integer in [low, high]. */
   between(low: number, high: number): number {
     return low + this.below(high - low + 1);
   }
@@ -46,7 +46,7 @@ export class Prng {
     return this.next() < probability;
   }
 
-  /** One of the items; the list must not be empty. */
+  /** Returns a random item; the list must not be empty. */
   pick<T>(items: readonly T[]): T {
     const item = items[this.below(items.length)];
     if (items.length === 0) throw new RangeError("pick from an empty list");

@@ -1,14 +1,14 @@
 import { patternOf, type Spend } from "./pattern.ts";
 
-/** Whether a record is asked for; the argument gives its fields. */
+/** Tests a record against a filter; `valueOf` returns the record's fields. */
 type Matches = (valueOf: (field: string) => unknown) => boolean;
 
 const NESTING_MAX = 16;
 
-/** A filter is wrong; the message says what of it. */
+/** Thrown for an invalid filter. */
 export class FilterFault extends Error {}
 
-/** A budget for compiling a filter and for all its matches. Throws FilterFault once it is used up. */
+/** Creates a work budget for compiling and running a filter. Throws `FilterError` when exhausted. */
 export function filterBudget(comparisonsMax: number): Spend {
   let left = comparisonsMax;
   return (comparisons) => {
@@ -32,8 +32,8 @@ const COMPARED: Readonly<Record<string, (value: unknown, wanted: unknown) => boo
 };
 
 /**
- * Ganeti's query filters: `["|", ["=", "name", "node1"], ["?", "offline"]]`. No filter asks for all. Throws FilterFault. `fields`: those that
- * there are; null: whatever a record has.
+ * Compiles a Ganeti query filter such as `["|", ["=", "name", "node1"], ["?", "offline"]]`. A missing filter matches
+ * everything. `fields` lists the valid fields; null allows any. Throws `FilterError`.
  */
 export function matcherOf(
   filter: unknown,
@@ -65,8 +65,9 @@ export function matcherOf(
 }
 
 /**
- * Whether a filter has a part that `matcherOf` accepts and then fails on: an inherited property as its operator, or an object that has no text. The API
- * refuses these, because `matcherOf` decides log entries and must agree with older agents.
+ * Detects filters that `matcherOf` accepts but then fails on: an inherited property as the operator, or an object as
+ * the pattern. The API rejects them, because `matcherOf` runs when log entries are applied and must behave as in older
+ * agents.
  */
 export function isMalformed(filter: unknown, depth = 0): boolean {
   if (!Array.isArray(filter) || filter.length === 0 || depth > NESTING_MAX) return false;
@@ -105,7 +106,7 @@ function compared(
   };
 }
 
-/** A name also by its first labels, as everywhere in this API. */
+/** Compares values. As throughout Ganeti's API, a dotted name also equals its leading labels. */
 function equal(value: unknown, wanted: unknown): boolean {
   if (value === wanted) return true;
   return (
@@ -122,7 +123,7 @@ function isBefore(one: unknown, other: unknown): boolean {
   return typeof one === "string" && typeof other === "string" && one < other;
 }
 
-/** As in Python: nothing empty is. */
+/** Python truthiness: empty lists and strings are false. */
 function isTrue(value: unknown): boolean {
   return Array.isArray(value) ? value.length > 0 : Boolean(value);
 }

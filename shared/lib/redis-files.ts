@@ -1,6 +1,6 @@
 import { NotText, textOf } from "./text-bytes.ts";
 
-/** What the agent uses when it drives a Redis, or the guard beside it. */
+/** Redis commands that the agent or the lease watchdog needs. */
 const COMMANDS = ["ACL", "AUTH", "CLIENT", "CONFIG", "EXEC", "INFO", "MULTI", "REPLICAOF", "XREAD"];
 
 export interface RedisFileContents {
@@ -8,12 +8,12 @@ export interface RedisFileContents {
   readonly tls_ca_file: { readonly pem: string };
   readonly tls_cert_file: { readonly pem: string };
   readonly tls_key_file: { readonly pem: string };
-  /** What commands are called there, by their usual names. */
+  /** Maps standard Redis command names to their renamed forms. */
   readonly renamed_commands_file: ReadonlyMap<string, string>;
 }
 export type RedisFile = keyof RedisFileContents;
 
-/** Each reads the text of one of the files, or answers what is wrong with it, without a word of what it holds. */
+/** One parser per file. Each returns the content, or an error message that never quotes the file. */
 const READERS: { readonly [File in RedisFile]: (text: string) => RedisFileContents[File] | string } = {
   login_file: (text) => {
     const [, name, password] = /^\s*([^:\s]+):([^\n]+)(?:\n\s*)?$/.exec(text) ?? [];
@@ -40,10 +40,10 @@ const READERS: { readonly [File in RedisFile]: (text: string) => RedisFileConten
   },
 };
 
-/** The files by which an operator tells how to get into a Redis, by the names of their settings. */
+/** Names of the settings for operator-supplied files that give access to a Redis server. */
 export const REDIS_FILES = Object.keys(READERS) as readonly RedisFile[];
 
-/** What one of them holds, as people save it; a text completes "FILE …" and says why it is of no use. */
+/** Parses a Redis access file, or returns an error to print after its path. */
 export function contentOf<File extends RedisFile>(
   file: File,
   bytes: Uint8Array,

@@ -1,12 +1,9 @@
-/**
- * Whether two names look the same to people: letter case, a final dot (as DNS writes a full name), spaces around it and the ways in which
- * Unicode writes one letter make no difference.
- */
+/** Compares names ignoring case, a trailing DNS dot, surrounding spaces and Unicode normalization form. */
 export function looksLike(a: string, b: string): boolean {
   return a === b || plain(a) === plain(b);
 }
 
-/** The same for one name and many records, each of which is asked again and again. */
+/** Returns a predicate for records with an equivalent name. Caches each record's normalized name. */
 export function isCalledLike(name: string): (record: { readonly name: string }) => boolean {
   const wanted = plain(name);
   return (record) => {

@@ -15,7 +15,7 @@ export function isSecret(name: string): boolean {
   return SECRET_NAME.test(name.toLowerCase().replaceAll("-", "_"));
 }
 
-/** In the formats of PEM, OpenSSH and PuTTY. */
+/** Detects a private key in PEM, OpenSSH or PuTTY format. */
 export function hasPrivateKey(text: string): boolean {
   return /PRIVATE KEY|PuTTY-User-Key-File/.test(text);
 }
@@ -25,7 +25,7 @@ export function maskedText(text: string): string {
   return hasPrivateKey(text) ? MASK : text.replaceAll(URI_PASSWORD, `:${MASK}@`);
 }
 
-/** Options or parameters as viewers and operators see them, masked at every depth. */
+/** Masks secrets at every depth of options or parameters, for viewers and operators. */
 export function withoutSecrets(values: Values, isSecretName = isSecret): Values {
   const masked = (value: unknown): unknown => {
     if (typeof value === "string") return maskedText(value);
@@ -40,7 +40,7 @@ export function withoutSecrets(values: Values, isSecretName = isSecret): Values 
   );
 }
 
-/** A caller may write back what was read with masks. Each value that equals the masked form of the stored one keeps the stored one. */
+/** Lets a client write back masked data: a value equal to the masked stored value keeps the stored one. */
 export function withSecretsKept<T extends Values>(given: T, stored: Values): T {
   const shown = withoutSecrets(stored);
   return Object.fromEntries(

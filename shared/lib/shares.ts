@@ -1,15 +1,16 @@
 /**
- * Places for many callers. Each may have as many as it leaves free, so that one alone gets half of all, two get a third each, and
- * whoever has none still finds one (Choudhury and Hahne, Dynamic queue length thresholds for shared-memory packet switches, 1998).
+ * Shares a fixed number of slots among callers. Each may hold as many as remain free, so one caller gets half, two get
+ * a third each, and a new caller still gets one (Choudhury and Hahne, Dynamic queue length thresholds for shared-memory
+ * packet switches, 1998).
  */
 export class Shares {
   readonly #max: number;
   readonly #factor: number;
-  /** Those who have places, and how many. */
+  /** Number of slots held by each caller. */
   readonly #held = new Map<string, number>();
   #taken = 0;
 
-  /** @param factor a caller may hold this many times what it leaves free */
+  /** @param factor A caller may hold this many times the number of free slots. */
   constructor(max: number, factor = 1) {
     this.#factor = factor;
     this.#max = max;
@@ -19,12 +20,12 @@ export class Shares {
     return this.#taken;
   }
 
-  /** Whether this caller may have another place now. */
+  /** Whether this caller may take another slot now. */
   hasRoom(caller: string): boolean {
     return (this.#held.get(caller) ?? 0) < this.#factor * (this.#max - this.#taken);
   }
 
-  /** Takes a place. Answers with what gives it back (once, however often it is called), or null when the caller may have no more. */
+  /** Takes a slot and returns an idempotent release function; null if the caller is at its limit. */
   take(caller: string): (() => void) | null {
     if (!this.hasRoom(caller)) return null;
     this.#add(caller, 1);

@@ -1,7 +1,7 @@
 /** How many MiB each unit is, by its first letter. */
 const UNITS: Readonly<Record<string, number>> = { m: 1, g: 1024, t: 1024 ** 2 };
 
-/** A size as clients write it: MiB, or a text such as `512M`, `1.5G` or `2 TiB`. In MiB, rounded up as by Ganeti; null for what is none. */
+/** Parses a number of MiB or a string such as `512M`, `1.5G` or `2 TiB`. Rounds up like Ganeti; null if invalid. */
 export function sizeIn(value: unknown): number | null {
   if (typeof value === "number") return Number.isInteger(value) && value >= 0 ? value : null;
   if (typeof value !== "string") return null;

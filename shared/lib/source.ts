@@ -1,6 +1,6 @@
 /**
- * The name under which what comes from one IP address is counted: the IPv4 address, or the /64 of an IPv6 address, which is what one
- * subscriber has at least (RFC 6177). An IPv4-mapped address is the IPv4 address that it means, however it is written.
+ * Returns the key for per-address limits: the IPv4 address, or the /64 of an IPv6 address (a subscriber's minimum, RFC
+ * 6177). IPv4-mapped addresses in any notation count as IPv4.
  */
 export function sourceOfAddress(address: string): string {
   if (!address.includes(":")) return address;

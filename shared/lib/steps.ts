@@ -1,9 +1,7 @@
-/**
- * Long work in small pieces: whoever does it may do something else between two of them. Pieces take well below a millisecond.
- */
+/** A long computation that yields between steps so other work can run. Each step takes well under 1 ms. */
 export type Steps<T> = Generator<undefined, T, undefined>;
 
-/** Does it all at once. */
+/** Runs all steps synchronously. */
 export function finish<T>(steps: Steps<T>): T {
   for (;;) {
     const step = steps.next();
@@ -11,7 +9,7 @@ export function finish<T>(steps: Steps<T>): T {
   }
 }
 
-/** Items in order, as `toSorted` gives them; in pieces, for there may be a hundred thousand. */
+/** Sorts like `toSorted`, but incrementally, as there may be 100,000 items. */
 export function* sortedInSteps<T>(items: readonly T[], compare: (a: T, b: T) => number): Steps<readonly T[]> {
   let runs: T[][] = [];
   for (let from = 0; from < items.length; from += RUN_ITEMS) {
@@ -42,15 +40,15 @@ function* merge<T>(a: readonly T[], b: readonly T[], compare: (a: T, b: T) => nu
   return out;
 }
 
-/** So many are copied or hashed in one step. */
+/** Bytes copied or hashed per step. */
 const BYTES_AT_ONCE = 256 * 1024;
 
-/** Many bytes in pieces, for one step each. */
+/** Splits a buffer into chunks small enough for one step each. */
 export function* piecesOf(bytes: Uint8Array): Generator<Uint8Array> {
   for (let at = 0; at < bytes.length; at += BYTES_AT_ONCE) yield bytes.subarray(at, at + BYTES_AT_ONCE);
 }
 
-/** The hash, once it has taken these bytes, too. Tens of megabytes at once would take it a tenth of a second. */
+/** Updates a hash incrementally; tens of megabytes at once would block for about 100 ms. */
 export function* updatedInSteps<H extends { update(piece: Uint8Array): unknown }>(
   hash: H,
   bytes: Uint8Array,
@@ -62,16 +60,16 @@ export function* updatedInSteps<H extends { update(piece: Uint8Array): unknown }
   return hash;
 }
 
-/** What long work needs to know of time; a Clock has it. */
+/** The subset of `Clock` that time slicing needs. */
 export interface Pauses {
   monotonicMs(): number;
   sleep(ms: number): Promise<void>;
 }
 
-/** Longest that others wait for a slice of the work; a new connection waits for several. Milliseconds. */
+/** How long one slice may block the event loop. A new connection waits for several slices. */
 const SLICE_MS = 3;
 
-/** Does it in slices, between which everything else has its turn. */
+/** Runs the steps in time slices, yielding to the event loop between slices. */
 export async function spread<T>(steps: Steps<T>, clock: Pauses): Promise<T> {
   let begunMs = clock.monotonicMs();
   for (;;) {

@@ -1,12 +1,11 @@
-/** The bytes are in no encoding that can be told for certain. The message says where, and what to do; it completes "FILE …". */
+/** Thrown if a file is neither UTF-8 nor UTF-16. The message is meant to follow the file name. */
 export class NotText extends Error {
   override readonly name = "NotText";
 }
 
 /**
- * The text of a file as editors save it: UTF-8 or UTF-16, with a byte-order mark or without. Its lines end with a line feed, whatever
- * ended them: OpenSSL reads no certificate with the line ends of old Macs. Throws NotText for a legacy code page, in which the same
- * bytes are other letters on another machine.
+ * Decodes a UTF-8 or UTF-16 file, with or without a byte order mark. Normalizes line endings to LF, since OpenSSL
+ * rejects certificates with bare CRs. Throws `TextEncodingError` for legacy code pages, which are ambiguous.
  */
 export function textOf(bytes: Uint8Array): string {
   const encoding = encodingOf(bytes);
@@ -20,7 +19,7 @@ export function textOf(bytes: Uint8Array): string {
   }
 }
 
-/** Without a mark, UTF-16 shows itself by the zeros beside its first letter, which a text file in UTF-8 never has. */
+/** Detects UTF-16 by its byte order mark or by a zero byte in the first character, which UTF-8 text never has. */
 function encodingOf([first, second]: Uint8Array): "utf-8" | "utf-16le" | "utf-16be" {
   if ((first === 0xff && second === 0xfe) || (first !== 0 && second === 0)) return "utf-16le";
   if ((first === 0xfe && second === 0xff) || (first === 0 && second !== undefined && second !== 0))

@@ -1,12 +1,11 @@
-/** Wall-clock time: milliseconds since 1970-01-01T00:00:00Z, as an integer. Only for showing and for stamping records. */
+/** Wall-clock time in integer milliseconds since the Unix epoch. Only for display and record timestamps. */
 export type EpochMs = number & { readonly __unit: "epoch_ms" };
 
-/** Makes an EpochMs of a plain number of milliseconds since the epoch. */
 export function epochMs(value: number): EpochMs {
   return Math.trunc(value) as EpochMs;
 }
 
-/** Whole seconds in UTC, `2014-08-29T11:19:49Z`: the form of every time in the bootstrap requests. */
+/** Formats a time like `2014-08-29T11:19:49Z`, as the bootstrap API does throughout. */
 export function isoSeconds(at: EpochMs): string {
   return `${isoMilliseconds(at).slice(0, 19)}Z`;
 }
@@ -14,8 +13,8 @@ export function isoSeconds(at: EpochMs): string {
 const DAY_MS = 86_400_000;
 
 /**
- * `2014-08-29T11:19:49.123Z`. Written out because `shared/` has no Date: the civil calendar from a day count,
- * after Howard Hinnant, "chrono-Compatible Low-Level Date Algorithms" (civil_from_days).
+ * Formats a time like `2014-08-29T11:19:49.123Z`. `shared/` may not use `Date`, so this follows Howard Hinnant,
+ * "chrono-Compatible Low-Level Date Algorithms" (civil_from_days).
  */
 export function isoMilliseconds(at: EpochMs): string {
   const days = Math.floor(at / DAY_MS);

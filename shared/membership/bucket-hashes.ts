@@ -1,20 +1,20 @@
 /**
- * Parts that a table is cut into for comparing it. One difference among 1,000 members then costs these 64 numbers and the
- * 16 entries of one part, instead of 1,000 entries.
+ * Number of hash buckets for comparing tables. Syncing one difference among 1,000 members then takes 64 hashes and
+ * about 16 entries.
  */
 export const BUCKETS = 64;
 
 /**
- * Fingerprints of a table that two agents should hold alike: one of the whole, and one of each part. Equal tables have equal
- * fingerprints, in whatever order they came to be; that unequal ones have has a chance of 2⁻³², for this pair of tables only.
+ * Order-independent hashes of a replicated table: one overall and one per bucket. Any given pair of different tables
+ * collides with probability 2⁻³².
  */
 export class BucketHashes {
   readonly #buckets = new Uint32Array(BUCKETS);
-  /** What each entry adds to its bucket. */
+  /** Hash of each entry, which is XORed into its bucket. */
   readonly #entries = new Map<string, number>();
   #whole = 0;
 
-  /** The entry of this key is now so; null: there is none. Costs the same however large the table is. */
+  /** Sets an entry in constant time. A null value removes it. */
   set(key: string, value: string | null): void {
     const before = this.#entries.get(key) ?? 0;
     const now = value === null ? 0 : hash32(`${key} ${value}`);
@@ -31,12 +31,12 @@ export class BucketHashes {
     return this.#whole;
   }
 
-  /** Fingerprints of its parts. */
+  /** Hash of each bucket. */
   get buckets(): number[] {
     return [...this.#buckets];
   }
 
-  /** Numbers of the parts that differ. */
+  /** Returns the indexes of the buckets whose hashes differ from the peer's. */
   differing(theirs: readonly number[]): number[] {
     const out: number[] = [];
     for (let bucket = 0; bucket < BUCKETS; bucket += 1) {
@@ -46,19 +46,19 @@ export class BucketHashes {
   }
 }
 
-/** Which part an entry belongs to. The same on every agent. */
+/** Returns the bucket index of a key, which is the same on every agent. */
 export function bucketOf(key: string): number {
   return hash32(key) % BUCKETS;
 }
 
-/** FNV-1a over UTF-16 code units, finished as MurmurHash3 does, so that sums by exclusive or do not cancel by pattern. */
+/** FNV-1a over UTF-16 code units with MurmurHash3's finalizer, so that XORed hashes do not cancel systematically. */
 export function hash32(text: string): number {
   let hash = 0x811c9dc5;
   for (let i = 0; i < text.length; i += 1) hash = Math.imul(hash ^ text.charCodeAt(i), 0x01000193);
   return mix32(hash);
 }
 
-/** MurmurHash3's fmix32: numbers that differ in one bit come out as unlike as any two. */
+/** MurmurHash3's fmix32: a one-bit input change affects the whole output. */
 export function mix32(number: number): number {
   let hash = Math.imul(number ^ (number >>> 16), 0x85ebca6b);
   hash = Math.imul(hash ^ (hash >>> 13), 0xc2b2ae35);

@@ -1,19 +1,19 @@
-/** A difference that lasts as long is no news on its way, which takes about a second to reach everybody. Milliseconds. */
+/** How long tables must differ before a sync. Gossip in flight takes about a second to reach all members. */
 const LASTING_MS = 2000;
-/** Least time between exchanges that lasting differences set off: bounds their cost while members come and go all the time. */
+/** Minimum interval between syncs caused by persistent differences; bounds their cost under churn. */
 const PERIOD_MS = 5000;
-/** Least time between exchanges with members that return: one of them brings the news of all. Milliseconds. */
+/** Minimum interval between syncs with returning members; one sync brings the updates for all of them. */
 const RETURN_PERIOD_MS = 1000;
 
 /**
- * Decides when a difference between one's own table and others' is worth an exchange. Every probe shows whether tables
- * are the same; while they are, nothing else is sent.
+ * Decides when to sync a gossiped table with a peer. Every probe compares table hashes, and nothing more is sent while
+ * they match.
  */
 export class Disagreement {
   #sinceMs: number | null = null;
   #exchangedMs = Number.NEGATIVE_INFINITY;
 
-  /** A peer's table was seen to be the same or another one; true: compare it with this peer in full now. */
+  /** Records whether a peer's table hash matched. Returns true if a full comparison should start. */
   seen(same: boolean, nowMs: number): boolean {
     if (same) {
       this.#sinceMs = null;
@@ -24,7 +24,7 @@ export class Disagreement {
     return this.#begin(nowMs, PERIOD_MS);
   }
 
-  /** Somebody came back from wherever he was, so that news is likely; true: compare in full now. */
+  /** Returns whether to start a full comparison with a peer that has reconnected and probably has updates. */
   returned(nowMs: number): boolean {
     return this.#begin(nowMs, RETURN_PERIOD_MS);
   }

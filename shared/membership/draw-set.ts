@@ -1,6 +1,6 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** Up to `count` different ones of a few, for lists that are made anew each time. `random` gives numbers in [0, 1). */
+/** Returns up to `count` distinct random items from a short, temporary list. `random` returns numbers in [0, 1). */
 export function drawSome(
   count: number,
   from: readonly MemberId[],
@@ -14,7 +14,7 @@ export function drawSome(
   return drawn;
 }
 
-/** A set of members of which some can be drawn at random, at a cost that does not grow with the set. */
+/** A set of members that supports random sampling at a cost independent of its size. */
 export class DrawSet {
   readonly #random: () => number;
   readonly #items: MemberId[] = [];
@@ -29,7 +29,7 @@ export class DrawSet {
     return this.#items.length;
   }
 
-  /** All of them, in no order. */
+  /** All members, in arbitrary order. */
   get items(): readonly MemberId[] {
     return this.#items;
   }
@@ -38,7 +38,7 @@ export class DrawSet {
     return this.#places.has(peer);
   }
 
-  /** Puts it in or takes it out; returns whether that changed anything. */
+  /** Adds or removes a peer. Returns whether the set changed. */
   mark(peer: MemberId, isIn: boolean): boolean {
     const place = this.#places.get(peer);
     if ((place !== undefined) === isIn) return false;
@@ -52,7 +52,7 @@ export class DrawSet {
     return true;
   }
 
-  /** Up to `count` different ones, never `except`. */
+  /** Returns up to `count` distinct random members, excluding `except`. */
   draw(count: number, except: MemberId | null): readonly MemberId[] {
     const drawn: MemberId[] = [];
     for (let i = 0; i < this.#items.length && drawn.length < count; i += 1) {

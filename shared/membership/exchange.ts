@@ -6,20 +6,19 @@ import { outranks } from "./merge.ts";
 import type { Rumour, SwimBody } from "./messages.ts";
 import type { MemberTable } from "./table.ts";
 
-/** What an exchange asks of the one that owns it. */
 interface ExchangeHost {
   readonly self: MemberId;
   send(to: MemberId, body: SwimBody): void;
-  /** What this agent says of itself. */
+  /** Returns this agent's own status as a gossip update. */
   own(): Rumour;
-  /** Takes in what another one holds. */
+  /** Merges an entry from a peer's member table. */
   apply(rumour: Rumour): void;
 }
 
 /**
- * Makes two tables equal, at the price of what differs: whoever sees that a peer's fingerprint is another one sends those of its parts;
- * the peer tells all it holds in the parts that differ; and is told in turn what is held otherwise. It stands in for the
- * periodic exchange of whole tables in memberlist ("push-pull"), whose cost grows with the cluster though nothing happens.
+ * Syncs two member tables at a cost proportional to their difference. On a hash mismatch one side sends its bucket
+ * hashes, the peer sends its entries in the differing buckets, and the first side returns its newer entries. Replaces
+ * memberlist's periodic full "push-pull", whose cost grows with the cluster even when idle.
  */
 export class TableExchange {
   readonly #host: ExchangeHost;
@@ -31,24 +30,24 @@ export class TableExchange {
     this.#table = table;
   }
 
-  /** A probe shows which fingerprint that member's table has. */
+  /** Checks the member table hash carried by a peer's probe. */
   seen(from: MemberId, fingerprint: number, nowMs: number): void {
     const same = fingerprint === this.#table.hashes.whole;
     if (this.#disagreement.seen(same, nowMs)) this.#compare(from);
   }
 
-  /** A member has come back, and may bring news of many. */
+  /** Considers a sync with a reconnected member, which may have many updates. */
   returned(peer: MemberId, nowMs: number): void {
     if (this.#disagreement.returned(nowMs)) this.#compare(peer);
   }
 
-  /** That member wants to compare its table, of these fingerprints, with the one here. */
+  /** Responds to a peer's bucket hashes with the local entries of the buckets that differ. */
   compared(from: MemberId, theirs: readonly number[]): void {
     const buckets = this.#table.hashes.differing(theirs);
     if (buckets.length > 0) this.#host.send(from, { type: "sync", buckets, members: this.#heldIn(buckets) });
   }
 
-  /** That member tells what it holds in these parts; in none of them, when it is an answer. */
+  /** Merges a peer's entries and replies with newer local ones. Empty `buckets` marks a reply, which ends the sync. */
   told(from: MemberId, buckets: readonly number[], theirs: readonly Rumour[]): void {
     for (const rumour of theirs) this.#host.apply(rumour);
     if (buckets.length === 0) return;

@@ -1,8 +1,8 @@
 const SCORE_MAX = 8;
 
 /**
- * This agent's opinion of itself: 0 is well, 8 is very slow. What it does wait for is stretched by it, so that a slow agent
- * does not accuse quick ones. Source: Lifeguard, section IV-A (local health multiplier, S = 8).
+ * Local health score, from 0 (healthy) to 8 (very slow). It scales this agent's timeouts so that a slow agent does not
+ * suspect healthy peers. Source: Lifeguard, section IV-A (local health multiplier, S = 8).
  */
 export class LocalHealth {
   #score = 0;

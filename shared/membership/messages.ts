@@ -4,53 +4,50 @@ import { MEMBERS_MAX } from "#shared/lib/limits.ts";
 
 import { BUCKETS } from "./bucket-hashes.ts";
 
-/** Rumours one message carries beside its own purpose. About 2 KiB. */
+/** Maximum gossip updates piggybacked on one message; about 2 KiB. */
 export const RUMOURS_PER_MESSAGE = 16;
 
 const Peer = Type.String({ minLength: 1, maxLength: 128 });
-/** Far from where adding one loses precision. */
+/** Capped well below the point where incrementing a number loses precision. */
 const Incarnation = Type.Integer({ minimum: 0, maximum: 2 ** 52 });
-/** Pairs an answer with its question; made by the one who asks, and meaningless to others. */
+/** Matches an ack to its ping. Chosen by the sender and opaque to others. */
 const Seq = Type.Integer({ minimum: 0, maximum: 2 ** 52 });
 
-/** Fingerprint of a table or of a part of it. */
+/** Hash of a table or of one bucket. */
 export const Fingerprint = Type.Integer({ minimum: 0, maximum: 2 ** 32 - 1 });
-/** Fingerprints of all parts of a table. */
+/** Hashes of all buckets of a table. */
 export const Fingerprints = Type.Array(Fingerprint, { minItems: BUCKETS, maxItems: BUCKETS });
-/** Numbers of parts of a table. */
 export const BucketNumbers = Type.Array(Type.Integer({ minimum: 0, maximum: BUCKETS - 1 }), {
   maxItems: BUCKETS,
 });
 
 const Rumour = Type.Union([
   Type.Object({ peer: Peer, status: Type.Enum(["alive", "dead", "left"]), incarnation: Incarnation }),
-  /** `by`: the accuser. Accusers count, so each is told of. */
+  /** `by` is the suspecting member. Independent suspicions are counted, so each is gossiped. */
   Type.Object({ peer: Peer, status: Type.Literal("suspect"), incarnation: Incarnation, by: Peer }),
 ]);
-/** A statement about a member, as it is passed on. */
 export type Rumour = Static<typeof Rumour>;
 
-/** In every message: the sender's own incarnation, and news that rides along. Absent: there is none. */
+/** Fields of every SWIM message: the sender's incarnation and any piggybacked gossip updates. */
 const common = {
   incarnation: Incarnation,
   rumours: Type.Optional(Type.Array(Rumour, { maxItems: RUMOURS_PER_MESSAGE + 1 })),
 };
 
-/** What agents say to each other about who is there. */
 export const SwimMessage = Type.Union([
-  /** `table`: fingerprint of all that the sender holds. */
+  /** Direct probe. `table` is the hash of the sender's member table. */
   Type.Object({ type: Type.Literal("ping"), seq: Seq, table: Fingerprint, ...common }),
-  /** "Ping this one for me." */
+  /** Requests an indirect probe of `target`. */
   Type.Object({ type: Type.Literal("ping_req"), seq: Seq, target: Peer, ...common }),
   Type.Object({ type: Type.Literal("ack"), seq: Seq, ...common }),
-  /** "I am well, but the one you asked about has not answered me." Source: Lifeguard, section IV-A. */
+  /** Reports that the target of an indirect probe did not respond. Source: Lifeguard, section IV-A. */
   Type.Object({ type: Type.Literal("nack"), seq: Seq, ...common }),
   Type.Object({ type: Type.Literal("gossip"), ...common }),
-  /** "Our tables differ; these are the fingerprints of mine." */
+  /** Starts a member table sync by sending the sender's bucket hashes. */
   Type.Object({ type: Type.Literal("compare"), table: Fingerprints, ...common }),
   /**
-   * All that the sender holds in these parts of the table. It wants to be told what is held otherwise. No parts: this is
-   * that answer.
+   * All of the sender's entries in these buckets; the receiver replies with its newer ones. Empty `buckets` marks that
+   * reply.
    */
   Type.Object({
     type: Type.Literal("sync"),
@@ -61,7 +58,7 @@ export const SwimMessage = Type.Union([
 ]);
 export type SwimMessage = Static<typeof SwimMessage>;
 
-/** A message without what is added to every one. */
+/** A SWIM message without the common fields. */
 export type SwimBody = SwimMessage extends infer M
   ? M extends SwimMessage
     ? Omit<M, "incarnation" | "rumours">

@@ -3,33 +3,32 @@ import { byText } from "#shared/lib/order.ts";
 
 import type { Rings } from "./rings.ts";
 
-/** In a cluster of up to so many everybody watches everybody and is linked to everybody: that is hardly more than neighbours and voters. */
+/** Clusters up to this size use a full mesh, which needs barely more links than neighbors plus voters. */
 export const ALL_MAX = 16;
 
-/** Who belongs to the cluster, as this agent knows it. Its own id is among them. */
+/** The locally known cluster members, including this agent. */
 export interface Cast {
   readonly members: readonly MemberId[];
-  /** Those that take part, as far as is known. */
+  /** Members that are alive or suspect. */
   readonly live: readonly MemberId[];
   readonly voters: ReadonlySet<MemberId>;
 }
 
 /**
- * With whom this agent deals of itself. In a large cluster that is a fixed number of neighbours, so that its work does not grow with the
- * cluster, and the voters, who are linked to everybody.
+ * The peers that this agent probes and links to. In a large cluster these are a fixed number of neighbors, so its load
+ * does not grow with the cluster, plus the voters, which link to all members.
  */
 export class Neighbourhood {
   readonly #self: MemberId;
   readonly #cast: Cast;
   readonly #rings: Rings;
   readonly #isSmall: boolean;
-  /** Whom it probes, turn by turn. */
   readonly #round: readonly MemberId[];
-  /** The other voters, whose clocks a voter has to know; nobody for others. */
+  /** Other voters, which a voter probes to measure their clocks. Empty on non-voters. */
   readonly #colleagues: readonly MemberId[];
-  /** Whom it watches and gossips with; null: everybody. */
+  /** Peers that this agent probes and gossips with; null means all. */
   readonly near: ReadonlySet<MemberId> | null;
-  /** To whom it keeps a link; null: to everybody. */
+  /** Peers to which this agent keeps a link; null means all. */
   readonly links: ReadonlySet<MemberId> | null;
 
   constructor(self: MemberId, cast: Cast, rings: Rings) {
@@ -48,14 +47,14 @@ export class Neighbourhood {
     this.#round = rings.around(self, cast.live);
     this.#colleagues = votes ? cast.live.filter((peer) => peer !== self && cast.voters.has(peer)) : [];
     this.near = new Set(this.#round);
-    // The neighbours that there would be if all were there are called until they are.
+    // Also keep dialing the peers that would be neighbors if all members were alive.
     this.links = votes ? null : new Set([...this.near, ...rings.around(self, cast.members), ...cast.voters]);
   }
 
   /**
-   * Whom to probe in this turn. Agents that are in the same turn and know of the same members probe each one exactly once between them, so
-   * that nobody waits for his probe by bad luck; with targets drawn by chance one waits for 4.6 s in one of a hundred cases. Where turns or
-   * members differ it is as good as chance.
+   * Returns the probe target for this period. Agents with the same period and member list together probe each member
+   * exactly once; random targets would leave 1% unprobed for 4.6 s. If their views differ, the result is as good as
+   * random.
    */
   targetIn(turn: number): MemberId | null {
     const { length } = this.#round;
@@ -67,7 +66,10 @@ export class Neighbourhood {
     return colleagues[Math.floor(turn / (length + 1)) % colleagues.length] ?? this.#round[0] ?? null;
   }
 
-  /** Who can ask that member in this agent's place: those with links to both. */
+  /**
+   * Returns the candidates for an indirect probe: members linked to both this agent and the target. Null means any
+   * member.
+   */
   helpersFor(target: MemberId): readonly MemberId[] | null {
     const { near } = this;
     if (near === null) return null;
@@ -78,7 +80,10 @@ export class Neighbourhood {
   }
 }
 
-/** All others, in an order on which all agents agree, beginning after this agent (SWIM, section 4.3: everybody once per round). */
+/**
+ * Returns the other members in a globally agreed order, starting after this agent (round-robin probing, SWIM section
+ * 4.3).
+ */
 function roundOf(self: MemberId, live: readonly MemberId[]): readonly MemberId[] {
   const ring = live.toSorted(byText);
   const place = ring.indexOf(self);

@@ -4,58 +4,59 @@ import { LocalHealth } from "./health.ts";
 import type { SwimBody } from "./messages.ts";
 import { PROBE_PERIOD_MS } from "./suspicion.ts";
 
-/** How long a direct answer may take, before others are asked to try. Milliseconds, to be stretched by local health. */
+/** Time to wait for a direct ack before probing indirectly. Scaled by local health. */
 const DIRECT_TIMEOUT_MS = 500;
 /**
- * When the same is asked once more, to be stretched likewise; and a last time when helpers are asked. Where 10 % of all
- * messages are lost a single question fails in 19 % of all cases, three and three helpers that ask twice in 0.01 %: each
- * suspicion that comes of loss alone is told to all members. Milliseconds.
+ * Delay before resending a ping, scaled by local health; a third goes out with the indirect probes. At 10% message loss
+ * one ping fails 19% of the time, but three pings plus three helpers pinging twice fail 0.01%. Each false suspicion is
+ * gossiped to all members.
  */
 const AGAIN_MS = 250;
-/** When a helper asks once more: early enough to be answered in time. Milliseconds. */
+/** Delay before an indirect probe's ping is resent; early enough for the ack to arrive in time. */
 const HELPER_AGAIN_MS = 200;
-/** Members asked to try in one's place. Source: SWIM, section 4.1; memberlist `IndirectChecks`. */
+/** Members used for each indirect probe. Source: SWIM, section 4.1; memberlist `IndirectChecks`. */
 const HELPERS = 3;
-/** When a helper says that it got no answer either: early enough to be heard in time. Source: Lifeguard, 80 % of the timeout. */
+/**
+ * Delay before an indirect prober sends a nack, early enough to arrive in time. Source: Lifeguard, 80% of the timeout.
+ */
 const NACK_AFTER_MS = 400;
 
-/** What a prober asks of the one that owns it. */
 export interface ProberHost {
   send(to: MemberId, body: SwimBody): void;
   ping(to: MemberId, seq: number): void;
-  /** Up to `count` members at random that can be expected to reach the target, and to be reached. */
+  /** Returns up to `count` random reachable members that should be able to reach the target. */
   helpers(count: number, target: MemberId): readonly MemberId[];
-  /** Whether the connection to it is known to be gone, so that nothing sent arrives. */
+  /** Returns whether the connection to the peer is known to be down. */
   isLost(peer: MemberId): boolean;
-  /** Neither it nor any helper has answered in time. */
+  /** Called when neither direct nor indirect probes of the peer were acknowledged in time. */
   onSilent(peer: MemberId): void;
 }
 
 interface Probe {
   readonly target: MemberId;
   endMs: number;
-  /** Null once it was asked again. */
+  /** When to resend the ping; null once resent. */
   againMs: number | null;
-  /** Null once helpers were asked. */
+  /** When to start indirect probes; null once started. */
   directUntilMs: number | null;
   helpers: readonly MemberId[];
   readonly nacks: Set<MemberId>;
 }
 
-/** A probe made for somebody else. */
+/** An indirect probe run on behalf of another member. */
 interface Errand {
   readonly target: MemberId;
   readonly origin: MemberId;
   readonly originSeq: number;
-  /** Null once it was asked again. */
+  /** When to resend the ping; null once resent. */
   againMs: number | null;
   nackAtMs: number | null;
   endMs: number;
 }
 
 /**
- * Probes in flight: direct first, then through helpers (SWIM, section 4.1); and those made for others. Learns from them how
- * well this agent itself is.
+ * Runs direct and then indirect probes (SWIM, section 4.1), relays probes for other members, and updates local health
+ * from the results.
  */
 export class Prober {
   readonly #host: ProberHost;
@@ -68,12 +69,12 @@ export class Prober {
     this.#host = host;
   }
 
-  /** Whether an answer is waited for. */
+  /** Whether any probe is awaiting an ack. */
   get busy(): boolean {
     return this.#probes.size > 0 || this.#errands.size > 0;
   }
 
-  /** Starts a probe, unless one of this member is under way. Without a connection, helpers are asked at once. */
+  /** Starts a probe unless one is already running for this member. Without a connection, probes indirectly at once. */
   start(target: MemberId, nowMs: number): void {
     for (const probe of this.#probes.values()) if (probe.target === target) return;
     const { stretch } = this.health;
@@ -91,7 +92,7 @@ export class Prober {
     if (this.#host.isLost(target)) this.#askHelpers(seq, probe);
   }
 
-  /** Another agent asks this one to ping a member in its place. */
+  /** Pings a member on behalf of another agent (`ping_req`). */
   runErrand(origin: MemberId, originSeq: number, target: MemberId, nowMs: number): void {
     if (this.#host.isLost(target)) {
       this.#host.send(origin, { type: "nack", seq: originSeq });
@@ -104,7 +105,7 @@ export class Prober {
     this.#host.ping(target, seq);
   }
 
-  /** Returns the member that the answer proves to be alive, or null when nobody waits for it. */
+  /** Handles an ack. Returns the member that it proves alive, or null if it matches no pending probe. */
   acked(from: MemberId, seq: number): MemberId | null {
     const errand = this.#errands.get(seq);
     if (errand !== undefined && errand.target === from) {
@@ -123,7 +124,7 @@ export class Prober {
     const probe = this.#probes.get(seq);
     if (probe === undefined || !probe.helpers.includes(from)) return;
     probe.nacks.add(from);
-    // Without a connection there is nothing left to wait for.
+    // With the target disconnected and all indirect probes failed, no ack can arrive.
     if (probe.nacks.size === probe.helpers.length && this.#host.isLost(probe.target)) this.#fail(seq, probe);
   }
 
@@ -146,7 +147,7 @@ export class Prober {
     }
   }
 
-  /** The connection to this member is gone: nobody who asked it, or asked this agent to, need wait for the time-out. */
+  /** Handles a lost connection by starting indirect probes and sending nacks without waiting for timeouts. */
   lost(peer: MemberId): void {
     for (const [seq, probe] of this.#probes) {
       if (probe.target === peer && probe.directUntilMs !== null) this.#askHelpers(seq, probe);
@@ -156,7 +157,7 @@ export class Prober {
     }
   }
 
-  /** This agent stood still for that long: answers may wait unread, so everything under way gets that much longer. */
+  /** Extends pending probe deadlines after a local stall, since acks may be waiting unread. */
   postpone(byMs: number): void {
     for (const probe of this.#probes.values()) {
       probe.endMs += byMs;
@@ -166,12 +167,12 @@ export class Prober {
     for (const errand of this.#errands.values()) errand.endMs += byMs;
   }
 
-  /** The member has just spoken up at a new incarnation: a probe from before that proves nothing. */
+  /** Cancels probes of a member that announced a new incarnation, which makes them obsolete. */
   acquit(peer: MemberId): void {
     for (const [seq, { target }] of this.#probes) if (target === peer) this.#probes.delete(seq);
   }
 
-  /** Everything about this member is dropped without a verdict. */
+  /** Drops all probes involving this member without recording a failure. */
   forget(peer: MemberId): void {
     this.acquit(peer);
     for (const [seq, { target, origin }] of this.#errands) {
@@ -194,7 +195,10 @@ export class Prober {
       this.#host.send(helper, { type: "ping_req", seq, target: probe.target });
   }
 
-  /** A helper that sent not even a nack shows that this agent is the slow one (Lifeguard, section IV-A). */
+  /**
+   * Fails a probe. Missing nacks suggest that this agent is slow, so they degrade local health (Lifeguard, section
+   * IV-A).
+   */
   #fail(seq: number, probe: Probe): void {
     this.#probes.delete(seq);
     const mute = probe.helpers.length - probe.nacks.size;

@@ -2,22 +2,26 @@ import type { MemberId } from "#shared/lib/ids.ts";
 
 import { hash32, mix32 } from "./bucket-hashes.ts";
 
-// Beyond 16 members an agent keeps links to its neighbours here, and to the voters. Each side decides for itself, so views that differ do
-// no harm. Whoever needs another host for a moment calls it, and lets go after half a minute. A host that reaches none of those it ought to
-// for 30 s tries others, twice as many every 10 s: if hundreds that start at once all called everybody, no link would come up for minutes.
+// Above 16 members, an agent links only to its ring neighbors and the voters. Each side decides independently, so
+// differing views are harmless. Other links are opened when needed and closed after 30 s idle. A host that reaches none
+// of its peers for 30 s tries others, doubling their number every 10 s: if hundreds of starting hosts each dialed all
+// members, no link would come up for minutes.
 
 /**
- * Rings through the list of members, each in an order of its own that all agents know. Whoever stands beside a member on one of them is its
- * neighbour: at most ten, among any number. Such a graph stays in one piece when a third of its members are gone at once, and news crosses it
- * in a few steps (Suresh et al., "Stable and Consistent Membership at Scale with Rapid", USENIX ATC 2018, section 4.1).
+ * Number of hash rings, each with its own deterministic member order. Adjacent members are neighbors, at most ten each.
+ * The graph stays connected when a third of the members fail, and gossip crosses it in a few hops (Suresh et al.,
+ * "Stable and Consistent Membership at Scale with Rapid", USENIX ATC 2018, section 4.1).
  */
 export const RINGS = 5;
 
-/** Where the members stand on the rings. */
+/** Positions of members on the hash rings. */
 export class Rings {
   readonly #places = new Map<MemberId, readonly number[]>();
 
-  /** The next one on each ring, then the one before on each, among these; some may be there twice. None when there is nobody else. */
+  /**
+   * Returns the peer's successor on each ring, then its predecessor on each. May contain duplicates; empty if it is
+   * alone.
+   */
   around(peer: MemberId, among: Iterable<MemberId>): readonly MemberId[] {
     const own = this.#placesOf(peer);
     const nearest: MemberId[] = [];

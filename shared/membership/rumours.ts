@@ -2,10 +2,12 @@ import type { MemberId } from "#shared/lib/ids.ts";
 
 import type { Rumour } from "./messages.ts";
 
-/** Times a rumour is passed on, per decade of members. Source: memberlist `RetransmitMult` on a LAN. */
+/**
+ * Retransmissions of a gossip update per factor of ten in cluster size. Source: memberlist `RetransmitMult` on a LAN.
+ */
 const REPEATS_FACTOR = 4;
 
-/** How often each agent passes a rumour on, so that all of that many members hear it with high probability. */
+/** Returns how often each agent retransmits an update so that it reaches all members with high probability. */
 export function repeatsMax(members: number): number {
   return REPEATS_FACTOR * Math.ceil(Math.log10(members + 1));
 }
@@ -17,15 +19,15 @@ interface Waiting {
 }
 
 /**
- * News still to be passed on, the least told first. A newer rumour about a member replaces the older ones; only suspicions
- * of different accusers stand beside each other, for each of them counts.
+ * Queue of gossip updates, least transmitted first. A newer update about a member replaces older ones, except that
+ * suspicions from different members coexist because each counts.
  */
 export class Rumours {
-  /** By how often they were told. To take some costs as much as is taken, however many wait. */
+  /** Updates grouped by transmit count, so the cost of taking some does not depend on the queue length. */
   readonly #levels: Map<string, Waiting>[] = [];
   readonly #about = new Map<MemberId, Waiting[]>();
 
-  /** Whether there is something to tell. */
+  /** Whether any updates are queued. */
   get waiting(): boolean {
     return this.#about.size > 0;
   }
@@ -40,13 +42,13 @@ export class Rumours {
     this.#level(0).set(key, waiting);
   }
 
-  /** Nothing about this member is passed on any more. */
+  /** Drops all queued updates about this member. */
   forget(peer: MemberId): void {
     for (const { key, told } of this.#about.get(peer) ?? []) this.#levels[told]?.delete(key);
     this.#about.delete(peer);
   }
 
-  /** Up to `count` rumours for one message; each is dropped once it has been told often enough. */
+  /** Returns up to `count` updates for one message, dropping those that reach the retransmit limit. */
   take(count: number, members: number): readonly Rumour[] {
     const chosen: Waiting[] = [];
     for (const level of this.#levels) {
@@ -77,7 +79,7 @@ export class Rumours {
   }
 }
 
-/** A suspicion is news beside other suspicions of the same incarnation only. */
+/** Two updates about a member coexist only if both are suspicions of the same incarnation. */
 function standBeside(rumour: Rumour, other: Rumour): boolean {
   return (
     rumour.status === "suspect" && other.status === "suspect" && other.incarnation === rumour.incarnation

@@ -2,18 +2,21 @@ import type { MemberId } from "#shared/lib/ids.ts";
 
 import { drawSome } from "./draw-set.ts";
 
-/** How long none of those to whom links are kept may answer until others are tried, too. Milliseconds. */
+/** How long all preferred peers may be unreachable before other members are dialed. */
 const ALONE_MS_MAX = 30_000;
-/** Others that are called first; twice as many each time. */
+/** Number of extra members dialed at first; doubles at each step. */
 const FIRST = 4;
-/** Until more are called, as long as nobody at all answers, and once somebody does, who may be as lost as this host. Milliseconds. */
+/**
+ * Delay before dialing more members: with no connection at all, and when connected to a peer that may be equally
+ * isolated.
+ */
 const MORE_MS = 10_000;
 const MORE_MS_IN_COMPANY = 60_000;
 
 /**
- * Whom a host calls that reaches none of its neighbours and voters: what it knows of its cluster may be so old that few of them are left. First
- * some of the members, in the end all. When hundreds start at one time, nobody reaches his neighbours for a while, and if everybody then called
- * everybody, no link would come up for minutes.
+ * Picks extra members to dial when a host reaches none of its neighbors or voters, e.g. because its member list is
+ * outdated. The set grows gradually to all members: if hundreds of starting hosts each dialed all at once, no link
+ * would come up for minutes.
  */
 export class Search {
   readonly #random: () => number;
@@ -28,7 +31,7 @@ export class Search {
     this.#random = random;
   }
 
-  /** To whom links are to be kept now; `wanted` are those to whom they ought to be. */
+  /** Returns the peers to keep links to: the desired set, plus extra members while none of those is reachable. */
   links(
     wanted: ReadonlySet<MemberId>,
     {

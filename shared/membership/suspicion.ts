@@ -4,36 +4,40 @@ import type { MemberId } from "#shared/lib/ids.ts";
 export const PROBE_PERIOD_MS = 1000;
 
 /**
- * The longest pause that a healthy agent is allowed, whatever the size of its cluster: stalls of event loops of 0.6 s were
- * measured, and of schedulers on a busy core of 1 s. Milliseconds.
+ * Longest pause tolerated from a healthy agent, at any cluster size. Measured stalls: 0.6 s in event loops, 1 s on a
+ * busy core.
  */
 const PAUSE_MS = 3000;
 /**
- * What is added per decade of members, for the news to reach the suspect and its answer to come back: gossip to 3 members every
- * 200 ms multiplies those who know by up to four, so that a decade takes 0.35 s each way; the rest is for loss. memberlist
- * takes four probe periods per decade instead, for pause and news together: 8 s among 100, where this is 5 s. Milliseconds.
+ * Extra suspicion time per factor of ten in cluster size, for gossip to reach the suspect and return. Gossiping to 3
+ * members every 200 ms spreads up to fourfold per round, so 0.35 s each way; the rest allows for loss. memberlist uses
+ * four probe periods per factor of ten in total: 8 s for 100 members, versus 5 s here.
  */
 const NEWS_MS_PER_DECADE = 1000;
-/** Source: Lifeguard (Dadgar, Phillips, Currey, DSN-W 2018), section IV-B: β. */
+/**
+ * Ratio of maximum to minimum suspicion timeout: β in Lifeguard (Dadgar, Phillips, Currey, DSN-W 2018), section IV-B.
+ */
 const CEILING_FACTOR = 6;
-/** Accusers beside the first that shorten the wait to its floor. Source: memberlist, `SuspicionMult - 2`. */
+/**
+ * Independent confirmations that reduce the suspicion timeout to its minimum. Source: memberlist, `SuspicionMult - 2`.
+ */
 const CONFIRMATIONS = 2;
 
-/** Accusers beside the first that are worth waiting for; none in clusters too small to have them. */
+/** Returns how many confirmations of a suspicion to expect; 0 if the cluster is too small to provide them. */
 export function confirmationsWanted(members: number): number {
   return members - 2 < CONFIRMATIONS ? 0 : CONFIRMATIONS;
 }
 
 /**
- * How long a suspect has to refute before it is declared dead. Milliseconds.
+ * Returns how long a suspect has to refute before it is declared dead.
  *
- * A rumour needs on the order of log(members) rounds to reach everyone, so the wait grows with it. One accuser may itself
- * be what is slow: the wait starts at the ceiling and shrinks with every further, independent accuser (Lifeguard, section
- * IV-B). A lost connection is evidence of another kind: it halves the wait, and never makes it zero.
+ * Gossip takes O(log members) rounds, so the timeout grows accordingly. A single accuser may itself be slow, so the
+ * timeout starts at its maximum and shrinks with each independent confirmation (Lifeguard, section IV-B). A lost
+ * connection halves it.
  */
 export function suspicionMs(given: {
   readonly members: number;
-  /** Accusers beside the first. */
+  /** Number of suspecting members besides the first. */
   readonly confirmations: number;
   readonly connectionLost: boolean;
 }): number {
@@ -45,9 +49,8 @@ export function suspicionMs(given: {
   return Math.ceil(given.connectionLost ? wait / 2 : wait);
 }
 
-/** A suspicion under way. */
 export class Suspicion {
-  /** Who accused it first. */
+  /** The member that first raised the suspicion. */
   readonly accuser: MemberId;
   readonly #accusers = new Set<MemberId>();
   #sinceMs: number;
@@ -58,7 +61,7 @@ export class Suspicion {
     this.#sinceMs = nowMs;
   }
 
-  /** Counts an accuser; true if it is a new one and still shortens the wait, so that it is worth telling others. */
+  /** Records a confirmation. Returns true if it is new and shortens the timeout, and so should be gossiped. */
   confirm(accuser: MemberId, members: number): boolean {
     if (this.#accusers.has(accuser) || this.confirmations >= confirmationsWanted(members)) return false;
     this.#accusers.add(accuser);
@@ -69,7 +72,7 @@ export class Suspicion {
     return this.#accusers.size - 1;
   }
 
-  /** This agent itself stood still so long; the suspect could not be heard meanwhile. */
+  /** Extends the timeout by the length of a local stall, during which no refutation could be received. */
   postpone(byMs: number): void {
     this.#sinceMs += byMs;
   }

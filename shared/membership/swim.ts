@@ -9,37 +9,33 @@ import { Rumours } from "./rumours.ts";
 import { PROBE_PERIOD_MS } from "./suspicion.ts";
 import { isLive, MemberTable, rumourOf } from "./table.ts";
 
-/** How often the driver gives a tick, but for its rests. Milliseconds. */
+/** Interval between SWIM ticks, except while idle. */
 export const TICK_MS = 100;
-/** A probe as early as this is on time: else each would come a tick later in its period than the last one. Milliseconds. */
+/** How early a probe may start. Without this tolerance, each probe would drift one tick later than the last. */
 const EARLY_MS = TICK_MS / 2;
 const GOSSIP_PERIOD_MS = 200;
-/** Members told per gossip round. Source: memberlist `GossipNodes`. */
+/** Members contacted per gossip round. Source: memberlist `GossipNodes`. */
 const GOSSIP_FANOUT = 3;
-/** How often one of the dead is tried, so that a grave is never final. Milliseconds. */
+/** Interval between pings of a random dead member, so that it can be rediscovered. */
 const REVIVE_PERIOD_MS = 5000;
-/**
- * Whoever was heard this recently, by whatever it sends to this agent, need not be asked whether it is alive: a heartbeat of consensus, or
- * the answer to one, and its way. Milliseconds.
- */
+/** A member that sent any traffic this recently needs no probe. Covers one Raft heartbeat interval plus latency. */
 const JUST_HEARD_MS = 1100;
-/** Asked it is all the same as seldom as this: probes also compare tables, carry rumours and measure. Milliseconds. */
+/**
+ * Longest time for which a member's probes may be skipped; they also compare tables, carry gossip and measure clocks.
+ */
 const UNPROBED_MS_MAX = 10_000;
-/** A tick that comes later than this shows that the agent itself was slow: what is under way gets that much longer. Milliseconds. */
+/** Tick delay from which pending timeouts are extended by that delay, because this agent itself was slow. */
 const LATE_MS = 20;
-/** A tick that comes as late shows that it stood still, and is not to be trusted for a while. Milliseconds. */
+/** Tick delay that counts as a stall and degrades the local health score. */
 const STALL_MS = 250;
 /**
- * How many members that hear of a suspicion try the suspect themselves, on average. Two that find it silent bring the wait to
- * its floor; with five on average, fewer than two try in one case of 25. The number does not grow with the cluster.
+ * Average number of members that probe a suspect on receiving a suspicion, at any cluster size. Two confirmations
+ * minimize the timeout; with a mean of five, fewer than two probe in 1 of 25 cases.
  */
 const VERIFIERS = 5;
 
 export type SwimEvent =
-  /**
-   * `wallMs`: milliseconds since the epoch. It decides nothing but whose turn it is to be probed, and may jump. `lateMs`: by how
-   * much the tick comes later than it should have.
-   */
+  /** Timer tick. `wallMs` (epoch time) only selects the probe target and may jump. `lateMs` is the timer's delay. */
   | { readonly type: "tick"; readonly nowMs: number; readonly wallMs: number; readonly lateMs: number }
   | {
       readonly type: "received";
@@ -47,7 +43,7 @@ export type SwimEvent =
       readonly message: SwimMessage;
       readonly nowMs: number;
     }
-  /** Who belongs to the cluster, by the registry, this agent among them; nobody when it belongs to none. And who of them votes. */
+  /** Sets the members, including this agent, and the voters from the registry. Empty outside a cluster. */
   | {
       readonly type: "members";
       readonly peers: readonly MemberId[];
@@ -55,9 +51,9 @@ export type SwimEvent =
     }
   | { readonly type: "connected"; readonly peer: MemberId; readonly nowMs: number }
   | { readonly type: "disconnected"; readonly peer: MemberId; readonly nowMs: number }
-  /** This member leaves the cluster for good. Stopping is not leaving. */
+  /** This member leaves the cluster permanently. Not sent on an ordinary shutdown. */
   | { readonly type: "leave" }
-  /** It is not let go, and takes its goodbye back. */
+  /** Withdraws a leave announcement after the removal failed. */
   | { readonly type: "stay" };
 
 export type SwimEffect =
@@ -66,19 +62,21 @@ export type SwimEffect =
 
 export interface MemberView {
   readonly status: Status;
-  /** 0: nobody has heard of it yet. */
+  /** SWIM incarnation number; 0 if the member has never been seen. */
   readonly incarnation: number;
-  /** When there was last proof of life, direct or by rumour; null if never. Same clock as the events. */
+  /** When the member was last known alive, directly or by gossip, on the events' clock; null if never. */
   readonly heardMs: number | null;
 }
 
 /**
- * Who is there: SWIM with Lifeguard's extensions, as one agent runs it. Pure: time comes with the events, chance from the
- * function given, and what is to be sent goes out as effects.
+ * SWIM failure detection with the Lifeguard extensions. Pure: time arrives with events, randomness is injected, and
+ * messages are returned as effects.
  *
- * Source: Das, Gupta, Motivala, "SWIM" (DSN 2002); Dadgar, Phillips, Currey, "Lifeguard" (DSN-W 2018); constants of HashiCorp's memberlist.
- * Invariants: only members of the registry are known; only a member raises its own incarnation; nobody is declared dead
- * before a suspicion ran out; it elects nobody.
+ * Sources: Das, Gupta, Motivala, "SWIM" (DSN 2002); Dadgar, Phillips, Currey, "Lifeguard" (DSN-W 2018); constants from
+ * HashiCorp's memberlist.
+ *
+ * Invariants: only registry members are tracked; only a member raises its own incarnation; a member is declared dead
+ * only after a suspicion expires; SWIM elects no leader.
  */
 export class Swim {
   readonly #self: MemberId;
@@ -97,9 +95,10 @@ export class Swim {
   #effects: SwimEffect[] = [];
 
   /**
-   * `incarnation` must outrank all that this member had in earlier lives. `random` gives numbers in [0, 1). `heardMsAgo`: how
-   * long ago anything came from a member, by whatever protocol; without it, nothing counts but what this one brings. `mayAccuse`: whether
-   * the silence of a member says anything about it; without it, always.
+   * @param options.incarnation Must exceed every incarnation of this member's earlier runs.
+   * @param options.random Returns numbers in [0, 1).
+   * @param options.heardMsAgo Time since any traffic from a member. By default only SWIM messages count.
+   * @param options.mayAccuse Whether an unresponsive member may be suspected. Defaults to always.
    */
   constructor(options: {
     readonly self: MemberId;
@@ -136,23 +135,23 @@ export class Swim {
     return this.#incarnation;
   }
 
-  /** 0 (well) to 8 (very slow): how far this agent distrusts itself. */
+  /** Local health score, from 0 (healthy) to 8 (very slow). */
   get health(): number {
     return this.#prober.health.score;
   }
 
-  /** For how long ticks would bring nothing, unless another event comes first; 0 while anything is under way. Milliseconds. */
+  /** How long ticks can be skipped unless another event arrives; 0 while probes, suspicions or gossip are pending. */
   get restMs(): number {
     if (this.#prober.busy || this.#members.suspects().size > 0 || this.#rumours.waiting) return 0;
     return Math.max(0, Math.min(this.#nextProbeMs - EARLY_MS, this.#nextReviveMs) - this.#nowMs);
   }
 
-  /** With whom this agent deals of itself. The same object until that may have changed. */
+  /** The peers that this agent probes and links to. Returns the same object until they may have changed. */
   get neighbourhood(): Pick<Neighbourhood, "near" | "links"> {
     return this.#members.neighbourhood;
   }
 
-  /** Null for a stranger. Of itself an agent knows that it is alive. */
+  /** Returns a member's status, or null for a non-member. This agent itself is always alive unless it has left. */
   view(peer: MemberId): MemberView | null {
     if (peer !== this.#self) return this.#members.get(peer) ?? null;
     return { status: this.#left ? "left" : "alive", incarnation: this.#incarnation, heardMs: this.#nowMs };
@@ -208,12 +207,12 @@ export class Swim {
     if (this.#nowMs >= this.#nextReviveMs) {
       this.#nextReviveMs = this.#nowMs + REVIVE_PERIOD_MS;
       const one = this.#members.oneDead();
-      // Not as a probe: its silence proves nothing new about anybody. Sequence 0 pairs with no probe.
+      // Use sequence 0, which matches no probe: a missing ack from a dead member proves nothing new.
       if (one !== null) this.#ping(one, 0);
     }
   }
 
-  /** Consensus makes its members speak to each other every second: a probe would tell nothing new. */
+  /** Returns whether recent traffic, such as Raft heartbeats, makes probing this peer unnecessary. */
   #needsNoProbe(peer: MemberId): boolean {
     const held = this.#members.get(peer);
     if (held?.status !== "alive" || held.probedMs === null) return false;
@@ -232,7 +231,7 @@ export class Swim {
     }
   }
 
-  /** After a stall of its own (a busy loop, SIGSTOP) an agent has heard nobody, and must not blame others for it. */
+  /** Extends timeouts after a local stall (busy event loop, SIGSTOP), so that healthy peers are not suspected. */
   #forgiveStall(lateMs: number): void {
     if (lateMs < LATE_MS) return;
     if (lateMs >= STALL_MS) this.#prober.health.worse();
@@ -242,11 +241,11 @@ export class Swim {
 
   #receive(from: MemberId, message: SwimMessage): void {
     const sender = this.#members.get(from);
-    if (sender === undefined) return; // A stranger, or itself.
+    if (sender === undefined) return; // Ignore messages from non-members and from this agent itself.
     this.#members.setLost(from, false);
     this.#members.heard(from, this.#nowMs);
     if (message.type === "ack") this.#acked(from, message.seq);
-    // What a member says of itself needs no rumour; a goodbye comes as one.
+    // A higher incarnation in the sender's own message implies `alive`; a leave arrives as a gossip update.
     if (message.incarnation > sender.incarnation) {
       this.#apply({ peer: from, status: "alive", incarnation: message.incarnation });
     }
@@ -288,14 +287,14 @@ export class Swim {
       this.#prober.forget(gone);
     }
     if (peers.length > 0) return;
-    // Out of one cluster it may join another, or this one anew: its goodbye is over, and outranked.
+    // Clear the `left` status and supersede it with a new incarnation, so that this host can join a cluster again.
     this.#rumours.forget(this.#self);
     this.#left = false;
     this.#incarnation += 1;
     this.#members.putSelf("alive", this.#incarnation);
   }
 
-  /** Shows itself to whoever came (back); an exchange with one of them ends a partition for both sides. */
+  /** Pings a newly connected peer. If it was not known alive, syncs tables, which heals a partition for both sides. */
   #connected(peer: MemberId): void {
     const held = this.#members.get(peer);
     if (held === undefined) return;
@@ -319,12 +318,12 @@ export class Swim {
     this.#apply({ peer, status: "suspect", incarnation: held.incarnation, by: this.#self });
   }
 
-  /** Of an exchange: who is new learns of all that live, which is no news to the others. */
+  /** Returns whether a synced entry merely introduces a live member to this agent, so that it need not be gossiped. */
   #isOld({ peer, status }: Rumour): boolean {
     return status === "alive" && this.#members.get(peer)?.incarnation === 0;
   }
 
-  /** Takes news in, whoever it is from, and passes on what was new. */
+  /** Merges a status update from any source, and gossips it if it is new. */
   #apply(rumour: Rumour, isOld = false): void {
     if (rumour.peer === this.#self) {
       this.#answerForSelf(rumour);
@@ -344,19 +343,19 @@ export class Swim {
     this.#effects.push({ type: "changed", peer: rumour.peer });
   }
 
-  /** Some of those who hear of a suspicion try the suspect at once: either way the matter is soon decided. */
+  /** Probes a newly suspected member with some probability, so that the suspicion is settled quickly. */
   #verify(suspect: MemberId): void {
     if (this.#members.verifies(suspect, VERIFIERS)) this.#prober.start(suspect, this.#nowMs);
   }
 
-  /** Refutes what is wrongly said of this agent, by an incarnation above it (SWIM, section 4.2). */
+  /** Refutes a false status about this agent by raising its incarnation (SWIM, section 4.2). */
   #answerForSelf(rumour: News): void {
     if (this.#left) return;
     const harmless = rumour.status === "alive" && rumour.incarnation <= this.#incarnation;
     if (harmless || rumour.incarnation < this.#incarnation) return;
     this.#incarnation = rumour.incarnation + 1;
     this.#tellOwn();
-    this.#prober.health.worse(); // Others found this agent slow; Lifeguard, section IV-A.
+    this.#prober.health.worse(); // Being suspected suggests that this agent is slow (Lifeguard, section IV-A).
   }
 
   #own(): Rumour {
@@ -373,7 +372,10 @@ export class Swim {
     this.#send(to, { type: "ping", seq, table: this.#members.hashes.whole });
   }
 
-  /** Whoever is suspected hears it first, with any message to it (Lifeguard, section IV-C: buddy system). */
+  /**
+   * Sends a message with piggybacked gossip, always including any suspicion of the recipient (Lifeguard, section IV-C:
+   * buddy system).
+   */
   #send(to: MemberId, body: SwimBody): void {
     const held = this.#members.get(to);
     const rumours = [...this.#rumours.take(RUMOURS_PER_MESSAGE, this.#members.liveCount())];

@@ -8,45 +8,44 @@ import { Neighbourhood } from "./neighbourhood.ts";
 import { Rings } from "./rings.ts";
 import { Suspicion } from "./suspicion.ts";
 
-/** What this agent holds of one other member. */
+/** This agent's SWIM state for one other member. */
 export interface Held {
   readonly status: Status;
-  /** 0: nobody has heard of it yet. */
+  /** SWIM incarnation number; 0 if the member has never been seen. */
   readonly incarnation: number;
-  /** When there was last proof of life, direct or by rumour; null if never. */
+  /** When the member was last known alive, directly or by gossip; null if never. */
   readonly heardMs: number | null;
-  /** When the member last answered a probe; null if never. Its own probes do not count: only a round trip measures its clock. */
+  /**
+   * When the member last acknowledged a probe, or null. Its own probes do not count, as only a round trip measures its
+   * clock.
+   */
   readonly probedMs: number | null;
-  /** Of a suspect only. */
+  /** Set only while the member is suspect. */
   readonly suspicion: Suspicion | null;
-  /** Its connection to this agent is known to be gone. */
+  /** Whether the connection to the member is known to be down. */
   readonly lost: boolean;
 }
 
 type Entry = { -readonly [K in keyof Held]: Held[K] };
 
-/** Whether a member takes part, as far as is known. */
 export function isLive(status: Status): boolean {
   return status === "alive" || status === "suspect";
 }
 
-/**
- * The other members of the cluster, and who of them is next. What is done per message or tick costs the same however many
- * members there are.
- */
+/** SWIM table of the other members, with target selection. Work per message or tick does not grow with the cluster. */
 export class MemberTable {
   readonly #self: MemberId;
   readonly #random: () => number;
   readonly #members = new Map<MemberId, Entry>();
   readonly #hashes = new BucketHashes();
   readonly #live: DrawSet;
-  /** Live, and messages can be expected to get there. */
+  /** Live members whose connection is not known to be down. */
   readonly #able: DrawSet;
   readonly #dead: DrawSet;
   readonly #suspects = new Map<MemberId, Suspicion>();
   readonly #rings = new Rings();
   #voters: ReadonlySet<MemberId> = new Set();
-  /** Null: to be made anew. */
+  /** Cached peer topology; null when it must be recomputed. */
   #neighbourhood: Neighbourhood | null = null;
 
   constructor(self: MemberId, random: () => number) {
@@ -65,17 +64,17 @@ export class MemberTable {
     return this.#suspects;
   }
 
-  /** Fingerprints of what is held of everybody that was heard of, this agent included. */
+  /** Hashes of the entries of all members seen so far, including this agent. */
   get hashes(): Pick<BucketHashes, "whole" | "buckets" | "differing"> {
     return this.#hashes;
   }
 
-  /** What this agent says of itself, for the fingerprints. */
+  /** Updates this agent's own entry in the table hashes. */
   putSelf(status: Status, incarnation: number): void {
     this.#hashes.set(this.#self, `${status} ${incarnation}`);
   }
 
-  /** Takes news of a member of the table. */
+  /** Stores a status update for a known member. */
   put(rumour: Rumour, nowMs: number): void {
     const { peer, status, incarnation } = rumour;
     const held = this.#members.get(peer);
@@ -93,7 +92,7 @@ export class MemberTable {
     if (held !== undefined) held.heardMs = nowMs;
   }
 
-  /** A probe has come from it, or its answer to one. */
+  /** Records when the member last acknowledged a probe. */
   probed(peer: MemberId, nowMs: number): void {
     const held = this.#members.get(peer);
     if (held !== undefined) held.probedMs = nowMs;
@@ -106,7 +105,7 @@ export class MemberTable {
     this.#mark(peer, held);
   }
 
-  /** Exactly these belong to the cluster now; returns those that do no more. A new one counts as alive until it is silent. */
+  /** Replaces the member list and returns the removed members. A new member counts as alive until a probe fails. */
   replace(peers: readonly MemberId[], voters: readonly MemberId[] = []): readonly MemberId[] {
     this.#neighbourhood = null;
     this.#voters = new Set(voters);
@@ -135,7 +134,7 @@ export class MemberTable {
     return gone;
   }
 
-  /** What is held of the other members in these parts of the table, as it is told. */
+  /** Returns the other members' entries in these buckets as gossip updates. */
   rumoursIn(buckets: readonly number[]): Rumour[] {
     const wanted = new Set(buckets);
     const out: Rumour[] = [];
@@ -145,12 +144,12 @@ export class MemberTable {
     return out;
   }
 
-  /** Members that take part now, this agent included. */
+  /** Returns the number of alive or suspect members, including this agent. */
   liveCount(): number {
     return this.#live.size + 1;
   }
 
-  /** With whom this agent deals of itself. The same object until that may have changed. */
+  /** The peers that this agent probes and links to. Returns the same object until they may have changed. */
   get neighbourhood(): Neighbourhood {
     this.#neighbourhood ??= new Neighbourhood(
       this.#self,
@@ -164,24 +163,24 @@ export class MemberTable {
     return this.#neighbourhood;
   }
 
-  /** Up to `count` members at random that take part and to whom messages can be expected to get. */
+  /** Returns up to `count` random live, reachable members. */
   pick(count: number, except: MemberId | null): readonly MemberId[] {
     return this.#able.draw(count, except);
   }
 
-  /** Up to `count` members at random to be told of news: those that this agent deals with, and to whom messages can be expected to get. */
+  /** Returns up to `count` random reachable neighbors to gossip to. */
   listeners(count: number): readonly MemberId[] {
     const { near } = this.neighbourhood;
     return near === null ? this.pick(count, null) : this.#draw(count, [...near]);
   }
 
-  /** Up to `count` members at random that can ask that one in this agent's place. */
+  /** Returns up to `count` random members that can probe the target indirectly. */
   helpers(count: number, target: MemberId): readonly MemberId[] {
     const able = this.neighbourhood.helpersFor(target);
     return able === null ? this.pick(count, target) : this.#draw(count, able);
   }
 
-  /** One of the dead at random, to whom there may be a link; null when there are none. */
+  /** Returns a random dead member among those that this agent keeps links to, or null. */
   oneDead(): MemberId | null {
     const { links } = this.neighbourhood;
     if (links === null) return this.#dead.draw(1, null)[0] ?? null;
@@ -189,7 +188,7 @@ export class MemberTable {
     return dead[Math.floor(this.#random() * dead.length)] ?? null;
   }
 
-  /** Whether a chance comes true that this many of all who may try a suspect themselves are meant to have. */
+  /** Randomly decides whether to probe a suspect, so that on average `expected` of its neighbors do. */
   verifies(suspect: MemberId, expected: number): boolean {
     const { near } = this.neighbourhood;
     if (near?.has(suspect) === false) return false;
@@ -212,7 +211,6 @@ export class MemberTable {
   }
 }
 
-/** What is held of a member, as it is told. */
 export function rumourOf(
   peer: MemberId,
   { status, incarnation, suspicion }: Pick<Held, "status" | "incarnation" | "suspicion">,

@@ -4,7 +4,7 @@ import { Type, type Static } from "typebox";
 const Text = Type.String({ maxLength: 4096 });
 const Bytes = Type.Integer({ minimum: 0 });
 
-/** A name that is a folder, too. */
+/** A backup id, which is also used as a directory name. */
 const BackupId = Type.String({ pattern: "^[A-Za-z0-9][A-Za-z0-9._-]{0,400}$" });
 
 const Limit = Type.Union([Type.Number(), Type.Null()]);
@@ -14,7 +14,7 @@ const BackupSettings = Type.Object({
   name: Type.Union([Text, Type.Null()]),
   promise: Type.Enum(["fast", "safe"]),
   copies: Type.Integer({ minimum: 1 }),
-  /** Bytes. */
+  /** Memory limit in bytes. */
   memory: Limit,
   port: Limit,
   readPort: Limit,
@@ -28,7 +28,7 @@ export type BackupSettings = Readonly<Static<typeof BackupSettings>>;
 /** The format of a backup whose files are encrypted. Versions before 0.4 neither list nor restore it. */
 export const ENCRYPTED_VERSION = 2;
 
-/** All data of a replica set as of one moment. What is told of it stands beside its files. */
+/** Manifest of a point-in-time backup of a replica set, stored next to its files. */
 export const DatabaseBackup = Type.Object({
   version: Type.Enum([1, ENCRYPTED_VERSION]),
   id: BackupId,
@@ -38,14 +38,14 @@ export const DatabaseBackup = Type.Object({
   host: Text,
   engine: EngineKind,
   engineVersion: Text,
-  /** Milliseconds since the epoch. */
+  /** Backup time in milliseconds since the epoch. */
   at: Type.Integer(),
-  /** How far the data goes, in the engine's own terms. */
+  /** Engine-specific replication position of the backed-up data. */
   position: Text,
   bytes: Bytes,
-  /** Of the names, sizes and checksums of all files. */
+  /** Checksum over the names, sizes and checksums of all files. */
   sha256: Text,
-  /** How much memory it took where it was loaded, about. */
+  /** Approximate memory that the data uses when loaded. */
   memoryBytes: Type.Number(),
   files: Type.Array(
     Type.Object({
@@ -55,9 +55,9 @@ export const DatabaseBackup = Type.Object({
     }),
     { maxItems: 100_000 },
   ),
-  /** `opened`: an engine has loaded it. `read`: there was not enough memory for that, so every record was only read. */
+  /** How the backup was verified: `opened` by an engine, or only `read` record by record for lack of memory. */
   checked: Type.Enum(["opened", "read"]),
-  /** That has asked for it; null: it was time for one. */
+  /** The job that requested the backup, or null for a scheduled one. */
   job: Type.Union([Type.Integer(), Type.Null()]),
   /** Absent in backups from before 0.4; those versions ignore the field. */
   settings: Type.Optional(BackupSettings),

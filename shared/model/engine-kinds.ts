@@ -5,25 +5,25 @@ import { CLOCKS, OFFSETS, type Measure } from "./positions.ts";
 export const EngineKind = Type.Enum(["tarantool", "redis"]);
 export type EngineKind = Static<typeof EngineKind>;
 
-/** What the cluster has to know of a database engine. How one is driven is in agent/databases/engines/kinds.ts. */
+/** Engine properties that cluster logic depends on. The drivers are in agent/databases/engines/kinds.ts. */
 interface EngineKindTraits {
-  /** How the positions of its data are compared. */
+  /** Compares the engine's replication positions. */
   readonly measure: Measure;
-  /** What they count. */
+  /** Unit of the engine's replication positions. */
   readonly unit: "bytes" | "changes";
-  /** Whether it can answer a write once most nodes of its set have it. For others the port of the set does: see keepsQuorum. */
+  /** Whether the engine supports quorum writes itself. Otherwise the proxy provides them: see `keepsQuorum`. */
   readonly hasQuorum: boolean;
-  /** Whether vshard can spread data over its sets. */
+  /** Whether vshard can shard data across this engine's replica sets. */
   readonly shards: boolean;
-  /** Whether its data has the uuid of its set in it, so that the set needs one. */
+  /** Whether the engine stores the replica set's uuid in its data, so that the set must have one. */
   readonly knowsItsSet: boolean;
-  /** The option that limits the memory of its data, and what that is unless it is set. Bytes; null: no limit. */
+  /** The memory limit option and its default. Null means unlimited. */
   readonly memory: { readonly option: string; readonly usual: number | null };
-  /** What brings it, as Debian calls that. */
+  /** Debian package that provides the engine. */
   readonly package: string;
-  /** Its program, by any of these names: the first one that a host has. */
+  /** Names of the engine's binary. The first one found on a host is used. */
   readonly programs: readonly [string, ...string[]];
-  /** Whether files of the operator tell the agent how to get into one that others have set up. */
+  /** Whether operator-supplied files give the agent access to an externally managed database. */
   readonly hasAccessFiles: boolean;
 }
 

@@ -1,92 +1,95 @@
 import { Type, type Static } from "typebox";
 
-/** How far a database's data goes. Only its engine can read it; it travels between hosts as a text. */
+/** A database's replication position, as an engine-specific string. */
 export type Position = string;
 
 const Text = Type.String({ maxLength: 4096 });
 const OrNull = <S extends Parameters<typeof Type.Union>[0][number]>(schema: S) =>
   Type.Union([schema, Type.Null()]);
 
-/** How the connection to another database of the set is. */
+/** Status of the replication link to another member of the set. */
 const ReplicationLink = Type.Object({
   uuid: OrNull(Text),
   address: OrNull(Text),
-  /** The engine's own word: `follow`, `disconnected`, `online`, … */
+  /** Engine-specific link state, such as `follow`, `disconnected` or `online`. */
   state: Text,
-  /** How far it is behind. Null when the engine does not tell. Seconds. */
+  /** Replication lag, or null if the engine does not report it. */
   lagS: OrNull(Type.Number()),
-  /** The engine's words, when something is wrong. */
+  /** The engine's error message, or null if the link is healthy. */
   error: OrNull(Text),
 });
 export type ReplicationLink = Readonly<Static<typeof ReplicationLink>>;
 
-/** Whether writes come over it as they are made. One that still brings the first data has no error, and no lag either. */
+/** Returns whether the link is streaming live writes. A link in its initial sync has neither error nor lag. */
 export function isStreaming(link: ReplicationLink | undefined): link is ReplicationLink & { lagS: number } {
   return link?.error === null && link.lagS !== null;
 }
 
-/** The last restore of a replica set that data goes back to: see Master in the registry. */
+/** Identifies the replica set restore that data derives from. See `Master` in the registry. */
 export const Generation = Type.Object({ replicaset: Text, index: Type.Integer({ minimum: 0 }) });
 export type Generation = Readonly<Static<typeof Generation>>;
 
-/** What a database says of itself. */
+/** A database's self-reported status. */
 const EngineReport = Type.Object({
   uuid: OrNull(Text),
   version: Text,
-  /** False until it was configured for the first time. */
+  /** False until the database has been configured once. */
   configured: Type.Boolean(),
   takesWrites: Type.Boolean(),
   position: Text,
-  /** Ids of the history of its data: whoever shares one has data in common with it. Absent: it has no data that anybody could miss. None: it has not loaded its data yet. */
+  /**
+   * Replication history ids; nodes that share one have data in common. Absent if there is no data worth keeping, empty
+   * while loading.
+   */
   history: Type.Optional(Type.Array(Text, { maxItems: 4 })),
-  /** Since it restarted, it cannot tell its position itself: this is what its agent had noted, and its data goes at least that far. */
+  /** Set if the engine lost its position in a restart. `position` is then a lower bound recorded by the agent. */
   restored: Type.Optional(Type.Literal(true)),
   /**
-   * With `restored`: until when its data is complete, by its host's clock. With a journal on the disk that is when its agent noted the position
-   * last, without one when the data was saved last. Milliseconds since 1970.
+   * With `restored`: the time up to which the data is complete, in epoch milliseconds by the host's clock. That is when
+   * the agent last recorded the position or, without a journal, when the data was last saved.
    */
   dataAt: Type.Optional(Type.Number()),
-  /** With `restored`: its data goes no further than that. Absent: nobody knows. */
+  /** With `restored`: an upper bound on the position. Absent if unknown. */
   atMost: Type.Optional(Text),
-  /** With `restored`: it has got no write after its position. */
+  /** With `restored`: set if the database received no write after `position`. */
   isAll: Type.Optional(Type.Literal(true)),
-  /** It knows its position, and has got nothing since it restarted: it may have had more, which was not on its disk yet. */
+  /** Set if the position is known but nothing has arrived since a restart, so unflushed writes may be missing. */
   reloaded: Type.Optional(Type.Literal(true)),
-  /** Grows with each master whose writes its data has. Absent: its engine does not tell. */
+  /** Increases with each primary whose writes the data contains. Absent if the engine does not report it. */
   turn: Type.Optional(Type.Number()),
-  /** It has writes that its master lacks, or cannot take those of its master: it follows nobody. */
+  /** Set if replication stopped because the node has writes that its primary lacks, or cannot apply the primary's. */
   diverged: Type.Optional(Type.Literal(true)),
-  /** It can take no writes before another one has: it ended while some waited for replicas. */
+  /** Set if the node stopped while writes awaited replicas. It cannot accept writes until another node has. */
   stuck: Type.Optional(Type.Literal(true)),
-  /** Absent: its data has never been that of a backup. */
+  /** Absent if the data never came from a restored backup. */
   generation: Type.Optional(Generation),
-  /** Why it refuses writes although it may take them: its memory is full, or its disk. */
+  /** Why a writable database still rejects writes: its memory or disk is full. */
   refuses: Type.Optional(Text),
-  /** What its operator should know although it serves: what it cannot do, and why. */
+  /** A non-fatal limitation of the database and its cause, for the operator. */
   warning: Type.Optional(Text),
-  /** It speaks TLS where it is reached. */
+  /** Set if the database's port uses TLS. */
   tls: Type.Optional(Type.Literal(true)),
   /** Redis users that may write although muster does not manage them. Absent: none. */
   otherWriters: Type.Optional(Type.Array(Type.String())),
-  /** It answers a write only once enough replicas have it. */
+  /** Set if the database acknowledges a write only once enough replicas have it. */
   promise: Type.Optional(Type.Literal("safe")),
-  /** Its host has agreed that the master of its set goes on for now, without a majority. */
+  /** Set while this node's host grants the primary a failsafe lease. */
   agreed: Type.Optional(Type.Literal(true)),
-  /** How much memory its data takes. */
+  /** Memory used by the database's data. */
   dataBytes: Type.Optional(Type.Number()),
-  /** What its process has counted since its start, and holds now. Absent: its engine does not tell. */
+  /** Counters since process start, and current gauges. Absent if the engine does not report them. */
   counts: Type.Optional(
     Type.Object({
       keys: Type.Number(),
-      /** Bytes, with all that it needs beside its data. */
+      /** Memory in use in bytes, including overhead. */
       memory: Type.Number(),
       requests: Type.Number(),
-      /** Reads of keys that were there, and of others. */
+      /** Key lookups that found a key, and that did not. */
       hits: Type.Number(),
       misses: Type.Number(),
       evicted: Type.Number(),
       expired: Type.Number(),
-      /** Bytes. */
+      /** Network traffic in bytes. */
       received: Type.Number(),
       sent: Type.Number(),
     }),
@@ -94,47 +97,47 @@ const EngineReport = Type.Object({
   requestsPerSecond: Type.Number(),
   connections: Type.Number(),
   uptimeS: Type.Number(),
-  /** To the databases that it replicates from or to. */
+  /** The database's upstream and downstream replication links. */
   replication: Type.Array(ReplicationLink, { maxItems: 64 }),
 });
 export type EngineReport = Readonly<Static<typeof EngineReport>>;
 
-/** Data that a database had before it was made anew. */
+/** A copy of a database's data from before it was reinitialized. */
 const EngineCopy = Type.Object({
   name: Text,
-  /** The folder on its host. */
+  /** Directory of the retained data on its host. */
   path: Text,
   atMs: Type.Number(),
   bytes: Type.Number(),
-  /** Why the database gave it up. */
+  /** Why the data was set aside. */
   reason: Text,
 });
 export type EngineCopy = Readonly<Static<typeof EngineCopy>>;
 
-/** What an agent says of a database on its host. */
+/** An agent's status report for a database on its host. */
 export const EngineStatus = Type.Object({
-  /** That of the node. */
+  /** The node's uuid. */
   uuid: Text,
-  /** The configuration version that it follows; null: none yet, or it is not registered. */
+  /** The configuration version that the node has applied. Null if none, or if it is not registered. */
   applied: OrNull(Type.Integer({ minimum: 0 })),
-  /** Why it does not follow the newest one. */
+  /** Why the node has not applied the newest configuration version. */
   error: OrNull(Text),
-  /** Null while it does not answer. */
+  /** Null while the database is unresponsive. */
   report: OrNull(EngineReport),
-  /** The version that it would start with now, where that is another one than it runs. */
+  /** The installed engine version, if it differs from the running one. */
   installed: Type.Optional(Text),
-  /** Its process is the agent's user, though it could be another one: see agent/databases/moving.ts. */
+  /** Set if the process runs as the agent's user but could be isolated. See agent/databases/moving.ts. */
   beside: Type.Optional(Type.Literal(true)),
-  /** The newest last; absent: there are none. */
+  /** Retained data copies, newest last. Absent if there are none. */
   copies: Type.Optional(Type.Array(EngineCopy, { maxItems: 64 })),
-  /** Of the data of its replica set. Absent: it needs none. */
+  /** Backup status of the node's replica set. Absent if it needs no backups. */
   backup: Type.Optional(
     Type.Object({
-      /** When the newest one was made that is known of, and the newest one that this host itself can reach. Milliseconds since the epoch. */
+      /** Times of the newest known backup and of the newest that this host can access, in epoch milliseconds. */
       newestMs: OrNull(Type.Number()),
       ownMs: OrNull(Type.Number()),
       isLate: Type.Boolean(),
-      /** Why there is no newer one, and since when that is known. Milliseconds since the epoch. */
+      /** Cause and time (epoch milliseconds) of the last backup failure. */
       error: OrNull(Text),
       failedMs: Type.Optional(Type.Number()),
     }),

@@ -3,12 +3,12 @@ import { Value } from "typebox/value";
 
 import { nearest } from "#shared/lib/nearest.ts";
 
-/** The fields of an object that people write: what each must be, and the same in words that follow the value. */
+/** Validation rules for a user-written object: each field's schema, and an error phrase that follows the value. */
 export type Fields = Readonly<Record<string, { readonly schema: TSchema; readonly rule: string }>>;
 
 type Item = Readonly<Record<string, unknown>>;
 
-/** The object as it was meant: what a template had nothing for is left out, and numbers, `true` and `false` may be in quotes. */
+/** Drops null and empty values, as left by templates, and parses quoted integers and booleans. */
 export function meantFields(item: Item, fields: Fields): Item {
   const given = Object.entries(item).filter(([, value]) => value !== null && value !== "");
   return Object.fromEntries(
@@ -26,7 +26,7 @@ function meantText(text: string, type: unknown): unknown {
   return trimmed;
 }
 
-/** What is wrong with an object that somebody wrote, field by field. */
+/** Yields a validation error for each missing, unknown or invalid field. */
 export function* brokenFields(item: Item, fields: Fields, required: readonly string[]): Generator<string> {
   for (const key of required) if (!Object.hasOwn(item, key)) yield `\`${key}\` is missing`;
   for (const [key, value] of Object.entries(item)) {

@@ -2,7 +2,7 @@ import { Type, type Static } from "typebox";
 
 import { HOST_ADDRESSES_MAX } from "#shared/lib/limits.ts";
 
-// What a host is, as its own agent sees it. Host-owned facts: one writer, gossiped to all. All sizes in bytes.
+// Host inventory facts, written only by the host's own agent and gossiped to all. Sizes are in bytes.
 
 const Text = Type.String({ maxLength: 1024 });
 const Bytes = Type.Number({ minimum: 0 });
@@ -35,7 +35,7 @@ export const StoragePath = Type.Object({
 });
 export type StoragePath = Static<typeof StoragePath>;
 
-/** What seldom changes: collected at start, on demand, and when something changed. */
+/** Facts that rarely change. Collected at startup, on request, and after a change. */
 export const StaticFacts = Type.Object({
   cpu: Type.Object({
     /** Logical cores this agent may use (affinity and cgroup quota respected). */
@@ -49,7 +49,7 @@ export const StaticFacts = Type.Object({
   }),
   memory_total: Bytes,
   os: Type.Object({
-    /** As people write it: `Debian GNU/Linux 12 (bookworm)`. */
+    /** Human-readable OS version, such as `Debian GNU/Linux 12 (bookworm)`. */
     version: Text,
     family: Nullable(Text),
     name: Nullable(Text),
@@ -64,7 +64,7 @@ export const StaticFacts = Type.Object({
 });
 export type StaticFacts = Static<typeof StaticFacts>;
 
-/** What is polled (every 10 s). */
+/** Facts that are polled every 10 s. */
 export const LiveFacts = Type.Object({
   memory_free: Bytes,
   /** Load averages over 1, 5 and 15 minutes. */
@@ -85,7 +85,7 @@ export const HostFacts = Type.Object({
   live: LiveFacts,
   /** Names of probes whose last run failed or timed out; their values are the last good ones. */
   stale: Type.Array(Type.String({ maxLength: 64 }), { maxItems: 32 }),
-  /** When these were collected, by this host's own clock. Milliseconds since the epoch. */
+  /** When the facts were collected, in epoch milliseconds by the host's clock. */
   collected_at_ms: Type.Number(),
 });
 export type HostFacts = Static<typeof HostFacts>;

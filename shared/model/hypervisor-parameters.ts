@@ -1,15 +1,15 @@
 import { nearest } from "#shared/lib/nearest.ts";
 
-// What the owner of a virtual machine may say about it, by Ganeti's names (gnt-instance(8), `hvparams`). Nothing here names a file or a program of the
-// host: those are for its own settings to say.
+// Hypervisor parameters that a VM's owner may set, under Ganeti's names (gnt-instance(8), `hvparams`). None may name a
+// host file or program: those come only from the host's configuration.
 
 type Value = string | number | boolean;
 
 interface Parameter {
-  /** Of the type that Ganeti's clients expect. */
+  /** The default, in the type that Ganeti clients expect. */
   readonly usual: Value;
   readonly form: RegExp;
-  /** The same in words. */
+  /** Human-readable description of `pattern`. */
   readonly rule: string;
 }
 
@@ -28,20 +28,20 @@ const flag = (usual: boolean): Parameter => ({ usual, form: /^(?:true|false)$/, 
 const PARAMETERS = {
   /** Empty: KVM where it works, else emulation. */
   kvm_flag: oneOf("", "enabled", "disabled"),
-  /** One that all hosts have, so that a guest can move between them; `host` is faster. */
+  /** The default CPU model works on all hosts, so guests can migrate. `host` is faster. */
   cpu_type: { usual: "Nehalem", form: /^\w[\w.-]{0,63}$/, rule: "a name that qemu -cpu help lists" },
-  /** Empty: the newest that its host has when it starts. */
+  /** If empty, the VM uses its host's newest machine version at startup. */
   machine_version: { usual: "", form: /^(?:pc-i440fx-[\w.-]{1,32})?$/, rule: "like pc-i440fx-7.2" },
-  /** After those of its system, where that has a kernel of its own. */
+  /** Appended to the system's kernel arguments, if the system boots a kernel directly. */
   kernel_args: { usual: "", form: /^[ -~]*$/, rule: "one line of ASCII" },
   root_path: { usual: "", form: /^[\w/=.:-]*$/, rule: "a device of the guest" },
   nic_type: oneOf("paravirtual", "e1000", "rtl8139"),
   use_localtime: flag(false),
-  /** How long it may stand still when it moves. Milliseconds. */
+  /** Maximum pause during live migration, in milliseconds. */
   migration_downtime: { usual: 100, form: /^[1-9]\d{0,5}$/, rule: "milliseconds" },
-  /** MiB a second; 0: as fast as it goes. */
+  /** Migration bandwidth in MiB/s. 0 is unlimited. */
   migration_bandwidth: { usual: 0, form: /^\d{1,6}$/, rule: "MiB a second" },
-  // Clients send these whatever the cluster says.
+  // Accepted with fixed values, because clients send them regardless of the cluster's settings.
   disk_type: oneOf("paravirtual"),
   boot_order: oneOf("disk"),
   serial_console: { usual: true, form: /^true$/, rule: "true" },
@@ -57,14 +57,14 @@ export type HypervisorParameters = Readonly<Record<Name, string>>;
 
 const isName = (name: string): name is Name => Object.hasOwn(PARAMETERS, name);
 
-/** As it is kept: people write flags and choices in any letter case. */
+/** Lowercases flags and enum values for storage, since users write them in any case. */
 export function meantParameter(name: string, text: string): string {
   const lower = text.trim().toLowerCase();
   const isChoice = isName(name) && !PARAMETERS[name].form.test(text) && PARAMETERS[name].form.test(lower);
   return isChoice ? lower : text;
 }
 
-/** What is wrong with the first that cannot be used; null: all can. */
+/** Returns the validation error of the first invalid parameter, or null if all are valid. */
 export function parameterFault(given: Texts): string | null {
   for (const [name, text] of Object.entries(given)) {
     if (!isName(name)) {
@@ -77,7 +77,7 @@ export function parameterFault(given: Texts): string | null {
   return null;
 }
 
-/** All of them. What cannot be used counts as not said: a newer version may have put it into the registry. */
+/** Returns all parameters, using defaults for missing or invalid values, which a newer version may have stored. */
 export function parametersOf(given: Texts = {}): HypervisorParameters {
   const all = Object.entries(PARAMETERS).map(([name, { usual, form }]) => {
     const text = given[name];
@@ -86,7 +86,7 @@ export function parametersOf(given: Texts = {}): HypervisorParameters {
   return Object.fromEntries(all) as HypervisorParameters;
 }
 
-/** Numbers and flags as such. */
+/** Converts numeric and boolean parameters from strings to their types. */
 export function typedParameters(texts: Texts): Record<string, Value> {
   return Object.fromEntries(
     Object.entries(texts).map(([name, text]) => {

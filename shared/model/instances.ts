@@ -1,43 +1,45 @@
 import { Type, type Static } from "typebox";
 
-// What hosts say of the instances on them, and what they offer. Host-owned, gossiped. All sizes in MiB.
+// Gossiped reports of each host's instances and capabilities, written only by that host. Sizes are in MiB.
 
-/** Instances of one host. */
 export const INSTANCES_PER_HOST_MAX = 512;
-/** Exports that one host tells of. */
+/** Maximum number of instance exports that one host reports. */
 export const EXPORTS_PER_HOST_MAX = 512;
-/** Kinds of programs that one host offers. */
+/** Maximum number of systems (programs or OS images) that one host offers. */
 export const SYSTEMS_PER_HOST_MAX = 256;
-/** What is told of why an instance does not run, and of what its program said last. */
+/** Length limits for an instance's reported failure reason and its last output. */
 export const INSTANCE_WHY_CHARS_MAX = 200;
 export const INSTANCE_SAID_CHARS_MAX = 400;
-/** Instances of one host of which it tells what they said last: those that are down at once are few, or all say the same. */
+/** Maximum instances per host whose last output is reported. Mass failures tend to have identical output. */
 export const INSTANCES_QUOTED_MAX = 64;
 
-/** What runs an instance: a program of the host, QEMU, a runtime for containers, or nothing at all, for trying things out. */
+/** How an instance runs: as a host process, in QEMU, in a container, or not at all (`fake`, for testing). */
 export const InstanceKind = Type.Enum(["process", "vm", "container", "fake"]);
 export type InstanceKind = Static<typeof InstanceKind>;
 
-/** Where its disks are: nowhere, in files of its host, in a folder that several hosts share, on two hosts, or in volumes of its host (Ganeti remote API: `disk_template`). */
+/**
+ * Disk storage: none, local files, a shared directory, mirrored on two hosts, or local volumes (Ganeti remote API:
+ * `disk_template`).
+ */
 export const DiskTemplate = Type.Enum(["diskless", "file", "sharedfile", "drbd", "plain"]);
 export type DiskTemplate = Static<typeof DiskTemplate>;
 
-/** Of the files that are the disks of a virtual machine, where they are not raw. */
+/** Format of a VM's disk files, if not raw. */
 export const DiskFormat = Type.Literal("qcow2");
-/** What a disk is on its host. */
+/** How a disk is stored on its host. */
 export type DiskForm = "raw" | Static<typeof DiskFormat> | "volume";
-/** A volume is a multiple of this: an extent, as LVM makes them unless it is told otherwise. */
+/** LVM's default extent size. Volume sizes are multiples of it. */
 export const EXTENT_MIB = 4;
 
 interface InstanceKindTraits {
   readonly prints: boolean;
-  /** Its first disk gets an image. */
+  /** Whether the instance's first disk is created from an image. */
   readonly isGuest: boolean;
-  /** It has a serial port, a screen and `hvparams`, gets and loses devices while it runs, and can take its memory to another host. */
+  /** Whether the instance has a serial port, a display and `hvparams`, and supports hotplug and live migration. */
   readonly isMachine: boolean;
 }
 
-/** What differs between them. How each kind is run is in agent/instances/drivers-of-host.ts. */
+/** Traits of each instance kind. The drivers are in agent/instances/drivers-of-host.ts. */
 export const INSTANCE_KINDS: Readonly<Record<InstanceKind, InstanceKindTraits>> = {
   process: { prints: true, isGuest: false, isMachine: false },
   vm: { prints: true, isGuest: true, isMachine: true },
@@ -47,13 +49,13 @@ export const INSTANCE_KINDS: Readonly<Record<InstanceKind, InstanceKindTraits>> 
 
 interface DiskTemplateTraits {
   readonly hasDisks: boolean;
-  /** In the folder that several hosts have, where others are on the instance's own host. */
+  /** Whether the disks are in a directory shared between hosts, instead of on the instance's host. */
   readonly isShared: boolean;
-  /** A second host has a replica. */
+  /** Whether a second host has a replica of the disks. */
   readonly isMirrored: boolean;
-  /** Each is a logical volume of LVM, where others are files. */
+  /** Whether the disks are LVM logical volumes instead of files. */
   readonly inVolumes: boolean;
-  /** They can have a DiskFormat. */
+  /** Whether the disks can have a `DiskFormat`. */
   readonly hasFormats: boolean;
 }
 
@@ -65,7 +67,7 @@ export const DISK_TEMPLATES: Readonly<Record<DiskTemplate, DiskTemplateTraits>> 
   plain: { hasDisks: true, isShared: false, isMirrored: false, inVolumes: true, hasFormats: false },
 };
 
-/** By what the registry says, never by what is in them. */
+/** Determines how disks are stored from the registry record, never by probing their contents. */
 export function formOf(instance: {
   readonly diskTemplate: DiskTemplate;
   readonly diskFormat?: Static<typeof DiskFormat>;
@@ -76,31 +78,31 @@ export function formOf(instance: {
 const Text = Type.String({ maxLength: 128 });
 const Count = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 
-/** Something that a host can run; its configuration says how. Ganeti calls it an OS. */
+/** A system that a host is configured to run. Ganeti calls this an OS. */
 const OfferedSystem = Type.Object({
   name: Text,
   kind: InstanceKind,
-  /** Its host has no KVM: guests are many times slower there. */
+  /** Set if the host lacks KVM, which makes guests many times slower. */
   emulated: Type.Optional(Type.Literal(true)),
-  /** It is one of Ganeti's OS definitions, which its host can ask whether it takes some parameters. */
+  /** Set for a Ganeti OS definition that can verify its parameters. */
   verifies: Type.Optional(Type.Literal(true)),
 });
 
 /**
- * How an instance is. `ended`: by itself, and well; it stays down until somebody starts it. `failed`: it ought to run and does not; its host
- * goes on trying.
+ * An instance's state. `ended`: it exited successfully by itself and stays down until started. `failed`: it should be
+ * running, and its host keeps retrying.
  */
 const InstanceState = Type.Enum(["making", "starting", "up", "stopping", "down", "ended", "failed"]);
 
-/** How the program of an instance has ended when nobody had asked it to. */
+/** An unrequested exit of an instance's process. */
 export const InstanceEnd = Type.Object({
-  /** In words. */
+  /** Human-readable exit reason. */
   why: Type.String({ maxLength: INSTANCE_WHY_CHARS_MAX }),
-  /** Left out: a signal has ended it, or nobody knows. */
+  /** Exit code. Absent if the process was killed by a signal or the code is unknown. */
   code: Type.Optional(Type.Integer()),
-  /** Milliseconds since 1970, by its host's clock. */
+  /** Exit time in epoch milliseconds, by the host's clock. */
   at: Count,
-  /** The end of what it has printed. */
+  /** The tail of the process's output. */
   said: Type.String({ maxLength: INSTANCE_SAID_CHARS_MAX }),
 });
 export type InstanceEnd = Readonly<Static<typeof InstanceEnd>>;
@@ -108,54 +110,54 @@ export type InstanceEnd = Readonly<Static<typeof InstanceEnd>>;
 export const InstanceReport = Type.Object({
   uuid: Text,
   state: InstanceState,
-  /** What it may use since it was started; a change of the record may count only from the next start. */
+  /** Resource limits in effect. Changes to the instance record may apply only at the next start. */
   memory: Count,
   vcpus: Count,
-  /** Where it is told to answer, while it runs. Left out: it was told nothing. */
+  /** Port assigned to the running instance. Absent if it has none. */
   port: Type.Optional(Type.Integer({ minimum: 1, maximum: 65_535 })),
-  /** Why it has failed, or is not quite as it is to be; empty: all is well. */
+  /** Why the instance failed or deviates from its spec. Empty if healthy. */
   why: Type.String({ maxLength: INSTANCE_WHY_CHARS_MAX }),
-  /** Its last end since it was stopped last, also while it runs again. Left out: there was none. */
+  /** The latest unrequested exit since the instance was last stopped, even if it runs again. */
   end: Type.Optional(InstanceEnd),
-  /** Uuids of disks that were there, and are not any more. Left out: there are none. */
+  /** Uuids of disks that have gone missing. Absent if there are none. */
   lost: Type.Optional(Type.Array(Text, { maxItems: 64 })),
 });
 export type InstanceReport = Readonly<Static<typeof InstanceReport>>;
 
-/** A copy of an instance that a host keeps, as far as others need it to make an instance of it. */
+/** An instance export stored on a host, with the metadata needed to import it. */
 export const InstanceExport = Type.Object({
-  /** That of the instance. */
+  /** Name of the exported instance. */
   name: Type.String({ maxLength: 253 }),
   system: Text,
   kind: InstanceKind,
   diskTemplate: DiskTemplate,
-  /** That its disks had. In the copy they are raw. */
+  /** Original format of the disks. Exported disks are always raw. */
   diskFormat: Type.Optional(DiskFormat),
   memory: Type.Object({ min: Count, max: Count }),
   vcpus: Count,
   spindles: Count,
-  /** Sizes of its disks. */
+  /** Disk sizes in MiB. */
   disks: Type.Array(Count, { maxItems: 64 }),
-  /** For each network card its network, by uuid; null: it is on none. */
+  /** Network uuid of each NIC, or null for a NIC without a network. */
   networks: Type.Array(Type.Union([Text, Type.Null()]), { maxItems: 64 }),
 });
 export type InstanceExport = Readonly<Static<typeof InstanceExport>>;
 
 export const HostInstances = Type.Object({
   systems: Type.Array(OfferedSystem, { maxItems: SYSTEMS_PER_HOST_MAX }),
-  /** Hosts that tell the same name here share a folder for disks; null: this one shares none. */
+  /** Hosts that report the same name share a disk directory. Null if this host shares none. */
   shared: Type.Union([Text, Type.Null()]),
-  /** What holds an instance to its memory and processors: control groups; limits of each of its processes, for the memory alone; nothing. */
+  /** How instance limits are enforced: cgroups, per-process rlimits (memory only), or not at all. */
   limits: Type.Enum(["cgroup", "rlimit", "none"]),
-  /** What all of them together use of the host's memory. */
+  /** Total memory used by the host's instances. */
   used: Count,
-  /** What their disks may take here together, whether they take it already or not. Left out: nobody has looked. */
+  /** Total capacity for instance disks, including space in use. Absent if not measured. */
   room: Type.Optional(Count),
-  /** The same of its volume group. Left out: it has none that can be used. */
+  /** Total capacity of the host's volume group. Absent if it has no usable one. */
   volumes: Type.Optional(Count),
-  /** The folder that has one for each instance, with what that prints. Left out: nothing prints. */
+  /** Directory with one output subdirectory per instance. Absent if no instance produces output. */
   output: Type.Optional(Type.String({ maxLength: 4096 })),
-  /** Where it balances the load of elastic clusters; `0.0.0.0` or `::` is all its addresses. Left out: it does not. */
+  /** Listen address of the host's elastic cluster load balancers (`0.0.0.0` or `::` for all). Absent if disabled. */
   balancer: Type.Optional(Text),
   exports: Type.Optional(Type.Array(InstanceExport, { maxItems: EXPORTS_PER_HOST_MAX })),
   instances: Type.Array(InstanceReport, { maxItems: INSTANCES_PER_HOST_MAX }),

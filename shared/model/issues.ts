@@ -2,58 +2,58 @@ import { Type, type Static } from "typebox";
 
 const Nullable = <T extends Type.TSchema>(schema: T) => Type.Union([schema, Type.Null()]);
 
-/** `critical`: something does not serve, or data is about to be lost. `warning`: it can wait for the morning. */
+/** `critical`: an outage or imminent data loss. `warning`: not urgent. */
 const Severity = Type.Enum(["critical", "warning"]);
 
 const RemedyCall = Type.Object({
   method: Type.Enum(["POST", "PUT", "PATCH"]),
-  /** From the root of the asked agent, with its query. */
+  /** Path and query, relative to the root of the queried agent. */
   path: Type.String(),
-  /** As JSON; absent: it has none. */
+  /** JSON request body, if any. */
   body: Type.Optional(Type.Unknown()),
-  /** The next one is made even if the job of this one fails. */
+  /** Whether to continue with the next call even if this call's job fails. */
   may_fail: Type.Optional(Type.Boolean()),
 });
 export type RemedyCall = Static<typeof RemedyCall>;
 
-/** What the command of an issue does, for a button. */
+/** The API equivalent of an issue's command, for a button in the UI. */
 const RemedyAction = Type.Object({
   label: Type.String(),
-  /** What to say when it has worked. */
+  /** Message displayed on success. */
   done: Type.String(),
-  /** The least role that may. */
+  /** Minimum role required to run the action. */
   role: Type.Enum(["admin", "operator"]),
-  /** What can be lost, to be confirmed first; null: nothing. */
+  /** Possible losses that the user must confirm first, or null if there are none. */
   warning: Nullable(Type.String()),
-  /** Each is made when the job of the one before has ended. */
+  /** API calls, each made after the previous call's job has finished. */
   calls: Type.Array(RemedyCall),
 });
 export type RemedyAction = Static<typeof RemedyAction>;
 
-/** One thing that is wrong. `kind` and `subject` tell it from all others; the texts are for people, and may change. */
+/** A problem in the cluster, identified by `kind` and `subject`. The texts are for people and may change. */
 export const Issue = Type.Object({
   kind: Type.String(),
   severity: Severity,
-  /** The host, database or instance; empty: the cluster. */
+  /** The affected host, database or instance. Empty for the whole cluster. */
   subject: Type.String(),
-  /** The hosts that it is about. */
+  /** The affected hosts. */
   hosts: Type.Array(Type.String()),
-  /** It has been so since then at least. Where nobody has noted its beginning, when the asked agent first listed it. */
+  /** When the issue started or, if that was not recorded, when the queried agent first listed it. */
   since_ms: Type.Integer(),
   summary: Type.String(),
   meaning: Type.String(),
-  /** What to do; it leads up to `command`. */
+  /** Advice that introduces `command`. */
   remedy: Type.String(),
-  /** For a shell, as it is. */
+  /** A shell command that can be run verbatim. */
   command: Type.String(),
-  /** The host on which it is to be typed; null: any. */
+  /** Host on which to run the command, or null for any host. */
   run_on: Nullable(Type.String()),
-  /** Absent: the command needs a host's shell, or only looks. */
+  /** Absent if the command needs a shell on a host or is read-only. */
   action: Type.Optional(RemedyAction),
 });
 export type Issue = Static<typeof Issue>;
 
-/** One thing that was examined. `remedy`: null when it is well. */
+/** The result of one doctor check. `remedy` is null if it passed. */
 export const Finding = Type.Object({
   check: Type.String(),
   text: Type.String(),

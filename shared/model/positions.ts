@@ -1,16 +1,16 @@
 import type { Position } from "./engines.ts";
 
-/** How positions of one engine are compared. What cannot be read is taken for no data. */
+/** Compares one engine's replication positions. An unparsable position counts as no data. */
 export interface Measure {
-  /** Whether data that goes as far as `position` contains all of what `wanted` says. */
+  /** Returns whether data at `position` includes everything up to `target`. */
   readonly reaches: (position: Position, wanted: Position) => boolean;
-  /** How much was written to the data in all: whoever has more than another one has a higher number. 0: nothing. */
+  /** Returns the total amount written, as a number that orders nodes. 0 means no data. */
   readonly progress: (position: Position) => number;
-  /** Whether an instance that has crashed can tell how far its data goes, once it runs again. */
+  /** Whether the engine still has its position after a crash and restart. */
   readonly outlastsCrash: boolean;
 }
 
-/** Of Tarantool: a vector clock, with the number of changes that each member of the set has made. Member 0 stands for changes that do not replicate. */
+/** Tarantool positions: a vector clock of changes per set member. Member 0 counts unreplicated changes. */
 export const CLOCKS: Measure = {
   reaches: (position, wanted) => {
     const has = new Map(changesByMember(position));
@@ -20,15 +20,18 @@ export const CLOCKS: Measure = {
   outlastsCrash: true,
 };
 
-/** What a master of Redis may have sent to its replicas since its last note, and does not write to its file: a PING every 10 s. Bytes. */
+/**
+ * Allowance for data that a Redis primary has replicated since its last recorded position but does not persist: a PING
+ * every 10 s.
+ */
 export const UNWRITTEN_BYTES = 1024;
 
-/** Whether one of the two goes on from the other. */
+/** Returns whether either position includes the other. */
 export function isInLine({ reaches }: Measure, one: Position, other: Position): boolean {
   return reaches(one, other) || reaches(other, one);
 }
 
-/** Of Redis: `HISTORY:OFFSET`. Offsets count bytes; a promoted instance begins a new history, and counts on. */
+/** Redis positions: `HISTORY:OFFSET`, in bytes. A promotion starts a new history but continues the offset. */
 export const OFFSETS: Measure = {
   reaches: (position, wanted) =>
     historyOf(position) === historyOf(wanted) && offsetOf(position) >= offsetOf(wanted),

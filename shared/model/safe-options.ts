@@ -7,7 +7,7 @@ export const DURABLE_REDIS_OPTIONS: Readonly<Record<string, string>> = {
   "no-appendfsync-on-rewrite": "no",
 };
 
-/** Name and value are in lower case. */
+/** Returns whether an option, with name and value in lower case, breaks `safe` durability. */
 type Rule = (name: string, value: string, majority: number) => boolean;
 
 const VOIDS_SAFE: Readonly<Record<EngineKind, Rule>> = {

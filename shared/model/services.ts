@@ -2,35 +2,37 @@ import { Type, type Static } from "typebox";
 
 /** Longest name of a service, a binary or a cluster of services. */
 const SERVICE_NAME_CHARS_MAX = 255;
-/** Services of one host. */
 export const SERVICES_PER_HOST_MAX = 256;
-/** What is told of a check's output. */
+/** Length limit for a check's reported output. */
 export const SERVICE_OUTPUT_CHARS_MAX = 200;
 
 const Name = Type.String({ minLength: 1, maxLength: SERVICE_NAME_CHARS_MAX });
 const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
 
-/** `pass` and `warning`: it works. */
+/** Both `pass` and `warning` mean that the service works. */
 const ServiceState = Type.Enum(["pass", "warning", "fail"]);
 
 /**
- * What an agent says of a service on its host. Host-owned, gossiped. It changes only when the state does: that a service is still well follows
- * from its host being alive.
+ * A service's gossiped status, written only by its host. Changes only with the state: continued health is implied by
+ * the host being alive.
  */
 export const ServiceReport = Type.Object({
-  /** Unique on its host. */
+  /** Service name, unique per host. */
   name: Name,
-  /** What it runs; with `cluster` it says to which cluster of services it belongs. */
+  /** The program that the service runs. Together with `cluster`, identifies its service cluster. */
   binary: Name,
-  /** Null: it belongs to none. */
+  /** Null if the service belongs to no service cluster. */
   cluster: OrNull(Name),
   state: ServiceState,
-  /** Since when, and when it was last well; null: nobody has looked, or it never was. By the host's clock, in milliseconds since the epoch. */
+  /**
+   * Times of the last state change (null if never checked) and of last being healthy (null if never), in epoch
+   * milliseconds by the host's clock.
+   */
   since: OrNull(Type.Number()),
   wellAt: OrNull(Type.Number()),
-  /** What the check said when the state changed. */
+  /** The check's output at the last state change. */
   output: Type.String({ maxLength: SERVICE_OUTPUT_CHARS_MAX }),
-  /** Its host's configuration takes it out of use, whatever its cluster says. */
+  /** Whether the host's configuration disables the service, regardless of its service cluster. */
   disabled: Type.Boolean(),
 });
 export type ServiceReport = Readonly<Static<typeof ServiceReport>>;

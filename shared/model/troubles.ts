@@ -2,14 +2,17 @@ import { Type, type Static } from "typebox";
 
 import { TROUBLE_CHARS_MAX } from "#shared/lib/limits.ts";
 
-/** What only its host can know to be wrong. Host-owned, gossiped when it begins or ends; shared/issues makes issues of it. */
+/**
+ * A problem that only its host can detect. Gossiped when it starts or ends; shared/issues derives cluster issues from
+ * it.
+ */
 export const Trouble = Type.Object({
-  /** See TroubleKind; newer agents may tell of others. */
+  /** A `HostIssueKind`, although newer agents may report other kinds. */
   kind: Type.String({ maxLength: 64 }),
-  /** Which database, instance or folder; empty: the agent itself. */
+  /** The affected database, instance or directory. Empty for the agent itself. */
   of: Type.String({ maxLength: 4096 }),
   why: Type.String({ maxLength: TROUBLE_CHARS_MAX }),
-  /** By the host's clock. Milliseconds since the epoch. */
+  /** Start time in epoch milliseconds, by the host's clock. */
   since: Type.Number(),
 });
 export type Trouble = Readonly<Static<typeof Trouble>>;

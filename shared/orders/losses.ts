@@ -19,7 +19,8 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { trialOf } from "#shared/registry/trial.ts";
 import { foreseen, type Planning } from "./planner.ts";
 
-// Losses are derived from the real plan and the real reducers, on a trial state. So every dialect that orders the same change gets the same answer.
+// Losses are derived by running the real plan and reducers on a dry-run state, so every API dialect gets the same
+// forecast for the same change.
 
 /** What a request is about to do: submit a job, commit a command, or take a host out of the cluster. */
 export type Intent =
@@ -29,7 +30,7 @@ export type Intent =
 
 export interface Forecast {
   readonly losses: readonly Loss[];
-  /** Why the request would fail before it loses anything; null: nothing is known against it. */
+  /** Why the request would fail before losing anything, or null if no failure is expected. */
   readonly refusal: Refusal | null;
 }
 
@@ -78,7 +79,9 @@ function choosesVictims(step: StepWish): boolean {
   return ["resize", "scale"].includes(orderOf(step).what ?? "");
 }
 
-/** The command line and the dashboard stop an instance before they recreate its disks, but ask before that. */
+/**
+ * Simulates the stop that the CLI and dashboard perform before recreating disks, since they request the forecast first.
+ */
 function withPrecondition(step: StepWish): StepWish[] {
   const { what, instance: uuid = "" } = orderOf(step);
   return what === "remake_disks" ? [commands({ type: "instance.stop", uuid }), step] : [step];

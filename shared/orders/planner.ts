@@ -24,13 +24,12 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { trialOf } from "#shared/registry/trial.ts";
 import { versionOf } from "#shared/registry/versions.ts";
 
-// An order is a step of a job that says what is wanted. When its turn comes the leader puts the steps in its place that do it as things are then: nobody
-// else knows what was given away a moment ago.
+// An order is a job step that states a goal. When it is due, the leader expands it into concrete steps, because only
+// the leader has an up-to-date view of allocated resources.
 
 type Order = ElasticOrder | InstanceOrder | DatabaseOrder;
 export type Plans = Omit<CommandOf<"job.plans">, "type">;
 
-/** What plans are made with. */
 export interface Planning {
   readonly scene: Scene;
   readonly random: Prng;
@@ -39,11 +38,11 @@ export interface Planning {
 
 interface Plan {
   readonly steps: readonly StepWish[];
-  /** Lines for the log of the job: how it came to that. */
+  /** Job log lines that explain the plan. */
   readonly log: readonly string[];
 }
 
-/** Plans for all orders whose turn it is, each made as if those before it were done already; null when it is nobody's turn. */
+/** Plans all due orders, each on top of the effects of the previous ones. Returns null if none is due. */
 export function plansFor(planning: Planning): Plans | null {
   const { scene, at } = planning;
   const { registry } = scene;
@@ -70,7 +69,7 @@ export function plansFor(planning: Planning): Plans | null {
       const cluster = clusterOf(due);
       if (cluster !== null) rely("elasticClusters", cluster);
       rely("instances", "");
-      // To try a plan takes as long as to carry it out.
+      // Simulating a plan costs as much as applying it, so skip that when no other order is waiting.
       if (!liveJobs(trial.state).some((job) => job.id !== id && awaitedStep(job)?.do === "plan")) break;
       ruleOf("job.plans")?.reduce(trial.state, { plans: [plan], expect: [] }, moment);
     }
@@ -80,12 +79,12 @@ export function plansFor(planning: Planning): Plans | null {
   return { plans, expect: [...expect.values()] };
 }
 
-/** The level at which every leader knows every order. */
+/** First rules level at which every leader supports every order. */
 const ORDERS_SINCE = 3;
 
 /**
- * A job's wish as it is to be submitted. Its orders are planned at once where nothing comes of the job but an answer, and where the leader may not
- * know them; those that wait in a line are older. Throws bad_request for what nobody could carry out.
+ * Prepares a job spec for submission. Its orders are expanded immediately for a dry run, or if the leader may be too
+ * old for them; queued orders predate that rules level. Throws `bad_request` for an invalid order.
  */
 export function submitted(planning: Planning, wish: JobWish): JobWish {
   const { level } = planning.scene.registry;
@@ -94,7 +93,7 @@ export function submitted(planning: Planning, wish: JobWish): JobWish {
   return isLeft ? wish : foreseen(planning, wish, (_state, planned) => planned);
 }
 
-/** What there will be once a job has begun that may have to wait for that, if nothing else changes before; and its wish with the plans in it. */
+/** Simulates a job's start on the current state, and passes the resulting state and expanded spec to `inspect`. */
 export function foreseen<T>(
   planning: Planning,
   wish: JobWish,
@@ -133,7 +132,7 @@ export function foreseen<T>(
   }
 }
 
-/** The order for which a job waits, if it is its turn; null else. */
+/** Returns the order that a job is waiting on if it is due, otherwise null. */
 function orderOf(registry: Readonly<RegistryState>, job: Job): unknown {
   const step = awaitedStep(job);
   if (step?.do !== "plan") return null;
@@ -142,7 +141,7 @@ function orderOf(registry: Readonly<RegistryState>, job: Job): unknown {
   return isDue ? step.order : null;
 }
 
-/** What one order comes to must not keep the others from being planned. */
+/** Plans one order. An error becomes a failing step, so that other orders are still planned. */
 function planOf(planning: Planning, params: JobOp["params"], said: unknown): Plan {
   const order = known(said);
   if (order === null) return refused("the agent that leads does not know such an order");
@@ -170,7 +169,7 @@ const KINDS = new Map<unknown, TObject>(
   Object.entries({ ...ELASTIC_ORDERS, ...INSTANCE_ORDERS, ...DATABASE_ORDERS }),
 );
 
-/** Null for what this version does not know. */
+/** Returns null for an order that is invalid or unknown to this version. */
 function known(order: unknown): Order | null {
   const body = KINDS.get((order as Order | null)?.what);
   return body !== undefined && Value.Check(body, order) ? (order as Order) : null;
@@ -196,7 +195,7 @@ function opOf({ ops }: Job): JobOp | undefined {
   return ops.find((op) => !hasEnded(op));
 }
 
-/** Id of the elastic cluster that a job has to do with. */
+/** Returns the id of the elastic cluster that a job acts on, or null. */
 function clusterOf(job: Job): string | null {
   return textOrNull(opOf(job)?.params["cluster"]);
 }

@@ -2,25 +2,25 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { byText } from "#shared/lib/order.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
-/** What placement needs to know of a member. */
+/** The member fields that voter selection uses. */
 export type Placed = Pick<
   Member,
   "peer" | "uid" | "status" | "failedAt" | "rack_id" | "tookOverAt" | "outOfService" | "candidacy"
 >;
 
-/** Whether a member may become a voter or stand by: it takes part, the cluster does not count it as failed, and nobody has barred it. */
+/** Returns whether a member may be a voter or standby: it is active, not failed and not barred. */
 export function isEligible(member: Placed): boolean {
   return member.status === "active" && member.failedAt === null && !isBarred(member);
 }
 
-/** Whether an administrator does not want it to vote. */
+/** Returns whether an administrator has excluded the member from voting. */
 export function isBarred({ outOfService, candidacy }: Placed): boolean {
   return outOfService !== undefined || candidacy === "never";
 }
 
 /**
- * Takes up to `count` of the choices beside those that are kept: always the one whose zone holds the fewest so far, and of
- * equals the one with the smallest uid. Members without a rack count as one zone of their own.
+ * Picks up to `count` members in addition to `existing`, each from the least represented zone, with ties going to the
+ * lowest uid. Members without a rack form one zone.
  */
 export function pickSpread(kept: readonly Placed[], choices: readonly Placed[], count: number): Placed[] {
   const held = countByZone(kept);
@@ -40,14 +40,14 @@ export function pickSpread(kept: readonly Placed[], choices: readonly Placed[], 
 }
 
 /**
- * How unevenly members lie over zones: the sum of squares of how many each zone holds. Smaller is better; of sets of one size
- * the smallest loses the fewest members with a zone, on average and at worst.
+ * Returns the sum of squared member counts per zone. Among sets of equal size, the lowest score loses the fewest
+ * members in a zone failure, on average and at worst.
  */
 export function crowding(members: readonly Placed[]): number {
   return [...countByZone(members).values()].reduce((sum, held) => sum + held * held, 0);
 }
 
-/** Members by their peer ids, in the order of the ids; ids of nobody are left out. */
+/** Returns the members with these peer ids, sorted by id. Unknown ids are skipped. */
 export function membersOf(members: readonly Placed[], peers: readonly MemberId[]): Placed[] {
   const wanted = new Set(peers);
   return members.filter(({ peer }) => wanted.has(peer)).toSorted((a, b) => byText(a.peer, b.peer));

@@ -2,25 +2,25 @@ import { isEligible, membersOf, pickSpread, type Placed } from "./candidates.ts"
 import type { MemberId } from "#shared/lib/ids.ts";
 
 /**
- * What a member does for the cluster. `leader` and `voter` decide; a `standby` is next to vote when a voter is lost; a
- * `learner` is asked last, or not at all. Standbys and learners hold the same registry and serve the same API.
+ * A member's consensus role. `leader` and `voter` vote; a `standby` is the first to replace a lost voter; a `learner`
+ * is considered last or never. All roles hold the same registry and serve the same API.
  */
 export type MemberRole = "leader" | "voter" | "standby" | "learner";
 
-/** What roles are told from. */
+/** Inputs for computing member roles. */
 export interface RoleView {
   readonly members: readonly Placed[];
-  /** Who votes, as the log says; `learners` are being caught up in order to vote. */
+  /** The voter configuration from the log. `learners` are catching up to become voters. */
   readonly config: { readonly voters: readonly MemberId[]; readonly learners: readonly MemberId[] };
   readonly leader: MemberId | null;
   readonly isAlive: (peer: MemberId) => boolean;
-  /** How many voters and standbys there may be together. */
+  /** Maximum number of voters and standbys combined. */
   readonly poolSize: number;
 }
 
 /**
- * Everybody's role. Voters are what the log says; standbys are the next that would vote, as many as the pool has room for:
- * alive, active, not failed, from the zones with the fewest voters first.
+ * Returns each member's role. Voters come from the log. Standbys fill the rest of the pool from live, active,
+ * non-failed members, preferring zones with the fewest voters.
  */
 export function rolesOf({ members, config, leader, isAlive, poolSize }: RoleView): Map<MemberId, MemberRole> {
   const voters = membersOf(members, config.voters);

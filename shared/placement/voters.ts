@@ -2,32 +2,33 @@ import { crowding, isEligible, pickSpread, type Placed } from "./candidates.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { byText } from "#shared/lib/order.ts";
 
-// How many vote: the odd number, at most five, with which most of those that are well can still be lost; of equals the larger one, for then
-// a write is on more disks. So three of which one is dead stay three, five of which one is dead stay five, and five of which two are dead
-// become three if nobody can take a place. A pool of one or two has one voter.
-// Who: the leader, the present voters that are well, then newcomers from the racks with the fewest voters, then the oldest. Racks alone
-// move a vote only while all voters answer, one at a time, and never the leader's. A dead voter whose place is taken keeps its vote until
-// the newcomer has caught up.
+// Voter count: the odd number up to five that tolerates the most further failures. Ties go to the larger, which puts
+// each write on more disks. Three or five voters with one dead keep their size; five with two dead shrink to three if
+// there are no replacements. A pool of one or two has one voter.
+//
+// Preference: the leader, healthy current voters, new members from the racks with the fewest voters, then the oldest.
+// Rack rebalancing moves one vote at a time, never the leader's, and only while all voters respond. A dead voter keeps
+// its vote until its replacement has caught up.
 
-/** More voters make commits slower without making the cluster survive much more. */
+/** More voters slow down commits and add little fault tolerance. */
 const VOTERS_MAX = 5;
-/** A newcomer votes once its log is no more than this many entries behind: from there it follows at the leader's pace. */
+/** A learner becomes a voter once it is at most this many log entries behind, from where it keeps pace. */
 const LAG_MAX = 100;
 
-/** What the leader knows when it decides who votes. */
+/** The leader's inputs for selecting voters. */
 export interface VoterView {
-  /** The leader. */
+  /** The leader's own id. */
   readonly self: MemberId;
   readonly members: readonly Placed[];
-  /** Who votes now; `outgoing` is empty unless a change is under way. */
+  /** The current voter configuration. `outgoing` is empty unless a change is in progress. */
   readonly config: {
     readonly voters: readonly MemberId[];
     readonly outgoing: readonly MemberId[];
     readonly learners: readonly MemberId[];
   };
-  /** Members that answer now; the leader is one of them. */
+  /** Members that currently respond, including the leader. */
   readonly alive: ReadonlySet<MemberId>;
-  /** Members that have not answered for longer than a voter may be missing. */
+  /** Members that have been unresponsive for longer than a voter's grace period. */
   readonly dead: ReadonlySet<MemberId>;
   /** Members that are about to be taken out of the cluster: they must not vote any more. */
   readonly leaving: ReadonlySet<MemberId>;
@@ -37,18 +38,18 @@ export interface VoterView {
   readonly lastIndex: number;
 }
 
-/** Who shall vote, and who is being caught up in order to vote. */
+/** The target voters, and the learners that are catching up to become voters. */
 export interface VoterPlan {
   readonly voters: readonly MemberId[];
   readonly learners: readonly MemberId[];
 }
 
 /**
- * The configuration to ask for next; null when there is nothing to do now.
+ * Returns the next voter configuration, or null if there is nothing to do now.
  *
- * A newcomer is caught up as a learner first, and all newcomers of one step begin to vote together, so that the number
- * stays odd. Invariants: a plan is made only while a majority of the present voters answers, and never for voters of which
- * no majority does; the number of voters is odd and at most min(5, pool); repeated, planning comes to rest.
+ * New voters first catch up as learners and are then promoted together, so the count stays odd. Invariants: both the
+ * current and the planned voters have a live quorum; the count is odd and at most min(5, pool); repeated planning
+ * converges.
  */
 export function planVoters(view: VoterView): VoterPlan | null {
   const { config, alive } = view;
@@ -63,7 +64,7 @@ export function planVoters(view: VoterView): VoterPlan | null {
   return plan;
 }
 
-/** Who should vote by what is known now, whether or not it can be brought about at once. Empty when nobody can. */
+/** Returns the ideal voter set, even if it cannot be reached in one step. Empty if no member can vote. */
 export function chooseVoters(view: VoterView): MemberId[] {
   const { self, members, config, dead, leaving, poolSize, alive } = view;
   const staying = members.filter(({ peer, status }) => status === "active" && !leaving.has(peer));
@@ -79,7 +80,7 @@ export function chooseVoters(view: VoterView): MemberId[] {
   const leader = well.filter(({ peer }) => peer === self);
   const kept = [...leader, ...pickSpread(leader, without(well, leader), size - leader.length)].slice(0, size);
   const filled = [...kept, ...pickSpread(kept, fresh, size - kept.length)];
-  // One that is lost keeps its vote where nobody could take it over: fewer voters would not survive more.
+  // A lost voter keeps its vote if there is no replacement, since fewer voters would be no more resilient.
   const chosen = [...filled, ...pickSpread(filled, ill, size - filled.length)];
   if (chosen.length < size) {
     return [...chosen.map(({ peer }) => peer), ...held.slice(0, size - chosen.length)];
@@ -88,9 +89,9 @@ export function chooseVoters(view: VoterView): MemberId[] {
 }
 
 /**
- * Votes of peers that are no members any more, as many as members are joining in another one's place. Such a vote is the
- * newcomer's to come: dropped at once, three would first become one, and of two that are left the next loss would be fatal. A vote of
- * a member that was removed with nobody in its place is not held.
+ * Returns the votes of former members to keep, one for each member that is joining as a replacement. Dropping such a
+ * vote at once would shrink three voters to one, and the next failure could be fatal. A member removed without a
+ * replacement keeps no vote.
  */
 function heldVotes({ members, config, leaving }: VoterView): MemberId[] {
   const known = new Set(members.map(({ peer }) => peer));
@@ -103,9 +104,8 @@ function heldVotes({ members, config, leaving }: VoterView): MemberId[] {
 }
 
 /**
- * How many shall vote: the odd number with which the most of those that are well can still be lost; of equals the larger
- * one, for a write is then on more disks. So three of which one is dead stay three, five of which two are dead become
- * three, five of which one is dead stay five; and without three candidates one votes, for of two both would be needed.
+ * Returns the odd voter count that tolerates the most further failures; ties go to the larger. With fewer than three
+ * candidates only one votes, since two voters would both be required.
  */
 function bestSize(well: number, lost: number, most: number): number {
   let best = { size: 0, spare: Number.NEGATIVE_INFINITY };
@@ -117,8 +117,8 @@ function bestSize(well: number, lost: number, most: number): number {
 }
 
 /**
- * The same voters but one, who gives way to a member of a zone with fewer voters; null when that does not spread them
- * better. Only while all is well, one at a time, and never the leader: moving votes is a risk that must buy something.
+ * Swaps one voter for a member of a less represented zone, or returns null if no swap improves the spread. Moving votes
+ * is risky, so this happens only while all voters are healthy, and never to the leader.
  */
 function betterSpread(
   { self, config, alive }: VoterView,
@@ -152,7 +152,7 @@ function isCaughtUp({ progress, lastIndex }: VoterView, peer: MemberId): boolean
   return known?.active === true && lastIndex - known.match <= LAG_MAX;
 }
 
-/** Whether more than half of these voters answer. */
+/** Returns whether more than half of these voters respond. */
 export function hasLiveMajority(voters: readonly MemberId[], alive: ReadonlySet<MemberId>): boolean {
   return voters.filter((peer) => alive.has(peer)).length > voters.length / 2;
 }

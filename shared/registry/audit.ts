@@ -13,12 +13,12 @@ import type { Touched } from "#shared/registry/reducers/outcome.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { isNumbered, recordsOf } from "#shared/registry/tables.ts";
 
-/** Parameters by which the operations of jobs name what they are about. */
+/** Parameters that name the target of a job operation. */
 const SUBJECTS = ["instance_name", "network_name", "group_name", "node_name", "of", "name"];
 
 /**
- * Notes an event, or a caller's command that has just changed something, in the same entry of the log, and forgets one if there are too many. Notes are part of the
- * state's hash. They have no versions and are no changes, so nobody is woken by one.
+ * Adds an audit entry for an event or a client's state-changing command, within the same log entry, and evicts one if
+ * over quota. Audit entries are part of the state hash, but are unversioned and do not notify watchers.
  */
 export function audit(
   state: RegistryState,
@@ -33,7 +33,7 @@ export function audit(
   const id = state.nextAuditId;
   state.nextAuditId += 1;
   const quota = charge(quotasOf(state.audit), { action, by, id });
-  // Keys in order: so it is hashed and saved at a third of the cost (canonicalJson).
+  // Keep the keys sorted: `canonicalJson` then hashes and saves the entry at a third of the cost.
   state.audit.set(id, {
     action,
     at: state.at,
@@ -67,14 +67,14 @@ function describeChange(state: RegistryState, command: Command, touched: readonl
   return { action: op?.name ?? command.type, objects };
 }
 
-/** The ids of each user's notes, the oldest first. */
+/** IDs of each user's audit entries, oldest first. */
 type IdsByUser = Map<string, number[]>;
-/** Changes share one quota. Each kind of event has its own, so that no flood of events displaces anything else. */
+/** An audit retention quota. Changes share one; each event kind has its own, so a flood evicts nothing else. */
 interface Quota {
   free: number;
   readonly byUser: IdsByUser;
 }
-/** Follows from the notes, which nothing but `audit` changes. */
+/** Quotas derived from the audit entries, which only `audit` modifies. */
 const INDEXES = new WeakMap<RegistryState["audit"], Map<string, Quota>>();
 
 export function isAuditEvent(action: string): boolean {
@@ -102,7 +102,10 @@ function charge(
   return quota;
 }
 
-/** So a user who writes much pushes out their own notes, and not those of the others. Of users with as many, the oldest note goes. */
+/**
+ * Evicts the oldest audit entry of the user with the most, so a busy user cannot displace others' entries. Ties go to
+ * the oldest entry.
+ */
 function takeOldestOfBusiest(byUser: IdsByUser): number {
   let most = { by: "", count: 0, oldest: 0 };
   for (const [by, ids] of byUser) {
@@ -114,14 +117,14 @@ function takeOldestOfBusiest(byUser: IdsByUser): number {
   return most.oldest;
 }
 
-/** By its name, while it is there and has one. */
+/** Identifies a record by name, or by ID if it is unnamed or deleted. */
 function nameOf(state: Readonly<RegistryState>, { topic, id }: Touched): string {
   if (topic === "cluster" || topic === "weights") return topic;
   const name = recordsOf(state, topic).get(isNumbered(topic) ? Number(id) : id)?.["name"];
   return `${topic}/${typeof name === "string" ? name : id}`;
 }
 
-/** The fields of an entry's line in the journal. The logger batches only flat fields, and would mask a field named `token`. */
+/** Returns an audit entry's log fields. The logger batches only flat fields and would mask one named `token`. */
 export function journalFields({
   by,
   via,

@@ -34,7 +34,10 @@ import { tokenRules } from "#shared/registry/reducers/token.ts";
 import { userRules } from "#shared/registry/reducers/user.ts";
 import { zoneRules } from "#shared/registry/reducers/zone.ts";
 
-/** Everything that may change cluster-owned facts. A command carries all it needs (ids, verifiers, times): reducers draw nothing. */
+/**
+ * All commands that change the registry. Each carries its own IDs, verifiers and times, because reducers must be
+ * deterministic.
+ */
 export const RULES = {
   ...clusterRules,
   ...auditRules,
@@ -74,19 +77,19 @@ type CommandType = keyof typeof RULES;
 export type CommandOf<T extends CommandType> = { readonly type: T } & Static<(typeof RULES)[T]["body"]>;
 export type Command = { readonly [T in CommandType]: CommandOf<T> }[CommandType];
 
-/** What a command of this type answers when it took effect. */
+/** The result of a successful command of this type. */
 export type AnswerOf<T extends CommandType> = Extract<
   ReturnType<(typeof RULES)[T]["reduce"]>,
   { readonly ok: true }
 >["value"];
 
-/** The rule of a type of command that was read from a text; undefined when this program does not know it. */
+/** Returns the rule for a command type; undefined if this version does not support it. */
 export function ruleOf(type: string): Rule | undefined {
   return BY_TYPE.get(type);
 }
 
 /**
- * The same table to look things up in. A type that was read from JSON is another string each time; a property asked for by such a
- * string makes V8 give up its compiled code and compile it anew, several times a second.
+ * `RULES` as a map. Property lookups with strings freshly parsed from JSON make V8 deoptimize and recompile several
+ * times per second.
  */
 const BY_TYPE = new Map(Object.entries(RULES) as [string, Rule][]);

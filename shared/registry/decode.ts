@@ -11,31 +11,31 @@ import { COMMAND_DEPTH_MAX } from "#shared/registry/limits.ts";
 import { hasLaterValues, laterValues } from "#shared/registry/reducers/later-values.ts";
 import { laterFields, type Rule } from "#shared/registry/reducers/rule.ts";
 
-/** What one command entry of the log says. */
+/** Result of decoding a command entry of the log. */
 export type Decoded =
-  /** `command` is without what its level does not know yet. */
+  /** A valid command, stripped of fields that the current rules level does not support. */
   | { readonly kind: "command"; readonly envelope: Envelope; readonly command: Command; readonly rule: Rule }
-  /** A known command with an impossible body. Our own agents check before they propose; the entry takes no effect. */
+  /** A known command with an invalid body; the entry has no effect. Agents validate before proposing. */
   | { readonly kind: "bad_command"; readonly envelope: Envelope; readonly bad: BadField }
-  /** No envelope at all. It takes no effect: one bad proposal must not stop every agent. */
+  /** An invalid envelope. The entry has no effect, so that one bad proposal cannot halt every agent. */
   | { readonly kind: "bad_envelope"; readonly bad: BadField }
-  /** From a newer version: it may mean something, so skipping it would make this agent differ from the others. */
+  /** An entry from a newer version. Skipping it would make this agent's state diverge. */
   | { readonly kind: "unknown"; readonly envelope: Envelope | null; readonly name: string };
 
 const envelopeValidator = checkerOf(Envelope);
-/** Made when a command is first read: most agents never see most of them, and all together take a fifth of the agent's start. */
+/** Command validators, compiled lazily: most are never needed, and all would take a fifth of startup time. */
 const commandValidators = new Map<string, Checker>();
-/** Commands that got fields later; all others need no look. */
+/** Fields added at a later rules level, for the command types that have any. */
 const LATER_FIELDS = new Map(
   Object.entries(RULES)
     .map(([type, { body }]) => [type, laterFields(body)] as const)
     .filter(([, fields]) => fields.length > 0),
 );
 
-/** Whether a value in them may have come later. Found out when a command is first read. */
+/** Caches whether a command's schema has enum values added at a later rules level. */
 const HAVE_LATER_VALUES = new WeakMap<TSchema, boolean>();
 
-/** Reads a command entry by the rules of a level. Pure and the same on every agent that knows the level. */
+/** Decodes a command entry at a rules level. Pure, and identical on every agent that supports the level. */
 export function decodeCommand(data: string, level: number): Decoded {
   const raw = parse(data);
   if (raw === null)
@@ -86,7 +86,9 @@ function validatorOf(type: string, { body }: Pick<Rule, "body">): Checker {
   return made;
 }
 
-/** What is wrong with one of the commands in a job or a transaction. None of a later level is ever proposed (see requirements.ts). */
+/**
+ * Validates the commands inside a job or transaction. Those of a later level are never proposed (see requirements.ts).
+ */
 function badInner(outer: Command, level: number): BadField | null {
   // A transaction's schema limits the types of its commands.
   const isJob = outer.type !== "replicaset.transact";
@@ -108,12 +110,12 @@ function earlyValue(command: Command, level: number, field: string): BadField | 
   return early === undefined ? null : { field, rule: `must not have ${early[0]} before level ${early[1]}` };
 }
 
-/** Fields that came later than the command and that this command has, with their levels. */
+/** Returns the fields in this command that were added after its type, with their rules levels. */
 export function laterFieldsOf(command: Command): readonly (readonly [field: string, level: number])[] {
   return LATER_FIELDS.get(command.type)?.filter(([field]) => Object.hasOwn(command, field)) ?? [];
 }
 
-/** Values of enumerations that came later than the command and that this command has, with their levels. */
+/** Returns the enum values in this command that were added after its type, with their rules levels. */
 export function laterValuesOf(command: Command): readonly (readonly [value: string, level: number])[] {
   const { body } = ruleOf(command.type) ?? {};
   if (body === undefined) return [];
@@ -122,7 +124,7 @@ export function laterValuesOf(command: Command): readonly (readonly [value: stri
   return may ? laterValues(body, command) : [];
 }
 
-/** The command as programs of that level see it: what they do not know they drop. */
+/** Drops fields introduced after `level`, as agents of that level would. */
 function known(type: string, command: Command, level: number): Command {
   if (!LATER_FIELDS.has(type)) return command;
   const early = laterFieldsOf(command).filter(([, since]) => since > level);

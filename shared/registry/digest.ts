@@ -1,9 +1,9 @@
 import { canonicalJson } from "#shared/lib/order.ts";
 
 /**
- * 64-bit FNV-1a (Fowler, Noll, Vo; draft-eastlake-fnv) of the value's canonical JSON in UTF-8, as 16 hex digits. It tells
- * two requests under one idempotency key apart; that guards against accidents, not against somebody who seeks a collision:
- * keys are scoped to their user, who could only fool himself.
+ * Returns the 64-bit FNV-1a hash (Fowler, Noll, Vo; draft-eastlake-fnv) of a value's canonical JSON in UTF-8, as 16 hex
+ * digits. Distinguishes requests that share an idempotency key. Collision resistance is unnecessary because keys are
+ * scoped per user.
  */
 export function digest(value: unknown): string {
   return fnv1a64(canonicalJson(value));
@@ -15,17 +15,17 @@ export function fnv1a64(text: string): string {
   return hex(high) + hex(low);
 }
 
-/** The lower 52 bits of it, as a whole number. */
+/** Returns the low 52 bits of the FNV-1a hash as an integer. */
 export function fnv1a52(text: string): number {
   const [high, low] = halves(text);
   return (high & 0xfffff) * 0x1_0000_0000 + low;
 }
 
 const UTF8 = new TextEncoder();
-/** Where one text after the other becomes bytes; a longer one gets a place of its own. */
+/** Reusable buffer for UTF-8 encoding; longer strings allocate their own. */
 const PLACE = new Uint8Array(8192);
 
-/** The 64-bit product is done in two 32-bit halves: prime = 2^40 + 0x1b3. Nothing in between needs more than 32 bits. */
+/** Computes FNV-1a in two 32-bit halves (prime = 2^40 + 0x1b3). No intermediate value exceeds 32 bits. */
 function halves(text: string): readonly [number, number] {
   // A UTF-16 code unit takes three bytes of UTF-8 at most.
   const bytes = text.length * 3 <= PLACE.length ? PLACE : new Uint8Array(text.length * 3);
@@ -41,7 +41,7 @@ function halves(text: string): readonly [number, number] {
   return [high >>> 0, low >>> 0];
 }
 
-/** Each byte as two hex digits: a look here costs a sixth of toString(16), which every entry would pay twice. */
+/** Byte-to-hex table. A lookup costs a sixth of `toString(16)`, which each log entry would call twice. */
 const HEX = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, "0"));
 
 function hex(half: number): string {

@@ -4,17 +4,14 @@ import type { Touched } from "#shared/registry/reducers/outcome.ts";
 import { versionKey, type CommandResult, type RegistryState } from "#shared/registry/state.ts";
 import { collectionsAt, isNumbered, recordsOf, type Topic } from "#shared/registry/tables.ts";
 
-// Agents that applied the same entries hold the same state. This is how they notice when they do not: a mark for each
-// record, kept up to date change by change, the sum of all marks, and a chain over every answer that was ever given. It
-// finds accidents (a defect, a flipped bit, a wrong file put back), not somebody who forges a state to fit.
+// Detects divergence between agents that applied the same entries, using an incrementally updated hash per record, the
+// sum of these hashes, and a hash chain over all command results. It catches accidents (bugs, bit flips, a wrongly
+// restored file), not deliberate forgery.
 
-/** Marks are whole numbers below this, so that the sum of two is exact. */
+/** Record hashes are integers below this modulus, so that adding two is exact. */
 const MODULUS = 2 ** 52;
 
-/**
- * 16 hex digits that stand for the whole state at its index: equal states give equal text, unequal ones almost surely not. Agents of
- * every version that knows the level give the same.
- */
+/** Returns a hash of the whole state as 16 hex digits. Identical across all versions that support the rules level. */
 export function stateHash(state: Readonly<RegistryState>): string {
   const { level, fingerprint, index, term, at, elapsedMs } = state;
   const collections = collectionsAt(level);
@@ -25,7 +22,7 @@ export function stateHash(state: Readonly<RegistryState>): string {
   return fnv1a64((level === 1 ? parts : [level, ...parts]).join(" "));
 }
 
-/** The marks of these records anew, after a command has changed them. Costs as much as they are long. */
+/** Recomputes the hashes of changed records, in time proportional to their size. */
 export function remark(state: RegistryState, touched: Iterable<Touched>): void {
   const { fingerprint } = state;
   for (const { topic, id } of touched) {
@@ -41,21 +38,21 @@ export function remark(state: RegistryState, touched: Iterable<Touched>): void {
   }
 }
 
-/** After each entry: what it was and what it was answered. */
+/** Adds the applied entry's index, term and result to the hash chain. */
 export function lengthenChain(state: RegistryState, result: CommandResult | null): void {
   const { fingerprint, index, term, level } = state;
   const answer = level === 1 || result === null || result.ok ? result : result.refusal.kind;
   fingerprint.chain = fnv1a64(`${fingerprint.chain} ${index} ${term} ${canonicalJson(answer)}`);
 }
 
-/** All marks anew, for a state that was not made entry by entry. */
+/** Recomputes all record hashes, for a state that was not built by applying entries. */
 export function markAll(state: RegistryState): void {
   state.fingerprint.marks.clear();
   state.fingerprint.sum = 0;
   remark(state, everyRecord(state));
 }
 
-/** Every record that has a mark. Members that were removed have one: they never come back. */
+/** Yields every hashed record, including the permanent tombstones of removed members. */
 export function* everyRecord(state: Readonly<RegistryState>): Generator<Touched> {
   yield { topic: "cluster", op: "set", id: "" };
   yield { topic: "weights", op: "set", id: "" };
@@ -66,8 +63,8 @@ export function* everyRecord(state: Readonly<RegistryState>): Generator<Touched>
 }
 
 /**
- * Looks again at one record after the other, whether it still is what its mark says; memory that was changed behind the reducers' back shows here. Yields
- * the key of one that differs, else null. The state may change between two steps; it ends after as many as there were records.
+ * Checks each record against its hash to detect changes made outside the reducers. Yields the key of a corrupt record,
+ * else null. The state may change between steps; the scan is bounded by the initial record count.
  */
 export function* reviewOf(state: Readonly<RegistryState>): Generator<string | null, void> {
   const { marks } = state.fingerprint;
@@ -78,7 +75,7 @@ export function* reviewOf(state: Readonly<RegistryState>): Generator<string | nu
   }
 }
 
-/** Null when there is no such record. */
+/** Returns a record's hash; null if the record does not exist. */
 function markOf(state: Readonly<RegistryState>, topic: Topic, id: string): number | null {
   const record = recordOf(state, topic, id);
   if (record !== null) {

@@ -17,8 +17,8 @@ function stepsIn(command: Command): CommandOf<"job.plan">["steps"] {
 const NONE: readonly Command[] = [];
 
 /**
- * Jobs hold no secrets, and leave to the agents what is theirs: users, tokens and registered nodes come with verifiers, keys or passwords; members join,
- * levels rise, and masters and the hosts of instances change, by rules of their own.
+ * Command types that jobs may not contain: those that carry secrets (users, tokens, registered nodes), and those with
+ * their own protocols (joins, level raises, changes of primary or of an instance's host).
  */
 const APART =
   /^(?:audit|authority|job|level|user|token|node|login_key|login_token|logins|master)\.|^(?:cluster\.create|member\.add|replicaset\.(?:reserve_uid|transact)|instance\.(?:place|released|arrived|deleted|migrated|stays|behind|caught_up))$/;

@@ -5,14 +5,14 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { collectionsAt, recordsOf, type Collection } from "#shared/registry/tables.ts";
 
 /**
- * What holds in every state that the reducers made; each breach as a sentence. Checked when a snapshot is read, so that
- * a damaged one is refused instead of spread.
+ * Returns a message per violated registry invariant. Runs when a snapshot is loaded, so that a corrupt one is rejected
+ * rather than propagated.
  */
 export function breaches(state: Readonly<RegistryState>): readonly string[] {
   return finish(breachesInSteps(state));
 }
 
-/** The same in pieces. */
+/** Incremental version of `invariantViolations`. */
 export function* breachesInSteps(state: Readonly<RegistryState>): Steps<readonly string[]> {
   const out: string[] = [];
   for (const collection of collectionsAt(state.level)) yield* ofCollection(state, collection, out);
@@ -43,7 +43,7 @@ export function* breachesInSteps(state: Readonly<RegistryState>): Steps<readonly
   return out;
 }
 
-/** What the table says of a collection: which fields are unique, and that numbers are drawn once. */
+/** Checks a collection's unique fields, and that its IDs are below the next counter value. */
 function* ofCollection(
   state: Readonly<RegistryState>,
   { name, table, counter }: Collection,
@@ -68,7 +68,6 @@ function* ofCollection(
   return undefined;
 }
 
-/** Records that are looked at between two pauses. */
 const RECORDS_AT_ONCE = 512;
 
 function ofMembers({ cluster, members, tombstones, groups }: Readonly<RegistryState>, out: string[]): void {

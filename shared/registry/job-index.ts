@@ -1,25 +1,25 @@
 import { hasEnded, type Job } from "#shared/registry/records/job.ts";
 
-/** What is asked of all jobs for each new one; without it, each would cost a look at the whole archive. */
+/** Aggregates over all jobs, so that submitting a job need not scan the whole archive. */
 interface JobIndex {
-  /** Ids of those that have not ended. */
+  /** IDs of unfinished jobs. */
   readonly live: Set<number>;
-  /** The sizes of all. */
+  /** Total size of all jobs. */
   chars: number;
-  /** How many it knows. */
+  /** Number of indexed jobs. */
   count: number;
 }
 
 type Jobs = Map<number, Job>;
 
-/** Follows from the records alone, and is made anew for a state that came from a snapshot. */
+/** Job indexes are derived from the records and rebuilt after a snapshot is loaded. */
 const INDEXES = new WeakMap<Readonly<Jobs>, JobIndex>();
 
 export function jobIndex(jobs: Readonly<Jobs>): Readonly<JobIndex> {
   return indexed(jobs);
 }
 
-/** The one way in which a job comes into the registry or changes. */
+/** Inserts or updates a job. All job writes must go through here to keep the index current. */
 export function setJob(jobs: Jobs, job: Job): void {
   const index = indexed(jobs);
   const former = jobs.get(job.id);
@@ -30,7 +30,7 @@ export function setJob(jobs: Jobs, job: Job): void {
   else index.live.add(job.id);
 }
 
-/** The one way in which a job is forgotten. */
+/** Deletes a job. All job deletions must go through here to keep the index current. */
 export function dropJob(jobs: Jobs, { id, size }: Job): void {
   const index = indexed(jobs);
   jobs.delete(id);

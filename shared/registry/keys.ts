@@ -3,17 +3,20 @@ import type { Expectation } from "#shared/registry/envelope.ts";
 import { IDEMPOTENCY_KEYS_MAX, IDEMPOTENCY_KEY_AGE_MS_MAX } from "#shared/registry/limits.ts";
 import type { KeyRecord, RegistryState } from "#shared/registry/state.ts";
 
-/** Keys belong to their user: two users may pick the same text. */
+/** Scopes an idempotency key to its user, since two users may choose the same key. */
 export function scopedKey(by: string, key: string): string {
   return JSON.stringify([by, key]);
 }
 
-/** Tells requests under one key apart. */
+/** Hashes a request, to detect reuse of an idempotency key for a different one. */
 export function digestOfRequest(command: unknown, expect: Expectation | undefined): string {
   return digest(expect === undefined ? command : { command, expect });
 }
 
-/** What was answered under this key, unless that is longer ago than IDEMPOTENCY_KEY_AGE_MS_MAX by the log's time without its leaps. */
+/**
+ * Returns the result stored under a key. Keys expire after `IDEMPOTENCY_KEY_AGE_MS_MAX` of log time, excluding clock
+ * jumps.
+ */
 export function recallKey(state: RegistryState, scoped: string): KeyRecord | undefined {
   for (const [oldest, { elapsedMs }] of state.keys) {
     if (state.elapsedMs - elapsedMs <= IDEMPOTENCY_KEY_AGE_MS_MAX) break;
@@ -22,7 +25,7 @@ export function recallKey(state: RegistryState, scoped: string): KeyRecord | und
   return state.keys.get(scoped);
 }
 
-/** Remembers an answer; beyond IDEMPOTENCY_KEYS_MAX the oldest is forgotten. */
+/** Stores a result under a key, evicting the oldest beyond `IDEMPOTENCY_KEYS_MAX`. */
 export function rememberKey(state: RegistryState, scoped: string, record: KeyRecord): void {
   state.keys.set(scoped, record);
   for (const oldest of state.keys.keys()) {

@@ -1,27 +1,28 @@
 import { isOlder } from "#shared/lib/compare-versions.ts";
 
-// Agents of different versions apply the same log, so they must judge every entry by the same rules. The level says by which: a
-// number in the replicated state that only rises, by a command, once every member's program knows the next one.
-// How a rule is changed or a record is added: docs/DEVELOPING.md.
+// Agents of different versions apply the same log, so they must use the same rules. The rules level selects them: a
+// replicated number that only increases, by a command, once every member supports the next level. See
+// docs/DEVELOPING.md for how to change a rule or add a record.
 //
-// Level 2 has brought groups, tags and roles; routers, replica sets, their versions and masters; services; instances and networks; elastic
-// clusters; jobs and filters; encrypted logins; a least length of passwords; names that differ in more than letter case; and that a write
-// is refused whose user has changed before it is committed. Level 3 has brought what databases promise, are called and restored from;
-// orders that the leader plans; virtual machines; the times of jobs; operators, login tokens, the audit, who let whom in; and the
-// authority. Level 4 has brought rollbacks that spare managed databases, and reinstalls that keep data disks.
+// Level 2: groups, tags and roles; routers, replica sets, their versions and primaries; services; instances and
+// networks; elastic clusters; jobs and filters; encrypted logins; minimum password length; case-insensitively unique
+// names; rejection of writes whose user changed before commit.
+// Level 3: database durability modes, names and restore sources; orders planned by the leader; VMs; job timelines;
+// operators, login tokens, the audit and access provenance; the CA.
+// Level 4: rollbacks that skip managed databases; reinstalls that keep data disks.
 
-/** For each level but the first: the version of this product that came with it. Level 1 is all that 0.1.0 knows. */
+/** The muster version that introduced each rules level from 2 on. 0.1.0 supports only level 1. */
 const CAME_WITH = ["0.2.0", "0.3.0", "0.4.0"] as const;
 
-/** The highest level that this program knows. */
+/** The highest rules level that this build supports. */
 export const LEVEL_KNOWN = 1 + CAME_WITH.length;
 
-/** The highest level that a program of this version knows. A version that cannot be read knows the first one. */
+/** Returns the highest rules level that a muster version supports; 1 if the version is unparsable. */
 export function levelOfVersion(softwareVersion: string): number {
   return 1 + CAME_WITH.filter((version) => !isOlder(softwareVersion, version)).length;
 }
 
-/** The version of this product that a level needs. */
+/** Returns the minimum muster version for a rules level. */
 export function versionOfLevel(level: number): string {
   return CAME_WITH[level - 2] ?? "0.1.0";
 }

@@ -1,11 +1,14 @@
 import type { EpochMs } from "#shared/lib/time.ts";
 
-/** How many milliseconds a leader's clock may be off the voters' and still give the log its time. A joiner may be as far off. */
+/**
+ * Maximum offset from the voters' clocks at which the leader still timestamps entries with its own. Matches the limit
+ * for joining hosts.
+ */
 const OFF_MS_MAX = 5000;
 
 /**
- * The time by the median of the voters' clocks. `offsetsMs`: how far the other voters' are ahead of the leader's, as far as that is known.
- * Of two in the middle, the one nearer to the log's own time is right: a wrong clock is mostly far from it.
+ * Returns the median of the voters' clocks. `offsetsMs` holds the known offsets of other voters ahead of the leader. Of
+ * two middle values, the one closer to the log time wins, since a wrong clock is usually far from it.
  */
 export function votersTime(ownMs: number, offsetsMs: readonly number[], logMs: EpochMs): number {
   const times = [0, ...offsetsMs].map((offsetMs) => ownMs + offsetMs).sort((a, b) => a - b);
@@ -14,7 +17,7 @@ export function votersTime(ownMs: number, offsetsMs: readonly number[], logMs: E
   return Math.abs(upper - logMs) < Math.abs(lower - logMs) ? upper : lower;
 }
 
-/** What a leader stamps an entry with. The log's time never goes back, so a clock that is far ahead must not reach it. */
+/** Returns the timestamp for a new entry. Log time never goes back, so a leader clock far ahead must not be used. */
 export function stampOf(ownMs: EpochMs, votersMs: number): number {
   return Math.abs(ownMs - votersMs) > OFF_MS_MAX ? Math.max(0, Math.round(votersMs)) : ownMs;
 }

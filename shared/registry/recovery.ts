@@ -16,33 +16,34 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { COLLECTIONS, collectionsAt, type Collections } from "#shared/registry/tables.ts";
 import { versionsAfter } from "#shared/registry/versions.ts";
 
-/** Bootstrap requests: a recovering host is this node unless it says otherwise. */
+/** Default uid of a recovering host, as in Redis Enterprise's bootstrap requests. */
 const FIRST_UID = 1;
 
-/** How a cluster is brought back. */
+/** Parameters of a cluster recovery. */
 export interface Recovery {
-  /** The host that carries it on, as it is now. */
+  /** Current details of the recovering host. */
   readonly member: NewMember;
-  /** Which node of the cluster it is; null: itself if the copy knows its peer, uuid or name, else node 1. */
+  /** The member uid that the host assumes. If null: the member with its peer ID, UUID or name, else uid 1. */
   readonly uid: number | null;
-  /** Its rack may differ from that node's. */
+  /** Allows the host's rack to differ from that of the member it replaces. */
   readonly overrideRackId?: boolean;
   readonly at: EpochMs;
-  /** That of the cluster from now on. */
+  /** The cluster's new incarnation number. */
   readonly incarnation: number;
 }
 
 /**
- * The state with which one host carries a cluster on from a copy of its registry, when no majority is left to do so. The copy
- * is not changed.
+ * Builds the state with which a single host recovers a cluster from a registry copy after quorum is lost. Does not
+ * modify the copy.
  *
- * Whatever the lost members still knew must never fit what comes now: index and id counters leap, the term grows, and all other members
- * are failed until they join again. Joins that were under way are dropped with their peer ids, and so are join tokens nobody has used: the
- * members they pin are gone. No replica set has a master: which one it was may have changed after the copy, so the leader waits and looks where the
- * data goes furthest. Idempotency keys stay, so that a caller's repetition still takes effect once; so do the others' sessions.
+ * Nothing that lost members hold may match the new state: the index and ID counters jump, the term increases, and all
+ * other members are failed until they rejoin. Unfinished joins are dropped with their peer IDs, as are unused join
+ * tokens, which pin lost members. Primaries are cleared because they may have changed since the copy; the leader waits,
+ * then picks the most advanced node. Idempotency keys and other members' sessions are retained, so retries stay
+ * idempotent.
  *
- * Throws an AppError: config_error for `node.identity.uid` when this host cannot be that node, and what admission refuses for
- * settings and racks.
+ * Throws an `AppError`: `config_error` for `node.identity.uid` if the host cannot assume that uid, or an admission
+ * error for settings and racks.
  */
 export function recovered(copy: Readonly<RegistryState>, recovery: Recovery): RegistryState {
   const { cluster } = copy;
@@ -52,7 +53,7 @@ export function recovered(copy: Readonly<RegistryState>, recovery: Recovery): Re
   const state = copied(copy);
   advance(state, recovery.at);
   const { place, record } = ownRecord(state, recovery);
-  // Its starts may be counted anew: a session of a smaller number would be taken for an old one for ever.
+  // The host's start count may have been reset; a lower session number would be rejected as stale forever.
   state.sessions.delete(record.peer);
   state.cluster = { ...cluster, incarnation: recovery.incarnation, recoveredAt: state.at };
   const touched: readonly Touched[] = [
@@ -68,7 +69,7 @@ export function recovered(copy: Readonly<RegistryState>, recovery: Recovery): Re
   return state;
 }
 
-/** Everything that is changed in place is made anew; records are shared, for they never change. */
+/** Copies all mutable containers of the state. Records are immutable and stay shared. */
 function copied(copy: Readonly<RegistryState>): RegistryState {
   const { fingerprint } = copy;
   const collections = COLLECTIONS.map(({ name }) => [name, new Map<unknown, unknown>(copy[name])]);
@@ -86,21 +87,21 @@ function copied(copy: Readonly<RegistryState>): RegistryState {
   };
 }
 
-/** The log's own time goes on as at an entry: never back, and a leap ends nothing before its time. */
+/** Advances log time as an entry would: never backwards, and a clock jump expires nothing early. */
 function advance(state: RegistryState, at: EpochMs): void {
   const passedMs = Math.max(0, at - state.at);
   state.at = epochMs(state.at + passedMs);
   state.elapsedMs += Math.min(passedMs, LOG_LEAP_MS_MAX);
   state.index += RECOVERY_INDEX_GAP;
   state.term += 1;
-  // A level's snapshot has no counters of later ones.
+  // A snapshot has no counters for collections of later rules levels.
   for (const { name, counter } of collectionsAt(state.level)) {
-    // Nothing refers to the notes of the audit.
+    // Audit entry IDs are never referenced, so they need no gap.
     if (counter !== null && name !== "audit") state[counter] += RECOVERY_ID_GAP;
   }
 }
 
-/** Which node this host is, and its record. Refuses what would leave two members alike. */
+/** Returns the member slot that the recovering host takes, and its new record. Rejects duplicate identities. */
 function ownRecord(
   state: Readonly<RegistryState>,
   { member, uid, overrideRackId = false }: Recovery,
@@ -156,7 +157,7 @@ function takePlace(state: RegistryState, place: Member, record: Member): Touched
   return [...cleared, { topic: "members", op: "set", id: record.peer }];
 }
 
-/** Since when one has been failed that was already stays true. */
+/** Marks all other members failed; those already failed keep their `failedAt`. */
 function failOthers(state: RegistryState, own: Member): Touched[] {
   const others = membersByUid(state).filter(({ peer, failedAt }) => peer !== own.peer && failedAt === null);
   return others.map((other): Touched => {
@@ -177,10 +178,10 @@ function dropTokens(state: RegistryState): Touched[] {
   return unused.map(({ id }) => ({ topic: "tokens", op: "delete", id }));
 }
 
-/** Their terms leap with the index, so nothing that was said of earlier ones fits. */
+/** Clears all primaries. Their terms jump with the index, which invalidates reports about earlier terms. */
 function freeMasters(state: RegistryState): Touched[] {
   const masters = [...state.masters.values()].toSorted((a, b) => byText(a.replicaset, b.replicaset));
-  // Who had all data may have changed after the copy.
+  // The in-sync replicas may have changed since the copy was taken.
   for (const { synced: _synced, among: _among, endedIn: _endedIn, ...known } of masters) {
     const former = known.node ?? known.former;
     const free = { node: null, former, next: null, released: false, position: null };
@@ -190,8 +191,8 @@ function freeMasters(state: RegistryState): Touched[] {
 }
 
 /**
- * Who ran an instance may have changed after the copy, too: the leader waits until no lease of before can last. Those whose disks are on one host
- * stay there: nobody else can run them. Any replica may have fallen behind.
+ * Unassigns instances, which may have moved since the copy; the leader waits until old leases expire. Instances with
+ * disks on only one host stay assigned. All disk replicas are marked as behind.
  */
 function freeInstances(state: RegistryState): Touched[] {
   const held = instancesByName(state).filter((one) => one.host !== null && !isPinned(one));

@@ -14,7 +14,7 @@ import { takeTurn } from "#shared/registry/sessions.ts";
 import type { Change, CommandResult, RegistryState } from "#shared/registry/state.ts";
 import { timesAfter, versionOf, versionsAfter } from "#shared/registry/versions.ts";
 
-/** An entry of the replicated log, as the domain sees it (consensus has the same shape). */
+/** A replicated log entry; structurally identical to the consensus layer's type. */
 export interface LogEntry {
   readonly index: number;
   readonly term: number;
@@ -23,23 +23,23 @@ export interface LogEntry {
   readonly data: string;
 }
 
-/** What one entry did. */
+/** The outcome of applying one log entry. */
 export interface Applied {
   /** Null for entries without a command, and for one whose envelope cannot be read. */
   readonly envelope: Envelope | null;
   readonly result: CommandResult | null;
   readonly changes: readonly Change[];
-  /** The result was given before, for the same command or idempotency key; nothing changed now. */
+  /** True for a retried command or idempotency key: the stored result is returned and nothing changes. */
   readonly repeated: boolean;
   /** Index of the entry that took effect: an earlier one when a command or its key is repeated, else this entry's own. */
   readonly effectIndex: number;
-  /** Set when this version cannot apply the entry: what happened and what to do. The state has not moved. */
+  /** If this version cannot apply the entry: the cause and the remedy. The state is unchanged. */
   readonly halted: string | null;
 }
 
 /**
- * Applies the next committed entry, in place. Deterministic: agents that applied the same entries hold equal states and gave
- * equal answers. Throws only when entries are skipped, which is a defect of the caller.
+ * Applies the next committed entry in place. Deterministic: the same entries give every agent the same state and
+ * results. Throws only if the caller skips an entry.
  */
 export function applyEntry(state: RegistryState, entry: LogEntry): Applied {
   assert(entry.index === state.index + 1, "entries are applied one by one, in order");
@@ -98,13 +98,15 @@ function advance(state: RegistryState, entry: LogEntry): void {
   state.term = entry.term;
 }
 
-/** Refuses before keys are looked at: they neither tell a former user anything nor keep the refusal. */
+/**
+ * Authorizes before the idempotency key lookup, so revoked users get no stored results and the rejection is not stored.
+ */
 function permitted(state: RegistryState, decoded: Extract<Decoded, { kind: "command" }>): Effect {
   const refusal = endedRight(state, decoded.envelope, decoded.command.type);
   return refusal === null ? once(state, decoded) : { result: { ok: false, refusal } };
 }
 
-/** Runs the command, unless its idempotency key was answered before. */
+/** Runs the command, unless its idempotency key already has a result. */
 function once(state: RegistryState, decoded: Extract<Decoded, { kind: "command" }>): Effect {
   const { envelope, command, rule } = decoded;
   if (envelope.key === undefined) return run(state, envelope, command, rule);

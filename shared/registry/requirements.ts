@@ -11,8 +11,8 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { levelOfTopic } from "#shared/registry/tables.ts";
 
 /**
- * Why a command must not be proposed yet: it, a field of it or its precondition needs a higher level than the cluster has. Null when it
- * may. In the log it would stop every agent that does not know it, or be read there as something else.
+ * Returns `upgrade_required` if a command, one of its fields or its precondition needs a higher rules level; else null.
+ * In the log, such a command would halt older agents or be misread by them.
  */
 export function notYet(
   state: Readonly<RegistryState>,
@@ -20,7 +20,7 @@ export function notYet(
   expect: Expectation | undefined,
   now: EpochMs,
 ): Refusal | null {
-  // As nearly always: every write comes by here.
+  // Fast path: this check runs on every write.
   if (state.level >= LEVEL_KNOWN) return null;
   const inner = commandsIn(command).map((one) => notYet(state, one, undefined, now));
   const early = inner.find((refusal) => refusal !== null);
@@ -46,7 +46,7 @@ export function notYet(
   return { kind: "upgrade_required", facts: { needs: needed.needs, members } };
 }
 
-/** For whoever begins what ends with this command. Throws upgrade_required, as it would be refused then. */
+/** Throws `upgrade_required` up front, before starting work that ends with an unsupported command. */
 export function demandKnown(state: Readonly<RegistryState>, command: Command): void {
   const early = notYet(state, command, undefined, state.at);
   if (early !== null) throw AppError.of(early);

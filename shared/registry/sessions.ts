@@ -2,16 +2,16 @@ import type { Envelope } from "#shared/registry/envelope.ts";
 import { SESSION_WINDOW_MAX } from "#shared/registry/limits.ts";
 import type { GivenResult, RegistryState, Session } from "#shared/registry/state.ts";
 
-/** What an agent's own counting says about one of its commands: dissertation §6.3. */
+/** Whether a command is new, a retry or expired, by its agent's sequence numbers (Raft dissertation §6.3). */
 export type Turn =
   | { readonly kind: "new"; readonly session: Session }
   | { readonly kind: "repeated"; readonly answer: GivenResult }
   | { readonly kind: "expired" };
 
 /**
- * Opens or renews the origin's session and says whether this command is to take effect. The caller puts the answer of a
- * new one into `session.results`. Invariant: a pair (session, seq) of one origin takes effect at most once, in whatever order
- * and however often its entries come.
+ * Opens or advances the origin's session and decides whether to apply a command. The caller stores a new command's
+ * result in `session.results`. Invariant: an origin's (session, seq) takes effect at most once, even if entries are
+ * reordered or repeated.
  */
 export function takeTurn(state: RegistryState, envelope: Envelope): Turn {
   const known = state.sessions.get(envelope.origin);
@@ -28,14 +28,14 @@ function renew(known: Session | undefined, envelope: Envelope): Session {
   if (known === undefined || envelope.session > known.session) {
     return { session: envelope.session, ack: claimed, results: new Map() };
   }
-  // Entries may come out of order: an older one's lower ack takes nothing back.
+  // Entries may arrive out of order, so never lower `ack`.
   const ack = Math.max(known.ack, claimed);
   if (ack === known.ack) return known;
   forget(known.results, known.ack, ack);
   return { ...known, ack };
 }
 
-/** Drops the answers from `from` up to, not including, `to`. A jump costs no more than what is there. */
+/** Deletes the results in [from, to). The cost is bounded by the map's size, even for a large range. */
 function forget(results: Map<number, unknown>, from: number, to: number): void {
   if (to - from <= results.size) {
     for (let seq = from; seq < to; seq += 1) results.delete(seq);

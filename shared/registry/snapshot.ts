@@ -24,14 +24,16 @@ import {
 } from "#shared/registry/tables.ts";
 import { formatOf, upgraded } from "#shared/registry/upgrades.ts";
 
-// The state as text: one JSON object, in which each scalar and each record has a line of its own. So it is written and read in pieces,
-// however large it is, and a program that does not know the form can still read which one it is.
+// A snapshot is one JSON object with each scalar and record on its own line. It can thus be written and read
+// incrementally at any size, and any version can read its format number.
 
-/** The form of a state at level 1, which 0.1.0 reads; and that of all later levels, which tells its level. */
+/**
+ * `FORMAT_1` is used at rules level 1 and is readable by 0.1.0. Later levels use `FORMAT`, which includes the level.
+ */
 const FORMAT_1 = 3;
 const FORMAT = 4;
 
-/** A refusal is data here: its facts are not looked into. */
+/** A stored command result; an error's `facts` are not validated. */
 const Result = Type.Unsafe<CommandResult>(
   Type.Union([
     Type.Object({
@@ -45,7 +47,7 @@ const Result = Type.Unsafe<CommandResult>(
   ]),
 );
 
-/** All but the collections of tables.ts and their counters. */
+/** Snapshot schema, excluding the collections of tables.ts and their counters. */
 const Snapshot = Type.Object({
   format: Type.Union([Type.Literal(FORMAT_1), Type.Literal(FORMAT)]),
   level: Type.Optional(Type.Integer({ minimum: 1 })),
@@ -64,13 +66,13 @@ const Snapshot = Type.Object({
       results: Type.Array(Type.Object({ seq: Count, index: Count, result: Result })),
     }),
   ),
-  /** Oldest first: their order is part of the state. */
+  /** Idempotency keys, oldest first; the order is part of the state. */
   keys: Type.Array(
     Type.Object({ key: Id, digest: Type.String(), index: Count, elapsedMs: Count, result: Result }),
   ),
-  /** `[topic/id, index]`. */
+  /** Record versions as `[topic/id, index]`. */
   versions: Type.Array(Type.Tuple([Id, Count])),
-  /** The chain of the fingerprint, and the hash that the whole state has. */
+  /** The hash chain over command results, and the hash of the whole state. */
   chain: Type.String({ maxLength: 16 }),
   hash: Type.String({ maxLength: 16 }),
   topicVersions: Type.Record(Type.String(), Count),
@@ -78,10 +80,10 @@ const Snapshot = Type.Object({
 type Snapshot = Static<typeof Snapshot>;
 
 const HEAD = checkerOf(Type.Omit(Snapshot, ["versions"]));
-/** Made with the first record of each kind. */
+/** Validators per table, compiled on first use. */
 const RECORDS = new Map<TableName, Checker>();
 
-/** The state as versioned text. Equal states give equal text, however they came about. Holds password verifiers and logins. */
+/** Serializes the state as versioned text; equal states give equal text. Contains password verifiers and logins. */
 export function encodeState(state: Readonly<RegistryState>): string {
   const pieces: string[] = [];
   finish(encodeInSteps(state, (piece) => pieces.push(piece)));
@@ -89,8 +91,8 @@ export function encodeState(state: Readonly<RegistryState>): string {
 }
 
 /**
- * The same in pieces, which `write` gets in order. The state is taken as it is when this is called, whatever is applied to it
- * while the steps are done.
+ * Serializes the state incrementally, passing chunks to `write` in order. Captures the state at call time, unaffected
+ * by entries applied later.
  */
 export function encodeInSteps(
   state: Readonly<RegistryState>,
@@ -115,12 +117,12 @@ export function encodeInSteps(
     topicVersions: Object.fromEntries(topics.map((topic) => [topic, state.topicVersions[topic]])),
     chain: fingerprint.chain,
   };
-  // Records are replaced, never mutated: what is taken here stays as it is.
+  // Records are immutable, so a shallow copy is a consistent capture.
   const records = collections.map((collection) => ({
     collection,
     records: [...recordsOf(state, collection.name).values()],
   }));
-  // Two plain lists are taken ten times as fast as a Map.
+  // Copying into two arrays is ten times faster than copying a `Map`.
   const versions = { keys: [...state.versions.keys()], values: [...state.versions.values()] };
   const tombstones = [...state.tombstones].map(([peer, removedAt]) => ({ peer, index: removedAt }));
   const sessions = [...state.sessions].map(([peer, { session, ack, results }]) => ({
@@ -196,7 +198,6 @@ function* written(taken: Taken, write: (piece: string) => void): Steps<undefined
   return undefined;
 }
 
-/** Lines that are written or read between two pauses. */
 const LINES_AT_ONCE = 64;
 
 function* list<T>(
@@ -218,12 +219,12 @@ function* list<T>(
   return undefined;
 }
 
-/** Reads what encodeState wrote. Throws an Error that says why a text cannot be used: damaged, or TooNew. */
+/** Parses the output of `encodeState`. Throws if it is corrupt, or `SnapshotTooNewError`. */
 export function decodeState(text: string): RegistryState {
   return finish(decodeInSteps(text));
 }
 
-/** The same in pieces. */
+/** Incremental version of `decodeState`. */
 export function* decodeInSteps(text: string): Steps<RegistryState> {
   const value = upgraded(yield* parsed(text));
   demandKnown(value);
@@ -247,7 +248,7 @@ export function* decodeInSteps(text: string): Steps<RegistryState> {
   return state;
 }
 
-/** The state is of a newer version of the product. It is whole; only this program cannot use it. */
+/** Thrown for an intact snapshot that requires a newer muster version. */
 export class TooNew extends Error {
   override readonly name = "TooNew";
 }
@@ -266,7 +267,7 @@ function demandKnown(value: unknown): void {
   }
 }
 
-/** Everything but collections and versions. */
+/** Restores all state except collections and record versions. */
 function stateOf(head: Omit<Snapshot, "versions">): RegistryState {
   const { level = 1, index, term, at, elapsedMs, cluster, weights, chain } = head;
   const state = emptyState();
@@ -322,7 +323,7 @@ function* readVersions(state: RegistryState, versions: unknown): Steps<undefined
   return undefined;
 }
 
-/** The text's JSON value. What was written line by line is read line by line. */
+/** Parses a snapshot's JSON, incrementally if it has the line-per-record layout. */
 function* parsed(text: string): Steps<unknown> {
   try {
     return text.startsWith('{\n"format":') ? yield* parsedByLine(text) : (JSON.parse(text) as unknown);

@@ -2,9 +2,9 @@ import { spread, type Pauses, type Steps } from "#shared/lib/steps.ts";
 import { decodeInSteps, encodeInSteps } from "#shared/registry/snapshot.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-// The state's text as bytes, made and read beside everything else: of a hundred thousand records it takes a good part of a second.
+// Encodes and decodes snapshots without blocking the event loop; 100,000 records take a good part of a second.
 
-/** The state as it is at the call, whatever is applied to it meanwhile. */
+/** Encodes the state as of the call, unaffected by entries applied meanwhile. */
 export async function stateToBytes(state: Readonly<RegistryState>, clock: Pauses): Promise<Uint8Array> {
   const utf8 = new TextEncoder();
   const pieces: Uint8Array[] = [];
@@ -29,7 +29,7 @@ function* joined(pieces: readonly Uint8Array[], length: number): Steps<Uint8Arra
   return whole;
 }
 
-/** Rejects with an Error that says why the bytes cannot be used. */
+/** Decodes a snapshot; rejects with the reason if it is unusable. */
 export function stateFromBytes(bytes: Uint8Array, clock: Pauses): Promise<RegistryState> {
   return spread(decodeInSteps(new TextDecoder().decode(bytes)), clock);
 }

@@ -5,75 +5,75 @@ import type { ClusterInfo } from "#shared/registry/records/cluster.ts";
 import type { Weights } from "#shared/registry/records/zone.ts";
 import type { Collections, Counters, Topic } from "#shared/registry/tables.ts";
 
-/** What a command answers when it took effect: small facts, for the caller. */
+/** The small, flat object that a successful command returns to its caller. */
 export type Answer = { readonly [key: string]: number | string };
 
-/** A typed answer of a reducer, the same on every agent. `value` is what the caller is told. */
+/** A command's result, identical on every agent. */
 export type CommandResult<A = Answer> =
   | { readonly ok: true; readonly value: A }
   | { readonly ok: false; readonly refusal: Refusal };
 
-/** What a command was told, and the index of the entry that took effect. */
+/** A command's result, and the index of the entry that produced it. */
 export interface GivenResult {
   readonly index: number;
   readonly result: CommandResult;
 }
 
-/** One agent's commands, for at-most-once: dissertation §6.3. */
+/** Tracks one agent's commands for at-most-once execution (Raft dissertation §6.3). */
 export interface Session {
   readonly session: number;
   readonly ack: number;
-  /** Results of commands at or above `ack`, by their numbers. */
+  /** Results of commands at or above `ack`, by sequence number. */
   readonly results: Map<number, GivenResult>;
 }
 
-/** A caller's Idempotency-Key: what it asked (hash of the command) and what it was told. */
+/** The request hash and result stored for a caller's Idempotency-Key. */
 export interface KeyRecord {
   readonly digest: string;
   readonly index: number;
-  /** RegistryState.elapsedMs when it was answered. */
+  /** `RegistryState.elapsedMs` when the result was stored. */
   readonly elapsedMs: number;
   readonly result: CommandResult;
 }
 
 /**
- * All cluster-owned facts, as of one index of the log. Only `apply` in reduce.ts changes it, in place and without
- * yielding, so that readers between two entries always see one index. Records are replaced, never mutated: a reader may keep them.
- * Collections and their counters are those of tables.ts.
+ * The cluster's replicated state at one log index. Only `applyEntry` in reduce.ts changes it, in place and
+ * synchronously, so readers always see a single index. Records are immutable, so readers may retain them. Collections
+ * and counters are defined in tables.ts.
  */
 export interface RegistryState extends Collections, Counters {
-  /** By which rules entries are judged: see level.ts. */
+  /** The rules level at which entries are applied; see level.ts. */
   level: number;
-  /** Index of the last applied entry, its term, and the log's own time there. */
+  /** Index, term and log time of the last applied entry. */
   index: number;
   term: number;
   at: EpochMs;
   /**
-   * Time that has passed in the log, its leaps left out: one entry adds LOG_LEAP_MS_MAX at most, so that a leader whose clock
-   * jumps ahead ends nothing before its time. After a long silence it lags behind.
+   * Elapsed log time, excluding clock jumps: an entry adds at most `LOG_LEAP_MS_MAX`, so a leader whose clock jumps
+   * ahead expires nothing early. Lags behind after idle periods.
    */
   elapsedMs: number;
   cluster: ClusterInfo | null;
   weights: Weights;
-  /** Peer ids removed for good, with the index of their removal. */
+  /** Permanently removed peer IDs, with the log index of their removal. */
   readonly tombstones: Map<MemberId, number>;
   readonly sessions: Map<MemberId, Session>;
-  /** In order of arrival, oldest first. */
+  /** Idempotency keys, oldest first. */
   readonly keys: Map<string, KeyRecord>;
-  /** `topic/id` of each record → index of its last change: what an ETag says and a precondition compares. */
+  /** Maps each record's `topic/id` to the index of its last change, for ETags and preconditions. */
   readonly versions: Map<string, number>;
   /** Index of the last change of any record of a topic, deletions included; 0 before the first. */
   readonly topicVersions: Record<Topic, number>;
   readonly fingerprint: Fingerprint;
 }
 
-/** See fingerprint.ts. */
+/** Incrementally maintained parts of the state hash; see fingerprint.ts. */
 interface Fingerprint {
-  /** `topic/id` of each record → its mark. */
+  /** Hash of each record, by `topic/id`. */
   readonly marks: Map<string, number>;
-  /** Of all marks, modulo 2^52. */
+  /** Sum of all record hashes, modulo 2^52. */
   sum: number;
-  /** Over every entry's answer so far, in order. */
+  /** Hash chain over the results of all applied entries. */
   chain: string;
 }
 
@@ -82,12 +82,12 @@ export function versionKey(topic: Topic, id: string): string {
   return `${topic}/${id}`;
 }
 
-/** One change, for watchers and event streams: which record of which topic, as of which index. */
+/** A change to one record, as delivered to watchers and event streams. */
 export interface Change {
   readonly index: number;
   readonly at: EpochMs;
   readonly topic: Topic;
   readonly op: "set" | "delete";
-  /** The record's key as a text; empty for `cluster` and `weights`. */
+  /** The record's key as a string; empty for `cluster` and `weights`. */
   readonly id: string;
 }

@@ -26,28 +26,28 @@ import { JoinToken } from "#shared/registry/records/token.ts";
 import { User } from "#shared/registry/records/user.ts";
 import { Zone } from "#shared/registry/records/zone.ts";
 
-/** One kind of record, as the registry keeps it. */
+/** Definition of a registry collection. */
 interface Table {
-  /** Shape of a record, here and in snapshots. */
+  /** Record schema, in memory and in snapshots. */
   readonly record: TObject;
-  /** The field that tells records apart. */
+  /** The primary key field. */
   readonly key: string;
-  /** Where a number that is drawn for each new record is kept, and the record's field that holds it. Never given twice. */
+  /** Auto-increment counter: its name in the state and the record field it fills. Values are never reused. */
   readonly counter?: {
     readonly name: string;
     readonly field: string;
-    /** Absent: it came with the table. */
+    /** The rules level that introduced the counter; defaults to the table's. */
     readonly since?: number;
   };
-  /** Fields in which no two records are equal. */
+  /** Fields with a uniqueness constraint. */
   readonly unique: readonly string[];
-  /** The level that it came with; before that it is empty. */
+  /** The rules level that introduced the table; below it the table is empty. */
   readonly since: number;
 }
 
 /**
- * Every collection of the registry, named once. Empty state, snapshots, hash, recovery and invariants go by this table. Its
- * order is part of the hash: new ones come last.
+ * All registry collections. Drives the empty state, snapshots, hashing, recovery and invariants. The order affects the
+ * state hash, so append new collections at the end.
  */
 const TABLES = {
   members: {
@@ -125,10 +125,10 @@ type RecordOf<N extends TableName> = Readonly<Static<Tables[N]["record"]>>;
 type FieldOf<R, F> = F extends keyof R ? R[F] : never;
 type KeyOf<N extends TableName> = FieldOf<RecordOf<N>, Tables[N]["key"]>;
 
-/** All records, by their keys. */
+/** Each collection's records, by key. */
 export type Collections = { readonly [N in TableName]: Map<KeyOf<N>, RecordOf<N>> };
 
-/** The next number of each collection that counts its records. */
+/** Names of the collections' auto-increment counters. */
 type CounterName = {
   [N in TableName]: Tables[N] extends { readonly counter: { readonly name: infer C extends string } }
     ? C
@@ -136,18 +136,18 @@ type CounterName = {
 }[TableName];
 export type Counters = { [C in CounterName]: number };
 
-/** One collection where its kind does not matter. */
+/** Describes a collection independently of its record type. */
 export interface Collection {
   readonly name: TableName;
   readonly table: Table;
-  /** Where its next number is kept; null when its records are not counted. */
+  /** The state field that holds the collection's next ID; null if it has no counter. */
   readonly counter: CounterName | null;
 }
 
 export type AnyRecord = Readonly<Record<string, unknown>>;
 export type AnyKey = string | number;
 
-/** Every collection that this program knows, in the order of the table. */
+/** All collections that this version supports, in `TABLES` order. */
 export const COLLECTIONS: readonly Collection[] = Object.entries(TABLES).map(
   ([name, table]: [string, Table]) => ({
     name: name as TableName,
@@ -162,27 +162,26 @@ const AT_LEVEL = Array.from({ length: LEVEL_KNOWN + 1 }, (_, level) =>
   ),
 );
 
-/** The collections that a level knows, in the order of the table. */
+/** Returns the collections that exist at a rules level, in `TABLES` order. */
 export function collectionsAt(level: number): readonly Collection[] {
   return AT_LEVEL[level] ?? COLLECTIONS;
 }
 
-/** Whether the collection's keys are numbers; elsewhere they are texts. */
 export function isNumbered(name: TableName): boolean {
   const { key, counter }: Table = TABLES[name];
   return counter?.field === key;
 }
 
-/** The records of one collection, where their kind does not matter. */
+/** Returns a collection's records as an untyped map. */
 export function recordsOf(state: Readonly<Collections>, name: TableName): Map<AnyKey, AnyRecord> {
   return state[name];
 }
 
-/** What changes are told of, and what a precondition is about: a collection, or one of two single records. Watchers choose by these. */
+/** The unit of watches and preconditions: a collection, or the single record `cluster` or `weights`. */
 export type Topic = "cluster" | "weights" | TableName;
 export const TOPICS: readonly Topic[] = ["cluster", "weights", ...COLLECTIONS.map(({ name }) => name)];
 
-/** The level that a topic came with. */
+/** Returns the rules level that introduced a topic. */
 export function levelOfTopic(topic: Topic): number {
   return topic === "cluster" || topic === "weights" ? 1 : TABLES[topic].since;
 }

@@ -1,15 +1,15 @@
 import type { RegistryState } from "#shared/registry/state.ts";
 import { COLLECTIONS } from "#shared/registry/tables.ts";
 
-/** A state on which reducers are tried: what they have done to it is kept, or taken back as if nothing had been. */
+/** An in-memory transaction: reducers' changes to the state are either committed or rolled back. */
 export interface Trial {
-  /** Stands for the state until one of the two is called; the state itself must not be changed meanwhile. */
+  /** Use in place of the original state, which must not be modified until `commit` or `rollback`. */
   readonly state: RegistryState;
   keep(): void;
   undo(): void;
 }
 
-/** Costs nothing but for the records that are changed. */
+/** Starts a transaction whose cost is proportional to the number of changed records. */
 export function trialOf(state: RegistryState): Trial {
   const undos: (() => void)[] = [];
   const maps = COLLECTIONS.map(({ name }) => [name, new Undoable<unknown, unknown>(state[name], undos)]);
@@ -31,7 +31,7 @@ export function trialOf(state: RegistryState): Trial {
   };
 }
 
-/** Another Map, of which it notes how each change is taken back. */
+/** Wraps a `Map` and records how to undo each change. */
 class Undoable<K, V> extends Map<K, V> {
   readonly #of: Map<K, V>;
   readonly #undos: (() => void)[];

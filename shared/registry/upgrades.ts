@@ -4,8 +4,8 @@ import { versionKey } from "#shared/registry/state.ts";
 import { TOPICS, type Topic } from "#shared/registry/tables.ts";
 
 /**
- * A snapshot of an earlier format, made into today's; any other value as it is. Nothing is checked here but what is needed: what comes out is
- * checked like any other snapshot. Throws when a text is not of the format it names.
+ * Converts a snapshot in format 1 or 2 to a supported format; returns other values unchanged. The result is validated
+ * later like any snapshot. Throws if the content does not match its declared format.
  */
 export function upgraded(value: unknown): unknown {
   const format = formatOf(value);
@@ -17,12 +17,12 @@ export function upgraded(value: unknown): unknown {
   }
 }
 
-/** What the value calls its format; undefined when it does not. */
+/** Returns a snapshot's declared format, if any. */
 export function formatOf(value: unknown): unknown {
   return typeof value === "object" && value !== null && "format" in value ? value.format : undefined;
 }
 
-/** What matters of format 1: it knew no failed members, no settings and no versions. */
+/** The relevant parts of snapshot format 1, which lacks failed members, settings and record versions. */
 interface SnapshotV1 {
   readonly index: number;
   readonly cluster: object | null;
@@ -35,8 +35,8 @@ interface SnapshotV1 {
 }
 
 /**
- * Nobody knows any more when a record last changed; the snapshot's own index is never too early. Agents that come from different
- * snapshots differ in this until their states are compared (see fingerprint.ts): then one takes the other's.
+ * Format 1 has no record versions, so the snapshot's index serves as an upper bound. Agents upgraded from different
+ * snapshots differ until their state hashes are compared (see fingerprint.ts) and one adopts the other's state.
  */
 function upgradedFrom1(v1: SnapshotV1): object {
   const { index, cluster, members, zones, nodes, users, keys, sessions } = v1;
@@ -66,18 +66,18 @@ function upgradedFrom1(v1: SnapshotV1): object {
   return upgradedFrom2(v2);
 }
 
-/** What matters of format 2: it knew no policy, no license, no incarnation, no tokens, and less of its users. */
+/** The relevant parts of snapshot format 2, which lacks policy, license, incarnation, tokens and some user fields. */
 interface SnapshotV2 {
   readonly cluster: { readonly settings: object } | null;
-  /** Oldest first. */
+  /** Members, oldest first. */
   readonly members: readonly { readonly rack_id?: string | null }[];
   readonly users: readonly { readonly uid: number; readonly createdAt: number }[];
   readonly topicVersions: object;
 }
 
 /**
- * What is added is what the reducers make of the same entries today. The hash cannot be right for a state with more in it; that the text is
- * whole says its store's own checksum.
+ * Adds the fields that current reducers would produce from the same entries. This invalidates the state hash, so it is
+ * cleared; the store's own checksum still ensures integrity.
  */
 function upgradedFrom2(v2: SnapshotV2): object {
   const { cluster, members, users, topicVersions } = v2;
@@ -101,7 +101,7 @@ function upgradedFrom2(v2: SnapshotV2): object {
   };
 }
 
-/** A rack was spelt as each host liked; now it is spelt as its first member does. */
+/** Normalizes a rack ID to its oldest member's spelling; format 2 let each host use its own. */
 function firstSpelling(members: SnapshotV2["members"], rackId: string | null | undefined): unknown {
   if (typeof rackId !== "string") return rackId;
   return members.find(({ rack_id }) => typeof rack_id === "string" && isSameRack(rack_id, rackId))?.rack_id;

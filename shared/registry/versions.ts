@@ -4,15 +4,15 @@ import { versionKey, type RegistryState } from "#shared/registry/state.ts";
 import type { Topic } from "#shared/registry/tables.ts";
 
 /**
- * Index of a record's last change, 0 when there is no such record; without an id, of the topic's last change. This is what
- * every dialect's ETag says and what If-Match compares.
+ * Returns the log index of a record's last change (0 if it does not exist) or, without an ID, of the topic's. All
+ * dialects use it for ETag and If-Match.
  */
 export function versionOf(state: Readonly<RegistryState>, topic: Topic, id = ""): number {
   const record = state.versions.get(versionKey(topic, id));
   return record ?? (id === "" ? state.topicVersions[topic] : 0);
 }
 
-/** Notes what the command at the state's index has changed. */
+/** Sets the versions of changed records and their topics to the current index. */
 export function versionsAfter(state: RegistryState, touched: readonly Touched[]): void {
   for (const { topic, op, id } of touched) {
     state.topicVersions[topic] = state.index;
@@ -21,10 +21,13 @@ export function versionsAfter(state: RegistryState, touched: readonly Touched[])
   }
 }
 
-/** Since this level the records of hosts and of the cluster tell when they were changed last. */
+/** The first rules level at which member and cluster records have `changedAt`. */
 const TIMED_SINCE = 3;
 
-/** Notes when that was, in records whose reducers do not: some of their changes take a time back that stood in them. */
+/**
+ * Sets `changedAt` on changed member and cluster records. Their other timestamps cannot serve, since some changes clear
+ * them.
+ */
 export function timesAfter(state: RegistryState, touched: readonly Touched[], changedAt: EpochMs): void {
   if (state.level < TIMED_SINCE) return;
   for (const { topic, id } of touched) {

@@ -6,8 +6,8 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import type { WatchedSet } from "./watched-sets.ts";
 
 /**
- * The same sets as clients are to reach them: where a promise of `safe` is kept by the port of the set and not by the database itself, they are sent
- * to that port on the master's host. Where that is closed they fail, rather than lose what they were answered.
+ * Advertises the proxy port on the primary's host for sets whose `safe` mode the proxy enforces. If that port is
+ * closed, clients fail instead of losing acknowledged writes.
  */
 export function atPorts(sets: readonly WatchedSet[], state: Readonly<RegistryState>): readonly WatchedSet[] {
   const applied = new Map(appliedConfiguration(state)?.replicaSets.map((set) => [set.uuid, set]));

@@ -1,19 +1,19 @@
-/** The client does not speak Redis's protocol, or wants more than anybody needs. Its connection cannot go on. */
+/** The client sent invalid RESP or exceeded a limit. Its connection must be closed. */
 export class Unreadable extends Error {
   override readonly name = "Unreadable";
 }
 
-/** Longest command, and as many parts in it: subscribing to many channels at once is the longest there is. Bytes. */
+/** Limits on a command's size and argument count. The longest real one subscribes to many channels. */
 const COMMAND_BYTES_MAX = 16 * 1024;
 const PARTS_MAX = 256;
-/** Longest `*3` or `$12`. */
+/** Maximum length of a RESP length prefix such as `*3` or `$12`. */
 const COUNT_CHARS_MAX = 16;
 
 const UTF8 = new TextDecoder();
 
 /**
- * Reads commands as they arrive: lists of RESP, or plain lines, as people type them and HAProxy sends them. Texts hold a byte in each
- * character until they are parts of a command.
+ * Incrementally parses RESP arrays and inline commands, which people and HAProxy send. Input strings hold one byte per
+ * character; parsed arguments are decoded as UTF-8.
  */
 export class CommandReader {
   #rest = "";
@@ -26,7 +26,7 @@ export class CommandReader {
     return this.#rest === "";
   }
 
-  /** Null: the next one has not arrived yet. Throws Unreadable. */
+  /** Returns the next command, or null if it is incomplete. Throws `RespProtocolError`. */
   next(): readonly string[] | null {
     for (;;) {
       const read = this.#rest.startsWith("*") ? listIn(this.#rest) : lineIn(this.#rest);
@@ -76,7 +76,7 @@ function listIn(text: string): Read | null {
   return { parts, end: at };
 }
 
-/** The number behind the sign at that place. */
+/** Parses the number that follows the RESP type byte at offset `at`. */
 function countAt(text: string, at: number): { readonly count: number; readonly end: number } | null {
   const end = text.indexOf("\r\n", at);
   const digits = text.slice(at + 1, end === -1 ? undefined : end);

@@ -1,8 +1,11 @@
-/** Whether a channel fits a pattern of `PSUBSCRIBE`: `*`, `?`, `[abc]`, `[^a]`, `[a-z]`, and `\` before what is meant itself. Takes no longer than both are long. */
+/**
+ * Matches a channel against a `PSUBSCRIBE` pattern: `*`, `?`, `[abc]`, `[^a]`, `[a-z]` and backslash escapes. Time is
+ * bounded by the product of both lengths.
+ */
 export function fits(pattern: string, channel: string): boolean {
   const parts = partsOf(pattern);
   let [part, at] = [0, 0];
-  /** Where to go on when it does not fit: the last star takes one character more. */
+  /** Backtracking point: on a mismatch, the last `*` consumes one more character. */
   let star: { readonly part: number; at: number } | null = null;
   while (at < channel.length) {
     const wanted = parts[part];

@@ -1,17 +1,17 @@
 import type { WatchedNode, WatchedSet } from "./watched-sets.ts";
 
-/** What those who have subscribed to its channel are told. */
+/** A Sentinel pub/sub message. */
 export interface News {
   readonly channel: string;
   readonly message: string;
 }
 
-/** What clients know: each set as they were told of it last, by its uuid. */
+/** Each replica set as last published to clients, by uuid. */
 export type Told = ReadonlyMap<string, WatchedSet>;
 
 /**
- * What has changed for clients since they were told last. Whatever came about and was over in between is not news. A master is told once
- * it takes writes; until then clients would look for it in vain.
+ * Returns the events since the last published state, ignoring transient changes. A new primary is announced only once
+ * it accepts writes.
  */
 export function newsSince(
   told: Told,
@@ -29,7 +29,7 @@ export function newsSince(
     }
     for (const replica of set.replicas) {
       const known = before.replicas.find((one) => placeOf(one) === placeOf(replica));
-      // node-redis listens to this one alone: it subscribes to the other by a wrong name.
+      // node-redis sees only `+slave`, because it subscribes to `+switch-master` under a wrong name.
       if (hasMoved || known === undefined) news.push(ofReplica("+slave", set, replica));
       else if (known.isUp !== replica.isUp)
         news.push(ofReplica(replica.isUp ? "-sdown" : "+sdown", set, replica));

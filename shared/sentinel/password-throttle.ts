@@ -3,7 +3,7 @@ import { GUESSERS_MAX } from "#shared/lib/limits.ts";
 
 /** Different wrong passwords that an address may send without delay. */
 export const FREE_GUESSES = 10;
-/** After those, each wrong password blocks the address's logins for this long. */
+/** After the free attempts, each wrong password blocks the address's logins for this long. */
 export const BLOCKED_MS = 2000;
 /** Wrong passwords that are remembered per address. */
 const DIGESTS_MAX = 32;
@@ -22,7 +22,7 @@ interface Attempt {
  * other clients of its host.
  */
 export class PasswordThrottle {
-  /** By address, least recent first. */
+  /** Failed attempts by address, least recent first. */
   readonly #wrong = new Map<
     string,
     { readonly guesses: WrongGuesses; readonly digests: readonly string[] }

@@ -3,7 +3,7 @@ export interface Fields {
   readonly fields: readonly (readonly [name: string, value: Reply])[];
 }
 
-/** What a client of Redis is answered. A plain text is a bulk string, null an empty place. */
+/** A reply to a Redis client. A string is encoded as a bulk string, and null as a RESP null. */
 export type Reply =
   | string
   | number
@@ -12,7 +12,7 @@ export type Reply =
   | Fields
   | { readonly status: string }
   | { readonly error: string }
-  /** Not the answer to a command: news for who has subscribed. */
+  /** An out-of-band message for a subscriber. */
   | { readonly push: readonly Reply[] };
 
 export type Protocol = 2 | 3;
@@ -21,7 +21,7 @@ export const OK: Reply = { status: "OK" };
 
 const UTF8 = new TextEncoder();
 
-/** RESP, as in "Redis serialization protocol specification". */
+/** Encodes a reply according to the "Redis serialization protocol specification". */
 export function encode(reply: Reply, protocol: Protocol): string {
   if (reply === null) return protocol === 3 ? "_\r\n" : "*-1\r\n";
   if (typeof reply === "string") return `$${UTF8.encode(reply).length}\r\n${reply}\r\n`;
@@ -40,7 +40,7 @@ function isList(reply: object): reply is readonly Reply[] {
   return Array.isArray(reply);
 }
 
-/** An error has parts of the command in it, which may be anything. */
+/** Sanitizes an error message, which may quote arbitrary client input. */
 function onOneLine(text: string): string {
   return text.replaceAll(/[^\x20-\x7e]/g, "?").slice(0, 256);
 }

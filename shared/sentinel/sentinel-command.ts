@@ -1,39 +1,39 @@
 import type { Fields, Reply } from "./reply.ts";
 import { setCalled, type WatchedSet } from "./watched-sets.ts";
 
-/** An agent as clients take it for a Sentinel. */
+/** An agent, as presented to Sentinel clients. */
 export interface SentinelNode {
-  /** Its host's uuid. */
+  /** The host's uuid. */
   readonly id: string;
   readonly host: string;
   readonly port: string;
 }
 
-/** How a replica is. */
+/** A replica's replication status. */
 export interface ReplicaCondition {
-  /** Whether it gets the data of its master. */
+  /** Whether the replica is receiving data from its primary. */
   readonly isLinked: boolean;
-  /** How far its data goes. Bytes. */
+  /** Replication offset in bytes. */
   readonly offset: number;
 }
 
-/** What this agent knows that a Sentinel would know. */
+/** The cluster state from which Sentinel replies are built. */
 export interface Watch {
   readonly sets: readonly WatchedSet[];
   readonly self: SentinelNode;
-  /** All other agents that are alive and can be asked, too. */
+  /** All other live agents that serve the Sentinel protocol. */
   readonly others: readonly SentinelNode[];
-  /** As its host has said a moment ago; null: not yet. */
+  /** Returns a replica's last reported status, or null if there is none yet. */
   readonly conditionOf: (uuid: string) => ReplicaCondition | null;
-  /** How many agents have to agree on a new master. */
+  /** Number of agents that must agree on a new primary. */
   readonly quorum: number;
-  /** Of this product. */
+  /** The muster version. */
   readonly version: string;
 }
 
 type Subcommand = (watch: Watch, set: WatchedSet) => Reply;
 
-/** Those about one replica set. */
+/** SENTINEL subcommands that take a replica set name. */
 const OF_SET: Readonly<Record<string, Subcommand>> = {
   "get-master-addr-by-name": (_watch, { master: { host, port } }) => [host, port],
   master: masterFields,
@@ -46,7 +46,7 @@ const OF_SET: Readonly<Record<string, Subcommand>> = {
   }),
 };
 
-/** "High availability with Redis Sentinel", as far as it reads. What changes something is done with muster itself. */
+/** Implements the read-only subcommands of "High availability with Redis Sentinel". Changes go through muster. */
 export function sentinelCommand([word = "", name]: readonly string[], watch: Watch): Reply {
   const subcommand = word.toLowerCase();
   if (subcommand === "masters") return watch.sets.map((set) => masterFields(watch, set));
@@ -61,7 +61,7 @@ export function sentinelCommand([word = "", name]: readonly string[], watch: Wat
   return subcommand === "get-master-addr-by-name" ? null : { error: "ERR No such master with that name" };
 }
 
-/** Of `INFO`. */
+/** Returns the lines of the Sentinel section of `INFO`. */
 export function aboutSentinels({ sets, others }: Watch): readonly string[] {
   return [
     `sentinel_masters:${sets.length}`,
@@ -118,7 +118,7 @@ function replicaFields({ conditionOf }: Watch, { master, replicas }: WatchedSet)
   });
 }
 
-/** Predis takes the address by its position: name, ip, port, runid and flags come first. */
+/** Field order matters: Predis reads by position, so name, ip, port, runid and flags must come first. */
 function texts(values: Readonly<Record<string, string | number>>): Fields {
   return { fields: Object.entries(values).map(([name, value]) => [name, String(value)]) };
 }

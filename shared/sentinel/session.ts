@@ -4,14 +4,14 @@ import { BLOCKED_MS, FREE_GUESSES, type Verdict } from "./password-throttle.ts";
 import { OK, type Fields, type Protocol, type Reply } from "./reply.ts";
 import { aboutSentinels, sentinelCommand, type Watch } from "./sentinel-command.ts";
 
-/** The version of Sentinel whose commands these are. */
+/** The Redis Sentinel version that is emulated. */
 const SPEAKS = "7.2.0";
-/** Channels and patterns of one connection. */
+/** Limit on one connection's channel subscriptions, and on its pattern subscriptions. */
 const SUBSCRIPTIONS_MAX = 64;
 /** Total length of the channels, or of the patterns. Every event is matched against all of them. */
 const SUBSCRIBED_CHARS_MAX = 2048;
 
-/** What is known of one connection. */
+/** The state of one client connection. */
 export interface Session {
   readonly id: number;
   readonly protocol: Protocol;
@@ -24,13 +24,12 @@ export interface Session {
 export interface Answered {
   readonly session: Session;
   readonly replies: readonly Reply[];
-  /** The connection ends once it has the replies. */
+  /** Closes the connection after the replies are sent. */
   readonly ends?: true;
 }
 
-/** What answers are made of. */
 export interface Scene extends Watch {
-  /** Null: anybody may ask, whatever password they send along. */
+  /** Null if no authentication is required. Any password is then accepted. */
   readonly checkPassword: ((text: string) => Verdict) | null;
 }
 
@@ -44,7 +43,7 @@ const says =
   (reply: (session: Session, parts: readonly string[], scene: Scene) => Reply): Command =>
   (session, parts, scene) => ({ session, replies: [reply(session, parts, scene)] });
 
-/** All that clients send to a Sentinel. */
+/** Handlers for the commands that clients send to a Sentinel. */
 const COMMANDS: Readonly<Record<string, Command>> = {
   hello,
   auth: (session, parts, scene) => {
@@ -60,7 +59,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
   }),
   quit: (session) => ({ session, replies: [OK], ends: true }),
   client,
-  // Some ask which commands there are, and do without an answer.
+  // Some clients send COMMAND, but accept an empty list.
   command: says(() => []),
   info: says((_session, parts, scene) => info(parts, scene)),
   role: says((_session, _parts, { sets }) => ["sentinel", sets.map(({ name }) => name)]),
@@ -73,7 +72,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
 
 const BEFORE_LOGIN = new Set(["hello", "auth", "quit"]);
 const WHILE_LISTENING = new Set(["ping", "quit", "subscribe", "psubscribe", "unsubscribe", "punsubscribe"]);
-/** How a browser begins that a page on the web has sent here. */
+/** Words that reveal an HTTP request, which a web page could make a browser send to this port. */
 const OF_BROWSERS = new Set(["post", "host:"]);
 
 const LOGIN_ERRORS = {
@@ -82,7 +81,7 @@ const LOGIN_ERRORS = {
   throttled: `ERR ${FREE_GUESSES} or more wrong passwords from this address; try again in ${BLOCKED_MS / 1000} seconds`,
 } as const;
 
-/** Answers one command, which has at least one part. */
+/** Handles one non-empty command. */
 export function answer(session: Session, [word = "", ...parts]: readonly string[], scene: Scene): Answered {
   const name = word.toLowerCase();
   if (OF_BROWSERS.has(name)) return { session, replies: [], ends: true };
@@ -95,7 +94,7 @@ export function answer(session: Session, [word = "", ...parts]: readonly string[
   return command(session, parts, scene);
 }
 
-/** What a connection hears of this: once for its channel, and once for each pattern that fits. */
+/** Returns a connection's messages for an event: one for a subscribed channel and one per matching pattern. */
 export function heard({ channels, patterns }: Session, { channel, message }: News): readonly Reply[] {
   return [
     ...(channels.includes(channel) ? [{ push: ["message", channel, message] }] : []),
@@ -109,7 +108,7 @@ export function isListening({ channels, patterns }: Session): boolean {
   return channels.length + patterns.length > 0;
 }
 
-/** `HELLO [PROTOCOL [AUTH USER PASSWORD] [SETNAME NAME]]` */
+/** Handles `HELLO [PROTOCOL [AUTH USER PASSWORD] [SETNAME NAME]]`. */
 function hello(session: Session, parts: readonly string[], scene: Scene): Answered {
   const [version = String(session.protocol), ...rest] = parts;
   if (version !== "2" && version !== "3") return refused(session, "NOPROTO unsupported protocol version");
@@ -141,7 +140,7 @@ function hello(session: Session, parts: readonly string[], scene: Scene): Answer
   return { session: next, replies: [told] };
 }
 
-/** Null: the password is accepted. */
+/** Returns the error reply for a password, or null if it is accepted. */
 function loginError(password: string, { checkPassword }: Scene): string | null {
   return LOGIN_ERRORS[checkPassword?.(password) ?? "right"];
 }
@@ -155,7 +154,7 @@ function client(session: Session, [word = "", value = ""]: readonly string[]): A
   return refused(session, `ERR unknown subcommand '${word}' of CLIENT`);
 }
 
-/** As redis_exporter and StackExchange.Redis read it. Without a section, or with one that is not known, all are told. */
+/** Builds the INFO reply that redis_exporter and StackExchange.Redis read. With no known section given, returns all. */
 function info(parts: readonly string[], scene: Scene): string {
   const wanted = parts.map((part) => part.toLowerCase());
   const sections: Readonly<Record<string, readonly string[]>> = {
@@ -193,7 +192,7 @@ function subscribing(word: string, kind: Kind): Command {
   };
 }
 
-/** Of all when none is named. */
+/** Builds an unsubscribe handler. Without arguments, it removes all subscriptions of its kind. */
 function unsubscribing(word: string, kind: Kind): Command {
   return (session, parts) => {
     const named = parts.length > 0 ? parts : session[kind];

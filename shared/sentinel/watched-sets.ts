@@ -5,32 +5,32 @@ import { appliedConfiguration } from "#shared/registry/queries/configuration.ts"
 import type { Master } from "#shared/registry/records/master.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** A database as its clients reach it. */
+/** A database node's address and status, as advertised to clients. */
 export interface WatchedNode {
   readonly uuid: string;
-  /** As it was registered: clients compare addresses as texts. */
+  /** The address exactly as registered, since clients compare addresses as strings. */
   readonly host: string;
   readonly port: string;
-  /** Whether its host is alive. */
+  /** Whether the node's host is alive. */
   readonly isUp: boolean;
-  /** Among equals the lowest one becomes the master; 0: never. */
+  /** Promotion tie-breaker: the lowest value wins, and 0 means never. */
   readonly priority: number;
 }
 
-/** A replica set as a Sentinel tells of it. */
+/** A replica set as advertised to Sentinel clients. */
 export interface WatchedSet {
   readonly uuid: string;
-  /** What its clients ask for. */
+  /** The name by which clients look up the replica set. */
   readonly name: string;
-  /** Who takes writes; while nobody does, who did last. */
+  /** The current primary or, while there is none, the last one. */
   readonly master: WatchedNode;
   readonly takesWrites: boolean;
   readonly replicas: readonly WatchedNode[];
-  /** Grows with each change of the master. */
+  /** Increases with each change of primary. */
   readonly epoch: number;
 }
 
-/** All of these engines which are applied, in the order of their names. */
+/** Returns the applied replica sets of these engines, sorted by name. */
 export function watchedSets(
   state: Readonly<RegistryState>,
   isAlive: (peer: MemberId) => boolean,
@@ -68,23 +68,23 @@ export function watchedSets(
   return sets.toSorted((a, b) => (a.name < b.name ? -1 : 1));
 }
 
-/** The set that a client means. Redis Enterprise has a second name for each database, with the addresses of its inner network. */
+/** Finds a set by name or uuid. Accepts the `@internal` suffix, Redis Enterprise's alias for internal addresses. */
 export function setCalled(sets: readonly WatchedSet[], text: string): WatchedSet | undefined {
   const name = text.replace(/@internal$/, "");
   return sets.find((set) => set.name === name) ?? sets.find(({ uuid }) => uuid === name);
 }
 
-/** Who has taken writes last, and whether it still does. Null: nobody has. */
+/** Returns the node that last accepted writes and whether it still does, or null if none ever did. */
 function writerOf(record: Master | undefined): { readonly node: string; readonly goesOn: boolean } | null {
   if (record === undefined) return null;
   const { node, former, term, writer, begun = false } = record;
   if (writer !== undefined) return { node: writer.node, goesOn: node !== null && writer.term === term };
-  // Agents of older versions do not tell.
+  // Older agents do not record `writer`.
   const last = node ?? former;
   return last === null ? null : { node: last, goesOn: node !== null && begun };
 }
 
-/** Null: it is none. */
+/** Parses `HOST:PORT`. Returns null if it is malformed. */
 function addressOf(uri: string): { readonly host: string; readonly port: string } | null {
   const found = /^(?:\[([^\]]+)\]|([^:]+)):(\d+)$/.exec(uri);
   const host = found?.[1] ?? found?.[2];

@@ -9,8 +9,8 @@ import type { ServiceFacts } from "./services.ts";
 type Clusters = CommandOf<"servicecluster.report">["clusters"];
 
 /**
- * In which clusters of services hosts have appeared or disappeared, as far as one command can tell. A host that says nothing of its services keeps
- * its places: it has just come back, or nobody has heard of it since the cluster was switched on.
+ * Returns the service clusters whose hosts changed, up to one command's limit. A host with no service report keeps its
+ * memberships, since it may have just restarted or not been seen yet.
  */
 export function appearances(state: Readonly<RegistryState>, facts: ServiceFacts): Clusters {
   const found = new Map<string, { readonly name: string; readonly binary: string; hosts: number[] }>();
@@ -43,7 +43,7 @@ export function appearances(state: Readonly<RegistryState>, facts: ServiceFacts)
   const changed = [...found].filter(([key, { hosts }]) => {
     const cluster = before.get(key);
     if (cluster === undefined) return (room -= 1) >= 0;
-    // One that an operator has set back may be forgotten now.
+    // An empty service cluster can be removed once the operator has reset its flags.
     return hosts.join() !== cluster.hosts.join() || (hosts.length === 0 && !isMarked(cluster));
   });
   return changed.slice(0, SERVICE_CLUSTERS_AT_ONCE_MAX).map(([, cluster]) => cluster);

@@ -4,18 +4,18 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { keyOf } from "./in-use.ts";
 import { hostServices, type HostService, type ServiceFacts } from "./services.ts";
 
-/** A cluster of services as the Cinder clusters API tells of it: what the registry holds, with how its hosts are now. */
+/** A service cluster as the Cinder clusters API presents it: the registry record plus live host status. */
 export interface ServiceClusterView {
   readonly id: number;
   readonly name: string;
   readonly binary: string;
-  /** `up` as long as one of its services is. */
+  /** `up` if at least one of the cluster's services is up. */
   readonly state: "up" | "down";
   readonly disabled: boolean;
   readonly disabledReason: string | null;
   readonly numHosts: number;
   readonly numDownHosts: number;
-  /** When the last of its services was known to be well; null: none ever was. */
+  /** The latest time that any of the services was known to be healthy, or null if none ever was. */
   readonly lastHeartbeat: EpochMs | null;
   readonly createdAt: EpochMs;
   readonly updatedAt: EpochMs | null;
@@ -24,7 +24,7 @@ export interface ServiceClusterView {
   readonly activeBackendId: string | null;
 }
 
-/** All clusters of services in the order in which they appeared. `facts`: what this agent has heard of the hosts; its Membership. */
+/** Returns all service clusters in creation order. `facts` is the agent's `Membership` view. */
 export function serviceClusters(
   state: Readonly<RegistryState>,
   facts: ServiceFacts,
@@ -49,7 +49,7 @@ function toView(
   services: readonly HostService[],
 ): ServiceClusterView {
   const { hosts: _hosts, changedAt, ...same } = cluster;
-  // A host with two such services is down when one of them is.
+  // A host with several services in the cluster counts as down if any of them is.
   const down = hosts.filter((uid) => {
     const own = services.filter((service) => service.uid === uid);
     return own.length === 0 || own.some(({ up }) => !up);

@@ -1,9 +1,9 @@
 import type { ServiceReport } from "#shared/model/services.ts";
 
-/** What all outputs of a host's services may take together in its report, which everybody keeps. Characters. */
+/** Limit on the combined check output in a host's report, which every agent stores. */
 const OUTPUTS_CHARS_MAX = 16_384;
 
-/** The same reports, with shorter outputs where there are many. */
+/** Truncates each service's output to an equal share of the limit. */
 export function fitting(reports: readonly ServiceReport[]): readonly ServiceReport[] {
   const each = Math.floor(OUTPUTS_CHARS_MAX / Math.max(1, reports.length));
   return reports.map((report) =>

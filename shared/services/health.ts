@@ -3,30 +3,30 @@ import { SERVICE_OUTPUT_CHARS_MAX, type ServiceReport } from "#shared/model/serv
 
 export type ServiceState = ServiceReport["state"];
 
-/** What one look at a service has found. */
+/** The result of one health check. */
 export interface Verdict {
   readonly state: ServiceState;
   readonly output: string;
 }
 
-/** How a service is, as the verdicts so far say. */
+/** A service's health, derived from its check results so far. */
 export interface Health extends Verdict {
-  /** Null: nobody has looked yet. */
+  /** Time of the last state change, or null before the first check. */
   readonly since: EpochMs | null;
-  /** When it was last found to be well. */
+  /** When the service was last found healthy. */
   readonly wellAt: EpochMs | null;
-  /** Another state that was found since, and how many times in a row. */
+  /** A different state seen in the latest checks, and for how many in a row. */
   readonly doubt: { readonly state: ServiceState; readonly times: number } | null;
 }
 
 const GRAVITY: Readonly<Record<ServiceState, number>> = { pass: 0, warning: 1, fail: 2 };
 
-/** Of a service that was `wellAt` that time in a former life of its agent. */
+/** Returns the health before the first check. `wellAt` may carry over from the agent's previous run. */
 export function unseen(wellAt: EpochMs | null = null): Health {
   return { state: "fail", output: "not checked yet", since: null, wellAt, doubt: null };
 }
 
-/** One more verdict. The state changes with the first one, and later when another state was found often enough in a row. */
+/** Applies a check result. The first sets the state; a later change needs `fall` or `rise` results in a row. */
 export function judged(
   health: Health,
   { state, output }: Verdict,
@@ -39,12 +39,12 @@ export function judged(
     const wellAt = state === "fail" ? health.wellAt : at;
     return { state, output: brief(output), since: at, wellAt, doubt: null };
   }
-  // One good answer of a service that counts as failed is no sign of life yet.
+  // A single passing check does not yet count as healthy for a failed service.
   const wellAt = state === "fail" || health.state === "fail" ? health.wellAt : at;
   return { ...health, wellAt, doubt: state === health.state ? null : { state, times } };
 }
 
-/** Whitespace says nothing in one line, and half a character is none. */
+/** Collapses whitespace and truncates the output, leaving no broken surrogate pair. */
 function brief(output: string): string {
   return output.trim().replaceAll(/\s+/g, " ").slice(0, SERVICE_OUTPUT_CHARS_MAX).toWellFormed();
 }

@@ -5,7 +5,7 @@ import { hostServices, type HostService, type ServiceFacts } from "./services.ts
 
 type Kind = Pick<ServiceReport, "cluster" | "binary">;
 
-/** The services on which something new may be placed: they are up, and neither they nor their clusters are disabled or frozen. */
+/** Returns the services that accept new placements: up, enabled, and not in a disabled or frozen cluster. */
 export function openServices(
   state: Readonly<RegistryState>,
   facts: ServiceFacts,
@@ -21,7 +21,7 @@ export function openServices(
   );
 }
 
-/** By which services of one cluster are gathered. */
+/** Returns the key that groups services into a service cluster. */
 export function keyOf({ cluster, binary }: Kind): string {
   return `${binary}\n${cluster ?? ""}`;
 }

@@ -4,7 +4,7 @@ import type { ServiceReport } from "#shared/model/services.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** What an agent has heard of a host. */
+/** An agent's view of one host. */
 interface HostHeard {
   readonly report: { readonly services?: readonly ServiceReport[] } | null;
   readonly liveness: "alive" | "suspect" | "dead" | "left" | "unknown";
@@ -13,24 +13,24 @@ interface HostHeard {
   readonly clockOffsetMs: number | null;
 }
 
-/** What an agent has heard of all hosts: its Membership. */
+/** The subset of `Membership` that service queries need. */
 export interface ServiceFacts {
   view(peer: MemberId): HostHeard;
 }
 
-/** A service with its host, as known here and now. */
+/** A service and its host, as this agent currently sees them. */
 export interface HostService extends ServiceReport {
   readonly peer: MemberId;
-  /** The host's small number and name. */
+  /** The host's numeric id and name. */
   readonly uid: number;
   readonly host: string;
-  /** It works and its host is alive. */
+  /** Whether the service is healthy and its host is alive. */
   readonly up: boolean;
-  /** When it was last known to be well, by this agent's clock; it moves on while it is. Null: never. */
+  /** When the service was last known healthy, by this agent's clock: now while it is up, null if never. */
   readonly lastHeartbeat: EpochMs | null;
 }
 
-/** All services of all hosts, by the hosts' uids and in the order in which each host tells of them. */
+/** Returns the services of all hosts, ordered by host uid and then by report order. */
 export function hostServices(
   state: Readonly<RegistryState>,
   facts: ServiceFacts,
@@ -47,7 +47,7 @@ export function hostServices(
   });
 }
 
-/** A service was well until its check failed or its host fell silent. */
+/** Returns when a down service was last healthy: before its check failed or its host stopped responding. */
 function lastBeat({ state, wellAt }: ServiceReport, heard: HostHeard, now: EpochMs): EpochMs | null {
   if (state !== "fail") return heard.lastSeenMsAgo === null ? null : epochMs(now - heard.lastSeenMsAgo);
   if (wellAt === null) return null;

@@ -2,7 +2,7 @@ import { Type } from "typebox";
 
 import { brokenFields, meantFields, type Fields } from "#shared/model/fields.ts";
 
-/** A program and its arguments; no shell reads them. */
+/** A program and its arguments, run without a shell. */
 export type CommandLine = readonly [string, ...string[]];
 
 export interface HttpCheckSetting {
@@ -10,44 +10,44 @@ export interface HttpCheckSetting {
   readonly insecure: boolean;
   readonly method: string;
   readonly headers: Readonly<Record<string, string>>;
-  /** Null: none is sent. */
+  /** Request body, or null for none. */
   readonly body: string | null;
-  /** The statuses of a service that is well; null: all below 400. */
+  /** HTTP statuses that count as healthy. Null accepts all below 400. */
   readonly expected: readonly number[] | null;
 }
 
-/** How to find out how a service is. */
+/** Configuration of a service's health check. */
 export type CheckSetting =
   | { readonly kind: "systemd"; readonly unit: string }
-  /** By the name of its program, or the file that holds its process id. */
+  /** `name` is a program name or the path of a pid file. */
   | { readonly kind: "process"; readonly name: string }
   | { readonly kind: "tcp"; readonly host: string; readonly port: number }
   | ({ readonly kind: "http" } & HttpCheckSetting)
   | { readonly kind: "script"; readonly command: CommandLine; readonly memoryBytes: number }
-  /** The service reports itself. */
+  /** The service sends its own heartbeats. */
   | { readonly kind: "heartbeat" };
 
 /** A service as a configuration file or a local registration describes it. */
 export interface ServiceSetting {
-  /** Unique on its host. */
+  /** Service name, unique per host. */
   readonly name: string;
   readonly binary: string;
-  /** With its backend: `storage@lvm`. Null: it belongs to none. */
+  /** Service cluster name including the backend, such as `storage@lvm`. Null for none. */
   readonly cluster: string | null;
   readonly check: CheckSetting;
-  /** How long an answer may take, or a service that reports itself may be silent. Null: the default. */
+  /** Check timeout, or the maximum gap between heartbeats. Null uses the default. */
   readonly timeoutMs: number | null;
   readonly intervalMs: number;
-  /** Results in a row that make it worse, and better. */
+  /** Consecutive check results needed to worsen (`fall`) or improve (`rise`) the state. */
   readonly fall: number;
   readonly rise: number;
   readonly disabled: boolean;
-  /** What its host runs when it is taken out of use, and back into it. */
+  /** Hooks that run when the service is disabled or enabled. */
   readonly onDisable: CommandLine | null;
   readonly onEnable: CommandLine | null;
-  /** Who runs scripts; null: the agent's own user. */
+  /** User that scripts run as. Null means the agent's user. */
   readonly user: string | null;
-  /** One that was registered locally is forgotten when it has not been well for so long. */
+  /** A locally registered service is removed after failing for this long. */
   readonly forgetAfterMs: number;
 }
 
@@ -90,7 +90,7 @@ const FIELDS: Fields = {
   forget_after_s: seconds(365 * 24 * HOUR_S),
 };
 
-/** Exactly one of them says what is done. */
+/** The check kinds. A check must specify exactly one. */
 const KINDS: Fields = {
   systemd: {
     schema: Type.String({ pattern: "^[A-Za-z0-9][A-Za-z0-9@._:\\\\-]*$", maxLength: 255 }),
@@ -151,7 +151,7 @@ const ONLY_FOR: Readonly<Record<string, string>> = {
   memory_mb: "script",
 };
 
-/** What was written, once it has been checked. */
+/** A service definition as the user wrote it, after validation. */
 interface Written {
   readonly name?: string;
   readonly binary: string;
@@ -185,7 +185,7 @@ interface WrittenCheck {
 
 type Item = Readonly<Record<string, unknown>>;
 
-/** Reads a service as somebody wrote it; else the rules that it breaks. */
+/** Parses a user-written service definition, or returns its validation errors. */
 export function parseService(given: Item): ServiceSetting | readonly string[] {
   const item = meantFields(given, FIELDS);
   const broken = [...brokenFields(item, FIELDS, ["binary", "check"]), ...brokenCheck(item["check"])];
@@ -213,7 +213,7 @@ export function parseService(given: Item): ServiceSetting | readonly string[] {
 }
 
 function* brokenCheck(given: unknown): Generator<string> {
-  if (!isObject(given)) return; // Was told already.
+  if (!isObject(given)) return; // The caller has already reported this error.
   const check = meantFields(given, CHECK_FIELDS);
   for (const rule of brokenFields(check, CHECK_FIELDS, [])) yield `\`check\`: ${rule}`;
   const kinds = KIND_NAMES.filter((kind) => Object.hasOwn(check, kind));

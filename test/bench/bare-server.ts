@@ -3,12 +3,13 @@ import { connect, createServer, type Socket } from "node:net";
 
 import { Level } from "level";
 
-// The least that three processes in Node can do for a write that a majority has on disk: plain HTTP, plain TCP, synced puts of a
-// fixed record, and nothing else. Run as `bare-server.ts DIR follower` or `bare-server.ts DIR leader PORT PORT`; says where it listens.
+// Baseline for a durable quorum write across three Node processes: only plain HTTP, plain TCP and synced puts of a
+// fixed record. Run as `bare-server.ts DIR follower` or `bare-server.ts DIR leader PORT PORT`. Sends its listen address
+// to the parent process.
 
 const RECORD = Buffer.alloc(400, 7);
 const ADDRESS = "127.0.0.1";
-/** Each record begins with its number, which is the answer. */
+/** Size of the sequence number that starts each record. Followers echo it as their acknowledgment. */
 const NUMBER_BYTES = 4;
 
 const [dir = "", role, ...ports] = process.argv.slice(2);
@@ -29,13 +30,13 @@ function follow(): void {
   server.listen(0, ADDRESS, () => process.send?.(server.address()));
 }
 
-/** One write at a time: answered once this disk and one follower's have it. */
+/** Serves one write at a time and responds once the leader and one follower have synced it. */
 function lead(followers: readonly Socket[]): void {
   let number = 0;
   let acknowledge: () => void = () => undefined;
   const heard = (answers: Buffer): void => {
     for (let at = 0; at < answers.length; at += NUMBER_BYTES) {
-      if (answers.readUInt32BE(at) === number) acknowledge(); // Else the slower one's, of the write before.
+      if (answers.readUInt32BE(at) === number) acknowledge(); // Ignores late acks of earlier writes.
     }
   };
   for (const follower of followers) follower.setNoDelay(true).on("data", heard);

@@ -8,7 +8,10 @@ import type { Shot } from "#test/bench/load.ts";
 
 const SERVER = new URL("./bare-server.ts", import.meta.url).pathname;
 
-/** Three bare processes (bare-server.ts), for one client at a time: what is between them and the agents is what agents do more. */
+/**
+ * Three minimal processes (bare-server.ts) that serve one client at a time. Comparing agents with this baseline shows
+ * the agents' overhead.
+ */
 export class BareTrio implements AsyncDisposable {
   readonly #root: string;
   readonly #children: ChildProcess[] = [];
@@ -29,7 +32,7 @@ export class BareTrio implements AsyncDisposable {
     return { url: `http://127.0.0.1:${this.#port}/`, http1: true, headers: [":method: PUT"], body };
   }
 
-  /** Resolves with the port. */
+  /** Starts a server process and returns its port. */
   async #add(...args: readonly string[]): Promise<number> {
     const child = fork(SERVER, [join(this.#root, String(this.#children.length)), ...args]);
     this.#children.push(child);

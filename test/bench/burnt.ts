@@ -5,7 +5,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type { AgentProcess } from "#test/support/agents.ts";
 import type { Report } from "#test/bench/report.ts";
 
-/** Agents that share a machine with somebody who burns one core: nobody is dead, so nobody may be taken for dead. */
+/** Counts false failure detections among healthy agents while `stress` saturates one core. */
 export async function burnt(report: Report, agents: readonly AgentProcess[], minutes: number): Promise<void> {
   report.chapter(`${agents.length} agents while stress burns one core, ${minutes} minutes`);
   const counts = { suspect: 0, dead: 0 };

@@ -11,29 +11,29 @@ import { killProcessIn } from "#test/support/databases.ts";
 import { Application, installedClients } from "#test/support/redis-clients/clients.ts";
 
 const NAME = "shop";
-/** So many writes since a failover show that a client has found the next master. */
+/** Number of writes after a failover that show that a client has found the new primary. */
 const WRITES = 5;
 const LOOK_EVERY_MS = 10;
-/** For a set to be whole again. Milliseconds. */
+/** Time allowed for the replica set to recover between rounds. */
 const REST_MS = 2000;
 
-/** A replicated Redis with Sentinels that name its master, whoever runs them. */
+/** A Redis replica set with Sentinel endpoints, managed by either muster or Redis Sentinel. */
 interface Peer {
   readonly called: string;
   readonly sentinels: readonly string[];
   readonly name: string;
   readonly login: { readonly name: string; readonly password: string };
-  /** Resolves once all instances are there, and one of them is the master. */
+  /** Resolves once all Redis nodes are up and one is the primary. */
   readonly settled: () => Promise<void>;
-  /** Ends the process of the master. */
+  /** Kills the primary's process. */
   readonly kill: () => Promise<void>;
-  /** Has another one take the writes. */
+  /** Performs a planned switchover. */
   readonly switch: () => Promise<void>;
 }
 
 /**
- * Applications write with each client that is installed, and know Sentinels only: how long each of them is without a write when the master is killed, and when another
- * instance takes its place as planned. Beside it Redis Sentinel with the same clients.
+ * Measures how long each installed Redis client library cannot write after the primary is killed and after a
+ * switchover. Clients are given only Sentinel addresses. Compares muster with Redis Sentinel.
  */
 export async function clientsOfRedis(report: Report, fleet: TestFleet, rounds: number): Promise<void> {
   report.chapter(`clients of Redis find the next master by themselves, ${rounds} times each`);
@@ -92,7 +92,7 @@ async function musterPeer(fleet: TestFleet): Promise<Peer> {
   };
 }
 
-/** Resolves once it is done. */
+/** Submits a job and waits for it to finish. */
 async function order(agent: AgentProcess, path: string, body: object): Promise<void> {
   await untilDone(agent, await agent.post(path, body));
 }

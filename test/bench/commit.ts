@@ -8,19 +8,22 @@ import { median, percentile } from "#test/bench/statistics.ts";
 const CLIENTS = [1, 64];
 const SETTLE_MS = 35_000;
 /**
- * Rounds that do not count before each number of clients, the same for all. V8 compiles what runs often, so what it takes for a lone client
- * is not there after many; the first seconds say little of an agent that has work every day.
+ * Unmeasured rounds before each client count, equal for all products. V8 optimizes for the current load, so a run with
+ * many clients does not warm up the single-client path, and the first seconds do not represent a long-running agent.
  */
 const WARM_UP_ROUNDS = 4;
 
 interface Case {
   readonly who: string;
   readonly shot: () => Promise<Shot>;
-  /** More than so many at a time it cannot take. */
+  /** Maximum number of concurrent clients that the server supports. */
   readonly clientsMax?: number;
 }
 
-/** Three voters each, fsync, loopback, the same disk and the same load generator, in turns. */
+/**
+ * Measures commit latency and throughput. The products take turns under equal conditions: three voters, fsync,
+ * loopback, the same disk and the same load generator.
+ */
 export async function commits(
   report: Report,
   fleet: TestFleet,
@@ -42,7 +45,7 @@ export async function commits(
   await using etcd = await EtcdCluster.start();
   await using closed = await EtcdCluster.start({ closed: true });
   await using bare = await BareTrio.start();
-  // Each is measured as one that has been up for a while: an agent with nothing to do then throws away what only its start needed.
+  // Measure the steady state: after a while, an idle agent frees what only its startup needed.
   await new Promise((resolve) => setTimeout(resolve, SETTLE_MS));
   for (const clients of CLIENTS) {
     const fired = new Map<Case, Fired[]>();
@@ -75,7 +78,7 @@ export async function commits(
   }
 }
 
-/** Registers a node and answers with the request that overwrites its record, at any agent. */
+/** Registers a node. Returns a function that builds a request to overwrite its record at a given agent. */
 async function registeredNode(agents: readonly AgentProcess[]): Promise<(agent: AgentProcess) => Shot> {
   const [first] = agents as [AgentProcess];
   const zone = (await first.post("/api/v1/zone", { name: "bench" })).json.data.id as number;

@@ -3,25 +3,27 @@ import type { Report } from "#test/bench/report.ts";
 import { SerfCluster } from "#test/bench/serf.ts";
 import { median } from "#test/bench/statistics.ts";
 
-/** Longest a death may take to be known to all before the run counts as failed. */
+/** A run fails if not every agent has detected the failure within this time. */
 const KNOWN_MS_MAX = 120_000;
 
-/** Agents that can be hurt, and that say on their output whom they take for dead. */
+/** A cluster whose agents can be killed or paused, and which log the members they consider dead. */
 export interface Mortals {
   readonly who: string;
   readonly size: number;
-  /** Hurts the one of that number and mends it again: kill -9, which has ended it then, or SIGSTOP. */
+  /** Sends the signal to agent `n`. For SIGKILL, resolves once the process has exited. */
   hurt(n: number, signal: "SIGKILL" | "SIGSTOP"): Promise<void>;
   mend(n: number): Promise<void>;
-  /** Calls back with every line of every agent's output, as it is read. */
+  /** Calls the listener for every output line of every agent. */
   onLine(listener: (from: number, line: string) => void): Disposable;
-  /** Whom the line takes for dead. */
+  /** Returns the index of the agent that the log line declares dead, or null. */
   deathIn(line: string): number | null;
-  /** Whether all are taken for alive by all. */
+  /** Returns whether every agent considers all agents alive. */
   whole(): Promise<boolean>;
 }
 
-/** A cluster of muster and one of Serf (LAN defaults), an agent of which is killed or stopped; when the last of the others knew. */
+/**
+ * Measures how long the other agents take to detect a killed or paused agent, for muster and for Serf (LAN defaults).
+ */
 export async function deaths(report: Report, agents: readonly AgentProcess[], runs: number): Promise<void> {
   const size = agents.length;
   report.chapter(`death of one of ${size} agents → known to all others, ${runs} runs each`);
@@ -37,7 +39,7 @@ async function measure(report: Report, mortals: Mortals, runs: number): Promise<
     const first: number[] = [];
     const all: number[] = [];
     for (let run = 0; run < runs; run += 1) {
-      const victim = 1 + (run % (mortals.size - 1)); // Never the first, whom the others joined at.
+      const victim = 1 + (run % (mortals.size - 1)); // Never kill agent 0, the join seed.
       const known = await death(mortals, victim, signal);
       first.push(Math.min(...known));
       all.push(Math.max(...known));
@@ -50,7 +52,7 @@ async function measure(report: Report, mortals: Mortals, runs: number): Promise<
   }
 }
 
-/** Milliseconds until each of the others said that the victim is dead. */
+/** Returns the milliseconds until each other agent logged the victim as dead. */
 async function death(mortals: Mortals, victim: number, signal: "SIGKILL" | "SIGSTOP"): Promise<number[]> {
   const known = new Map<number, number>();
   const everybody = Promise.withResolvers<void>();

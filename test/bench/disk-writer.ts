@@ -4,8 +4,8 @@ import { Level } from "level";
 
 import { Journal } from "#agent/store/journal.ts";
 
-// A process that makes synced writes of 1 KiB when it is told to. Run as `disk-writer.ts DIR`; told how many of which kind, it answers with
-// what each took, in milliseconds.
+// Child process that performs synced 1 KiB writes. Run as `disk-writer.ts DIR`. Receives the kind and number of writes
+// and responds with the duration of each in milliseconds.
 
 export interface Order {
   readonly kind: "level" | "journal";

@@ -14,7 +14,10 @@ const KINDS = [
   { kind: "journal", what: "write into the journal" },
 ] as const;
 
-/** What every commit must pay at least once: a synced write of 1 KiB, by one process alone and by three at a time, as agents on one machine have it. */
+/**
+ * Measures the minimum cost of a commit, a synced 1 KiB write: from one process, and from three at once, as with three
+ * agents on one machine.
+ */
 export async function syncedWrites(report: Report, runs: number): Promise<void> {
   report.chapter(`the disk, ${runs} runs of ${WRITES} writes in turns`);
   const root = await mkdtemp(join(tmpdir(), "muster-bench-"));

@@ -6,19 +6,19 @@ import { join } from "node:path";
 
 import type { Shot } from "./load.ts";
 
-/** Below those that the system gives to connections, of which the agents before have had many. */
+/** etcd listens below the ephemeral port range, which agents of earlier runs have used heavily. */
 const FIRST_PORT = 22_379;
-/** Of the closed cluster, which may run beside the other. */
+/** The secured cluster has its own ports so that both etcd clusters can run at once. */
 const CLOSED_FIRST_PORT = FIRST_PORT + 20;
-/** etcd wants its first user to be called so. */
+/** etcd requires its first user to be named `root`. */
 const ROOT = { name: "root", password: "bench" } as const;
 
 interface EtcdOptions {
-  /** With what an agent always does: traffic among members encrypted, and a login with every request. */
+  /** Encrypts peer traffic and authenticates every request, as muster always does. */
   readonly closed?: boolean;
 }
 
-/** Three members of etcd on loopback, as its documentation starts them; data on the same disk as the agents'. */
+/** A three-member etcd cluster on loopback, started as etcd documents it, on the same disk as the agents. */
 export class EtcdCluster implements AsyncDisposable {
   readonly #root: string;
   readonly #children: ChildProcess[];
@@ -58,7 +58,7 @@ export class EtcdCluster implements AsyncDisposable {
     const cluster = new EtcdCluster(root, children, firstPort);
     for (let attempt = 0; ; attempt += 1) {
       const leader = await cluster.leaderUrl().catch(() => null);
-      // Whoever answers then is another one, left over on the same ports.
+      // If a member has exited, any response came from a leftover etcd on the same ports.
       if (children.some(({ exitCode }) => exitCode !== null)) {
         await cluster[Symbol.asyncDispose]();
         throw new Error("a member of etcd has ended; is another one left over on its ports?");
@@ -72,7 +72,6 @@ export class EtcdCluster implements AsyncDisposable {
     }
   }
 
-  /** Process ids of the three members. */
   get pids(): readonly number[] {
     return this.#children.map(({ pid }) => pid ?? Number.NaN);
   }
@@ -89,7 +88,6 @@ export class EtcdCluster implements AsyncDisposable {
     throw new Error("no member of etcd leads");
   }
 
-  /** From now on nobody writes without a login. */
   async #close(): Promise<void> {
     const url = await this.leaderUrl();
     await ask(url, "auth/user/add", ROOT);
@@ -100,7 +98,7 @@ export class EtcdCluster implements AsyncDisposable {
     this.#login = [`token: ${token}`];
   }
 
-  /** A put through gRPC, as etcd's own clients make it (etcdserverpb.KV/Put). */
+  /** Builds a gRPC put request as etcd's own clients send it (etcdserverpb.KV/Put). */
   async put(key: string, value: string): Promise<Shot> {
     const message = Buffer.concat([field(1, key), field(2, value)]);
     const frame = Buffer.alloc(5);
@@ -135,7 +133,7 @@ async function ask<T>(url: string, path: string, body: object = {}): Promise<T> 
   return (await answer.json()) as T;
 }
 
-/** A length-delimited field of a protocol buffer; up to 127 bytes. */
+/** Encodes a length-delimited protobuf field of up to 127 bytes. */
 function field(number: number, text: string): Buffer {
   const bytes = Buffer.from(text);
   if (bytes.length > 127) throw new Error("a longer field needs a longer length");

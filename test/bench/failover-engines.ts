@@ -16,16 +16,16 @@ import {
   type Kind,
 } from "#test/support/databases.ts";
 
-/** Pause between two tries of the clients that look for a new master. */
+/** Interval between write attempts while clients search for the new primary. */
 const TRY_MS = 10;
-/** For a set to be whole again, and for the cluster to forget that its master changed just now. Milliseconds. */
+/** Time for the replica set to recover and for the last failover to stop counting as recent. */
 const REST_MS = 1000;
 
 type Clients = Readonly<Record<Kind, TestClient>>;
 
 /**
- * Three hosts with a Tarantool and a Redis each. The process of a master is killed, or all of its host; how long until another instance
- * of the set takes a write. Beside it Redis Sentinel, when a master's process is killed.
+ * Measures the time from killing a primary, or its whole host, until another node accepts a write. Three hosts each run
+ * Tarantool and Redis. The killed-process case is compared with Redis Sentinel.
  */
 export async function failoversOfEngines(report: Report, fleet: TestFleet, rounds: number): Promise<void> {
   await using stack = new AsyncDisposableStack();
@@ -71,7 +71,10 @@ export async function failoversOfEngines(report: Report, fleet: TestFleet, round
   await sentinel(report, rounds);
 }
 
-/** Another agent leads in each round, that of the master among them: whoever has replaced many masters takes ever more time for the next. */
+/**
+ * Makes a different agent the leader in each round, including the primary's own. A leader that has performed many
+ * failovers waits increasingly long before the next one.
+ */
 async function lead(agents: readonly AgentProcess[], round: number): Promise<void> {
   const next = agents[round % agents.length] as AgentProcess;
   await next.until("it leads", async () => {
@@ -114,7 +117,7 @@ async function startDatabases(fleet: TestFleet): Promise<readonly Database[]> {
   return hosts.flat();
 }
 
-/** The master, once what is written there is read everywhere. */
+/** Waits until a write to the primary is readable on every node, and returns the primary. */
 async function untilWhole(client: TestClient, databases: readonly Database[]): Promise<Database> {
   const key = `whole ${performance.now()}`;
   const master = await firstToWrite(client, databases, key);
@@ -125,7 +128,7 @@ async function untilWhole(client: TestClient, databases: readonly Database[]): P
   return master;
 }
 
-/** Milliseconds from the kill until another one than the master takes a write. */
+/** Returns the milliseconds from killing the primary until another node accepts a write. */
 async function gapAfter<D extends { readonly address: string }>(
   client: TestClient,
   databases: readonly D[],

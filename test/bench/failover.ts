@@ -3,12 +3,12 @@ import { RawConnection, requestText } from "#test/bench/raw-client.ts";
 import type { Report } from "#test/bench/report.ts";
 import { median, percentile } from "#test/bench/statistics.ts";
 
-/** Pause between two tries of the client that waits for the cluster to come back. */
+/** Interval between the client's write attempts while the cluster is unavailable. */
 const TRY_MS = 20;
 
 /**
- * The leader is killed with kill -9 while a client writes at another agent; how long until a write is acknowledged again. Every
- * acknowledged write is looked for in the end.
+ * Measures the time from `kill -9` of the leader until another agent acknowledges a write. Finally checks that no
+ * acknowledged write was lost.
  */
 export async function failovers(report: Report, fleet: TestFleet, kills: number): Promise<void> {
   report.chapter(`failover: kill -9 of the leader of three, ${kills} times`);
@@ -37,7 +37,7 @@ export async function failovers(report: Report, fleet: TestFleet, kills: number)
   report.row("acknowledged writes that are lost", acknowledged.filter((name) => !names.has(name)).length, "");
 }
 
-/** Makes a zone; tries again under the same key until it is acknowledged. */
+/** Returns a function that creates a zone, retrying with one idempotency key until acknowledged. */
 async function writer(
   agent: AgentProcess,
   acknowledged: string[],

@@ -1,12 +1,16 @@
 import { formCluster, type AgentProcess, type TestFleet } from "#test/support/agents.ts";
 import { read } from "#test/tidy/files.ts";
 
-/** What systemd/muster.service sets: it changes how fast an agent starts, and how much memory it keeps. `compiled`: the folder for compiled code. */
+/**
+ * Returns the environment set by systemd/muster.service, which affects startup time and memory use.
+ *
+ * @param compiled Directory of Node's compile cache.
+ */
 export function asTheUnit(compiled: string): Record<string, string> {
   return { ...environmentOf(read("systemd/muster.service")), NODE_COMPILE_CACHE: compiled };
 }
 
-/** The variables of a unit's `Environment=` lines; none of ours has a space in it. */
+/** Parses a systemd unit's `Environment=` lines. Assumes that no value contains a space. */
 function environmentOf(unit: string): Record<string, string> {
   const variables = [...unit.matchAll(/^Environment=(.*)$/gm)].flatMap(([, line = ""]) => line.split(" "));
   return Object.fromEntries(
@@ -17,10 +21,10 @@ function environmentOf(unit: string): Record<string, string> {
   );
 }
 
-/** Agents that start at once: more would only wait for the machine's cores. */
+/** Number of agents started in parallel. More would only compete for CPU cores. */
 const AT_ONCE = 4;
 
-/** Many agents on a small machine, in no cluster yet. */
+/** Starts `size` agents in small batches, without forming a cluster. */
 export async function startedIn(fleet: TestFleet, size: number): Promise<AgentProcess[]> {
   const agents: AgentProcess[] = [];
   for (let n = 0; n < size; n += 1) agents.push(await fleet.add());
@@ -30,7 +34,7 @@ export async function startedIn(fleet: TestFleet, size: number): Promise<AgentPr
   return agents;
 }
 
-/** The same in one cluster. */
+/** Starts `size` agents and joins them into one cluster. */
 export async function largeCluster(fleet: TestFleet, size: number): Promise<AgentProcess[]> {
   const agents = await startedIn(fleet, size);
   const first = agents.slice(0, 5);

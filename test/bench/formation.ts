@@ -2,7 +2,7 @@ import type { AgentProcess, TestFleet } from "#test/support/agents.ts";
 import type { Report } from "#test/bench/report.ts";
 import { median } from "#test/bench/statistics.ts";
 
-/** From three idle agents that answer, to three that say `completed`; asked every 10 ms. */
+/** Measures the time for three idle agents to reach bootstrap state `completed`, polling every 10 ms. */
 export async function formation(
   report: Report,
   runs: number,

@@ -13,7 +13,7 @@ import { Bundle } from "#test/support/bundle.ts";
 import { freePort } from "#test/support/free-port.ts";
 
 const HOST = "127.0.0.1";
-/** As many of its two replicas as make a majority with the master. */
+/** Replica acknowledgments needed for a quorum, given a primary with two replicas. */
 const REPLICAS = 1;
 const BYTES = 100;
 
@@ -23,7 +23,7 @@ const SET = { sent: bulk("SET", "key", "x".repeat(BYTES)), answer: 5 };
 const GET = { sent: bulk("GET", "key"), answer: `$${BYTES}\r\n`.length + BYTES + 2 };
 const SET_AND_WAIT = { sent: SET.sent + bulk("WAIT", String(REPLICAS), "0"), answer: SET.answer + 4 };
 
-/** One address for a Redis: what it costs to get there through muster, beside HAProxy and the way that has nobody on it. */
+/** Measures the overhead of muster's Redis proxy against HAProxy and a direct connection. */
 export async function forwarding(report: Report, runs: number, seconds: number): Promise<void> {
   await using stage = await Stage.open();
   const { direct, haproxy, plain, safe } = stage.ports;
@@ -61,7 +61,7 @@ export async function forwarding(report: Report, runs: number, seconds: number):
   report.row("memory of the forwarder", residentMegabytes(stage.forwarder.pid ?? 0), "MB");
 }
 
-/** How long each exchange took, in milliseconds. */
+/** Repeats one request on every connection and returns each round-trip time in milliseconds. */
 async function keepAsking(
   port: number,
   { sent, answer }: { readonly sent: string; readonly answer: number },
@@ -102,7 +102,7 @@ async function opened(port: number): Promise<Socket> {
   return socket;
 }
 
-/** A master with two replicas, HAProxy, and the forwarder as it is installed. */
+/** A Redis primary with two replicas, HAProxy, and muster's proxy from the release bundle. */
 class Stage implements AsyncDisposable {
   readonly ports = { direct: 0, haproxy: 0, plain: 0, safe: 0 };
   readonly #stack = new AsyncDisposableStack();
@@ -147,7 +147,7 @@ class Stage implements AsyncDisposable {
       { ...route, replicaset: "safe", port: ports.safe, safe: { replicas: REPLICAS, login: null } },
     ];
     control.write(`${JSON.stringify({ listen: [HOST], routes } satisfies Orders)}\n`);
-    // Through all of it at once.
+    // A write in `safe` mode verifies the proxy, the primary and replication together.
     const { length } = await keepAsking(await this.#listening(ports.safe), SET, 1, 1);
     if (length === 0) throw new Error("nothing goes through the forwarder");
   }

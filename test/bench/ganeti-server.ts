@@ -2,13 +2,13 @@ import { manyMember, serveUntilParentEnds } from "#test/bench/many.ts";
 import { FakeApi, seedFacts } from "#test/support/fake-api.ts";
 import { wantInstance } from "#test/support/instances.ts";
 
-// A process with the real API over a registry of one, filled with as many nodes and instances as its arguments say. Each host has told that
-// its instances run. Prints where it listens, and ends with its parent.
+// Serves the real API over a single-node registry filled with the numbers of nodes and instances given as arguments.
+// All instances are reported as running. Prints its URL and exits with its parent.
 
 const [nodes = 1, instances = 0] = process.argv.slice(2).map(Number);
 
 await using api = new FakeApi();
-// It keeps every line; a bench has millions.
+// The test logger retains every line, and a benchmark produces millions.
 api.log.debug = () => undefined;
 await api.createCluster();
 const { registry, membership } = api;

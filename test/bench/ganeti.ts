@@ -10,7 +10,7 @@ const INSTANCES = 20;
 const NODES_MANY = 1000;
 const INSTANCES_MANY = 10_000;
 
-/** What Ganeti's clients do all day, at an agent of a cluster; then the same reads in a registry of many hosts. */
+/** Measures common Ganeti API calls on a real cluster, then the reads on a registry with many hosts. */
 export async function ganeti(report: Report, fleet: TestFleet, runs: number, seconds: number): Promise<void> {
   const systems = JSON.stringify([{ name: "nothing", kind: "fake" }]);
   const agents = await Promise.all([1, 2, 3].map(() => fleet.add({ MUSTER_SYSTEMS: systems })));
@@ -98,7 +98,7 @@ async function made(agent: AgentProcess, name: string): Promise<void> {
   if (status !== "success") throw new Error(`${name}: ${status}`);
 }
 
-/** How a job ended; null when there can be none yet. */
+/** Runs a job and returns its final status, or null if the cluster does not accept jobs yet. */
 async function job(agent: AgentProcess, method: string, path: string, body?: object): Promise<string | null> {
   const { status, text } = await agent.call(path, {
     method,

@@ -6,15 +6,15 @@ import { RawConnection, requestText } from "#test/bench/raw-client.ts";
 import type { Report } from "#test/bench/report.ts";
 import { median } from "#test/bench/statistics.ts";
 
-/** So that what the start brought is over: facts told, voters chosen, and what runs often compiled, which V8 takes its time over. */
+/** Time for startup work to finish: inventory gossip, voter selection and V8's slow JIT compilation. */
 const SETTLE_MS = 90_000;
 const WATCH_S = 30;
-/** Writes per second while the leader's traffic is watched. */
+/** Write rate while the leader's traffic is measured. */
 const WRITES_PER_S = 50;
 
 /**
- * What agents cost that nobody talks to, beside members of etcd, which show what a process costs that is woken some ten times a second; and what a
- * steady trickle of writes costs the leader and the others.
+ * Measures the resource usage of idle agents against etcd, a reference for a process that wakes about ten times a
+ * second. Then measures leader and followers under a low, steady write rate.
  */
 export async function idle(report: Report, fleet: TestFleet): Promise<void> {
   const agents = await largeCluster(fleet, 3);

@@ -10,16 +10,16 @@ import { median, percentile } from "#test/bench/statistics.ts";
 
 const WRITES = 200;
 const PAUSE_MS = 20;
-/** One way, on every link: half of what a host in the same data centre is away. */
+/** One-way latency of every link: half the round-trip time within a data center. */
 const LATENCY_MS = 1;
 
 /**
- * The registry's real driver many times in one process, over a mesh in memory with a delay on every link: how the way of a write to
- * all agents grows with their number, where a machine is too small for so many processes.
+ * Measures how replication latency grows with cluster sizes too large to run as separate processes. Runs real registry
+ * nodes in one process over an in-memory mesh with link delays.
  */
 export async function inProcess(report: Report, sizes: readonly number[]): Promise<void> {
   report.chapter(`a write → applied on all, in one process, ${LATENCY_MS} ms one way, ${WRITES} writes`);
-  // The agent's own timers keep no process alive.
+  // The agent's own timers do not keep the process alive.
   const alive = setInterval(() => undefined, 1000);
   for (const size of sizes) {
     const agents = await agentsInMemory(size);

@@ -7,10 +7,10 @@ import type { Report } from "#test/bench/report.ts";
 import { AUTH, formCluster, type AgentProcess, type TestFleet } from "#test/support/agents.ts";
 
 const COUNT = 100;
-/** An agent with little to do looks every 30 s whether it can give memory back. Milliseconds. */
+/** Wait before measuring memory. An idle agent checks every 30 s whether it can release any. */
 const CALM_MS = 65_000;
 
-/** The memory that it takes to keep programs running, beside their own. */
+/** Measures the memory overhead of supervising process instances. */
 export async function manyInstances(report: Report, fleet: TestFleet): Promise<void> {
   const agent = await fleet.add({
     MUSTER_SYSTEMS: JSON.stringify([{ name: "idle", command: ["sleep", "100000"] }]),
@@ -46,7 +46,7 @@ async function create(agent: AgentProcess, name: string): Promise<void> {
   });
 }
 
-/** Of all that runs for its instances: what several of them have counts once (proc(5), `Pss`). */
+/** Sums the memory of the agent's instance processes, counting shared pages once (proc(5), `Pss`). */
 function sharesOf({ dir }: AgentProcess): number {
   let kib = 0;
   for (const pid of readdirSync("/proc").filter((name) => /^\d+$/.test(name))) {
@@ -54,7 +54,7 @@ function sharesOf({ dir }: AgentProcess): number {
       if (!readFileSync(`/proc/${pid}/environ`, "utf8").includes(`MUSTER_INSTANCE=${dir}/`)) continue;
       kib += Number(/^Pss: +(\d+)/m.exec(readFileSync(`/proc/${pid}/smaps_rollup`, "utf8"))?.[1] ?? 0);
     } catch {
-      // It has ended.
+      // The process has exited.
     }
   }
   return kib / 1024;

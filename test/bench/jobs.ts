@@ -4,10 +4,13 @@ import { median, percentile } from "#test/bench/statistics.ts";
 import { AUTH, leaderOf, untilVoters, type AgentProcess, type TestFleet } from "#test/support/agents.ts";
 
 const CLIENTS = [1, 16];
-/** Rounds that do not count: the code warms up, and the archive of jobs fills. */
+/** Unmeasured rounds that warm up the JIT compiler and fill the job archive. */
 const WARM_UP_ROUNDS = 3;
 
-/** Jobs that change the registry alone, with three voters: each is done when its number is told, so the answer is the end of the job. */
+/**
+ * Measures jobs that change only the registry, with three voters. Such a job has finished when its id is returned, so
+ * the response time is the job's duration.
+ */
 export async function jobs(report: Report, fleet: TestFleet, runs: number, seconds: number): Promise<void> {
   report.chapter(
     `jobs: three voters, a tag set through Ganeti's API until its job has succeeded, ${runs} runs of ${seconds} s`,
@@ -44,7 +47,7 @@ function tagged(agent: AgentProcess): Shot {
   };
 }
 
-/** How a job ended that is submitted now; null when there can be none yet. */
+/** Submits a tag job and returns its status, or null if the cluster does not accept jobs yet. */
 async function lastJob(agent: AgentProcess): Promise<string | null> {
   const { status, text } = await agent.call("/2/tags?tag=last", { method: "PUT", auth: AUTH });
   if (status !== 200) return null;

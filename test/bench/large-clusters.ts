@@ -12,27 +12,29 @@ import { TestFleet, type AgentProcess } from "#test/support/agents.ts";
 import { Bundle } from "#test/support/bundle.ts";
 
 const JOINS_AT_ONCE = 20;
-/** So that what the joins brought is over. */
+/** Time for the activity caused by joins to subside. */
 const SETTLE_MS = 10_000;
 const WATCH_S = 15;
-/** Whoever has not come together by then is not waited for. */
 const PATIENCE_MS = 120_000;
 
 /** Agents of one product, numbered from 0. */
 interface Crowd extends AsyncDisposable {
   readonly who: string;
   readonly pids: readonly number[];
-  /** Brings one into the cluster of number 0, which is the first to be called. */
+  /** Joins agent `n` to the cluster of agent 0. Must be called for agent 0 first. */
   join(n: number): Promise<void>;
-  /** kill -9; it has ended then. */
+  /** Kills agent `n` and waits for it to exit. */
   hurt(n: number, signal: "SIGKILL"): Promise<void>;
-  /** Starts one that was killed. */
+  /** Restarts a killed agent. */
   mend(n: number): Promise<void>;
-  /** Whether all take all for alive. */
+  /** Returns whether every agent considers all agents alive. */
   whole(): Promise<boolean>;
 }
 
-/** What becomes of clusters that grow, of muster and of Serf: joins, idle agents, a power cut of all, and one agent that is restarted. */
+/**
+ * Compares muster and Serf at several cluster sizes: joins, idle cost, recovery from a cluster-wide power failure, and
+ * the restart of one agent.
+ */
 export async function largeClusters(report: Report, sizes: readonly number[]): Promise<void> {
   report.chapter(`many agents on one machine; ${JOINS_AT_ONCE} join at a time`);
   const reason = whyNot();
@@ -40,7 +42,7 @@ export async function largeClusters(report: Report, sizes: readonly number[]): P
   guardEnd();
   await using bundle = await Bundle.make();
   for (const size of sizes) {
-    // A network of their own, so that nothing else on this machine is counted.
+    // Use a separate network namespace so that other traffic on this machine is not counted.
     await using network = new Network();
     await network.start();
     await network.addHost(1);
@@ -102,10 +104,10 @@ function cpuOf({ pids }: Crowd): number {
   return pids.reduce((sum, pid) => sum + cpuSeconds(pid), 0);
 }
 
-/** Bytes of headers in each packet, without the link's: IPv4 with UDP, and with TCP and its timestamps. */
+/** Header bytes per packet, excluding the link layer: IPv4 + UDP, and IPv4 + TCP with timestamps. */
 const [UDP_HEADERS, TCP_HEADERS] = [28, 52];
 
-/** What went over that host's loopback so far: TCP connections, those that are open now, and bytes without headers. */
+/** Returns a test host's loopback counters: TCP connections opened and still open, and payload bytes. */
 async function trafficOf(there: readonly string[]): Promise<{ opened: number; open: number; sent: number }> {
   const [program, ...args] = [...there, "cat", "/proc/net/snmp", "/proc/net/netstat"];
   const lines = (await run(program, ...args)).split("\n").map((line) => line.split(" "));
@@ -116,17 +118,17 @@ async function trafficOf(there: readonly string[]): Promise<{ opened: number; op
   const headers = TCP_HEADERS * count("Tcp", "OutSegs") + UDP_HEADERS * count("Udp", "OutDatagrams");
   return {
     opened: count("Tcp", "PassiveOpens"),
-    // Both ends are here.
+    // Both ends of each connection are on this host, so the kernel counts it twice.
     open: count("Tcp", "CurrEstab") / 2,
     sent: count("IpExt", "OutOctets") - headers,
   };
 }
 
-/** They are called on their unix sockets, which opens no connection that would be counted and needs no password. */
+/** Muster agents controlled over their Unix sockets, which need no password and add no TCP connections to the count. */
 class MusterCrowd implements Crowd {
   readonly who = "muster";
   readonly #fleet: TestFleet;
-  /** Whom to ask next: the one that missed somebody when it was last asked. */
+  /** Index of the agent to poll next: the last one that did not list all members as alive. */
   #asked = 0;
 
   private constructor(fleet: TestFleet) {
@@ -151,7 +153,7 @@ class MusterCrowd implements Crowd {
     const agent = this.#at(n);
     const { status, text } = await (n === 0 ? agent.create() : agent.join([this.#at(0)]));
     if (status !== 200) throw new Error(`${agent.name}: ${text}`);
-    // Asked without a pause, twenty agents would have little time for anything else.
+    // Long-poll, because busy polling would take most of the joining agents' CPU time.
     for (let state = "initiated"; state !== "completed";) {
       const { json } = await agent.call(`/v1/bootstrap?wait=15s&state=${state}`);
       state = String(json?.bootstrap_status?.state);

@@ -6,7 +6,7 @@ import { promisify } from "node:util";
 
 const run = promisify(execFile);
 
-/** One request, sent over and over. */
+/** The request that the load generator repeats. */
 export interface Shot {
   readonly url: string;
   readonly http1: boolean;
@@ -16,13 +16,13 @@ export interface Shot {
 
 export interface Fired {
   readonly perSecond: number;
-  /** Milliseconds. */
+  /** Latency of each request in milliseconds. */
   readonly latencies: readonly number[];
 }
 
 /**
- * Keeps that many clients, a connection each, busy with one request for so many seconds; h2load (nghttp2) is the same generator
- * for HTTP/1.1 and for gRPC, and takes little of the machine for itself. Throws when an answer is not 2xx.
+ * Repeats a request for `seconds` on one connection per client. Uses h2load (nghttp2), which supports both HTTP/1.1 and
+ * gRPC and has little overhead. Throws if a response is not 2xx.
  */
 export async function fire(shot: Shot, clients: number, seconds: number): Promise<Fired> {
   const dir = await mkdtemp(join(tmpdir(), "muster-bench-"));

@@ -10,11 +10,11 @@ import { GUEST_MIB, makeGuest, WITHOUT_GUESTS } from "#test/support/guest.ts";
 import { ClusterGuest } from "#test/support/machine-cluster.ts";
 
 const MIGRATIONS = 20;
-/** The guest prints that all the time, into a file of whichever host has it. */
+/** Shell command that makes the guest print continuously. The output goes to a file on its current host. */
 const TICK = "(while :; do echo tick; usleep 5000; done) & true";
 const LOOK_EVERY_MS = 3;
 
-/** A small Linux under QEMU on three hosts: until it answers, and how long a migration takes it away. */
+/** Measures boot time and migration downtime of a small Linux VM under QEMU on three hosts. */
 export async function machines(report: Report, fleet: TestFleet): Promise<void> {
   if (WITHOUT_GUESTS !== null) throw new Error(WITHOUT_GUESTS);
   const shared = join(fleet.root, "shared");
@@ -56,7 +56,7 @@ export async function machines(report: Report, fleet: TestFleet): Promise<void> 
   }
 }
 
-/** Its host loses its power, and gets it back afterwards. */
+/** Measures VM failover after a simulated power failure of its host, then restarts the host. */
 async function failover(report: Report, guest: ClusterGuest, agents: readonly AgentProcess[]): Promise<void> {
   const host = await guest.host();
   guest.asked = agents.find((one) => one !== host) as AgentProcess;
@@ -74,7 +74,7 @@ async function failover(report: Report, guest: ClusterGuest, agents: readonly Ag
   await guest.does("replace-disks", { mode: "replace_auto" }, "POST");
 }
 
-/** The longest time in which none of these files has grown while that was done. Milliseconds. */
+/** Returns the longest time, in milliseconds, in which none of the files grew while `work` ran. */
 async function longestSilence(paths: readonly string[], work: () => Promise<void>): Promise<number> {
   const sizesNow = () => paths.map((path) => statSync(path, { throwIfNoEntry: false })?.size ?? 0);
   let [sizes, heardMs, longestMs] = [sizesNow(), performance.now(), 0];

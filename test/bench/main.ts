@@ -29,8 +29,9 @@ import { starts } from "#test/bench/start.ts";
 import { spread } from "#test/bench/spread.ts";
 import { virtualSpread } from "#test/bench/virtual-spread.ts";
 
-// `npm run bench`: real agents as processes on loopback, as they are installed (bundled), beside etcd and Serf. Nothing here asserts.
-// It writes docs/results/bench.md anew, in some 25 minutes; `npm run bench -- --only commit,many` only these parts of it. `--list` names them.
+// `npm run bench`: benchmarks bundled agents as processes on loopback against etcd and Serf, without assertions.
+// Regenerates docs/results/bench.md in about 25 minutes. `npm run bench -- --only commit,many` runs only the named
+// parts, and `--list` lists them.
 
 const { values } = parseArgs({
   options: {
@@ -107,11 +108,11 @@ if (values.help) {
     try {
       await CHAPTERS[name]?.();
     } catch (error) {
-      // The others are measured all the same.
+      // Continue with the remaining benchmarks.
       console.error(error);
       process.exitCode = 1;
     }
-    // What was measured before something failed took its time, too.
+    // Save partial results even after a failure, because they are slow to obtain.
     report.write(name, where, Object.keys(CHAPTERS));
     console.log(`\n${name} took ${Math.round((performance.now() - began) / 1000)} s`);
   }

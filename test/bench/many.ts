@@ -6,7 +6,7 @@ import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 import type { NewMember } from "#shared/registry/records/member.ts";
 import type { FakeApi } from "#test/support/fake-api.ts";
 
-/** One of many hosts that there are only in the registry. */
+/** Returns a member record for a host that exists only in the registry. */
 export function manyMember(number: number): NewMember {
   const address = `10.0.${number >> 8}.${number & 255}`;
   return {
@@ -22,7 +22,7 @@ export function manyMember(number: number): NewMember {
   };
 }
 
-/** Serves the API, prints where, and ends with the parent of this process. */
+/** Serves the API, prints its URL, and stops when the parent process exits. */
 export async function serveUntilParentEnds(api: FakeApi): Promise<void> {
   const listeners = new Listeners(
     { app: api.app, clock: new SystemClock(), log: api.log },

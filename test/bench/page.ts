@@ -1,20 +1,20 @@
 import { short } from "#test/bench/statistics.ts";
 
-/** One measured figure; null where there was none. A `what` may end with `, p50`, `, p99` or `, slowest`. */
+/** One measurement, whose `value` is null if unavailable. `what` may end with `, p50`, `, p99` or `, slowest`. */
 export type Figure = readonly [chapter: string, what: string, value: number | null, unit: string];
 
-/** What one run of a part of the benchmark measured. */
+/** Results of one run of one part of the benchmark. */
 export interface Part {
   readonly part: string;
-  /** As in 2026-12-20. */
+  /** Date of the run as YYYY-MM-DD. */
   readonly date: string;
-  /** Of muster. */
+  /** The muster version that was measured. */
   readonly version: string;
   readonly machine: string;
   readonly figures: readonly Figure[];
 }
 
-/** The page for people, made of what `bench.jsonl` holds. */
+/** Renders the contents of `bench.jsonl` as a Markdown page. */
 export function pageOf(parts: readonly Part[]): string {
   const head = `<!-- Written by \`npm run bench\`; not to be edited. -->
 
@@ -35,7 +35,10 @@ function sectionOf({ part, date, version, machine, figures }: Part): string {
   return `\n## ${part}\n\n${date}, muster ${version}; ${machine}\n${tables.join("")}`;
 }
 
-/** What has several figures is a line of a table with a column for each; the others stand one below the other. */
+/**
+ * Renders one table for subjects with several figures, with a column per figure, and a second table for subjects with
+ * one.
+ */
 function tablesOf(figures: readonly Figure[]): string {
   const lines = Map.groupBy(figures, ([, what]) => partsOf(what).subject);
   const wide = [...lines].filter(([, own]) => own.length > 1);
@@ -52,7 +55,7 @@ function tablesOf(figures: readonly Figure[]): string {
   ].join("\n");
 }
 
-/** `1 client, p99` is the statistic p99 of `1 client`. */
+/** Splits a label such as `1 client, p99` into subject and statistic. */
 function partsOf(what: string): { readonly subject: string; readonly statistic: string | null } {
   const [, subject = what, statistic = null] = /^(.*), (p50|p99|slowest)$/.exec(what) ?? [];
   return { subject, statistic };

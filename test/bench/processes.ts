@@ -1,15 +1,15 @@
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 
-// What the kernel knows of a process.
+// Per-process CPU, memory and network statistics from the kernel.
 
-/** User and system time so far. */
+/** Returns the user and system CPU time that the process has used. */
 export function cpuSeconds(pid: number): number {
   const fields = statOf(pid);
   return (Number(fields[11]) + Number(fields[12])) / 100;
 }
 
-/** The same of its children that have ended. */
+/** Returns the user and system CPU time of the process's exited children. */
 export function childrenSeconds(pid: number): number {
   const fields = statOf(pid);
   return (Number(fields[13]) + Number(fields[14])) / 100;
@@ -23,7 +23,7 @@ export function residentMegabytes(pid: number): number {
   return Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, "utf8"))?.[1] ?? Number.NaN) / 1024;
 }
 
-/** Bytes sent so far on each TCP connection that is open now: payload, without headers. By process and the connection's ends. */
+/** Returns the payload bytes sent on each open TCP connection, keyed by process id and endpoints. */
 export function sentBytes(): ReadonlyMap<string, number> {
   const lines = execFileSync("ss", ["-tinHpO"], { encoding: "utf8", maxBuffer: 256 * 1024 * 1024 }).split(
     "\n",
@@ -37,7 +37,7 @@ export function sentBytes(): ReadonlyMap<string, number> {
   return sent;
 }
 
-/** What a process has sent between two looks, on connections that were open at the second one. */
+/** Returns the bytes that a process sent between two samples, on connections still open at the second. */
 export function sentBetween(
   pid: number,
   before: ReadonlyMap<string, number>,

@@ -1,6 +1,6 @@
 import { connect, type Socket } from "node:net";
 
-/** A keep-alive HTTP/1.1 connection that costs next to nothing, so that the bench measures the agents and not itself. */
+/** A minimal keep-alive HTTP/1.1 connection, so that client overhead does not distort the benchmark. */
 export class RawConnection {
   readonly #socket: Socket;
   #buffer: Buffer = Buffer.alloc(0);
@@ -27,7 +27,7 @@ export class RawConnection {
     });
   }
 
-  /** Sends one complete request and answers with its status. One at a time. */
+  /** Sends a request and returns the response status. Only one request may be in flight. */
   exchange(request: string): Promise<number> {
     return new Promise((resolve, reject) => {
       this.#waiting = { resolve, reject };
@@ -53,7 +53,7 @@ export class RawConnection {
   }
 }
 
-/** The text of one request. */
+/** Formats a raw HTTP/1.1 request. */
 export function requestText(method: string, path: string, auth: string, body?: string): string {
   const authorization = `Basic ${Buffer.from(auth).toString("base64")}`;
   const payload = body ?? "";

@@ -9,7 +9,7 @@ import { median } from "#test/bench/statistics.ts";
 
 const CLIENTS = 32;
 
-/** Reads of the whole registry at one agent: three nodes in a real cluster, then many in a registry of one. */
+/** Measures listing all registered nodes: three in a real cluster, then many in a synthetic registry. */
 export async function reads(report: Report, fleet: TestFleet, runs: number, seconds: number): Promise<void> {
   report.chapter(`reads of all registered nodes, ${CLIENTS} clients, ${runs} runs of ${seconds} s`);
   const agents = await fleet.formed(3);
@@ -18,7 +18,7 @@ export async function reads(report: Report, fleet: TestFleet, runs: number, seco
   await ofMany(report, 1000, runs, seconds);
 }
 
-/** The agent's own CPU time tells how many one core would serve. */
+/** Reports requests per second, and per second of agent CPU time as the throughput of one core. */
 async function measure(
   report: Report,
   agent: { plainUrl: string; pid: number },
@@ -57,14 +57,14 @@ async function keepAsking(url: string, request: string, seconds: number): Promis
   return answers;
 }
 
-/** A registry that no three hosts of a test can have. */
+/** Measures reads with more nodes than a three-host test cluster can register. */
 async function ofMany(report: Report, nodes: number, runs: number, seconds: number): Promise<void> {
   await withServer(new URL("registry-server.ts", import.meta.url), [nodes], (agent) =>
     measure(report, agent, nodes, "admin:secret", runs, seconds),
   );
 }
 
-/** The real API over a registry of one, in its own process. */
+/** Runs `work` against a child process that serves the real API over a single-node registry. */
 export async function withServer(
   main: URL,
   sizes: readonly number[],
@@ -85,7 +85,7 @@ export async function withServer(
   }
 }
 
-/** Only detected nodes can be registered: the hosts' own. */
+/** Registers the hosts' own nodes, because only detected nodes can be registered. */
 async function registerOwnNodes(agents: readonly AgentProcess[]): Promise<void> {
   const [first] = agents as [AgentProcess];
   const zone = (await first.post("/api/v1/zone", { name: "bench" })).json.data.id as number;

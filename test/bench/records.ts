@@ -15,12 +15,15 @@ import { call, type Answer, type Call } from "#test/support/http.ts";
 import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
 
 const IDENTITY = { clusterId: "cluster-1", incarnation: 1 };
-/** Changes of one record, one after the other. */
+/** Number of sequential updates of one record. */
 const CHANGES = 400;
-/** Longest that is waited for a snapshot. Milliseconds. */
+/** Timeout for the agent to take a snapshot. */
 const SNAPSHOT_MS_MAX = 60_000;
 
-/** An agent alone with that many records of one kind: its start, its memory, a change, and who waits while it takes a snapshot. */
+/**
+ * Measures a single agent with `count` records of one kind: startup time, memory, update latency, and responsiveness
+ * during a snapshot.
+ */
 export async function records(report: Report, fleet: TestFleet, count: number): Promise<void> {
   report.chapter(`${count.toLocaleString("en")} records of one kind`);
   const agent = await fleet.add();
@@ -45,7 +48,10 @@ export async function records(report: Report, fleet: TestFleet, count: number): 
   await agent.stop();
 }
 
-/** A cluster of one with that many node groups: more than any cluster has, and as large as finished jobs. */
+/**
+ * Builds the state of a one-host cluster with `count` node groups. The count is unrealistically high, and each record
+ * is as large as a finished job.
+ */
 function stateOf(count: number): RegistryState {
   const log = new RegistryLog();
   log.must(makeCluster(makeMember(1, { software_version: SOFTWARE_VERSION })));
@@ -57,7 +63,7 @@ function stateOf(count: number): RegistryState {
     const tags = [`hall-${i % 40}`, `rack-${i % 900}`, "x".repeat(100)];
     state.groups.set(uuid, {
       uuid,
-      // Whoever is shown a group looks for that one first, among all.
+      // Formatting a group first scans all groups for the default one, so put it first.
       name: i === 0 ? "default" : `group-${i}`,
       allocPolicy: "preferred",
       tags,
@@ -93,12 +99,12 @@ async function recoverFrom(agent: AgentProcess, file: string): Promise<void> {
   });
 }
 
-/** On the unix socket: the registry's users have no password here. */
+/** Calls the agent over its Unix socket, because the restored users have no password. */
 function ask(agent: AgentProcess, path: string, options: Call = {}): Promise<Answer> {
   return call(`http://localhost${path}`, { ...options, socketPath: agent.socketPath });
 }
 
-/** How long one change of a record took; null when it was not done. Milliseconds. */
+/** Updates one record and returns the duration in milliseconds, or null if the update failed. */
 async function change(agent: AgentProcess, tag: string, size = 1): Promise<number | null> {
   const began = performance.now();
   const tags = Array.from({ length: size }, (_, i) => `${tag}-${i}-${"y".repeat(90)}`);
@@ -119,7 +125,7 @@ async function snapshot(agent: AgentProcess): Promise<void> {
   }
 }
 
-/** Asks again and again whether the agent lives, until the promise settles. Milliseconds. */
+/** Polls the liveness endpoint until the promise settles. Returns the highest latency in milliseconds. */
 async function longestAnswer(agent: AgentProcess, until: Promise<void>): Promise<number> {
   let longest = 0;
   const over = new AbortController();

@@ -1,13 +1,13 @@
 import { manyMember, serveUntilParentEnds } from "#test/bench/many.ts";
 import { FakeApi } from "#test/support/fake-api.ts";
 
-// A process with the real API over a registry of one, filled with as many registered nodes as its argument says: what a
-// read costs in a big cluster, without its hosts. Prints where it listens, and ends with its parent.
+// Serves the real API over a single-node registry filled with the given number of registered nodes, to measure reads in
+// a large cluster without running its hosts. Prints its URL and exits with its parent.
 
 const nodes = Number(process.argv[2]);
 
 await using api = new FakeApi();
-// It keeps every line; a bench has millions.
+// The test logger retains every line, and a benchmark produces millions.
 api.log.debug = () => undefined;
 await api.createCluster();
 const submit = api.registry.submit.bind(api.registry);

@@ -9,7 +9,7 @@ import { short } from "#test/bench/statistics.ts";
 
 const FOLDER = join(import.meta.dirname, "../../docs/results");
 
-/** What was measured, printed as it comes and written down in the end. Nothing here asserts. */
+/** Collects benchmark results, prints each as it arrives and saves them at the end. Asserts nothing. */
 export class Report {
   #figures: Figure[] = [];
   #chapter = "";
@@ -24,7 +24,11 @@ export class Report {
     console.log(`  ${what.padEnd(72)} ${short(value).padStart(8)} ${unit}`);
   }
 
-  /** Puts what was measured since the last time in the place of what this part had, in the file for programs and on the page. `parts`: in their order. */
+  /**
+   * Replaces the results of `part` in `bench.jsonl` and `bench.md` with the figures collected since the last call.
+   *
+   * @param parts Names of all parts, in output order.
+   */
   write(part: string, machine: string, parts: readonly string[], folder = FOLDER): void {
     mkdirSync(folder, { recursive: true });
     const date = new Date().toISOString().slice(0, "2026-12-20".length);
@@ -44,7 +48,7 @@ export function readParts(folder = FOLDER): readonly Part[] {
   return lines.map((line) => JSON.parse(line) as Part);
 }
 
-/** Where it is measured, and what else that machine has to do at this moment. */
+/** Describes the benchmark machine and its current load. */
 export function machine(): string {
   const [cpu] = cpus();
   const disk = execFileSync("findmnt", ["-no", "FSTYPE", "-T", tmpdir()], { encoding: "utf8" }).trim();

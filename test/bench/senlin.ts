@@ -8,11 +8,14 @@ const CLIENTS = [1, 4];
 const CLUSTERS = [10, 1000];
 const NODES = 5;
 const NODES_MANY = 500;
-/** Clusters whose making is timed. */
+/** Number of elastic clusters whose creation is timed. */
 const MADE = 20;
 const API = "/clustering/v1";
 
-/** What was measured of a real Senlin 14: elastic clusters whose nodes run nothing, read, made and scaled at an agent of three. */
+/**
+ * Repeats the measurements taken of a real Senlin 14 on three agents: lists, creates and scales elastic clusters of
+ * fake nodes.
+ */
 export async function senlin(report: Report, fleet: TestFleet, runs: number, seconds: number): Promise<void> {
   const systems = JSON.stringify([{ name: "nothing", kind: "fake" }]);
   const agents = await Promise.all([1, 2, 3].map(() => fleet.add({ MUSTER_SYSTEMS: systems })));
@@ -25,7 +28,7 @@ export async function senlin(report: Report, fleet: TestFleet, runs: number, sec
     return status === 201;
   });
 
-  // Hosts would take four for each of their cores.
+  // Raise the default limit of four vCPUs per host core.
   await leader.call("/2/modify", { method: "PUT", auth: AUTH, body: { ipolicy: { "vcpu-ratio": 1000 } } });
 
   report.chapter(`Senlin's API: three hosts, nodes that run nothing`);
@@ -78,7 +81,7 @@ async function make(agent: AgentProcess, name: string, desired_capacity: number)
   return answer;
 }
 
-/** Resolves when the cluster tells that it has so many nodes, all well. */
+/** Waits until the elastic cluster is `ACTIVE` with the given number of nodes. */
 async function untilActive(agent: AgentProcess, id: string, nodes: number): Promise<void> {
   let index = 0;
   for (;;) {

@@ -14,7 +14,7 @@ interface Login {
   readonly password: string;
 }
 
-/** Three instances of Redis on loopback, and three of Redis Sentinel, which take a master for dead after as long as muster does. */
+/** Three Redis servers and three Sentinels on loopback, with the same failure timeout as muster. */
 export class SentinelSet implements AsyncDisposable {
   static readonly NAME = "bench";
 
@@ -26,7 +26,7 @@ export class SentinelSet implements AsyncDisposable {
     this.#root = root;
   }
 
-  /** @param login with which applications write; without it, nobody needs one */
+  /** @param login Credentials that applications write with. Null means no authentication. */
   static async start(login: Login | null = null): Promise<SentinelSet> {
     const set = new SentinelSet(await mkdtemp(join(tmpdir(), "muster-bench-sentinel-")));
     const ports = [await freePort(), await freePort(), await freePort()];
@@ -61,12 +61,12 @@ export class SentinelSet implements AsyncDisposable {
     return [...this.#sentinels.keys()].map((port) => `127.0.0.1:${port}`);
   }
 
-  /** A planned switch. Resolves once it has begun. */
+  /** Requests a switchover and resolves once it has started. */
   async switch(): Promise<void> {
     await this.#command(["SENTINEL", "FAILOVER", SentinelSet.NAME]);
   }
 
-  /** The address of the master, once all sentinels and replicas are known and well. */
+  /** Waits until all Sentinels and replicas are discovered and healthy. Returns the primary's address. */
   async settled(): Promise<string> {
     for (;;) {
       const known = await this.#ask().catch(() => null);
@@ -110,7 +110,7 @@ export class SentinelSet implements AsyncDisposable {
     this.#instances.set(port, spawn("redis-server", [file], { stdio: "ignore" }));
   }
 
-  /** Null while somebody is missing. */
+  /** Returns the primary's address, or null while a Redis server or Sentinel is missing. */
   async #ask(): Promise<string | null> {
     const fields = (list: readonly string[]) =>
       new Map(list.flatMap((name, at) => (at % 2 === 0 ? [[name, list[at + 1] ?? ""] as const] : [])));
@@ -129,7 +129,7 @@ export class SentinelSet implements AsyncDisposable {
   }
 }
 
-/** What one Sentinel answers. */
+/** Sends a command to one Sentinel and returns the reply. */
 export async function askSentinelAt<T>(address: string, words: readonly string[]): Promise<T> {
   const [host = "", port] = address.split(":");
   const socket = { host, port: Number(port), reconnectStrategy: false } as const;

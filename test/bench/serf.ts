@@ -8,17 +8,17 @@ import type { Mortals } from "#test/bench/deaths.ts";
 const PORT = 17_946;
 const RPC_PORT = 17_373;
 
-/** Agents of Serf on 127.0.1.x with the profile for a LAN, which is its default. */
+/** Serf agents on 127.0.1.x with the default LAN profile. */
 export class SerfCluster implements Mortals, AsyncDisposable {
   readonly who = "Serf, LAN defaults";
   readonly size: number;
   readonly #elsewhere: readonly string[];
   readonly #children: ChildProcess[] = [];
-  /** Whom each of them takes for alive, by its own word. */
+  /** For each agent, the members that it has logged as alive. */
   readonly #alive: Set<number>[] = [];
   readonly #listeners = new Set<(from: number, line: string) => void>();
 
-  /** @param elsewhere what launches a program where they are to run, if that is not this machine */
+  /** @param launcher Command prefix that runs the agents on a test host. Empty to run them directly. */
   constructor(size: number, elsewhere: readonly string[] = []) {
     this.size = size;
     this.#elsewhere = elsewhere;
@@ -35,7 +35,7 @@ export class SerfCluster implements Mortals, AsyncDisposable {
     return this.#children.map(({ pid }) => pid ?? Number.NaN);
   }
 
-  /** Starts one, and waits until it has met another. */
+  /** Starts agent `n` and waits until it has discovered another member. */
   async join(n: number): Promise<void> {
     this.#spawn(n);
     if (n === 0) return;

@@ -5,7 +5,7 @@ import { median, percentile } from "#test/bench/statistics.ts";
 const WRITES = 200;
 const PAUSE_MS = 20;
 
-/** One write after the other at the leader; when the event stream of the last of the agents told of it. */
+/** Measures how long each sequential write at the leader takes to appear in every agent's event stream. */
 export async function spread(report: Report, agents: readonly AgentProcess[]): Promise<void> {
   const size = agents.length;
   report.chapter(`a write → visible on all of ${size} agents, as processes, ${WRITES} writes`);
@@ -42,7 +42,7 @@ export async function spread(report: Report, agents: readonly AgentProcess[]): P
   report.row("visible on all, p99", percentile(everywhere, 0.99), "ms");
 }
 
-/** Reads an agent's event stream; resolves once it has begun. */
+/** Reads an agent's event stream in the background. Resolves once the stream is open. */
 async function follow(
   agent: AgentProcess,
   signal: AbortSignal,

@@ -7,13 +7,13 @@ import { childrenSeconds, cpuSeconds, residentMegabytes } from "#test/bench/proc
 import type { Report } from "#test/bench/report.ts";
 import { median } from "#test/bench/statistics.ts";
 
-/** When what the start needed is given back (agent/main.ts) and the numbers stand still. */
+/** Time until the agent has released its startup memory (agent/main.ts) and usage is stable. */
 const SETTLE_MS = 40_000;
 
-/** A host's first start makes a certificate and compiles the code. Each later one has both. */
+/** An agent's first start generates a certificate and compiles the code. Later starts reuse both. */
 const STARTS = ["the first start", "a later start"] as const;
 
-/** Until an agent's API answers, and what it keeps of the memory that this took. */
+/** Measures the time until a starting agent's API responds, and the memory it retains afterwards. */
 export async function starts(report: Report, runs: number): Promise<void> {
   report.chapter(`the start of an agent until its API answers, ${3 * runs} hosts; memory of ${runs}`);
   await using bundle = await Bundle.make();

@@ -1,4 +1,4 @@
-/** The value below which that share of the samples lies (nearest rank). */
+/** Returns the nearest-rank percentile of the samples. `share` is between 0 and 1. */
 export function percentile(samples: readonly number[], share: number): number {
   const sorted = samples.toSorted((a, b) => a - b);
   const rank = Math.min(sorted.length - 1, Math.max(0, Math.ceil(share * sorted.length) - 1));
@@ -9,7 +9,7 @@ export function median(samples: readonly number[]): number {
   return percentile(samples, 0.5);
 }
 
-/** Three significant digits at the most, without an exponent. */
+/** Formats a number to three significant digits, or as an integer from 100 upwards. */
 export function short(value: number): string {
   if (Number.isNaN(value)) return "–";
   if (Math.abs(value) >= 100) return String(Math.round(value));

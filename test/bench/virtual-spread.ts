@@ -3,12 +3,12 @@ import type { Report } from "#test/bench/report.ts";
 import { median } from "#test/bench/statistics.ts";
 
 const WRITES = 50;
-/** One way, on every link. */
+/** One-way latency of every link. */
 const LATENCY_MS = 1;
 
 /**
- * The same in virtual time, where computing costs nothing: what is left is the number of messages that a write needs one after
- * another until it is everywhere, and how that grows with the number of agents.
+ * Measures replication latency in virtual time, where computation is free. The result shows how many sequential
+ * messages a write needs to reach all agents at each cluster size.
  */
 export async function virtualSpread(report: Report, sizes: readonly number[]): Promise<void> {
   report.chapter(`a write → applied on all, in virtual time, ${LATENCY_MS} ms one way, ${WRITES} writes`);

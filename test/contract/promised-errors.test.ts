@@ -11,7 +11,7 @@ import { ERROR_EXAMPLES } from "#test/support/error-examples.ts";
 
 const KINDS = Object.keys(PROMISED_ERRORS) as (keyof typeof PROMISED_ERRORS)[];
 
-/** What is said of an error, as a row of the table has it. */
+/** Returns an error's statuses and codes in each API, as a row of `STABLE_ERROR_CODES`. */
 function said(kind: ErrorKind): unknown[] {
   const error = new AppError(kind, ERROR_EXAMPLES[kind]);
   const native = toNativeError(error);
@@ -24,7 +24,7 @@ function said(kind: ErrorKind): unknown[] {
   return [native.status, orchestrator.status, named.code, redis.status, error_code, toFailure(error).code];
 }
 
-test("a kind without a number or a word of its own is told by its class", () => {
+test("an error kind without its own codes uses those of its class", () => {
   const unavailable = [503, 503, 1503, 503, "upgrade_required", "node_config_mismatch"];
   expect(said("upgrade_required")).toEqual(unavailable);
   expect(said("group_exists")).toEqual([409, 409, 1409, 409, "group_exists", "internal_error"]);

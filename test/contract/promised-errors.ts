@@ -1,7 +1,7 @@
 import type { BootstrapErrorCode } from "#shared/bootstrap/machine.ts";
 import type { ErrorKind } from "#shared/errors/kinds.ts";
 
-/** What one error is in each dialect, and when a bootstrap fails by it, where callers compare it. */
+/** The statuses and codes that clients see for one error, in each API and in a failed bootstrap. */
 type Promised = readonly [
   nativeStatus: number,
   orchestratorStatus: number,
@@ -11,7 +11,10 @@ type Promised = readonly [
   bootstrapCode: BootstrapErrorCode,
 ];
 
-/** What callers have been promised, written out. A row never changes; a new kind needs none, for its class says the same. */
+/**
+ * Error statuses and codes guaranteed to clients. Rows must never change. A new error kind needs no row, because its
+ * class determines its codes.
+ */
 export const PROMISED_ERRORS = {
   bad_request: [400, 400, 1, 400, "config_error", "config_error"],
   not_found: [404, 404, 2, 404, "not_found", "internal_error"],

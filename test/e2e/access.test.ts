@@ -4,7 +4,7 @@ import { LEVEL_KNOWN } from "#shared/registry/level.ts";
 import { TestFleet, type AgentProcess } from "#test/support/agents.ts";
 import { call } from "#test/support/http.ts";
 
-test("an operator's token from one host's socket counts at another, and each host knows what was done with it", async () => {
+test("a login token issued on one host works on another, and both hosts audit its use", async () => {
   await using fleet = await TestFleet.create();
   const [first, second] = (await fleet.formed(2)) as [AgentProcess, AgentProcess];
   for (const agent of [first, second])

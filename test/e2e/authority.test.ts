@@ -13,7 +13,8 @@ import { ADMIN, formCluster, MUSTER, TestFleet, type AgentProcess } from "#test/
 import { mentioned } from "#test/support/manual.ts";
 import { typedOn } from "#test/support/typed.ts";
 
-// Three agents: a new one, one with the certificate that an older agent has made, and one with its operator's. Tests run in order.
+// Tests the cluster CA with three agents: a new one, one with a self-signed certificate from an older version, and one
+// with an operator-supplied certificate. Tests run in order.
 
 const run = promisify(execFile);
 const SOON = { timeout: 60_000, interval: 100 };
@@ -23,7 +24,7 @@ let [fresh, older, operated] = [] as unknown as [AgentProcess, AgentProcess, Age
 const at = (name: string) => join(fleet.root, name);
 const muster = async (agent: AgentProcess, ...args: string[]) =>
   (await run(process.execPath, [MUSTER, ...args, "--url", `unix:${agent.socketPath}`])).stdout;
-/** Rejects unless OpenSSL, at its strictest, takes the agent's certificate for its address. */
+/** Rejects unless OpenSSL in strict mode accepts the agent's certificate for the agent's address. */
 const proves = ({ address, apiPort }: AgentProcess, ca: string) => {
   const checks = ["-verify_return_error", "-x509_strict", "-verify_ip", address, "-CAfile", at(ca)];
   const asked = run("openssl", ["s_client", "-connect", `${address}:${apiPort}`, ...checks]);
@@ -63,7 +64,7 @@ beforeAll(async () => {
 });
 afterAll(() => fleet[Symbol.asyncDispose]());
 
-test("a new cluster has an authority, and clients of older certificates go on", async () => {
+test("a new cluster has a CA, and keeps self-signed certificates until `muster authority extend`", async () => {
   await writeFile(at("ca.pem"), await muster(operated, "authority"));
   await untilProven("ca.pem", fresh);
   await untilProven("older.pem", older);
@@ -79,7 +80,7 @@ test("a new cluster has an authority, and clients of older certificates go on", 
   await expect.poll(listed, SOON).toEqual([]);
 });
 
-test("a script needs nothing but that file and a token", async () => {
+test("the remote CLI needs only the CA file and a login token", async () => {
   await writeFile(at("password"), ADMIN.password);
   const remote = [MUSTER, "--url", older.url, "--ca", at("ca.pem")];
   const login = ["--user", ADMIN.username, "--password-file", at("password")];
@@ -98,7 +99,7 @@ test("a script needs nothing but that file and a token", async () => {
   expect((await run(process.execPath, [...remote, "members"], { env })).stdout).toContain(fresh.name);
 });
 
-test("one's own takes its place, with its chain and name constraints, and its key is shown nowhere", async () => {
+test("a custom CA with a chain and name constraints replaces the default, and its key is never exposed", async () => {
   const script = `
     openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-384 -nodes -keyout root.key -out root.pem -subj /CN=root -addext keyUsage=keyCertSign -addext 'nameConstraints=critical,excluded;DNS:localhost'
     openssl req -newkey rsa:2048 -nodes -keyout own.key -out own.pem -subj '/O=Müller, Söhne/CN=hosts' -CA root.pem -CAkey root.key -addext keyUsage=keyCertSign

@@ -8,8 +8,8 @@ import { call } from "#test/support/http.ts";
 
 import { curl, httpCode, jq, poll } from "./shell.ts";
 
-// What is run in public against Redis Enterprise nodes, told again in our own words: each script's calls in its order, with its own
-// way to ask, to read the answer and to wait. Only their pauses are shorter. The agents listen where such nodes do, on port 9443.
+// Reimplements public bootstrap scripts for Redis Enterprise, keeping each script's request order, response parsing and
+// polling. Only the delays are shorter. Agents use Redis Enterprise's port 9443.
 
 const USER = "admin@my.cluster";
 const PASSWORD = "123456";
@@ -25,7 +25,7 @@ afterEach(async () => {
   await fleet[Symbol.asyncDispose]();
 });
 
-/** A machine with the agent installed, not yet started. */
+/** Adds an agent to the fleet without starting it. */
 function machine(env: Record<string, string> = {}): AgentProcess {
   const number = fleet.agents.length + 1;
   const agent = new AgentProcess({
@@ -33,7 +33,7 @@ function machine(env: Record<string, string> = {}): AgentProcess {
     address: fleet.net.address(number),
     dir: join(fleet.root, `node-${number}`),
     apiPort: 9443,
-    // Plain HTTP is one above the API.
+    // Port 9444 (the API port + 1) is used for plain HTTP.
     meshPort: 9445,
     env,
   });
@@ -58,14 +58,14 @@ const post = (body: object): string[] => [
 ];
 const names = (agents: readonly AgentProcess[]): string[] => agents.map(({ address }) => address);
 
-/** Names of the members, by an administrator's own look. */
+/** Returns the sorted member names, queried as the administrator. */
 async function membersAt(agent: AgentProcess): Promise<string[]> {
   const { json } = await call(`${agent.url}/muster/v1/members`, { auth: LOGIN });
   return (json.members as { name: string }[]).map(({ name }) => name).toSorted();
 }
 
-describe("an install script of Terraform: one create, joiners that try again", () => {
-  /** Never sends credentials to look, and knows two words: completed, error. */
+describe("Terraform install script that retries joins", () => {
+  /** Polls without credentials until the bootstrap state is `completed` or `error`. */
   const untilOver = (agent: AgentProcess): Promise<string> =>
     poll(`${agent.name} is through`, async () => {
       const { out } = await curl(`${agent.url}/v1/bootstrap`);
@@ -73,7 +73,7 @@ describe("an install script of Terraform: one create, joiners that try again", (
       return state === "completed" || state === "error" ? state : undefined;
     });
 
-  test("three nodes in three racks; it polls without credentials, even afterwards", async () => {
+  test("forms three nodes in three racks, polling without credentials even after bootstrap", async () => {
     const [first, ...others] = (await machines(3, { MUSTER_BOOTSTRAP_OPEN_STATUS: "local" })) as [
       AgentProcess,
       AgentProcess,
@@ -84,7 +84,7 @@ describe("an install script of Terraform: one create, joiners that try again", (
       identity: { addr: agent.address, external_addr: [agent.address], rack_id: rack },
     });
     let tries = 0;
-    /** It posts again after an error, twenty times at most. */
+    /** Joins the cluster, retrying on error for up to 20 attempts. */
     const joins = async (agent: AgentProcess, rack: string): Promise<string> => {
       for (let i = 0; i < 20; i += 1) {
         tries += 1;
@@ -99,9 +99,9 @@ describe("an install script of Terraform: one create, joiners that try again", (
       }
       return "error";
     };
-    // A joiner does not wait for the first node: its first try meets an agent without a cluster.
+    // Joining nodes do not wait for the first node, so the first attempt finds no cluster yet.
     const early = joins(others[0], "rack-2");
-    early.catch(() => undefined); // Looked at below.
+    early.catch(() => undefined); // The promise is awaited below.
     await poll("the early joiner was told that there is no cluster", async () => {
       const { out } = await curl(`${others[0].url}/v1/bootstrap`);
       return jq(out, "bootstrap_status.error_code") === "connect_error" || tries > 1 ? true : undefined;
@@ -119,12 +119,12 @@ describe("an install script of Terraform: one create, joiners that try again", (
     expect(await Promise.all([early, joins(others[1], "rack-3")])).toEqual(["completed", "completed"]);
     expect(tries).toBeGreaterThan(2);
 
-    // From outside a cluster is ready as soon as it wants a login.
+    // The script considers the cluster ready once the API requires authentication.
     expect(await httpCode(`${first.url}/v1/cluster`)).toBe("401");
-    // What is open on the host itself is the word alone.
+    // Unauthenticated local requests get only the bootstrap state.
     const open = JSON.parse((await curl(`${first.url}/v1/bootstrap`)).out) as object;
     expect(open).toEqual({ bootstrap_status: { state: "completed" } });
-    // The license comes last; what it looks for is a word in the answer.
+    // The script uploads the license last and searches the response for `shards_limit`.
     const license = "----- LICENSE START -----\nZmlyc3QgbGluZQ==\n----- LICENSE END -----\n";
     const put = ["-X", "PUT", "-H", "Content-Type: application/json", "-d", JSON.stringify({ license })];
     const { out } = await curl("-u", LOGIN, ...put, `${first.url}/v1/license`);
@@ -132,11 +132,11 @@ describe("an install script of Terraform: one create, joiners that try again", (
   });
 });
 
-describe("a pair of Terraform modules for two clouds", () => {
-  test("waits for idle without credentials, creates with all it can say, polls with credentials", async () => {
+describe("Terraform modules for two clouds", () => {
+  test("waits for idle without credentials, creates with all options, then polls with credentials", async () => {
     const agents = [machine(), machine()] as [AgentProcess, AgentProcess];
     const [first, second] = agents;
-    // The script runs while the machine still boots, and takes what is no JSON for "not yet".
+    // The script runs while the host is booting and treats a non-JSON response as "not ready".
     const idle = (agent: AgentProcess): Promise<true> =>
       poll(`${agent.name} is idle`, async () => {
         const { out } = await curl(`${agent.url}/v1/bootstrap`);
@@ -191,8 +191,8 @@ describe("a pair of Terraform modules for two clouds", () => {
   });
 });
 
-describe("a startup script of a machine image", () => {
-  test("sends credentials from the first call on, reads .error_code of the answer, joins only a healthy cluster", async () => {
+describe("VM image startup script", () => {
+  test("always sends credentials, checks .error_code, and joins only a healthy cluster", async () => {
     const [first, second] = (await machines(2)) as [AgentProcess, AgentProcess];
     const own = Object.values(networkInterfaces())
       .flatMap((list) => list ?? [])
@@ -206,7 +206,7 @@ describe("a startup script of a machine image", () => {
       });
     const posts = async (agent: AgentProcess, action: string, body: object): Promise<void> => {
       const { out } = await curl("-u", LOGIN, ...post(body), `${agent.url}/v1/bootstrap/${action}`);
-      // Anything at all that jq prints counts as a failure.
+      // The script treats any output from jq as a failure.
       expect(jq(out, "error_code")).toBe("");
       await poll(`${agent.name} has completed`, async () => {
         const answer = await curl("-u", LOGIN, `${agent.url}/v1/bootstrap`);
@@ -232,7 +232,7 @@ describe("a startup script of a machine image", () => {
       node: { identity: { addr: second.address } },
       credentials,
     });
-    // A mistake of its own is told by the answer, in the place where it looks.
+    // An invalid request is reported in `error_code`, the response field that the script checks.
     const again = await curl(
       "-u",
       LOGIN,
@@ -244,8 +244,8 @@ describe("a startup script of a machine image", () => {
   });
 });
 
-describe("roles of Ansible", () => {
-  /** The `uri` module: basic authentication forced, the body parsed, the status checked. */
+describe("Ansible roles", () => {
+  /** Mimics Ansible's `uri` module: forces basic authentication, checks the status, parses the body. */
   const uri = async (
     agent: AgentProcess,
     path: string,
@@ -262,7 +262,7 @@ describe("roles of Ansible", () => {
     return json;
   };
 
-  /** One run of the playbook over all hosts; which tasks changed something. */
+  /** Runs the playbook once on all hosts and returns the tasks that made changes. */
   async function playbook(agents: readonly AgentProcess[]): Promise<string[]> {
     const changed: string[] = [];
     const [first] = agents as [AgentProcess];
@@ -302,7 +302,7 @@ describe("roles of Ansible", () => {
     return changed;
   }
 
-  test("credentials are forced on idle nodes; the second run changes nothing", async () => {
+  test("idle nodes accept forced basic auth, and a second run changes nothing", async () => {
     const agents = await machines(2);
     expect(await playbook(agents)).toEqual(["create_cluster node-1", "join_cluster node-2"]);
     const before = await Promise.all(
@@ -317,8 +317,8 @@ describe("roles of Ansible", () => {
   });
 });
 
-describe("one node for a test or a demonstration", () => {
-  test("a set-up script for a plugin: waits for 200, posts with curl -f, polls every second with credentials", async () => {
+describe("test and demo setups", () => {
+  test("plugin setup script: waits for 200, posts with curl -f, then polls with credentials", async () => {
     const node = machine();
     const up = poll("200 on /v1/bootstrap", async () =>
       (await httpCode(`${node.url}/v1/bootstrap`)) === "200" ? true : undefined,
@@ -334,13 +334,13 @@ describe("one node for a test or a demonstration", () => {
       return code === 0 && jq(out, "bootstrap_status.state") === "completed" ? true : undefined;
     });
     expect(await curl("-f", "-u", LOGIN, `${node.url}/v1/bdbs`)).toEqual({ code: 0, out: "[]" });
-    // Rights within databases are not here, and -f says so at once.
+    // Redis ACL endpoints are not implemented, so `curl -f` fails immediately.
     const acls = `${node.url}/v1/redis_acls`;
     expect((await curl("-f", "-u", LOGIN, acls)).code).toBe(22);
     expect(await httpCode("-u", LOGIN, acls)).toBe("404");
   });
 
-  test("a demonstration: tries the POST until it is taken, then looks at the calls it needs; a probe looks on all the while", async () => {
+  test("demo script: retries the POST, then polls its endpoints while a health probe keeps passing", async () => {
     const node = machine();
     const probe = (): Promise<string> => httpCode("-u", LOGIN, `${node.plainUrl}/v1/bootstrap`);
     const body = {
@@ -366,11 +366,11 @@ describe("one node for a test or a demonstration", () => {
         return (await httpCode("-u", LOGIN, `${node.url}${path}`)) === wanted ? true : undefined;
       });
     }
-    // The pod's probe is content before, while and after.
+    // The pod's health probe passes before, during and after bootstrap.
     expect([...seen]).toEqual(["200"]);
   });
 
-  test("a harness in Java: every second until idle, whatever goes wrong meanwhile; then the smallest bodies", async () => {
+  test("Java harness: polls until idle ignoring errors, then bootstraps with minimal bodies", async () => {
     const agents = [machine(), machine()] as [AgentProcess, AgentProcess];
     const [first, second] = agents;
     const idle = agents.map((agent) =>
@@ -383,7 +383,7 @@ describe("one node for a test or a demonstration", () => {
         }
       }),
     );
-    // The probe of a pod that is not bootstrapped yet wants 200, too.
+    // The pod's health probe also expects 200 before bootstrap.
     const probe = poll("the probe is content", async () =>
       (await httpCode("-u", LOGIN, `${first.plainUrl}/v1/bootstrap`)) === "200" ? true : undefined,
     );
@@ -405,7 +405,7 @@ describe("one node for a test or a demonstration", () => {
   });
 });
 
-describe("a lab of containers that may be run again", () => {
+describe("rerunnable container lab", () => {
   const CONTENT = /already|member|join.*progress/i;
 
   async function lab(agents: readonly AgentProcess[]): Promise<void> {
@@ -414,7 +414,7 @@ describe("a lab of containers that may be run again", () => {
       const { out } = await curl("-u", LOGIN, ...post(body), `${agent.url}/v1/bootstrap/${action}`);
       if (jq(out, "error_code") !== "" && !CONTENT.test(out)) throw new Error(out);
     };
-    // Is there a cluster already?
+    // Create the cluster only if none exists yet.
     if ((await httpCode("-u", LOGIN, `${first.url}/v1/nodes`)) !== "200") {
       await ask(first, "create_cluster", {
         action: "create_cluster",
@@ -439,7 +439,7 @@ describe("a lab of containers that may be run again", () => {
     });
   }
 
-  test("asks for the nodes first, takes a member for success, counts the active ones up to three", async () => {
+  test('checks for a cluster first, treats "already a member" as success, and waits for three active nodes', async () => {
     const agents = await machines(3);
     const all = ["node-1", "node-2", "node-3"];
     await lab(agents);
@@ -457,7 +457,7 @@ describe("a lab of containers that may be run again", () => {
 });
 
 describe("racks", () => {
-  test("a joiner that starts first and waits; a join without a rack is told which there are", async () => {
+  test("an early join retries until the cluster exists, and a join without a rack fails listing the racks", async () => {
     const [first, early, third, without] = (await machines(4)) as [
       AgentProcess,
       AgentProcess,
@@ -494,14 +494,14 @@ describe("racks", () => {
     const refused = await over(without);
     expect(jq(refused, "bootstrap_status.error_code")).toBe("rack_id_required");
     expect(jq(refused, "bootstrap_status.error_details.current_rack_ids")).toBe('["rack-a","rack-b"]');
-    // Its node goes on without a login, and a corrected request is taken.
+    // After a failed join, the node still requires no login and accepts a corrected request.
     expect(await httpCode(`${without.url}/v1/bootstrap`)).toBe("200");
 
     expect(await joins(third, identity("RACK-C"))).toBe("200");
     expect(jq(await over(third), "bootstrap_status.state")).toBe("completed");
     expect(await joins(without, identity("Rack-A"))).toBe("200");
     expect(jq(await over(without), "bootstrap_status.state")).toBe("completed");
-    // The last one to join knows of all.
+    // Query the node that joined last, because its member list is complete.
     const { out } = await curl("-u", LOGIN, `${without.url}/v1/nodes`);
     const racks = (JSON.parse(out) as { uid: number; rack_id: string }[]).map(({ rack_id }) => rack_id);
     expect(racks.toSorted()).toEqual(["RACK-C", "rack-a", "rack-a", "rack-b"]);

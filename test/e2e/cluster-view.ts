@@ -2,7 +2,7 @@ import { rm } from "node:fs/promises";
 
 import { AUTH, type AgentProcess } from "#test/support/agents.ts";
 
-/** A member as GET /muster/v1/members tells it. */
+/** A member as returned by `GET /muster/v1/members`. */
 export interface MemberView {
   readonly name: string;
   readonly peer: string;
@@ -18,14 +18,14 @@ export async function membersOf(agent: AgentProcess): Promise<MemberView[]> {
   return ((await agent.get("/muster/v1/members")).json?.members ?? []) as MemberView[];
 }
 
-/** Where an agent's bootstrap stands, and which of its steps have begun, in their order. */
+/** Returns an agent's bootstrap state and the names of the steps started so far, in order. */
 export async function stepsOf(agent: AgentProcess): Promise<{ state: string; steps: string[] }> {
   const { bootstrap_status: status } = (await agent.get("/v1/bootstrap")).json ?? {};
   const steps = (status?.steps ?? []) as { name: string }[];
   return { state: String(status?.state), steps: steps.map(({ name }) => name) };
 }
 
-/** Waits until an agent sees a cluster of so many, all alive, with a leader and as many voters as such a cluster has. */
+/** Waits until the agent reports `size` live members, a leader, and the expected number of voters. */
 export async function untilWhole(agent: AgentProcess, size: number): Promise<void> {
   const voters = size >= 5 ? 5 : size >= 3 ? 3 : 1;
   await agent.until(`sees a whole cluster of ${size}`, async () => {
@@ -42,7 +42,7 @@ export async function untilWhole(agent: AgentProcess, size: number): Promise<voi
 
 const CREDENTIALS = { username: "admin@example.com", password: "correct horse battery" };
 
-/** Posts a bootstrap request with the administrator's password, which must be taken. */
+/** Posts a bootstrap request with the administrator's credentials. Throws unless it is accepted. */
 export async function ask(
   agent: AgentProcess,
   action: "create_cluster" | "join_cluster" | "recover_cluster",
@@ -53,7 +53,7 @@ export async function ask(
   if (status !== 200) throw new Error(`${agent.name} ${path}: ${status} ${text}`);
 }
 
-/** The same, and waits until it is over; the state it ends in. */
+/** Posts a bootstrap request, waits for it to complete or fail, and returns the final status. */
 export async function untilOver(
   agent: AgentProcess,
   action: Parameters<typeof ask>[1],
@@ -77,7 +77,7 @@ async function statusOf(agent: AgentProcess): Promise<BootstrapStatus> {
   return (await agent.get("/v1/bootstrap")).json.bootstrap_status as BootstrapStatus;
 }
 
-/** Where agents answer, as `cluster.nodes` wants it. */
+/** Returns the agents' API addresses in the format of a bootstrap request's `cluster.nodes`. */
 export function nodesOf(...agents: readonly AgentProcess[]): { readonly nodes: string[] } {
   return { nodes: agents.map(({ address, apiPort }) => `${address}:${apiPort}`) };
 }
@@ -91,13 +91,13 @@ export async function configure(agent: AgentProcess, settings: object): Promise<
   if (status !== 200) throw new Error(`${agent.name}: ${status} ${text}`);
 }
 
-/** As by a fire: the process is gone, and its disk with it. */
+/** Simulates the loss of a host: kills the agent and deletes its data directory. */
 export async function burn(agent: AgentProcess): Promise<void> {
   await agent.stop("SIGKILL");
   await rm(agent.dir, { recursive: true, force: true });
 }
 
-/** Waits until a host is out of its cluster and answers under another peer id than there; why it says that it is out. */
+/** Waits until the agent has left its cluster and is idle with a new peer id. Returns the reported reason. */
 export async function untilOut(agent: AgentProcess, formerPeer: string): Promise<string> {
   let reason = "";
   await agent.until("is idle under another peer id", async () => {

@@ -8,7 +8,8 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { AUTH, leaderOf, TestFleet, untilVoters, type AgentProcess } from "#test/support/agents.ts";
 import { basic, call } from "#test/support/http.ts";
 
-// Real processes, real libp2p, real disks. One cluster of three, then a fourth agent; tests run in order and build on each other.
+// Tests a cluster of three agents, later four, with real processes, libp2p and disks. Tests run in order and share
+// state.
 
 let fleet: TestFleet;
 let agents: AgentProcess[];
@@ -24,7 +25,7 @@ afterAll(async () => {
 });
 
 describe("a new cluster of three", () => {
-  test("each agent is completed, with a uid of its own and real hardware", async () => {
+  test("each agent reports a completed bootstrap, a unique uid and its hardware", async () => {
     const uids: number[] = [];
     for (const agent of agents) {
       const { json } = await agent.get("/v1/bootstrap");
@@ -47,7 +48,7 @@ describe("a new cluster of three", () => {
     }
   });
 
-  test("the bootstrap of a member is refused", async () => {
+  test("a member rejects bootstrap requests", async () => {
     expect((await at(1).create()).status).toBe(401);
     const again = await at(1).post("/v1/bootstrap/create_cluster", {
       action: "create_cluster",
@@ -81,7 +82,7 @@ describe("a new cluster of three", () => {
     }
   });
 
-  test("the same zone is refused by every agent, and concurrent ones get ids of their own", async () => {
+  test("every agent rejects a duplicate zone, and concurrently created zones get distinct ids", async () => {
     for (const agent of agents) {
       const refused = await agent.post("/api/v1/zone", { name: "zone 1" });
       expect(refused.status).toBe(409);
@@ -94,7 +95,7 @@ describe("a new cluster of three", () => {
     expect(new Set(made.map(({ json }) => json.data.id)).size).toBe(30);
   });
 
-  test("an idempotency key used twice has one effect and one answer", async () => {
+  test("a repeated idempotency key applies once and returns the same response", async () => {
     const headers = { "idempotency-key": "e2e-key-1" };
     const first = await at(0).post("/api/v1/zone", { name: "keyed" }, headers);
     const second = await at(2).post("/api/v1/zone", { name: "keyed" }, headers);
@@ -104,7 +105,7 @@ describe("a new cluster of three", () => {
     expect(misused.status).toBeGreaterThanOrEqual(400);
   });
 
-  test("of two changes with one tag, through two agents at once, one takes effect and the other is told so", async () => {
+  test("of two concurrent updates with the same ETag, one succeeds and the other gets 412", async () => {
     const { id } = (await at(0).post("/api/v1/zone", { name: "contested" })).json.data as { id: number };
     const path = `/api/v1/zone/${id}`;
     for (const rivals of [
@@ -150,7 +151,7 @@ describe("a new cluster of three", () => {
     expect(inUse.json.error.message).toBe("zone_in_use");
   });
 
-  test("every agent answers for every host's facts", async () => {
+  test("every agent serves every host's facts", async () => {
     for (const agent of agents) {
       for (const { name } of agents) {
         await agent.until(`has the facts of ${name}`, async () => {
@@ -161,14 +162,14 @@ describe("a new cluster of three", () => {
     }
   });
 
-  test("plain HTTP and the unix socket serve the same; the socket needs no password and is private", async () => {
+  test("plain HTTP serves the API, and the Unix socket is not world-accessible", async () => {
     const plain = await call(`${at(0).plainUrl}/api/v1/zone/1`, { auth: AUTH });
     expect(plain.json.data[0].name).toBe("zone 1");
     const mode = (await stat(join(at(0).dir, "muster.sock"))).mode & 0o777;
     expect(mode & 0o007).toBe(0);
   });
 
-  test("no secret is in any log", () => {
+  test("logs do not contain the administrator's password", () => {
     for (const agent of agents) expect(agent.output).not.toContain("correct horse battery");
   });
 });
@@ -193,7 +194,7 @@ describe("joining", () => {
     expect(uid).toBe(4);
   });
 
-  test("nobody there ends in connect_error, naming what was tried", async () => {
+  test("an unreachable node fails with connect_error and the address tried", async () => {
     const lonely = await fleet.add();
     await lonely.start();
     const nobody = await fleet.add();
@@ -204,7 +205,7 @@ describe("joining", () => {
     await lonely.stop();
   });
 
-  test("the fourth agent stands by without a vote and serves the whole API", async () => {
+  test("the fourth agent becomes a non-voting standby and serves reads and writes", async () => {
     const fourth = at(3);
     await untilVoters(agents, 3);
     await fourth.until("stands by", async () => {
@@ -226,9 +227,9 @@ describe("joining", () => {
 });
 
 describe("stop and start", () => {
-  test("SIGTERM: a leader hands over, answers who has asked already, and ends with exit code 0", async () => {
+  test("on SIGTERM the leader transfers leadership, finishes in-flight requests and exits with 0", async () => {
     const leader = await leaderOf(agents);
-    // As long as its body is under way, this request keeps the leader from ending.
+    // A request with an unfinished body keeps the leader from exiting.
     const body = JSON.stringify({ name: "begun before the end" });
     const begun = request(`${leader.plainUrl}/api/v1/zone`, {
       method: "POST",
@@ -242,7 +243,7 @@ describe("stop and start", () => {
     begun.flushHeaders();
     await once(begun, "continue");
     const answered = once(begun, "response") as Promise<[IncomingMessage]>;
-    answered.catch(() => undefined); // Looked at below.
+    answered.catch(() => undefined); // The promise is awaited below.
     const code = leader.stop("SIGTERM");
     const rest = agents.filter((agent) => agent !== leader);
     const next = await leaderOf(rest);
@@ -259,7 +260,7 @@ describe("stop and start", () => {
     });
   });
 
-  test("all agents killed at once come back by themselves", async () => {
+  test("the cluster recovers after all agents are killed and restarted", async () => {
     const before = (await at(0).get("/api/v1/zone?consistency=linearizable")).json.data;
     await Promise.all(agents.map((agent) => agent.stop("SIGKILL")));
     await Promise.all(agents.map((agent) => agent.start()));
@@ -273,7 +274,7 @@ describe("stop and start", () => {
     expect((await at(2).post("/api/v1/zone", { name: "after the power cut" })).status).toBe(200);
   });
 
-  test("without a majority reads go on and writes are refused with 503 and the missing names", async () => {
+  test("without a quorum, reads succeed and writes fail with 503 naming the missing hosts", async () => {
     const [alive, ...others] = agents as [AgentProcess, ...AgentProcess[]];
     await Promise.all(others.map((agent) => agent.stop("SIGKILL")));
     await alive.until("knows that the majority is gone", async () => {

@@ -10,8 +10,8 @@ import { AUTH, COMPILED, MUSTER, TestFleet, untilVoters, type AgentProcess } fro
 import { mentioned, printed } from "#test/support/manual.ts";
 import { typedOn } from "#test/support/typed.ts";
 
-// A cluster's life by the command line alone, as the manual tells it: made, joined by token and by password, backed up, lost,
-// recovered, completed again, and raised from a file. Agents and command are those that are installed: the bundle.
+// Tests the cluster lifecycle through the CLI, following the manual: create, join by token and password, back up, lose
+// quorum, recover, rejoin, and restore from a file. Agents and CLI run from the release bundle.
 
 let fleet: TestFleet;
 beforeEach(async () => {
@@ -27,7 +27,7 @@ interface Said {
   readonly err: string;
 }
 
-/** Runs the command on this agent's host. */
+/** Runs the CLI, connected to the agent's Unix socket unless `agent` is null. */
 async function muster(agent: AgentProcess | null, ...argv: string[]): Promise<Said> {
   const at = agent === null ? [] : ["--url", `unix:${agent.socketPath}`];
   const child = spawn(process.execPath, [MUSTER, ...argv, ...at], {
@@ -42,7 +42,7 @@ async function muster(agent: AgentProcess | null, ...argv: string[]): Promise<Sa
   return { code: code as number, out, err };
 }
 
-/** The same, which must succeed; the last line that it prints. */
+/** Runs the CLI, expects success, and returns the last line of its output. */
 async function must(agent: AgentProcess, ...argv: string[]): Promise<string> {
   const { code, out, err } = await muster(agent, ...argv);
   expect({ argv, code, err }).toEqual({ argv, code: 0, err: "" });
@@ -53,14 +53,14 @@ function at({ address, apiPort }: AgentProcess): string {
   return `${address}:${apiPort}`;
 }
 
-/** An agent that makes no backups by itself. */
+/** Starts an agent with automatic backups disabled. */
 async function started(): Promise<AgentProcess> {
   const agent = await fleet.add({ MUSTER_BACKUP_INTERVAL_H: "0" });
   await agent.start();
   return agent;
 }
 
-/** From detected nodes to a version that is applied, and back. */
+/** Builds a replica set from detected nodes, applies the configuration version, and rolls it back. */
 async function makesReplicaSet(agent: AgentProcess): Promise<void> {
   await agent.until("goes by the newest rules", async () => {
     const { cluster } = (await agent.get("/muster/v1/status")).json;
@@ -88,7 +88,7 @@ async function makesReplicaSet(agent: AgentProcess): Promise<void> {
   expect(nodes).toContainEqual(expect.objectContaining({ user: "shop:NEWER", repl_user: "shop:NEWER" }));
 }
 
-test("three commands make a cluster of three hosts", async () => {
+test("`muster up` and two `muster join` commands form a cluster of three hosts", async () => {
   const [first, ...others] = [await started(), await started(), await started()];
   const up = await muster(first, "up", "my.cluster");
   expect([up.code, up.err, up.out]).toEqual([
@@ -109,7 +109,7 @@ test("three commands make a cluster of three hosts", async () => {
   expect(JSON.parse(again.out)).toMatchObject({ is_new: false, admin: null, tokens: [expect.any(String)] });
 });
 
-test("a cluster is made, joined, backed up, lost and raised again by the command line alone", async () => {
+test("the CLI creates, joins, backs up and recovers a cluster", async () => {
   const [name = "", password = ""] = AUTH.split(":");
   const secret = join(fleet.root, "password");
   await writeFile(secret, `${password}\n`);
@@ -139,7 +139,7 @@ test("a cluster is made, joined, backed up, lost and raised again by the command
   ]);
   for (const hidden of [password, "stored_key", "salt"]) expect(inspected.out).not.toContain(hidden);
 
-  // The majority dies. The survivor tells what it would do, does it, and keeps what it was in a backup.
+  // Kill two of three agents. The survivor dry-runs recovery, then recovers and backs up its old state.
   await second.stop("SIGKILL");
   await third.stop("SIGKILL");
   await first.until("knows no leader", async () => {
@@ -165,7 +165,7 @@ test("a cluster is made, joined, backed up, lost and raised again by the command
     expect.stringMatching(/^muster: already_in_cluster: /) as string,
   ]);
 
-  // A former member finds itself outside, and takes its place again; plain joins are refused meanwhile.
+  // A former member is fenced after the recovery. It must rejoin with its uid; a plain join is rejected.
   await second.start();
   await second.until("is fenced", async () =>
     (await muster(second, "bootstrap")).out.startsWith("idle (the cluster was recovered"),
@@ -180,7 +180,7 @@ test("a cluster is made, joined, backed up, lost and raised again by the command
   );
   expect((await muster(first, "cluster", "get")).out).toMatch(/^incarnation +2, recovered /m);
 
-  // All is gone but a file.
+  // Destroy all hosts, leaving only the backup file.
   for (const agent of [first, second]) await agent.stop("SIGKILL");
   for (const agent of [first, second, third]) await rm(agent.dir, { recursive: true });
   await first.start();
@@ -201,7 +201,7 @@ test("a cluster is made, joined, backed up, lost and raised again by the command
   });
 });
 
-test("the bundle has all that it starts by path: a host's slow facts are told", async () => {
+test("the bundle includes the scripts it spawns by path, so slow host facts are collected", async () => {
   const agent = await started();
   await agent.until("all facts are there", async () => {
     const { json } = await agent.get(`/muster/v1/hosts/${agent.name}`);

@@ -5,8 +5,8 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 
 import { TestFleet, untilVoters, type AgentProcess } from "#test/support/agents.ts";
 
-// A member whose data folder was damaged while it was down. It must not come back as somebody else, nor with less than it
-// promised: it says one sentence and ends.
+// Tests a member whose data directory was corrupted while it was stopped. It must not start with a different identity
+// or without writes it acknowledged; it exits with a one-sentence error.
 
 let fleet: TestFleet;
 let agent: AgentProcess;
@@ -67,17 +67,17 @@ test.each([
     () => "lost writes that were on disk",
   ],
   ["without its journal", () => unlink(join(agent.dir, "store.journal")), () => "store.journal is missing"],
-])("a member %s refuses to start, in one sentence", async (_what, harm, sentence) => {
+])("a member %s refuses to start and prints a one-sentence error", async (_what, harm, sentence) => {
   await restore();
   await harm();
   const before = agent.output.length;
   await expect(agent.start()).rejects.toThrow("ended at start");
   const said = agent.output.slice(before);
   expect(said).toContain(sentence());
-  expect(said).not.toMatch(/^ +at /m); // No stack.
+  expect(said).not.toMatch(/^ +at /m); // The output has no stack trace.
 });
 
-test("a byte flipped in the database's own log is made good from the journal", async () => {
+test("a flipped byte in the store's log file is repaired from the journal", async () => {
   await restore();
   const name = (await readdir(store(""))).find((file) => file.endsWith(".log")) ?? "";
   const bytes = await readFile(store(name));
@@ -90,7 +90,7 @@ test("a byte flipped in the database's own log is made good from the journal", a
   await agent.stop("SIGKILL");
 });
 
-test("a byte flipped while it runs ends its consensus within a minute; it says what to do and serves what it had", async () => {
+test("a byte flipped at runtime halts consensus with recovery advice, while reads continue", async () => {
   await restore();
   await agent.start();
   await untilVoters([agent], 1);
@@ -101,7 +101,7 @@ test("a byte flipped while it runs ends its consensus within a minute; it says w
   const name = (await readdir(store(""))).find((file) => file.endsWith(".log")) ?? "";
   const file = await open(store(name), "r+");
   try {
-    // Another value each time: what the first reading meets counts as what was written.
+    // Write a different value each time, because the first scrub takes what it reads as the baseline.
     let value = 0;
     await agent.until("damage is found", async () => {
       await file.write(Buffer.from([(value += 1) & 255]), 0, 1, 100);
@@ -118,7 +118,7 @@ test("a byte flipped while it runs ends its consensus within a minute; it says w
   await agent.stop("SIGKILL");
 });
 
-test("put back as it was, it is the member that it was", async () => {
+test("a member starts with its data once the intact directory is restored", async () => {
   await restore();
   await agent.start();
   await untilVoters([agent], 1);

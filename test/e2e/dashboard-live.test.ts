@@ -8,19 +8,22 @@ import { ADMIN, TestFleet, type AgentProcess } from "#test/support/agents.ts";
 import { CHROMIUM, see, TestBrowser } from "#test/support/browser.ts";
 import { MusterCommand } from "#test/support/muster-command.ts";
 
-// Goal: pages that nobody touches ask for nothing and still show what happens, in more tabs than a browser has connections. Each test goes on
-// from the one before.
+// Tests that idle dashboard pages update without making requests, with more tabs open than the browser's connection
+// limit. Each test depends on the previous one.
 
-/** With the three others, one more than a browser has connections to a host. */
+/** Extra tabs that, with the three under test, exceed the browser's per-host connection limit by one. */
 const SPARE_TABS = 4;
 
 const stack = new AsyncDisposableStack();
 let browser: TestBrowser;
 let near: AgentProcess;
-/** Takes the writes. */
+/** The agent on the database primary's host. */
 let far: AgentProcess;
 let shop: DatabaseAccess;
-/** The one that has logged in, and so has the stream; one of the far host; one of the database. All are served by the near agent. */
+/**
+ * Tabs served by the `near` agent: the login tab, which owns the event stream, the `far` host's page, and the database
+ * page.
+ */
 let tabs: { first: Page; host: Page; database: Page };
 const requests: string[] = [];
 
@@ -32,7 +35,7 @@ async function openTab(from: Page, place: string): Promise<Page> {
   return tab;
 }
 
-/** Has the far agent log a line, and waits until its page shows that. */
+/** Makes the `far` agent log a line and waits until its host page shows the line. */
 async function seeLogged(mark: string): Promise<void> {
   expect((await far.get(`/muster/v1/hosts/${mark}`)).status).toBe(404);
   await logOf(tabs.host)
@@ -42,7 +45,7 @@ async function seeLogged(mark: string): Promise<void> {
 
 beforeAll(async () => {
   if (CHROMIUM === null) return;
-  // A job would have the page of the database read its backups anew.
+  // Disable scheduled backups: a job would make the database page refetch its backup list.
   const fleet = stack.use(await TestFleet.create({ env: { MUSTER_DATABASE_BACKUP_INTERVAL_H: "0" } }));
   const formed = fleet.formed(2);
   browser = stack.use(await TestBrowser.start());
@@ -66,7 +69,7 @@ afterAll(() => stack.disposeAsync());
 beforeEach(({ skip }) => skip(CHROMIUM === null, "needs Chromium, which .ci/setup installs"));
 afterEach(() => expect(browser?.faults.splice(0) ?? []).toEqual([]));
 
-test("idle pages make no request while lag, logs and curves change", async () => {
+test("idle pages make no requests while lag, logs and charts update", async () => {
   const { host, database } = tabs;
   await logOf(host).filter({ hasText: " INFO " }).waitFor();
   await logOf(database).filter({ hasText: "Ready to accept connections" }).waitFor();
@@ -76,7 +79,7 @@ test("idle pages make no request while lag, logs and curves change", async () =>
   await host.getByRole("img", { name: /^Load over time: \d/ }).waitFor();
   expect(requests.splice(0).filter((one) => one.endsWith("/live"))).toHaveLength(1);
 
-  // Each time that the axis of time has moved on, the curve is another picture.
+  // The chart image changes whenever its time axis advances.
   const curve = "document.querySelector('.curve canvas').toDataURL()";
   const drawn = await host.evaluate<string>(curve);
   await seeLogged("a-mark");
@@ -88,7 +91,7 @@ test("idle pages make no request while lag, logs and curves change", async () =>
   );
   stack.defer(() => client.destroy());
   await client.connect();
-  // The near copy is asked before the far master, which takes more writes meanwhile: most samples show a lag.
+  // The local replica is sampled before the remote primary, so under constant writes most samples show lag.
   const seen = new AbortController();
   const write = async (): Promise<void> => {
     while (!seen.signal.aborted) await client.incr("busy");
@@ -102,13 +105,13 @@ test("idle pages make no request while lag, logs and curves change", async () =>
   expect(requests).toEqual([]);
 });
 
-test("muster logs shows the same of the far host", async () => {
+test("`muster logs` shows a remote host's log", async () => {
   const { out } = await new MusterCommand(near).run("logs", far.name, "-n", "1000");
   expect(out).toMatch(/Z INFO api: request .* path=\/muster\/v1\/hosts\/a-mark status=404/);
   expect(out).not.toContain(ADMIN.password);
 });
 
-test("a hidden tab watches nothing, and catches up when it is shown", async () => {
+test("a hidden tab unsubscribes, and catches up when visible again", async () => {
   const setHidden = (value: boolean) =>
     tabs.host.evaluate(
       `Object.defineProperty(document, "hidden", { value: ${value}, configurable: true }), document.dispatchEvent(new Event("visibilitychange"))`,
@@ -120,7 +123,7 @@ test("a hidden tab watches nothing, and catches up when it is shown", async () =
   await seeLogged("shown-again");
 });
 
-test("another tab takes over the stream of one that is closed, and all end with the session", async () => {
+test("another tab takes over the stream when its owner closes, and logout applies to all tabs", async () => {
   await tabs.first.close();
   await seeLogged("taken-over");
   await tabs.database.getByRole("button", { name: "Log out" }).click();

@@ -23,12 +23,12 @@ import {
 import { seedFacts, SELF_PEER } from "#test/support/fake-api.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 
-// The dashboard where real agents cannot be brought cheaply: lost disks, a serial login, 300 hosts. API, rules and registry are real; what
-// hosts say is made up. Each test goes on from the one before.
+// Tests dashboard scenarios that are costly with real agents: lost disks, a serial login, 300 hosts. The API, rules and
+// registry are real; host reports are fake. Each test depends on the previous one.
 
 const TICK_MS = 50;
 const PASSWORD = "hunter2ü";
-/** Behind a real terminal's driver, as on a serial port. */
+/** A fake login script, run on a pseudo-terminal to behave like a serial console. */
 const LOGIN = String.raw`
   stty cols 80 rows 24
   printf '\033]0;title\007booting 10%%\rbooting done\n[\033[1;32m OK \033[0m] <b>up</b>\nlogin: '
@@ -85,7 +85,7 @@ async function logIn(user: string, password: string): Promise<Page> {
 const web = () => [...cluster.api.registry.state.instances.values()][0] as Instance;
 const wrong = (at = page) => at.getByRole("region", { name: "What is wrong" });
 
-describe("a remedy", () => {
+describe("an issue's remedy", () => {
   const jobs = () => [...cluster.api.registry.state.jobs.values()].map(({ ops }) => ops[0]?.name);
 
   function loseDisks(): void {
@@ -95,7 +95,7 @@ describe("a remedy", () => {
     membership.hear({ ...report, instances: { ...report.instances, instances } });
   }
 
-  test("is a button for who may, and a command for all", async () => {
+  test("is shown as a command to all users, and as a button to authorized users", async () => {
     loseDisks();
     await cluster.api.addViewer();
     await wrong().getByText("What to do").click();
@@ -126,7 +126,7 @@ describe("a remedy", () => {
     await viewer.close();
   });
 
-  test("that loses data asks first, and then makes its calls one after the other", async () => {
+  test("requires confirmation if it loses data, then runs its jobs in order", async () => {
     const before = jobs();
     await press(page, "Give it empty disks");
     await see(page.getByRole("dialog"), "Their data is lost for good");
@@ -147,10 +147,10 @@ describe("a remedy", () => {
     await focused(page.getByRole("main")).waitFor();
   });
 
-  test("goes no further than a job that fails, and says why", async () => {
+  test("stops at the first failed job and shows the error", async () => {
     loseDisks();
     const before = jobs();
-    // An instance that is not stopped gets no new disks.
+    // Stub out the shutdown request, so that recreating the running instance's disks fails.
     await page.route(`${url}/2/**/shutdown`, (route) => route.fulfill({ json: 1 }), { times: 1 });
     await press(page, "Give it empty disks");
     await press(page.getByRole("dialog"), "Give it empty disks");
@@ -159,7 +159,7 @@ describe("a remedy", () => {
     await press(page, "Cancel");
   });
 
-  test("says that it has failed after its issue has left the list", async () => {
+  test("reports a failure even after its issue has left the list", async () => {
     await page.route(`${url}/2/**/recreate-disks`, async (route) => {
       await wrong().waitFor({ state: "detached" });
       await route.fulfill({ status: 502, json: { message: "no room" } });
@@ -170,7 +170,7 @@ describe("a remedy", () => {
   });
 });
 
-test("one logs in at the serial console of a machine", async () => {
+test("a user can log in on a VM's serial console", async () => {
   cluster.api.registry.state.instances.set(web().uuid, { ...web(), kind: "vm" });
   await page.goto(`${url}/#/instances/web`);
   await press(page, "Open console");
@@ -188,7 +188,7 @@ test("one logs in at the serial console of a machine", async () => {
   ]);
   expect(await screen.locator(".good.bold").textContent()).toBe(" OK ");
 
-  // The first key is held up until all are typed, and none overtakes it.
+  // Delay the first keystroke's request until all keys are typed, to check that their order is preserved.
   const typed = Promise.withResolvers<void>();
   let isFirst = true;
   await page.route(/consoles\/[^?]+$/, async (route) => {
@@ -260,7 +260,7 @@ describe("with 300 hosts", () => {
   const zone = (name: string) => page.getByRole("toolbar", { name: `Hosts: ${name}`, exact: true });
   const height = () => page.evaluate<number>("document.documentElement.scrollHeight / innerHeight");
 
-  test("all are on a large screen at once, and on a few small ones", async () => {
+  test("the overview fits one large screen, or fewer than five small ones", async () => {
     expect(await page.getByRole("heading", { level: 2 }).allTextContents()).toEqual([
       "edge <b>",
       "hall-1",
@@ -281,7 +281,7 @@ describe("with 300 hosts", () => {
     await show(page, "light");
   });
 
-  test("many issues of one kind hide no other", async () => {
+  test("issues of one kind are collapsed so that other kinds stay visible", async () => {
     const summaries = () => wrong().getByRole("link").allTextContents();
     expect(await summaries()).toEqual([
       "h241.dc.example.com does not answer",
@@ -293,7 +293,7 @@ describe("with 300 hosts", () => {
     await press(page, "19 more like it");
   });
 
-  test("a zone is one stop of the Tab key, and a search finds hosts by their state", async () => {
+  test("each zone is a single tab stop, and search filters hosts by state", async () => {
     const { keyboard } = page;
     const search = page.getByRole("searchbox", { name: "Find hosts" });
     await tabTo(search);

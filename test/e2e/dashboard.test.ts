@@ -17,7 +17,8 @@ import {
 } from "#test/support/browser.ts";
 import { MusterCommand } from "#test/support/muster-command.ts";
 
-// Goal: a person with a browser makes a cluster of idle agents, runs it, sees it fail, and recovers it. Each test goes on from the one before.
+// Tests the dashboard in a browser: creating a cluster from idle agents, operating it, observing failures, and
+// recovering it. Each test depends on the previous one.
 
 const BOTH = ["light", "dark-360"] as const;
 const MARKUP = "<img src=x onerror=alert(1)>";
@@ -31,9 +32,9 @@ const stack = new AsyncDisposableStack();
 let fleet: TestFleet;
 let browser: TestBrowser;
 let agents: [AgentProcess, AgentProcess, AgentProcess, AgentProcess];
-/** Of the administrator, at the first agent. */
+/** The administrator's page, served by the first agent. */
 let page: Page;
-/** The host with the copy of shop that the first switch has left alone. */
+/** The host whose replica of the `shop` database was not involved in the first switchover. */
 let bystander: string;
 
 beforeAll(async () => {
@@ -102,7 +103,7 @@ test("three idle agents become a cluster in the browser", async () => {
   await untilVoters(agents.slice(0, 3), 3);
 });
 
-test("a host joins by the copied command", async () => {
+test("a host joins with the copied join command", async () => {
   const [sudo, muster, ...argv] = (await copyJoinCommand("Make another")).split(" ");
   expect([sudo, muster]).toEqual(["sudo", "muster"]);
   await inspect(page, "add-hosts");
@@ -116,7 +117,7 @@ test("a host joins by the copied command", async () => {
   });
 });
 
-test("a database is created, backed up, and its master switched", async () => {
+test("a database can be created, backed up and switched over", async () => {
   await go("Databases");
   await press(page, "Create database");
   await page.getByLabel("Name").fill("shop");
@@ -151,7 +152,7 @@ test("a database is created, backed up, and its master switched", async () => {
   await inspect(page, "database", BOTH);
 });
 
-test("with the keyboard alone one logs in, finds a database and switches its master", async () => {
+test("login, navigation and switchover work with the keyboard alone", async () => {
   const at = await browser.open(agents[1].url);
   const { keyboard } = at;
   const arrived = (name: string | RegExp) => focused(at.getByRole("main", { name })).waitFor();
@@ -195,7 +196,7 @@ test("with the keyboard alone one logs in, finds a database and switches its mas
   ]);
   const described = at.locator(`[id="${await dialog.getAttribute("aria-describedby")}"]`);
   expect(await described.allTextContents()).toEqual([expect.stringMatching(/^Writes pause/)]);
-  // Beyond its last button come the browser's own controls, and never the page behind it.
+  // Tabbing past the dialog's last button reaches the browser's controls, never the page behind it.
   for (const key of ["Tab", "Tab", "Tab", "Shift+Tab", "Shift+Tab", "Shift+Tab"]) {
     await keyboard.press(key);
     expect(await at.locator(":focus:not(dialog, dialog *)").count()).toBe(0);
@@ -209,7 +210,7 @@ test("with the keyboard alone one logs in, finds a database and switches its mas
   await keyboard.press("Enter");
   expect(await nextNotice(at)).toBe(`${host} takes the writes of shop`);
   await see(copy, "Takes writes");
-  // Its button is gone.
+  // The "Switch here" button has disappeared, so focus moves to the main region.
   await arrived("shop");
 
   await tabTo(at.getByRole("button", { name: "Log out" }), "Shift+Tab");
@@ -218,7 +219,7 @@ test("with the keyboard alone one logs in, finds a database and switches its mas
   await at.close();
 });
 
-test("a version is applied and rolled back, and what users have written stays text", async () => {
+test("a version can be applied and rolled back, and user-supplied markup is escaped", async () => {
   const zones = async () => (await agents[0].get("/api/v1/zone")).text;
   const before = (await agents[0].get("/api/v1/version")).json.data.version as number;
   await go("Configuration");
@@ -241,7 +242,7 @@ test("a version is applied and rolled back, and what users have written stays te
   expect(await zones()).not.toContain(MARKUP);
 });
 
-test("a version that would remove a database says so, and is not applied by a click alone", async () => {
+test("applying a version that removes a database requires accepting the data loss", async () => {
   const before = (await agents[0].get("/api/v1/version")).json.data.version as number;
   expect((await agents[0].post("/api/v1/clean/cfg?database=shop", undefined)).status).toBe(200);
   await go("Configuration");
@@ -256,7 +257,7 @@ test("a version that would remove a database says so, and is not applied by a cl
   expect(json.data.version).toBe(before + 1);
 });
 
-test("an elastic cluster is resized, and an instance shows what it prints", async () => {
+test("an elastic cluster can be resized, and an instance's console shows its output", async () => {
   await new MusterCommand(agents[0]).must(
     "elastic",
     "create",
@@ -287,7 +288,7 @@ test("an elastic cluster is resized, and an instance shows what it prints", asyn
   await inspect(page, "instance");
 });
 
-test("another host's curves and round trips are shown, and what is wrong is mended by a click", async () => {
+test("a remote host's page shows charts and round-trip times, and a drain is undone with one click", async () => {
   await go("Overview");
   await see(page, "4 of 4");
   await inspect(page, "overview", BOTH);
@@ -307,7 +308,7 @@ test("another host's curves and round trips are shown, and what is wrong is mend
   await page.getByText(`${name} is drained`).waitFor({ state: "detached" });
 });
 
-test("services, jobs, the audit and backups have their pages", async () => {
+test("the services, jobs, audit and backups pages work", async () => {
   await go("Services");
   await see(page, "4 of 4 up");
   await inspect(page, "services");
@@ -339,7 +340,7 @@ test("services, jobs, the audit and backups have their pages", async () => {
   await told("The backup is downloaded; keep it secret");
 });
 
-test("a viewer is offered no change, and is logged out when deleted", async () => {
+test("a viewer gets no action buttons, and is logged out when deleted", async () => {
   const eve = { username: "eve", password: "only looking around" };
   await go("Users");
   await press(page, "Add user");
@@ -364,7 +365,7 @@ test("a viewer is offered no change, and is logged out when deleted", async () =
   await other.close();
 });
 
-test("the page says that a host was killed, and one can log in without a majority", async () => {
+test("a killed host is reported, and login works without a quorum", async () => {
   await go("Overview");
   await see(page, "4 of 4");
   const { voters } = (await agents[0].get("/muster/v1/status")).json.registry as { voters: string[] };

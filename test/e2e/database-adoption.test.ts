@@ -18,7 +18,7 @@ import {
   type Database,
 } from "#test/support/databases.ts";
 
-// Databases that were declared by hand, node by node, get a name, and are looked after by that from then on.
+// Tests giving a name to a replica set that was declared node by node, and then managing it by name.
 
 const LONG = { timeout: 60_000, interval: 100 };
 const OWN_PASSWORD = "Old-pass-1";
@@ -37,7 +37,7 @@ beforeAll(async () => {
   const hosts = [await addDatabaseHost(fleet), await addDatabaseHost(fleet)];
   declared = hosts.flat();
   agents = hosts.flatMap(([database]) => database?.host ?? []);
-  // Each host has two of Redis beside them that others have set up: with a password, and with that and TLS only.
+  // Each host also runs two unmanaged, password-protected Redis servers, one of them TLS-only.
   const own = await issue({ name: "redis", hosts: ["redis.example.com"] });
   const files = { login: `default:${OWN_PASSWORD}`, "redis.crt": own.certificate, "redis.key": own.key };
   const plain = [`requirepass ${OWN_PASSWORD}`, "appendonly yes"];
@@ -84,7 +84,7 @@ beforeAll(async () => {
 });
 afterAll(() => stack.disposeAsync());
 
-/** The uuid of the replica set of a database with that name. */
+/** Returns the replica set uuid of the first database whose name starts with `prefix`. */
 async function setOf(prefix: string): Promise<string> {
   const { databases } = (await line.must("databases")) as {
     databases: { name: string; replicaset: string | null }[];
@@ -92,41 +92,44 @@ async function setOf(prefix: string): Promise<string> {
   return databases.find(({ name }) => name.startsWith(prefix))?.replicaset ?? "";
 }
 
-test.each(["tarantool", "redis", "old"])("%s: one command gives it a name and a port", async (prefix) => {
-  const uuid = await setOf(prefix);
-  await vi.waitFor(
-    async () => expect((await line.databases("show", uuid)).nodes[0]?.takes_writes).toBe(true),
-    LONG,
-  );
-  const name = `shop-${prefix}`;
-  const before = await line.databases("change", uuid, "--name", name);
-  expect(before).toMatchObject({
-    name,
-    replicaset: uuid,
-    user: APPLICATION.name,
-    password: APPLICATION.password,
-  });
-  expect(before.port).toBeGreaterThanOrEqual(10_000);
-  const clientFor = async (password: string): Promise<TestClient> => {
-    const login = { name: APPLICATION.name, password };
-    return prefix === "tarantool" ? TarantoolClient.start(login) : new RedisClient(login);
-  };
-  {
-    await using client = await clientFor(APPLICATION.password);
-    await client.write(before.nodes[0]?.address ?? "", "a", "x");
-  }
-  const changed = await line.databases("change", name, "--new-password", "--memory", "300M");
-  expect(changed.password).not.toBe(APPLICATION.password);
-  await line.must("databases", "backup", name);
-  const moved = await line.databases("switch", name);
-  expect(moved.nodes[0]?.host).toBe(before.nodes[1]?.host);
-  await using client = await clientFor(changed.password ?? "");
-  expect(await client.missing(moved.nodes[0]?.address ?? "", ["a"])).toEqual([]);
-  await client.write(moved.nodes[0]?.address ?? "", "b", "y");
-  expect(moved.backup?.newest_ms).toBeGreaterThan(0);
-});
+test.each(["tarantool", "redis", "old"])(
+  "%s: `databases change --name` gives a declared replica set a name and a port",
+  async (prefix) => {
+    const uuid = await setOf(prefix);
+    await vi.waitFor(
+      async () => expect((await line.databases("show", uuid)).nodes[0]?.takes_writes).toBe(true),
+      LONG,
+    );
+    const name = `shop-${prefix}`;
+    const before = await line.databases("change", uuid, "--name", name);
+    expect(before).toMatchObject({
+      name,
+      replicaset: uuid,
+      user: APPLICATION.name,
+      password: APPLICATION.password,
+    });
+    expect(before.port).toBeGreaterThanOrEqual(10_000);
+    const clientFor = async (password: string): Promise<TestClient> => {
+      const login = { name: APPLICATION.name, password };
+      return prefix === "tarantool" ? TarantoolClient.start(login) : new RedisClient(login);
+    };
+    {
+      await using client = await clientFor(APPLICATION.password);
+      await client.write(before.nodes[0]?.address ?? "", "a", "x");
+    }
+    const changed = await line.databases("change", name, "--new-password", "--memory", "300M");
+    expect(changed.password).not.toBe(APPLICATION.password);
+    await line.must("databases", "backup", name);
+    const moved = await line.databases("switch", name);
+    expect(moved.nodes[0]?.host).toBe(before.nodes[1]?.host);
+    await using client = await clientFor(changed.password ?? "");
+    expect(await client.missing(moved.nodes[0]?.address ?? "", ["a"])).toEqual([]);
+    await client.write(moved.nodes[0]?.address ?? "", "b", "y");
+    expect(moved.backup?.newest_ms).toBeGreaterThan(0);
+  },
+);
 
-test("one that speaks only TLS gets a name, too, and clients are told to do so", async () => {
+test("a TLS-only Redis can be adopted and gets a rediss:// URL", async () => {
   const uuid = await setOf("secure");
   await vi.waitFor(
     async () => expect((await line.databases("show", uuid)).nodes[0]?.takes_writes).toBe(true),

@@ -10,7 +10,7 @@ import { LEVEL_KNOWN } from "#shared/registry/level.ts";
 import { RedisClient, TarantoolClient, type TestClient } from "#test/engines/clients.ts";
 import { AUTH, formCluster, TestFleet, untilDone, type AgentProcess } from "#test/support/agents.ts";
 
-// A replicated database in one request, on hosts whose settings know of none.
+// Tests creating a replicated database with one request, on hosts with no databases in their settings.
 
 const LONG = { timeout: 60_000, interval: 200 };
 
@@ -20,7 +20,7 @@ let agents: AgentProcess[];
 beforeAll(async () => {
   const fleet = stack.use(await TestFleet.create());
   agents = await Promise.all([1, 2, 3, 4].map(() => fleet.add()));
-  // As where Webmin and Usermin run.
+  // Occupy ports 10000 and 20000, as on a host that runs Webmin and Usermin.
   for (const port of [10_000, 20_000])
     await once(stack.use(createServer()).listen({ host: agents[2]?.address, port }), "listening");
   await Promise.all(agents.map((agent) => agent.start()));
@@ -35,9 +35,9 @@ afterAll(() => stack.disposeAsync());
 const accessTo = async (agent: AgentProcess, name: string): Promise<DatabaseAccess> =>
   (await agent.get(`/muster/v1/databases/sets/${name}`)).json as DatabaseAccess;
 
-test("where one host cannot run it, none keeps anything, and the next try is good", async () => {
+test("creation rolls back on all hosts if one fails, and a retry succeeds", async () => {
   const [first, second, third] = agents as [AgentProcess, AgentProcess, AgentProcess];
-  // Whichever three of the four are chosen, one of these is among them.
+  // Block creation on two of the four hosts, so that any placement on three includes one of them.
   const folders = [second, third].map(({ dir }) => join(dir, "databases"));
   for (const folder of folders) {
     await mkdir(folder, { recursive: true });
@@ -45,13 +45,13 @@ test("where one host cannot run it, none keeps anything, and the next try is goo
   }
   const wish = { name: "once", copies: 3 };
   const ordered = await first.post("/muster/v1/databases", wish);
-  // The leader may not have heard yet which ports are taken.
+  // The leader may not have received the list of ports in use yet.
   await expect(untilDone(first, ordered)).rejects.toThrow(/EEXIST|another program has the port/);
   const listed = async () => (await second.get("/muster/v1/databases")).json.databases as unknown[];
   await second.until("nothing is left", async () => (await listed()).length === 0);
   for (const folder of folders) await rm(join(folder, "once"));
   await untilDone(second, await second.post("/muster/v1/databases", wish));
-  // It gets no port that another program has.
+  // The database must not be assigned a port that another program uses.
   const { port, nodes } = await accessTo(first, "once");
   const ports = [port, ...nodes.map(({ address }) => Number(address.split(":")[1]))];
   expect(ports.filter((one) => one === 10_000 || one === 20_000)).toEqual([]);
@@ -61,7 +61,7 @@ test("where one host cannot run it, none keeps anything, and the next try is goo
 });
 
 test.each(["redis", "tarantool"])(
-  "%s is made on three hosts, outlives its master, and goes",
+  "%s is created on three hosts, fails over, and is deleted with a restorable backup",
   async (engine) => {
     const [first, second] = agents as [AgentProcess, AgentProcess];
     const name = `shop-${engine}`;
@@ -77,7 +77,7 @@ test.each(["redis", "tarantool"])(
     const [master] = access.nodes;
     await client.write(master?.address ?? "", "a", "x");
 
-    // Its host is off: another one goes on, with what was written.
+    // Stop the primary's agent: a replica takes over without losing the write.
     const host = agents.find((agent) => agent.name === master?.host) as AgentProcess;
     await host.stop();
     const other = agents.find((agent) => agent !== host) as AgentProcess;
@@ -87,7 +87,7 @@ test.each(["redis", "tarantool"])(
       return now?.address ?? "";
     }, LONG);
     expect(await client.missing(heir, ["a"])).toEqual([]);
-    // The database is there again with the agent, which its settings do not tell of it.
+    // The restarted agent resumes the database, although its settings do not list it.
     await host.start();
     await vi.waitFor(
       async () => expect(await client.missing(master?.address ?? "", ["a"])).toEqual([]),
@@ -99,7 +99,7 @@ test.each(["redis", "tarantool"])(
       await second.call(`/muster/v1/databases/sets/${name}`, { method: "DELETE", auth: AUTH }),
     );
     expect((await first.get("/muster/v1/databases")).json.databases).toEqual([]);
-    // Its last backup is found on a host that has no database any more, and has forgotten that it had.
+    // The deleted database's final backup is still listed after its host restarts with no databases.
     const kept = async (): Promise<{ id: string; replicaset: string; found_at: string }[]> => {
       const { backups } = (await first.get("/muster/v1/databases/backups")).json;
       return backups.filter((one: { replicaset: string }) => one.replicaset === access.replicaset);
@@ -112,11 +112,11 @@ test.each(["redis", "tarantool"])(
       (await kept()).some(({ id }) => id === backup?.id),
     );
 
-    // … and is good for another one.
+    // The final backup can be restored into a new database.
     const create = async () =>
       untilDone(first, await first.post("/muster/v1/databases", { ...wish, name: `${name}-anew` }));
     await create().catch(async (error: unknown) => {
-      // The leader may not have heard yet which ports are taken on the host that has just started.
+      // The leader may not have received the restarted host's list of ports in use yet.
       expect(String(error)).toContain("the next try gets another one");
       await first.until(
         "nothing is left",
@@ -140,7 +140,7 @@ test.each(["redis", "tarantool"])(
   },
 );
 
-test("a lost host's copy is made anew on another one, and ends on that host when it is back", async () => {
+test("a lost host's replica is recreated elsewhere, and the old one is retired when the host returns", async () => {
   const [first] = agents as [AgentProcess];
   const settings = { failed_after_ms: 1000, copy_after_ms: 1000 };
   const changed = await first.call("/muster/v1/cluster", { method: "PATCH", auth: AUTH, body: { settings } });
@@ -151,7 +151,7 @@ test("a lost host's copy is made anew on another one, and ends on that host when
   await client.write(before.nodes[0]?.address ?? "", "a", "x");
   const hasIt = async (address = "") => expect(await client.missing(address, ["a"])).toEqual([]);
   await vi.waitFor(() => hasIt(before.nodes[1]?.address), LONG);
-  // Its host has to have noted that, too.
+  // Wait until the replica's host also reports that it is replicating.
   await first.until("the copy follows", async () => {
     const { state, error } = (await accessTo(first, "kept")).nodes[1] ?? {};
     return state === "follows" && error === null;
@@ -173,7 +173,7 @@ test("a lost host's copy is made anew on another one, and ends on that host when
   });
   expect(await readdir(join(lost.dir, "databases"))).toContain("kept.former");
 
-  // One that is away while the set is deleted ends its copy once it is back.
+  // A host that is down while the replica set is deleted retires its replica when it returns.
   await spare.stop();
   const path = "/muster/v1/databases/sets/kept?backup=false";
   await untilDone(other, await other.call(path, { method: "DELETE", auth: AUTH }));

@@ -16,13 +16,13 @@ import { printed } from "#test/support/manual.ts";
 import { MusterCommand } from "#test/support/muster-command.ts";
 import { terminalOn, typedOn } from "#test/support/typed.ts";
 
-// What an operator does with a database, by its name and with the command line alone.
+// Tests day-to-day operations on named databases, using only the CLI.
 
 const LONG = { timeout: 60_000, interval: 200 };
 const run = promisify(execFile);
 
 const stack = new AsyncDisposableStack();
-/** Comes first in the PATH of all agents. */
+/** Directory of database binaries, first in every agent's PATH. */
 const programs = mkdtempSync(join(tmpdir(), "muster-programs-"));
 let line: MusterCommand;
 let agents: readonly AgentProcess[];
@@ -43,7 +43,10 @@ beforeAll(async () => {
 });
 afterAll(() => stack.disposeAsync());
 
-/** Puts the program of a database there as a package would. The former one differs in the version that it tells. Answers with that. */
+/**
+ * Installs a database binary as a package would and returns its version. The `former` variant differs only in its
+ * version string.
+ */
 async function install(program: string, which: "former" | "newest"): Promise<string> {
   const { stdout } = await run(program, ["--version"]);
   const version = /(?:v=|Tarantool )(\S+)/.exec(stdout)?.[1] ?? "";
@@ -65,7 +68,7 @@ function clientOf({ engine, user, password }: DatabaseAccess): Promise<TestClien
   return engine === "redis" ? Promise.resolve(new RedisClient(login)) : TarantoolClient.start(login);
 }
 
-/** What a Redis tells its applications of its memory. */
+/** Returns the output of Redis's `INFO memory`, queried as the application user. */
 async function memoryAt({ user, password }: DatabaseAccess, address: string): Promise<string> {
   const [host = "", port = ""] = address.split(":");
   const asked = ["-h", host, "-p", port, "--user", user ?? "", "INFO", "memory"];
@@ -76,7 +79,7 @@ async function memoryAt({ user, password }: DatabaseAccess, address: string): Pr
 test.each([
   ["redis", 15_000],
   ["tarantool", 15_010],
-] as const)("%s: what is changed of a database changes on all its hosts", async (engine, port) => {
+] as const)("%s: `databases change` takes effect on all hosts", async (engine, port) => {
   const name = `shop-${engine}`;
   const before = await databases("create", name, "--engine", engine, "--memory", "64M");
   const [writer] = before.nodes;
@@ -107,7 +110,7 @@ test.each([
   await expect(former.write(writer?.address ?? "", "c", "z")).rejects.toThrow();
 
   if (engine === "tarantool") {
-    // It takes less memory only as it starts.
+    // Tarantool applies a lower memory limit only at startup.
     const less = await muster("databases", "change", name, "--memory", "64M", "--copies", "2");
     expect(less.err).toContain(`muster databases upgrade ${name} --restart`);
     const restarted = await databases("upgrade", name, "--restart");
@@ -115,7 +118,7 @@ test.each([
   }
   expect((await databases("change", name, "--promise", "safe", "--copies", "2")).nodes).toHaveLength(2);
 
-  // What one would not take changes none of them, and nothing else either.
+  // An invalid option rejects the whole change on all nodes, including the new port.
   const wrong = await muster(
     "databases",
     "change",
@@ -133,13 +136,13 @@ test.each([
 });
 
 test.each(["redis", "tarantool"])(
-  "%s: another copy takes the writes when it is asked for",
+  "%s: `databases switch` promotes a replica without losing acknowledged writes",
   async (engine) => {
     const name = `moved-${engine}`;
     const before = await databases("create", name, "--engine", engine, "--memory", "64M");
     const third = before.nodes[2];
     await using client = await clientOf(before);
-    // An application that never stops writing: what was answered is there afterwards.
+    // Write continuously during the switchovers; every acknowledged write must survive.
     const written: string[] = [];
     const over = new AbortController();
     const writes = (async () => {
@@ -176,7 +179,7 @@ test.each(["redis", "tarantool"])(
 );
 
 test.each(["redis", "tarantool"])(
-  "%s: a database goes back to its backup, and another one begins with it",
+  "%s: a backup can be restored in place or into a new database",
   async (engine) => {
     const name = `kept-${engine}`;
     const made = await databases("create", name, "--engine", engine, "--copies", "2", "--memory", "64M");
@@ -202,7 +205,7 @@ test.each(["redis", "tarantool"])(
       LONG,
     );
 
-    // Also once it is gone itself.
+    // The backup remains usable after its database is deleted.
     await must("databases", "delete", name, "--no-backup", "--force");
     const { backups } = (await (agents[0] as AgentProcess).get("/muster/v1/databases/backups"))
       .json as BackupList;
@@ -216,10 +219,10 @@ test.each(["redis", "tarantool"])(
     );
     const about = await readFile(path, "utf8");
     const create = () => muster("databases", "create", `${name}-anew`, "--from", name, "--copies", "1");
-    // A failed attempt leaves the name free.
+    // A failed create leaves the database name available.
     await writeFile(path, about.replaceAll('"sha256": "', '"sha256": "0'));
     expect(await create()).toMatchObject({ code: 1, err: expect.stringContaining("is damaged") });
-    // Neither engine accepts this option.
+    // Neither Redis nor Tarantool accepts the `snapshot_count` option.
     await writeFile(path, about.replace('"options": {', '"options": { "snapshot_count": 3,'));
     const { code, out, err } = await create();
     expect(code, err).toBe(0);
@@ -242,7 +245,7 @@ test.each(["redis", "tarantool"])(
 );
 
 test.each(["redis", "tarantool"])(
-  "%s: copies get the program that is installed now, one by one",
+  "%s: `databases upgrade` restarts nodes one by one on the installed version",
   async (engine) => {
     const name = `newer-${engine}`;
     const program = engine === "redis" ? "redis-server" : "tarantool";
@@ -250,7 +253,7 @@ test.each(["redis", "tarantool"])(
     const [writer] = before.nodes;
     await using client = await clientOf(before);
     await client.write(writer?.address ?? "", "a", "x");
-    // As if a package had been upgraded.
+    // Simulate a package upgrade.
     const newest = await install(program, "newest");
     await vi.waitFor(async () => {
       const { nodes } = await databases("show", name);
@@ -261,7 +264,7 @@ test.each(["redis", "tarantool"])(
     expect(after.nodes.map(({ version, installed }) => [version, installed])).toEqual(
       after.nodes.map(() => [newest, null]),
     );
-    // Whoever took the writes was the last one, and another one has them since.
+    // The old primary was upgraded last, after a switchover to another node.
     expect(after.nodes[0]).toMatchObject({ takes_writes: true });
     expect(after.nodes[0]?.host).not.toBe(writer?.host);
     for (const { address } of after.nodes)
@@ -275,18 +278,18 @@ test.each(["redis", "tarantool"])(
   },
 );
 
-test("the manual's commands work as they stand there", async () => {
+test("the manual's commands work as written", async () => {
   const [agent] = agents as [AgentProcess];
   const typed = (script: string) => typedOn(agent, script);
   await typed(printed("DATABASES", "muster databases create shop --copies"));
   const { password, port } = await databases("show", "shop");
-  // Debian's own Python has the client. The agents of one machine have no `localhost` of their own.
+  // Debian's system Python has the Redis client. Test agents share `localhost`, so use the agent's address.
   const application = printed("START", "python3", {
     python3: "/usr/bin/python3",
     PASSWORD: password ?? "",
     "localhost:10000": `${agent.address}:${port}`,
   });
-  // An application connects again when that breaks off.
+  // Retry, as an application would after a dropped connection.
   const visit = () => vi.waitFor(() => typed(application), LONG);
   expect(await visit()).toBe("1\n");
   await typed(printed("DATABASES", "muster databases switch"));
@@ -301,7 +304,7 @@ test("the manual's commands work as they stand there", async () => {
   await must("databases", "delete", "shop2", "--no-backup", "--force");
 });
 
-test("a command asks before it destroys data when it is typed at a terminal, but not in a script there", async () => {
+test("a destructive command prompts in an interactive shell, but not in a script", async () => {
   const [agent] = agents as [AgentProcess];
   await databases("create", "asked", "--copies", "2");
   await using script = terminalOn(agent, "muster databases scale asked 1; echo done");
@@ -310,7 +313,7 @@ test("a command asks before it destroys data when it is typed at a terminal, but
     ["", 1],
     ["y", 0],
   ] as const) {
-    // With job control, as in an interactive shell.
+    // `set -m` enables job control, as in an interactive shell.
     await using terminal = terminalOn(agent, "set -m; muster databases delete asked --no-backup");
     await terminal.shows(/Database asked .*is deleted .*\nContinue\? \[y\/N\] /);
     terminal.type(`${answer}\n`);
@@ -319,7 +322,7 @@ test("a command asks before it destroys data when it is typed at a terminal, but
   }
 });
 
-test("where nobody takes the writes, an operator has a copy go on with what it has", async () => {
+test("`databases switch --force` promotes a stale replica when there is no primary", async () => {
   const made = await databases("create", "left", "--copies", "2");
   const [writer, other] = made.nodes.map(
     (node) => agents.find(({ name }) => name === node.host) as AgentProcess,
@@ -328,7 +331,7 @@ test("where nobody takes the writes, an operator has a copy go on with what it h
   const addresses = made.nodes.map(({ address }) => address);
   await client.write(addresses[0] ?? "", "a", "x");
   await vi.waitFor(async () => expect(await client.missing(addresses[1] ?? "", ["a"])).toEqual([]), LONG);
-  // One after the other fails, and the first one that is back has the older data.
+  // Crash the replica, then the primary. The replica returns first, with stale data.
   const crash = async (host: AgentProcess): Promise<void> => {
     await host.stop("SIGKILL");
     const workDir = join(host.dir, "databases", "left");
@@ -336,7 +339,7 @@ test("where nobody takes the writes, an operator has a copy go on with what it h
   };
   await crash(other as AgentProcess);
   await vi.waitFor(() => client.write(addresses[0] ?? "", "b", "y"), LONG);
-  // The registry has to know that one lacks something.
+  // Wait for the registry to record that the replica is out of sync.
   await new Promise((resolve) => setTimeout(resolve, 8000));
   await crash(writer as AgentProcess);
   const third = agents.find((agent) => agent !== writer && agent !== other) as AgentProcess;

@@ -22,7 +22,7 @@ import { Released } from "#test/support/released.ts";
 import { untilWhole } from "./cluster-view.ts";
 import { expectAgreement, expectNoTrouble } from "./upgrades.ts";
 
-// Hosts of 0.2.0 with databases in replica sets, whose agents are replaced one by one while applications write.
+// Tests a rolling agent upgrade from 0.2.0 while applications write to the hosts' replica sets.
 
 const LONG = { timeout: 60_000, interval: 200 };
 const run = promisify(execFile);
@@ -40,7 +40,7 @@ beforeAll(async () => {
 });
 afterAll(() => shared.disposeAsync());
 
-/** An applied replica set, the wished master first, and an application that writes to it. */
+/** An applied replica set, with the desired primary listed first, and a client that writes to it. */
 interface UsedSet {
   readonly kind: Kind;
   readonly members: readonly Database[];
@@ -49,7 +49,7 @@ interface UsedSet {
 
 const takes = ({ kind, address }: Database, key: string) => clients[kind].write(address, key, "x");
 
-/** All databases of the set have all that was acknowledged until now. */
+/** Waits until every node of the replica set has all writes acknowledged so far. */
 async function expectAll({ kind, members, ledger }: UsedSet): Promise<void> {
   const keys = [...ledger.keys];
   for (const { name, address } of members) {
@@ -60,16 +60,16 @@ async function expectAll({ kind, members, ledger }: UsedSet): Promise<void> {
   }
 }
 
-/** Three hosts with a database of each kind, all of 0.2.0 at first, and applications at work. */
+/** Three hosts, initially on 0.2.0, each with one database per engine under write load. */
 class Cluster implements AsyncDisposable {
   readonly agents: AgentProcess[] = [];
   readonly databases: Database[] = [];
   readonly sets: UsedSet[] = [];
-  /** Of the nodes, by the names of their databases. */
+  /** Node uuids by database name. */
   readonly #uuids = new Map<string, string>();
   readonly #stack = new AsyncDisposableStack();
 
-  /** @param first on which of the hosts the master of each kind is */
+  /** @param first Index of the initial primary's host, per engine. */
   static async underWay(first: Readonly<Record<Kind, number>>): Promise<Cluster> {
     const cluster = new Cluster();
     try {
@@ -119,7 +119,7 @@ class Cluster implements AsyncDisposable {
     }
   }
 
-  /** Asks this host's agent to have all sets take their writes there. */
+  /** Requests a switchover of every replica set to the given agent's host. */
   async switchTo(agent: AgentProcess): Promise<void> {
     const sets = (await agent.get("/api/v1/replicaset")).json?.data as Record<string, object>;
     const own = this.databases.filter(({ host }) => host === agent);
@@ -138,13 +138,13 @@ class Cluster implements AsyncDisposable {
   }
 }
 
-/** What an operator has entered, as this agent stores it. */
+/** Returns the operator-entered records from the agent's registry backup. */
 async function entered(agent: AgentProcess): Promise<object> {
   const { status, text } = await agent.get("/muster/v1/backup");
   expect(status).toBe(200);
   const state = JSON.parse(text.slice(text.indexOf("\n"))) as Record<string, unknown>;
   const names = ["zones", "nodes", "users", "tokens", "groups", "configVersions"];
-  // The newest rules note down when the cluster was changed, and give it an authority.
+  // Ignore the change timestamp and the CA, which the newest rules level adds to the cluster record.
   const { changedAt: _, authority: _new, ...cluster } = state["cluster"] as Record<string, unknown>;
   return { cluster, ...Object.fromEntries(names.map((name) => [name, state[name]])) };
 }
@@ -154,10 +154,10 @@ async function start(agent: AgentProcess, main: string): Promise<void> {
   await agent.start();
 }
 
-/** As the upgrade of a host does it, while databases and writes go on. */
+/** Restarts an agent on another version, as a host upgrade does, while databases keep serving writes. */
 async function replace(agent: AgentProcess, main: string, cluster: Cluster): Promise<void> {
   const { agents, databases, sets } = cluster;
-  // On a busy machine its time may be over while it still configures a database. That must lose nothing either.
+  // Under load, shutdown may time out while the agent configures a database. No writes may be lost then.
   if ((await agent.stop()) !== 0) await agent.untilSaid("could not stop in order within the limit");
   const before = agent.output.length;
   await start(agent, main);
@@ -177,7 +177,7 @@ async function untilNewestRules({ agents }: Cluster): Promise<void> {
   );
 }
 
-/** Who took the last write. */
+/** Returns the database that acknowledged the latest write. */
 function masterOf({ members, ledger }: UsedSet): Database {
   const last = ledger.acknowledged.at(-1)?.by;
   return members.find(({ name }) => name === last) as Database;
@@ -187,7 +187,7 @@ test.each([
   { before: "tarantool", after: "redis", first: { tarantool: 0, redis: 2 } },
   { before: "redis", after: "tarantool", first: { tarantool: 2, redis: 0 } },
 ])(
-  "the host of the $before master is upgraded first, that of the $after master last: all goes on, nothing is lost",
+  "a rolling upgrade loses no writes with the $before primary's host first and the $after primary's last",
   async ({ first }) => {
     await using cluster = await Cluster.underWay(first);
     const { agents, sets } = cluster;
@@ -195,14 +195,14 @@ test.each([
     const before = await entered(asked);
 
     await replace(asked, MAIN, cluster);
-    // Somebody thinks better of it, which is allowed as long as others are as old.
+    // Downgrade the agent again, which is allowed while other agents still run the old version.
     await replace(asked, released.main, cluster);
     for (const agent of agents) await replace(agent, MAIN, cluster);
     await untilNewestRules(cluster);
     expect(await entered(asked)).toEqual(before);
     for (const set of sets) await expectAll(set);
 
-    // What the former agents have started beside the databases still ends their writes.
+    // Lease watchdogs started by the old agents must still fence a primary whose agent dies.
     for (const set of sets) {
       const former = masterOf(set);
       await former.host.stop("SIGKILL");
@@ -216,7 +216,7 @@ test.each([
   },
 );
 
-test("agents that are upgraded in the midst of a switch lose nothing", async () => {
+test("upgrading agents during a switchover loses no writes", async () => {
   await using cluster = await Cluster.underWay({ tarantool: 0, redis: 0 });
   const { agents, sets } = cluster;
   for (const [at, agent] of agents.entries()) {
@@ -230,7 +230,7 @@ test("agents that are upgraded in the midst of a switch lose nothing", async () 
   await expectAgreement(agents);
 });
 
-test("hosts that are upgraded while they are off have their data when they are back", async () => {
+test("hosts upgraded while shut down keep their data", async () => {
   await using cluster = await Cluster.underWay({ tarantool: 0, redis: 1 });
   const { agents, sets, databases } = cluster;
   for (const { ledger } of sets) {

@@ -9,9 +9,9 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { leaderOf, otherClock, TestFleet, untilVoters, type AgentProcess } from "#test/support/agents.ts";
 import { ServiceManager } from "#test/support/service-manager.ts";
 
-// Agents whose data folders lie on small file systems of their own, which are filled and frozen.
+// Tests agents whose data directories are on small dedicated file systems that get filled or frozen.
 
-/** Why these tests cannot run here; null when they can. Mounting needs root, and a kernel that lets root do it. */
+/** Why these tests are skipped, or null if they can run. They need root and permission to mount. */
 const reason = whyNot();
 
 function whyNot(): string | null {
@@ -37,7 +37,7 @@ afterEach(async () => {
   await fleet[Symbol.asyncDispose]();
 });
 
-/** `prepare` mounts something on each data folder before its agent starts. */
+/** Forms a cluster, calling `prepare` to mount each data directory before its agent starts. */
 async function formed(
   size: number,
   prepare: (agent: AgentProcess) => Promise<void>,
@@ -67,7 +67,7 @@ function mount(args: readonly string[], dir: string): void {
   mounts.push(dir);
 }
 
-/** A file system that can be frozen. */
+/** Mounts an ext4 image, which supports `fsfreeze`, on the agent's data directory. */
 async function onFreezable({ dir, name }: AgentProcess): Promise<void> {
   const image = join(fleet.root, `${name}.img`);
   await writeFile(image, "");
@@ -77,7 +77,7 @@ async function onFreezable({ dir, name }: AgentProcess): Promise<void> {
   expect(await readdir(dir)).toContain("lost+found");
 }
 
-/** Whatever is written to this agent's disk hangs until it is thawed. */
+/** Freezes the agent's file system, so that writes block until it is thawed. */
 function freeze({ dir }: AgentProcess): Disposable & { thaw(): void } {
   execFileSync("fsfreeze", ["-f", dir]);
   let thawed = false;
@@ -88,19 +88,19 @@ function freeze({ dir }: AgentProcess): Disposable & { thaw(): void } {
   return { thaw, [Symbol.dispose]: thaw };
 }
 
-/** Takes all but so many bytes. */
+/** Fills the agent's disk until only `bytes` are free. */
 async function leave(agent: AgentProcess, bytes: number): Promise<void> {
   await free(agent);
   const { bavail, bsize } = await statfs(agent.dir);
   await writeFile(join(agent.dir, "ballast"), Buffer.alloc(bavail * bsize - bytes, 1));
 }
 
-/** Leaves not a byte. */
+/** Fills the agent's disk completely. */
 async function fill(agent: AgentProcess): Promise<void> {
   await using file = await open(join(agent.dir, "ballast"), "w");
   for (const size of [1024 * 1024, 64 * 1024, 4096, 1]) {
     const block = Buffer.alloc(size, 1);
-    // A full disk writes a part of it first and only then fails.
+    // On a nearly full disk a write first succeeds partially, so repeat until one fails.
     let error: unknown = null;
     while (error === null) {
       error = await file.write(block).then(
@@ -120,7 +120,7 @@ const zones = async (agent: AgentProcess): Promise<string[]> =>
 const halted = async (agent: AgentProcess): Promise<string | null> =>
   (await agent.get("/muster/v1/status")).json.registry.halted as string | null;
 
-/** Writes somewhere until the disk of this agent has failed. */
+/** Writes through `writer` until a disk error halts consensus on `victim`. */
 async function writeUntilHalted(
   writer: AgentProcess,
   victim: AgentProcess,
@@ -136,9 +136,9 @@ async function writeUntilHalted(
 }
 
 describe.skipIf(reason !== null)(
-  `a data folder on a small disk${reason === null ? "" : ` (${reason})`}`,
+  `a data directory on a small disk${reason === null ? "" : ` (${reason})`}`,
   () => {
-    test("full on one agent: writes refused there, the cluster goes on, and it takes part again; then full on all", async () => {
+    test("when one or all disks fill up, affected agents reject writes and recover once space is freed", async () => {
       const agents = await formed(3, async ({ dir }) =>
         mount(["-t", "tmpfs", "-o", "size=24m", "tmpfs"], dir),
       );
@@ -194,14 +194,14 @@ describe.skipIf(reason !== null)(
           );
         });
       }
-      // A restart finds what the stores that were opened anew have written.
+      // Data written after the store was reopened must survive a restart.
       await victim.stop("SIGKILL");
       await victim.start();
       await victim.until("is back", async () => (await zones(victim)).includes("after host-3"));
       expect(victim.output).not.toContain("StoreDamaged");
     });
 
-    test("disk.reserve_mb: with less than that free a leader without an heir takes no writes, with more it does", async () => {
+    test("a sole leader rejects writes while free space is below disk.reserve_mb", async () => {
       const [agent] = (await formed(
         1,
         async ({ dir }) => mount(["-t", "tmpfs", "-o", "size=64m", "tmpfs"], dir),
@@ -211,12 +211,12 @@ describe.skipIf(reason !== null)(
         (await agent.post("/api/v1/zone", { name: `at ${Date.now()}` })).status;
       await leave(agent, 512 * 1024);
       await agent.until("takes no writes", async () => (await status()) === 503);
-      // Less than an agent keeps free of such a disk when nobody says how much: a twentieth.
+      // 2 MiB is above the configured reserve but below the default reserve of 5% of the disk.
       await leave(agent, 2 * 1024 * 1024);
       await agent.until("takes writes", async () => (await status()) === 200);
     });
 
-    test("frozen for a minute: systemd is told no more that the agent lives, and a stop in order is given up", async () => {
+    test("a disk frozen for a minute stops systemd watchdog pings, and graceful shutdown times out", async () => {
       await using manager = await ServiceManager.start();
       const [agent] = (await formed(1, onFreezable, {
         ...otherClock(),
@@ -226,7 +226,7 @@ describe.skipIf(reason !== null)(
       using ice = freeze(agent);
       await agent.until("does not feed its watchdog", async () => {
         agent.signal("SIGUSR2");
-        return agent.output.includes("not healthy, the watchdog is not fed");
+        return agent.output.includes("agent is unhealthy; skipping the systemd watchdog keep-alive");
       });
       const code = agent.stop("SIGTERM");
       await agent.until("gives up", async () => agent.output.includes("could not stop in order"));
@@ -234,12 +234,12 @@ describe.skipIf(reason !== null)(
       expect(await code).toBe(1);
     });
 
-    test("frozen under the leader: another one leads; thawed, the old one follows", async () => {
+    test("a leader with a frozen disk is replaced, and follows after the thaw", async () => {
       const agents = await formed(3, onFreezable);
       const frozen = await leaderOf(agents);
       const rest = agents.filter((agent) => agent !== frozen);
       using ice = freeze(frozen);
-      // Nobody writes anything: the canary alone must notice.
+      // No client is writing, so only the canary write can detect the frozen disk.
       for (const agent of rest) {
         await agent.until("another one leads", async () => {
           const { leader } = (await agent.get("/muster/v1/status")).json.registry as {
@@ -252,7 +252,7 @@ describe.skipIf(reason !== null)(
         return (await frozen.get("/muster/v1/status")).json.registry.role !== "leader";
       });
       expect((await (rest[0] as AgentProcess).post("/api/v1/zone", { name: "without it" })).status).toBe(200);
-      await frozen.untilSaid("the disk hangs; this agent leads no more");
+      await frozen.untilSaid("disk is hung; giving up leadership");
       ice.thaw();
       await frozen.until("follows", async () => (await zones(frozen)).includes("without it"));
       expect(await halted(frozen)).toBeNull();

@@ -14,10 +14,11 @@ import { typedOn } from "#test/support/typed.ts";
 
 import { cell, row, run, type Said } from "./openstack-command.ts";
 
-// Goal: OpenStack's command line, as Debian has it, makes, scales, heals and deletes clusters of instances that really run, through any agent.
+// Tests creating, scaling, healing and deleting clusters of real instances with Debian's OpenStack CLI, through any
+// agent.
 
 const [USER = "", PASSWORD = ""] = AUTH.split(":");
-/** Answers with the name of its instance, to a PUT after a while, and dies of a POST. */
+/** HTTP server that responds with its instance's name, delays PUT responses, and exits on a POST. */
 const SERVER = `
 import os, random, time, http.server as web
 class Answer(web.BaseHTTPRequestHandler):
@@ -49,7 +50,7 @@ beforeAll(async () => {
     MUSTER_SENLIN_WEBHOOKS_TO: "127.0.0.0/8",
   };
   fleet = await TestFleet.create({ env });
-  // Two of them have a balancer, each at its own address.
+  // Two of the three agents run a load balancer, each on its own address.
   agents = [await fleet.add(), await fleet.add(), await fleet.add()];
   for (const { env: own, address } of agents.slice(0, 2)) own["MUSTER_BALANCER_LISTEN"] = address;
   agents[2].env["MUSTER_SENLIN_DELETE_IN_USE"] = "detach";
@@ -71,7 +72,7 @@ function loginAt(agent: AgentProcess): Record<string, string> {
   };
 }
 
-/** `openstack cluster …`, which must work. */
+/** Runs an `openstack cluster` subcommand and expects success. */
 async function cluster(agent: AgentProcess, ...args: string[]): Promise<Said> {
   const said = await run("openstack", ["cluster", ...args], loginAt(agent));
   expect([said.code, said.err], args.join(" ")).toEqual([0, ""]);
@@ -84,7 +85,7 @@ interface Shown {
   readonly nodes: readonly string[];
 }
 
-/** Waits until any agent tells that the cluster is so. */
+/** Polls the agent until the named elastic cluster satisfies `holds`. */
 async function until(agent: AgentProcess, name: string, holds: (shown: Shown) => boolean): Promise<Shown> {
   let shown: Shown | undefined;
   await agent.until(`the cluster ${name} is as it should be`, async () => {
@@ -97,7 +98,7 @@ async function until(agent: AgentProcess, name: string, holds: (shown: Shown) =>
 
 const isActive = ({ status }: Shown): boolean => status === "ACTIVE";
 
-test("the page's own commands work as they stand there", async () => {
+test("the commands in the Senlin API docs work as written", async () => {
   const [agent, other] = agents;
   await typedOn(agent, mentioned("muster authority > ca.pem"), fleet.root);
   const script = printed("api/senlin", "export", {
@@ -112,7 +113,7 @@ test("the page's own commands work as they stand there", async () => {
   expect(nodes).toHaveLength(3);
 });
 
-test("scales and shrinks through another agent, and tells what has happened", async () => {
+test("resizes and shrinks through different agents, and lists the actions and events", async () => {
   const [first, second, third] = agents;
   await cluster(second, "resize", "--capacity", "4", "farm");
   await until(third, "farm", (shown) => isActive(shown) && shown.nodes.length === 4);
@@ -125,7 +126,7 @@ test("scales and shrinks through another agent, and tells what has happened", as
   expect((await cluster(first, "event", "list")).out).toContain("CLUSTER_RESIZE");
 });
 
-test("takes and gives up nodes one right after the other", async () => {
+test("adds and deletes nodes back to back", async () => {
   const [first, second, third] = agents;
   const names = ["n1", "n2", "n3"];
   const made: string[] = [];
@@ -141,7 +142,7 @@ test("takes and gives up nodes one right after the other", async () => {
   expect(nodes.filter((id) => made.includes(id))).toEqual([]);
 });
 
-test("brings back what has failed by a health policy", async () => {
+test("a health policy recreates a failed node", async () => {
   const [agent] = agents;
   const spec = join(fleet.root, "health.json");
   const properties = {
@@ -160,7 +161,7 @@ test("brings back what has failed by a health policy", async () => {
     return json?.node as { physical_id: string; details: { id: string; status: string } };
   };
   const { physical_id: before } = await detailsOf();
-  // Somebody deletes the instance behind the cluster's back.
+  // Delete the instance through the Ganeti API, bypassing its elastic cluster.
   const gone = await agent.call(`/2/instances/${before}`, { method: "DELETE", auth: AUTH });
   expect(gone.status).toBe(200);
   await agent.until("the node has another instance that runs", async () => {
@@ -172,11 +173,11 @@ test("brings back what has failed by a health policy", async () => {
 
 describe("a load balancer", () => {
   const PORT = 18_080;
-  /** Who answers at a balancer. */
+  /** Sends a request to the agent's load balancer and returns the body, normally the backend's name. */
   const ask = async ({ address }: AgentProcess, method = "GET"): Promise<string> =>
     (await call(`http://${address}:${PORT}/`, { method })).text;
 
-  /** Asks until all of the cluster's nodes have answered, and no others within as many answers. */
+  /** Waits until a batch of requests to the load balancer reaches exactly `count` distinct nodes. */
   async function untilAllAnswer(agent: AgentProcess, count: number): Promise<void> {
     await agent.until(`${count} nodes answer`, async () => {
       const names = await Promise.all(Array.from({ length: 4 * count }, () => ask(agent)));
@@ -184,7 +185,7 @@ describe("a load balancer", () => {
     });
   }
 
-  test("leads clients to all nodes, without an error while one goes, and again after one was killed", async () => {
+  test("routes to all nodes, drops no request during scale-in, and recovers after a node crash", async () => {
     const [agent, other, third] = agents;
     const put = async (kind: string, name: string, spec: object): Promise<void> => {
       const { status, text } = await agent.post(`/clustering/v1/${kind}`, {
@@ -215,7 +216,7 @@ describe("a load balancer", () => {
 
     const answers: string[] = [];
     const over = new AbortController();
-    // Nothing but a GET is sent to a second node when the first one fails.
+    // Use PUT, because the load balancer retries only GET requests on another node.
     const client = async (at: AgentProcess): Promise<void> => {
       while (!over.signal.aborted) answers.push(await ask(at, "PUT"));
     };
@@ -227,7 +228,7 @@ describe("a load balancer", () => {
     expect(answers.filter((answer) => !answer.startsWith("node-"))).toEqual([]);
     await untilAllAnswer(other, 2);
 
-    // One dies, and its host starts it again.
+    // The POST crashes one instance, which its host then restarts.
     expect(await ask(agent, "POST")).toContain("502");
     await untilAllAnswer(agent, 2);
 
@@ -249,7 +250,7 @@ describe("a load balancer", () => {
 
 const certificateOf = (agent: AgentProcess): string => join(agent.dir, "api-certificate.pem");
 
-test("logs in at each agent as at Keystone, and a token of one is good at the others until it is revoked", async () => {
+test("a Keystone token issued by one agent is valid on all agents until revoked", async () => {
   const [first, second, third] = agents;
   const keystone = (agent: AgentProcess) => ({
     OS_AUTH_TYPE: "v3password",
@@ -285,14 +286,14 @@ test("logs in at each agent as at Keystone, and a token of one is good at the ot
   expect(agents.map(({ output }) => output).join("")).not.toContain(token.split(".")[1]);
 });
 
-test("openstacksdk's own functional tests pass, each at another agent", async () => {
+test("openstacksdk's functional tests pass when spread across agents", async () => {
   const reach = agents.flatMap((agent) => [agent.url, certificateOf(agent)]);
   const script = new URL("../support/clustering-functional.py", import.meta.url).pathname;
   const said = await run("/usr/bin/python3", [script, USER, ...reach], { OS_PASSWORD: PASSWORD });
   expect([said.code, said.out, said.err]).toEqual([0, "8 of 8 passed\n", ""]);
 });
 
-test("lets a node go when a webhook's server says so, and keeps a message until then", async () => {
+test("node deletion waits for its lifecycle hook, and a receiver message is queued until then", async () => {
   const [agent, other] = agents;
   const heard = Promise.withResolvers<Record<string, string>>();
   await using server = createServer((request, response) => {
@@ -334,7 +335,7 @@ test("lets a node go when a webhook's server says so, and keeps a message until 
   expect(now.nodes).not.toContain(node_id);
 });
 
-test("deletes all of it, without more words where a setting wants that", async () => {
+test("deletes a cluster with attached policies only when configured to detach them", async () => {
   const [agent, , other] = agents;
   const refused = await run("openstack", ["cluster", "delete", "--force", "farm"], loginAt(agent));
   expect(refused.out + refused.err).toContain("policy(s) attached");

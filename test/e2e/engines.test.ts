@@ -18,7 +18,7 @@ import {
   type Kind,
 } from "#test/support/databases.ts";
 
-// Three hosts, each with a Tarantool and a Redis. Tests run in order.
+// Tests manually declared replica sets on three hosts, each with Tarantool and Redis. Tests run in order.
 
 const LONG = { timeout: 90_000, interval: 200 };
 
@@ -69,7 +69,7 @@ test("each database is a detected node", async () => {
   }
 });
 
-test("they follow the applied version: what is written at the master is read at the others", async () => {
+test("applying a version sets up replication from the primary to read-only replicas", async () => {
   await api("/api/v1/zone", { name: "zone" });
   for (const kind of KINDS) {
     const uuids = sets[kind].map(({ uuid }) => uuid);
@@ -86,15 +86,15 @@ test("they follow the applied version: what is written at the master is read at 
   }
 });
 
-/** What the agents have changed in databases so far. */
+/** Returns how many database reconfigurations each agent has logged so far. */
 const changes = () =>
-  agents.map(({ output }) => output.split("a database follows its configuration").length - 1);
+  agents.map(({ output }) => output.split("applied the configuration to a database").length - 1);
 
 const untilSecondHasChanged = (before: readonly number[]) =>
   vi.waitFor(() => expect(changes()).toEqual(before.map((n, at) => (at === 1 ? n + 1 : n))), LONG);
 
-test("a version that changes one option touches one database", async () => {
-  // They have done what the first version asks, and their lines about it have come.
+test("a version that changes one option reconfigures only one database", async () => {
+  // Wait until every node has applied version 1 and the agents' log lines have arrived.
   for (const { uuid } of KINDS.flatMap((kind) => sets[kind])) {
     const node = async () => (await api(`/api/v1/registry/node/${uuid}`, undefined, "GET"))[uuid];
     await vi.waitFor(async () => expect(await node()).toMatchObject({ applied_version: 1 }), LONG);
@@ -109,7 +109,7 @@ test("a version that changes one option touches one database", async () => {
   await untilSecondHasChanged(before);
 });
 
-test("a version with what an engine refuses changes nothing; an older version is brought back live", async () => {
+test("a version with an invalid option is rejected, and a rollback applies without a restart", async () => {
   const { uuid, workDir } = sets.tarantool[1] as Database;
   const pid = await pidIn(workDir);
   const node = async () => (await api(`/api/v1/registry/node/${uuid}`, undefined, "GET"))[uuid];
@@ -117,7 +117,7 @@ test("a version with what an engine refuses changes nothing; an older version is
   const program = `return require('digest').base64_encode(require('json').encode({box.cfg.readahead}), {nowrap = true})`;
   const readahead = () => new AdminConsole(join(workDir, "admin.sock")).run(program, ["", {}], 10_000);
   expect(await readahead()).toEqual([32_640]);
-  // The example of the reference, which would end the process.
+  // This `memtx_memory` value, taken from the API reference's example, would terminate Tarantool.
   await stage({ memtx_memory: 100_000 });
   const refused = await (agents[0] as AgentProcess).call("/api/v1/version", { method: "POST", auth: AUTH });
   expect([refused.status, refused.text]).toEqual([
@@ -138,7 +138,7 @@ test("a version with what an engine refuses changes nothing; an older version is
   expect(await pidIn(workDir)).toBe(pid);
 });
 
-test("agents that restart leave them as they are", async () => {
+test("restarting agents does not restart or reconfigure databases", async () => {
   const pids = () => Promise.all(KINDS.flatMap((kind) => sets[kind]).map(({ workDir }) => pidIn(workDir)));
   const before = { pids: await pids(), changes: changes() };
   const restart = async (agent: AgentProcess) => {
@@ -156,7 +156,7 @@ test("agents that restart leave them as they are", async () => {
     }
   }
   expect({ pids: await pids(), changes: changes() }).toEqual(before);
-  // On a slow machine, the masters on its host are replaced meanwhile.
+  // On a slow machine, the first host's primaries may fail over during this restart.
   await restart(first);
   for (const kind of KINDS) {
     const writes = () =>
@@ -169,7 +169,7 @@ test("agents that restart leave them as they are", async () => {
   expect(await pids()).toEqual(before.pids);
 });
 
-test("when an agent is killed, its masters end by themselves and others begin", async () => {
+test("when an agent is killed, its primaries are fenced and replicas are promoted", async () => {
   const victims = new Map<Kind, Database>();
   const takesWrites = async (kind: Kind): Promise<Database> => {
     const tries = sets[kind].map(async (database) => {
@@ -207,7 +207,7 @@ interface Storage {
   readonly replicas: readonly object[];
 }
 
-/** As the status tells it: its master, with the others below it. */
+/** Returns the engine's replica set from the status API: the primary with its replicas nested. */
 async function storageOf(kind: Kind): Promise<Storage> {
   const { json } = await (agents[0] as AgentProcess).get("/api/v1/replicaset/status");
   const data = json?.data as { readonly cluster: { readonly storages: readonly Storage[] } } | undefined;
@@ -223,7 +223,7 @@ async function masterOf(kind: Kind): Promise<Database> {
   return sets[kind].find((database) => database.uuid === uuid) as Database;
 }
 
-test("their status tells how they are, and how they replicate", async () => {
+test("the replica set status reports health and replication lag", async () => {
   const online = { status: "online", error: null, total_rps: expect.any(Number) };
   const replica = { ...online, replication_info: { lag: expect.any(Number) } };
   for (const kind of KINDS) {
@@ -234,7 +234,10 @@ test("their status tells how they are, and how they replicate", async () => {
   }
 });
 
-/** Writes one key after the other, always to whoever takes them; the answer stops it, and tells what was acknowledged. */
+/**
+ * Writes keys in sequence to whichever node accepts them. Returns a function that stops writing and returns the
+ * acknowledged keys.
+ */
 function writeOn(kind: Kind): () => Promise<readonly string[]> {
   const acknowledged: string[] = [];
   const isWritten = (address: string, key: string) =>
@@ -260,24 +263,21 @@ function writeOn(kind: Kind): () => Promise<readonly string[]> {
   };
 }
 
-test.each(KINDS)(
-  "a version names another master of a %s set: nothing that was written is lost",
-  async (kind) => {
-    const before = await masterOf(kind);
-    const next = sets[kind].find((database) => database !== before) as Database;
-    const stop = writeOn(kind);
-    await pause(500);
-    const { replicaset_uuid } = await storageOf(kind);
-    await api(`/api/v1/replicaset/${replicaset_uuid}/master`, { instance_uuid: next.uuid });
-    await api("/api/v1/version", undefined);
-    await vi.waitFor(async () => expect(await masterOf(kind)).toBe(next), LONG);
-    await vi.waitFor(() => clients[kind].write(next.address, "switched", "x"), LONG);
-    await pause(500);
-    for (const key of await stop()) expect(await clients[kind].read(next.address, key), key).toBe("x");
-  },
-);
+test.each(KINDS)("a version that switches the primary of a %s set loses no writes", async (kind) => {
+  const before = await masterOf(kind);
+  const next = sets[kind].find((database) => database !== before) as Database;
+  const stop = writeOn(kind);
+  await pause(500);
+  const { replicaset_uuid } = await storageOf(kind);
+  await api(`/api/v1/replicaset/${replicaset_uuid}/master`, { instance_uuid: next.uuid });
+  await api("/api/v1/version", undefined);
+  await vi.waitFor(async () => expect(await masterOf(kind)).toBe(next), LONG);
+  await vi.waitFor(() => clients[kind].write(next.address, "switched", "x"), LONG);
+  await pause(500);
+  for (const key of await stop()) expect(await clients[kind].read(next.address, key), key).toBe("x");
+});
 
-test("a host dies: its masters are replaced, also in what is staged, and it follows them once it is back", async () => {
+test("a dead host's primaries fail over, also in the staged configuration, and return as replicas", async () => {
   const dead = agents.at(-1) as AgentProcess;
   const own = KINDS.flatMap((kind) => sets[kind]).filter(({ host }) => host === dead);
   for (const kind of KINDS) {

@@ -12,20 +12,23 @@ afterEach(async () => {
   await fleet[Symbol.asyncDispose]();
 });
 
-/** Writes a zone while nobody may lead. A try whose outcome is unknown may have worked: the next one is told that there is such a zone. */
+/**
+ * Creates a zone, retrying while there is no leader. A 409 counts as success, because an earlier attempt with an
+ * unknown outcome may have committed.
+ */
 async function untilWritten(agent: AgentProcess, name: string): Promise<void> {
   await agent.until(`has written ${name}`, async () => {
     return [200, 409].includes((await agent.post("/api/v1/zone", { name })).status);
   });
 }
 
-/** What one client saw of one write. */
+/** The outcome of one write, as observed by the client. */
 interface Attempt {
   readonly name: string;
   readonly outcome: "acknowledged" | "refused" | "unknown";
 }
 
-test("kill -9 of the leader in a write load: nothing acknowledged is lost, nothing is doubled", async () => {
+test("kill -9 of the leader under load neither loses nor duplicates acknowledged writes", async () => {
   const agents = await fleet.formed(3);
   const attempts: Attempt[] = [];
   const stop = new AbortController();
@@ -80,12 +83,12 @@ test("kill -9 of the leader in a write load: nothing acknowledged is lost, nothi
   }
   expect(seen[1]).toEqual(seen[0]);
   expect(seen[2]).toEqual(seen[0]);
-  // A write is refused only when it certainly was not taken.
+  // A write rejected with 503 must never have been applied.
   const all = new Set(seen[0]);
   expect(attempts.filter(({ name, outcome }) => outcome === "refused" && all.has(name))).toEqual([]);
 });
 
-test("a leader that lost both followers acknowledges nothing; what it had in its log alone is overruled", async () => {
+test("a leader without followers acknowledges nothing, and its uncommitted entries are discarded", async () => {
   const agents = await fleet.formed(3);
   const leader = await leaderOf(agents);
   const followers = agents.filter((agent) => agent !== leader) as [AgentProcess, AgentProcess];
@@ -109,14 +112,14 @@ test("a leader that lost both followers acknowledges nothing; what it had in its
   }
 });
 
-test("a joiner killed halfway leaves nothing that blocks it or others", async () => {
+test("an agent killed while joining can retry, and does not block other joins", async () => {
   const [first] = (await fleet.formed(1)) as [AgentProcess];
   const joiner = await fleet.add();
   const other = await fleet.add();
   await joiner.start();
   await other.start();
 
-  // Killed at ever later moments of the join; each life finds its own state and may try again.
+  // Kill the joining agent progressively later. After each restart it reloads its state and can retry.
   for (const afterMs of [0, 5, 15, 30, 60, 120]) {
     if ((await joiner.bootstrapState()) === "completed") break;
     await joiner.join([first]);
@@ -143,7 +146,7 @@ test("a joiner killed halfway leaves nothing that blocks it or others", async ()
   expect(members.map(({ uid }) => uid).toSorted((a, b) => a - b)).toEqual([1, 2, 3]);
 });
 
-test("two hosts join at the same time while writes go on", async () => {
+test("three hosts join concurrently during writes", async () => {
   const [first] = (await fleet.formed(1)) as [AgentProcess];
   const others = await Promise.all([fleet.add(), fleet.add(), fleet.add()]);
   await Promise.all(others.map((agent) => agent.start()));
@@ -155,7 +158,7 @@ test("two hosts join at the same time while writes go on", async () => {
   for (const answer of await writes) expect(answer.status).toBe(200);
   await untilVoters([first, ...others], 3);
   for (const agent of others) {
-    // The new voters may just be changing who leads.
+    // Retry, because the new voters may be in the middle of a leadership change.
     await agent.until("reads linearizably", async () => {
       const answer = await agent.get("/api/v1/zone?consistency=linearizable");
       if (answer.status !== 200) return false;
@@ -165,7 +168,7 @@ test("two hosts join at the same time while writes go on", async () => {
   }
 });
 
-test("SIGSTOP of the leader: another one takes over; woken up, the old one follows and answers the truth", async () => {
+test("a leader paused with SIGSTOP is replaced, and serves no stale linearizable read after resuming", async () => {
   const agents = await fleet.formed(3);
   const frozen = await leaderOf(agents);
   frozen.signal("SIGSTOP");
@@ -181,14 +184,14 @@ test("SIGSTOP of the leader: another one takes over; woken up, the old one follo
   });
 });
 
-test("a leader that stood still says that its copy is old, until it has caught up", async () => {
+test("a resumed leader does not report stale data as current", async () => {
   const agents = await fleet.formed(3);
   for (let round = 0; round < 5; round += 1) {
     const stopped = await leaderOf(agents);
     const writer = agents.find((agent) => agent !== stopped) as AgentProcess;
     stopped.signal("SIGSTOP");
     await untilWritten(writer, `zone ${round}`);
-    // Several at once, so that some are answered between the messages that waited.
+    // Send concurrent reads, so that some are served between the messages queued during the pause.
     const reads = Array.from({ length: 20 }, () => stopped.get("/api/v1/zone"));
     stopped.signal("SIGCONT");
     const answers = await Promise.all(reads);

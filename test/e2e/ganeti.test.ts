@@ -20,16 +20,16 @@ import { GANETI } from "#test/support/ganeti-tools.ts";
 import { commandsOf, mentioned, printed } from "#test/support/manual.ts";
 import { typedOn } from "#test/support/typed.ts";
 
-// Ganeti's own client and its htools (Debian: python3-ganeti-rapi, ganeti-htools) against an agent that does not lead, over TLS.
+// Runs Ganeti's client and htools (Debian: python3-ganeti-rapi, ganeti-htools) over TLS against a non-leader agent.
 
 const run = promisify(execFile);
 const LOGIN = { user: "operator", password: "made for tools" };
-/** As written on Windows. The first line is for LOGIN. */
+/** Ganeti users file with Windows line endings. The first line matches `LOGIN`. */
 const USERS = `operator {HA1}5408ee762358b8a74b71c7afbf22ee7b write\r\ntool pw\r\n`;
 
 const AUTH = `${LOGIN.user}:${LOGIN.password}`;
 
-/** What instances run. */
+/** The systems (Ganeti OS definitions) available to instances. */
 const SYSTEMS = [
   { name: "idle", command: ["/bin/sleep", "100000"] },
   { name: "nothing", kind: "fake" },
@@ -37,9 +37,9 @@ const SYSTEMS = [
 
 let fleet: TestFleet;
 let agents: AgentProcess[] = [];
-/** For hosts of this cluster and others. */
+/** Agent environment shared by the main cluster and the destination cluster of the move test. */
 let settings: Record<string, string>;
-/** Does not lead. */
+/** The agent that receives the client's requests. Initially not the leader. */
 let asked: AgentProcess;
 let client: GanetiClient;
 
@@ -75,14 +75,14 @@ afterAll(async () => {
   await client[Symbol.asyncDispose]();
 });
 
-/** Who votes, as the asked agent sees it. */
+/** Returns the names of the voters, including the leader. */
 async function voters(): Promise<string[]> {
   const { json } = await asked.get("/muster/v1/members");
   const members = json.members as { name: string; role: string }[];
   return members.filter(({ role }) => role === "leader" || role === "voter").map(({ name }) => name);
 }
 
-test("the client reads all there is", async () => {
+test("the client reads every resource type", async () => {
   expect(await client.call("GetVersion")).toBe(2);
   expect(await client.call("GetInfo")).toMatchObject({ name: "test.cluster", candidate_pool_size: 10 });
   const names = ["host-1", "host-2", "host-3"];
@@ -100,11 +100,11 @@ test("the client reads all there is", async () => {
   await expect(client.call("GetNode", ["host-9"])).rejects.toThrow("404 Not Found");
 });
 
-test("all hosts check their copies of the registry", async () => {
+test("RedistributeConfig verifies the registry on all hosts", async () => {
   expect(await client.job("RedistributeConfig")).toMatchObject({ status: "success", opresult: [null] });
 });
 
-test("a tag that was acknowledged while a node was away is there when that node becomes the master", async () => {
+test("a tag added while a node was down is present when that node becomes the master", async () => {
   const master = await leaderOf(agents, asked);
   const away = agents.find((agent) => agent !== master && agent !== asked) as AgentProcess;
   await away.stop("SIGKILL");
@@ -122,7 +122,7 @@ test("a tag that was acknowledged while a node was away is there when that node 
   expect(await client.job("DeleteClusterTags", [["kept"]])).toMatchObject({ status: "success" });
 });
 
-test("what it changes is there on every agent once its job has ended", async () => {
+test("a change is visible on every agent once its job has ended", async () => {
   const host = asked.name;
   expect(await client.job("CreateGroup", ["hall"], { alloc_policy: "last_resort" })).toMatchObject({
     status: "success",
@@ -146,7 +146,7 @@ test("what it changes is there on every agent once its job has ended", async () 
   });
 });
 
-/** How instances are, by their names. */
+/** Returns each instance's status and primary node, keyed by instance name. */
 async function instances(): Promise<Record<string, { status: string; pnode: string }>> {
   const all = (await client.call("GetInstances", [true])) as {
     name: string;
@@ -158,7 +158,7 @@ async function instances(): Promise<Record<string, { status: string; pnode: stri
 
 const SMALL = { beparams: { memory: 128, vcpus: 1 } };
 
-test("instances are made, and run", async () => {
+test("instances are created and start running", async () => {
   for (const [name, os] of [
     ["web1.test", "idle"],
     ["web2.test", "idle"],
@@ -184,7 +184,7 @@ test.each<[tool: string, says: RegExp, ...more: string[]]>([
   ["hinfo", /4 instances/],
   ["hcheck", /Cluster is healthy|rebalanc/i],
   ["hspace", /The cluster has 3 nodes/],
-  // As exporters run it.
+  // The `hspace` arguments that metrics exporters use.
   [
     "hspace",
     /HTS_ALLOC_INSTANCES=\d/,
@@ -200,7 +200,7 @@ test.each<[tool: string, says: RegExp, ...more: string[]]>([
   expect(`${stdout}${stderr}`, "what nodes have adds up").not.toContain("is missing");
 });
 
-test("an instance lives through all that can be done with it", async () => {
+test("instance lifecycle operations succeed", async () => {
   const name = "web1.test";
   const done = async (method: string, args: readonly unknown[], named: object = {}) =>
     expect(await client.job(method, args, named), method).toMatchObject({ status: "success" });
@@ -244,7 +244,7 @@ test("an instance lives through all that can be done with it", async () => {
   expect(await client.call("GetInstances")).toEqual([]);
 });
 
-test("Ganeti's own tool moves an instance to another cluster", async () => {
+test("Ganeti's move-instance moves an instance to another cluster", async () => {
   const there = await fleet.add(settings);
   await there.start();
   await formCluster([there]);
@@ -298,7 +298,7 @@ test("Ganeti's own tool moves an instance to another cluster", async () => {
   await there.stop();
 });
 
-test("a host comes by a token, and goes", async () => {
+test("a host joins with a token and is removed through /2/nodes", async () => {
   const { token } = (await asked.post("/2/nodes", { note: "for host-5" })).json as { token: string };
   const comer = await fleet.add();
   await comer.start();
@@ -313,7 +313,7 @@ test("a host comes by a token, and goes", async () => {
   expect(await client.call("GetNodes")).toEqual(["host-1", "host-2", "host-3"]);
 });
 
-test("networks and filters are kept by the client's own methods", async () => {
+test("the client manages networks and job filters", async () => {
   const done = async (method: string, args: readonly unknown[], named: object = {}) =>
     expect(await client.job(method, args, named), method).toMatchObject({ status: "success" });
   await done("CreateNetwork", ["front", "192.0.2.0/24"], { gateway: "192.0.2.1" });
@@ -356,13 +356,13 @@ test("a drained node does not vote, and a candidate takes over from the master",
   await asked.until("it votes again", async () => (await voters()).length === 3);
 });
 
-test("the first node of a cold start waits for the others as long as it takes", async () => {
+test("after a cold start, the first node keeps waiting for a quorum", async () => {
   const [first, ...others] = agents as [AgentProcess, ...AgentProcess[]];
   await Promise.all(agents.map((agent) => agent.stop("SIGKILL")));
   Object.assign(first.env, otherClock());
   await first.start();
   const tag = () => first.call("/2/tags?tag=cold", { method: "PUT", auth: AUTH });
-  // Ganeti's master gives up after one.
+  // Advance the clock five minutes; Ganeti's own master gives up after one minute.
   for (let minute = 0; minute < 5; minute += 1) {
     first.signal("SIGUSR2");
     expect((await tag()).status).toBe(503);

@@ -15,13 +15,13 @@ import { TestFleet, type AgentProcess } from "#test/support/agents.ts";
 import { mentioned } from "#test/support/manual.ts";
 import { ROOT } from "#test/tidy/files.ts";
 
-// Goal: whatever happens to the agents, what clients see is what one registry that does one thing at a time would show.
-// Method: clients at all agents write and read; agents are killed, stopped and woken up meanwhile; then the whole history is
-// judged. HISTORIES_SEED draws other choices; timing is never the same, so a failed history is kept in a file.
+// Checks that the registry is linearizable under faults. Clients read and write through all agents while agents are
+// killed, paused and resumed; the recorded history is then checked. `HISTORIES_SEED` changes the random choices. Timing
+// is not reproducible, so a failing history is saved to a file.
 
 const seed = Number(process.env["HISTORIES_SEED"] ?? 1);
 const CLIENTS = 6;
-/** Half a minute each on a machine that is not idle; a loaded one may take its time, for nothing here depends on it. */
+/** Generous timeout: a scenario takes about 30 s on a busy machine, and no assertion depends on speed. */
 const RUN_MS_MAX = 300_000;
 
 async function run(scenario: string, size: number, faults: (trial: Trial) => Promise<void>): Promise<void> {
@@ -39,7 +39,7 @@ async function run(scenario: string, size: number, faults: (trial: Trial) => Pro
     await faults(trial);
     await trial.finish();
   } catch (error) {
-    // Something did not come about. What clients saw until then may say why.
+    // The scenario did not complete. Check the history anyway, since it may explain why.
     trouble.push(String(error));
   }
   await clients.stop();
@@ -59,7 +59,7 @@ async function run(scenario: string, size: number, faults: (trial: Trial) => Pro
 }
 
 test(
-  "three agents: the leader is killed, the next one deposed in its sleep, a follower stopped, a leader left alone",
+  "three agents stay linearizable when leaders are killed, paused or isolated and a follower is paused",
   { timeout: RUN_MS_MAX },
   async () => {
     await run(
@@ -81,7 +81,7 @@ test(
 );
 
 test(
-  "five agents: leader and follower are stopped together, then the leader is killed",
+  "five agents stay linearizable when the leader and a follower are paused, then the leader is killed",
   { timeout: RUN_MS_MAX },
   async () => {
     await run("5 agents: leader and follower asleep; leader killed", 5, async (trial) => {

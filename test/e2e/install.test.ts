@@ -13,16 +13,16 @@ import { freePorts } from "#test/support/free-port.ts";
 const ROOT = new URL("../..", import.meta.url).pathname;
 const run = promisify(execFile);
 
-/** The machine's own Node and npm, as somebody has them who installs muster: nothing of this checkout. */
+/** An end user's environment: the system's Node and npm, and nothing from this checkout. */
 const env = {
   HOME: process.env["HOME"],
   PATH: "/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin",
-  // A registry that does not answer holds nothing up: what is needed of it `npm ci` has left in the cache.
+  // Do not stall on an unreachable npm registry; `npm ci` has already cached the required packages.
   npm_config_prefer_offline: "true",
   npm_config_fetch_retries: "1",
   npm_config_fetch_timeout: "20000",
 };
-/** The Node that comes with muster. From the registry it would be left out in silence when it cannot be had. */
+/** Local path of muster's bundled Node package. npm would silently skip it if the download failed. */
 const NODE = join(ROOT, "node_modules", `node-linux-${process.arch}`);
 
 async function packed(folder: string): Promise<string> {
@@ -31,7 +31,7 @@ async function packed(folder: string): Promise<string> {
     { readonly filename: string; readonly files: readonly { readonly path: string }[] },
   ];
   const left = files.map(({ path }) => path).filter((path) => /^(agent|shared|test)\/|\.ts$/.test(path));
-  expect(left).toEqual([]); // The bundle, no sources.
+  expect(left).toEqual([]); // The package contains the bundle but no sources.
   return join(folder, filename);
 }
 
@@ -42,37 +42,40 @@ async function committed(): Promise<string> {
 test.each([
   ["a package", packed],
   ["a git URL", committed],
-])("npm installs muster from %s, and it forms a cluster from any folder", async (_what, source) => {
-  await using dir = await mkdtempDisposable(join(tmpdir(), "muster-install-"));
-  const spec = await source(dir.path);
-  await run("npm", ["install", "--no-audit", "--no-fund", "--prefix", dir.path, spec, NODE], { env });
+])(
+  "npm installs muster from %s, and `muster dev` forms a cluster from any directory",
+  async (_what, source) => {
+    await using dir = await mkdtempDisposable(join(tmpdir(), "muster-install-"));
+    const spec = await source(dir.path);
+    await run("npm", ["install", "--no-audit", "--no-fund", "--prefix", dir.path, spec, NODE], { env });
 
-  const port = await freePorts("127.0.0.1", 2);
-  const muster = join(dir.path, "node_modules/.bin/muster");
-  const cluster = join(dir.path, "cluster");
-  const child = spawn(muster, ["dev", "--dir", cluster, "--base-port", String(port)], {
-    cwd: "/",
-    env,
-    stdio: ["ignore", "pipe", "inherit"],
-  });
-  const said: string[] = [];
-  try {
-    for await (const line of createInterface(child.stdout)) {
-      said.push(line);
-      if (line.includes("Ctrl-C stops all")) break;
+    const port = await freePorts("127.0.0.1", 2);
+    const muster = join(dir.path, "node_modules/.bin/muster");
+    const cluster = join(dir.path, "cluster");
+    const child = spawn(muster, ["dev", "--dir", cluster, "--base-port", String(port)], {
+      cwd: "/",
+      env,
+      stdio: ["ignore", "pipe", "inherit"],
+    });
+    const said: string[] = [];
+    try {
+      for await (const line of createInterface(child.stdout)) {
+        said.push(line);
+        if (line.includes("Ctrl-C stops all")) break;
+      }
+      expect(said.filter((line) => /^muster-\d .* alive /.test(line))).toHaveLength(3);
+      const { username, password } = JSON.parse(
+        await readFile(join(cluster, "credentials.json"), "utf8"),
+      ) as Record<"username" | "password", string>;
+      const { stdout } = await run("curl", [
+        "-sku",
+        `${username}:${password}`,
+        `https://127.0.0.2:${port}/muster/v1/members`,
+      ]);
+      expect(stdout).toContain("muster-3");
+    } finally {
+      child.kill("SIGTERM");
+      await once(child, "exit");
     }
-    expect(said.filter((line) => /^muster-\d .* alive /.test(line))).toHaveLength(3);
-    const { username, password } = JSON.parse(
-      await readFile(join(cluster, "credentials.json"), "utf8"),
-    ) as Record<"username" | "password", string>;
-    const { stdout } = await run("curl", [
-      "-sku",
-      `${username}:${password}`,
-      `https://127.0.0.2:${port}/muster/v1/members`,
-    ]);
-    expect(stdout).toContain("muster-3");
-  } finally {
-    child.kill("SIGTERM");
-    await once(child, "exit");
-  }
-});
+  },
+);

@@ -16,12 +16,12 @@ import { typedOn } from "#test/support/typed.ts";
 
 const COUNT = 8;
 const HAS_CONTAINERS = WITHOUT_CONTAINERS === null;
-/** What a container runs: it counts its lives on its disk. */
+/** Container command that counts its boots in a file on its disk. */
 const COUNTER = 'echo >>/lives; fsync /lives /; echo "life $(wc -l </lives)"; exec sleep 100088';
 
 let fleet: TestFleet;
 let agents: AgentProcess[] = [];
-/** Where programs note down that they have begun, and the disks that all hosts share. */
+/** Temporary directory for the log of instance starts and for the storage shared by all hosts. */
 let folder: string;
 
 beforeAll(async () => {
@@ -59,7 +59,7 @@ afterAll(async () => {
   await rm(folder, { recursive: true });
 });
 
-/** Leads, and another one. */
+/** Returns the leader and one other agent. */
 async function leaderAndOther(): Promise<readonly [AgentProcess, AgentProcess]> {
   const leader = await leaderOf(agents);
   return [leader, agents.find((agent) => agent !== leader) as AgentProcess];
@@ -71,7 +71,7 @@ async function deleteAll(agent: AgentProcess): Promise<void> {
   await agent.until("all are gone", async () => (await agent.get("/2/instances")).json?.length === 0);
 }
 
-/** A container, once that host has taken it. */
+/** Creates a container, first waiting until a dry run of the creation succeeds. */
 async function makeBox(name: string, asked: AgentProcess, wish: object): Promise<ClusterGuest> {
   const box = new ClusterGuest(name, agents);
   box.asked = asked;
@@ -90,7 +90,7 @@ async function makeBox(name: string, asked: AgentProcess, wish: object): Promise
   return box;
 }
 
-/** `muster instances console`, once it has shown that. */
+/** Starts `muster instances console` and waits until it prints `text`. */
 async function atConsole({ name, asked }: ClusterGuest, text: string) {
   const args = [MUSTER, "instances", "console", name, "--url", `unix:${asked.socketPath}`];
   const child = spawn(process.execPath, args, { stdio: ["ignore", "pipe", "pipe"] });
@@ -103,7 +103,7 @@ async function atConsole({ name, asked }: ClusterGuest, text: string) {
   return { leave: () => child.kill("SIGINT"), all: closed.then(() => said) };
 }
 
-/** What the manual says to do with the instances `anew` and `gone` of a host that never returns. */
+/** Follows the manual for a permanently lost host: recreates one of its instances and deletes another. */
 async function giveUp(host: AgentProcess, asked: AgentProcess): Promise<void> {
   await asked.until(
     "it is missed",
@@ -119,12 +119,12 @@ async function giveUp(host: AgentProcess, asked: AgentProcess): Promise<void> {
   expect((await asked.get("/2/instances/gone")).status).toBe(404);
 }
 
-test("those that are being made when the leader is killed are each made once, by jobs that end once", async () => {
+test("each instance is created exactly once when the leader is killed during creation", async () => {
   const [leader, other] = await leaderAndOther();
   const wish = { __version__: 1, mode: "create", os_type: "one", disk_template: "file" };
   const names = Array.from({ length: COUNT }, (_, i) => `web${i}`);
   for (const [i, name] of names.entries()) {
-    // One after the other: the leader dies while the hosts are at work on some of them.
+    // Submit sequentially, so that the leader dies while hosts are still creating some instances.
     if (i === COUNT / 2) void leader.stop("SIGKILL");
     await other.until(`${name} is asked for`, async () => {
       const body = { ...wish, instance_name: name, disks: [{ size: 1024 }], nics: [{}] };
@@ -132,7 +132,7 @@ test("those that are being made when the leader is killed are each made once, by
     });
   }
   await leader.start();
-  // One whose answer was lost was asked for again: its second job finds it there.
+  // A request whose response was lost was retried; its second job fails because the instance exists.
   const jobs = async () => (await other.get("/2/jobs?bulk=1")).json as { readonly status: string }[];
   await other.until("all jobs have ended", async () =>
     (await jobs()).every(({ status }) => status === "success" || status === "error"),
@@ -147,7 +147,7 @@ test("those that are being made when the leader is killed are each made once, by
   await deleteAll(other);
 });
 
-test("one whose disks all hosts share goes on elsewhere when its host fails, with its disks", async () => {
+test("an instance on shared storage fails over with its disks", async () => {
   const [leader, asked] = await leaderAndOther();
   const templates = { "disk-templates": ["diskless", "file", "sharedfile"] };
   const { status } = await asked.call("/2/modify", {
@@ -171,17 +171,17 @@ test("one whose disks all hosts share goes on elsewhere when its host fails, wit
   const disks = join(folder, "shared", uuid as string);
   const [name] = (await readdir(disks)).filter((one) => one.startsWith("disk-"));
   await writeFile(join(disks, String(name)), "precious", { flag: "r+" });
-  // A container goes the same way meanwhile. Two of it would mount one disk.
+  // A container fails over at the same time. It must never run twice, or both would mount the same disk.
   const box = HAS_CONTAINERS && (await makeBox("box", asked, { ...wish, os_type: "box" }));
   if (box) (await atConsole(box, "life 1")).leave();
-  // These wait for their host, until an operator gives it up.
+  // Instances with local disks wait for their host until an operator abandons it.
   for (const own of ["anew", "gone"])
     await typedOn(
       asked,
       `muster instances create ${own} --system one --disk 1G --disk-template file --on ${host.name}`,
     );
   await host.stop("SIGKILL");
-  // Meanwhile, as that waits for the same fence.
+  // Abandon the host concurrently with the failover, since both wait for the same fence.
   const givenUp = giveUp(host, asked);
   givenUp.catch(() => undefined);
   if (box) {

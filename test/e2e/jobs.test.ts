@@ -7,23 +7,24 @@ import { LEVEL_KNOWN } from "#shared/registry/level.ts";
 import type { Job } from "#shared/contract/jobs.ts";
 import { formCluster, leaderOf, TestFleet, type AgentProcess } from "#test/support/agents.ts";
 
-// Real agents with jobs that have every kind of step: see working-agent.ts. After each change of a job, one by one, and in virtual time: the unit tests.
+// Runs jobs with every step type on real agents (see working-agent.ts). Unit tests cover a leader failure after each
+// individual job transition, in virtual time.
 
 const MAIN = new URL("working-agent.ts", import.meta.url).pathname;
-/** When the leader is killed: while the job waits, and as soon as it goes on. */
+/** Points at which the leader is killed: while the job waits on a condition, and just after it resumes. */
 const MOMENTS = ["waits for go", "goes", "waits for end", "ends"] as const;
 
 const thingsOn = async ({ dir }: AgentProcess): Promise<string[]> =>
   (await readFile(join(dir, "made"), "utf8").catch(() => "")).split("\n");
 
 test(
-  "a job goes on in whichever step the leader is killed, and ends once",
+  "a job completes exactly once, whichever step the leader is killed in",
   { timeout: 600_000 },
   async () => {
     await using fleet = await TestFleet.create({ main: MAIN });
     const agents: AgentProcess[] = [];
     for (let n = 1; n <= 3; n += 1) {
-      // From its sources an agent starts slowly; all after the first find them compiled.
+      // Agents start slowly from source, so they share a compile cache that the first one fills.
       const agent = await fleet.add({ NODE_COMPILE_CACHE: join(fleet.root, "compiled") });
       await agent.start();
       agents.push(agent);

@@ -10,7 +10,7 @@ import { Released } from "#test/support/released.ts";
 
 import { membersOf } from "./cluster-view.ts";
 
-// The ways to join without a password, with real agents. They log all they can, and none of it may be a secret.
+// Tests joining by token and by client certificate. Agents log at trace level and must log no secrets.
 
 let fleet: TestFleet;
 beforeEach(async () => {
@@ -54,7 +54,7 @@ function joinWith(agent: AgentProcess, credentials: object, nodes: readonly Agen
   });
 }
 
-/** Waits for the attempt to fail, and answers with what is told. */
+/** Waits for the join to fail and returns the bootstrap status. */
 async function failed(
   agent: AgentProcess,
 ): Promise<{ error_code: string; error_details: { message: string } }> {
@@ -62,7 +62,7 @@ async function failed(
   return answer.json.bootstrap_status as never;
 }
 
-test("a token lets one host in and no second one; it stands in no log, at whatever level", async () => {
+test("a join token admits only one host and is never logged", async () => {
   const first = await founder();
   const { id, token } = await newToken(first);
   const [second, third] = [await fresh(), await fresh()];
@@ -112,7 +112,7 @@ test("a token lets one host in and no second one; it stands in no log, at whatev
   }
 });
 
-test("an administrator's certificate lets hosts in, by an agent that proves itself by the same authority", async () => {
+test("an administrator's certificate admits a host through an agent certified by the same CA", async () => {
   const root = await issue({ name: "root", ca: true });
   const admin = await issue({ name: "admin@example.com", issuer: root, keys: "rsa" });
   const stranger = await issue({
@@ -146,7 +146,7 @@ test("an administrator's certificate lets hosts in, by an agent that proves itse
   await second.untilState("completed");
   expect(await membersOf(first)).toHaveLength(2);
 
-  // The second agent's own certificate is nobody's: who wants a proof gets none from it.
+  // The second agent's certificate is not from `trusted_ca`, so a join through that agent fails.
   const third = await fresh();
   await joinWith(third, shown, [second]);
   expect(await failed(third)).toMatchObject({
@@ -160,7 +160,7 @@ test("an administrator's certificate lets hosts in, by an agent that proves itse
   for (const agent of [first, second, third]) expect(agent.output).not.toContain(line);
 });
 
-test("agents of before and of today let each other in by certificate, within its authorities' bounds", async () => {
+test("old and new agents admit each other by certificate, and CA path length limits are enforced", async () => {
   await using released = await Released.unpack();
   const root = await issue({ name: "root", ca: true });
   const admin = await issue({ name: "admin@example.com", issuer: root });

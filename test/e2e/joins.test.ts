@@ -4,7 +4,8 @@ import { leaderOf, TestFleet, untilVoters, type AgentProcess } from "#test/suppo
 
 import { membersOf, stepsOf, untilWhole } from "./cluster-view.ts";
 
-// Hosts that join when it is least convenient. Whoever says `completed` must hold the registry, and whatever broke off blocks nobody.
+// Tests joins under concurrency and crashes. A host that reports `completed` must hold the registry, and an interrupted
+// join must not block others.
 
 const CREDENTIALS = { username: "admin@example.com", password: "correct horse battery" };
 const STEPS = ["preflight", "contact", "authenticate", "admit", "catch_up"] as const;
@@ -21,7 +22,7 @@ afterEach(async () => {
 
 const at = (agents: readonly AgentProcess[], index: number): AgentProcess => agents[index] as AgentProcess;
 
-/** A cluster that holds something: the zone `before`, which every newcomer must know. */
+/** Forms a cluster with a zone named `before`, which every joining host must receive. */
 async function clusterOf(size: number): Promise<AgentProcess[]> {
   const agents = await fleet.formed(size);
   expect((await at(agents, 0).post("/api/v1/zone", { name: "before" })).status).toBe(200);
@@ -30,12 +31,12 @@ async function clusterOf(size: number): Promise<AgentProcess[]> {
 
 async function fresh(count: number): Promise<AgentProcess[]> {
   const agents = await Promise.all(Array.from({ length: count }, () => fleet.add()));
-  // As many at once as a small machine starts in time.
+  // Start two agents at a time, so that a small machine does not time out.
   for (let i = 0; i < count; i += 2) await Promise.all(agents.slice(i, i + 2).map((agent) => agent.start()));
   return agents;
 }
 
-/** As an operator's script would: several addresses, and some patience. */
+/** Requests a join with several addresses and with retries, as an operator's script would. */
 async function join(joiner: AgentProcess, sponsors: readonly AgentProcess[], retries = 30): Promise<void> {
   const nodes = sponsors.map(({ address, apiPort }) => `${address}:${apiPort}`);
   const body = {
@@ -48,7 +49,7 @@ async function join(joiner: AgentProcess, sponsors: readonly AgentProcess[], ret
   expect((await joiner.post("/v1/bootstrap/join_cluster", body)).status).toBe(200);
 }
 
-/** Waits for `completed`; in that moment it must be a member by its own copy, with all that was there before. */
+/** Waits for `completed`, then asserts that the joiner's registry has its membership and the earlier data. */
 async function untilJoined(joiner: AgentProcess): Promise<void> {
   await joiner.untilState("completed");
   const zones = await joiner.get("/api/v1/zone");
@@ -56,7 +57,7 @@ async function untilJoined(joiner: AgentProcess): Promise<void> {
   expect((await membersOf(joiner)).map(({ name }) => name)).toContain(joiner.name);
 }
 
-/** Asks without a pause until this step has begun, or the attempt is over. */
+/** Polls until the bootstrap step has started or the join has ended. */
 async function untilStep(joiner: AgentProcess, step: string): Promise<void> {
   await joiner.until(`has begun ${step}`, async () => {
     const { state, steps } = await stepsOf(joiner);
@@ -68,7 +69,7 @@ async function uidsOf(agent: AgentProcess): Promise<number[]> {
   return (await membersOf(agent)).map(({ uid }) => uid).toSorted((a, b) => a - b);
 }
 
-test("ten hosts that are told to join at once all get in, each with a uid of its own", async () => {
+test("ten hosts join concurrently and get distinct uids", async () => {
   const cluster = await clusterOf(1);
   const joiners = await fresh(10);
   await Promise.all(joiners.map((joiner) => join(joiner, cluster)));
@@ -78,7 +79,7 @@ test("ten hosts that are told to join at once all get in, each with a uid of its
 });
 
 describe("a cluster of three", () => {
-  test("a join while one of the voters is dead, and one while the leader dies", async () => {
+  test("admits a host while a voter is down, and while the leader is killed", async () => {
     const cluster = await clusterOf(3);
     const leader = await leaderOf(cluster);
     const [dead, sponsor] = cluster.filter((agent) => agent !== leader) as [AgentProcess, AgentProcess];
@@ -97,7 +98,7 @@ describe("a cluster of three", () => {
     expect(await uidsOf(leader)).toEqual([1, 2, 3, 4, 5]);
   });
 
-  test("a joiner is killed at each step; it joins in the end, and so does the next one", async () => {
+  test("admits a joiner that is killed at any step, and later joiners", async () => {
     const cluster = await clusterOf(3);
     const joiners = await fresh(STEPS.length);
     const began: string[] = [];
@@ -113,7 +114,7 @@ describe("a cluster of three", () => {
       if (state === "error") await join(joiner, [at(cluster, (i + 1) % 3)]);
       await untilJoined(joiner);
     }
-    // It asks as fast as it can, so that most kills hit the step that is meant.
+    // Polling is fast enough that most kills hit the intended step.
     expect(new Set(began).size).toBeGreaterThan(1);
     const [next] = (await fresh(1)) as [AgentProcess];
     await join(next, [at(cluster, 0)], 0);
@@ -123,7 +124,7 @@ describe("a cluster of three", () => {
     expect(new Set(uids).size).toBe(uids.length);
   });
 
-  test("the sponsor is killed at each step; the joiner gets in through another member", async () => {
+  test("admits a joiner through another member when its sponsor is killed at any step", async () => {
     const cluster = await clusterOf(3);
     const steps = STEPS.slice(1);
     const joiners = await fresh(steps.length);
@@ -131,7 +132,7 @@ describe("a cluster of three", () => {
       const joiner = at(joiners, i);
       const sponsor = at(cluster, i % 3);
       const others = cluster.filter((agent) => agent !== sponsor);
-      // It would ask all at once and take the first that answers: the others come later.
+      // The joiner uses the first member that responds, so list the intended sponsor first.
       await join(joiner, [sponsor, ...others]);
       await untilStep(joiner, step);
       await sponsor.stop("SIGKILL");

@@ -24,9 +24,9 @@ import { formCluster, TestFleet, untilDone, type AgentProcess } from "#test/supp
 
 // The rule for every listening port: each request has a deadline and a work budget, and each address a share of the connections.
 
-/** The agent's limit of open files, which makes the proxy small enough to fill. */
+/** The agent's open file limit, low enough that a test can exhaust the database proxy's connections. */
 const FILES_MAX = 5000;
-/** Each costly input is sent on so many connections at once. Together they may use this much processor time and memory. */
+/** Number of connections that send each expensive input at once. They share the CPU and memory budget. */
 const SENDERS = 8;
 const CPU_MS_MAX = 2000;
 const MEMORY_MIB_MAX = 150;
@@ -35,16 +35,16 @@ const LONG = { timeout: 90_000, interval: 100 };
 
 interface Port {
   readonly name: string;
-  /** The source file that opens it. */
+  /** The source file that opens the port. */
   readonly file: string;
   readonly numbers: () => readonly number[];
   readonly isTls?: true;
-  /** The client certificate of an ordinary request. Strangers have none. */
+  /** Client certificate for the legitimate probe request. Abusive connections present none. */
   readonly identity?: () => Identity;
   readonly connectionsMax: number;
-  /** An ordinary request, and part of its response. Texts hold one byte per character. */
+  /** A valid request and a substring of its response, both Latin-1 encoded. */
   readonly probe: readonly [request: string, response: string];
-  /** Beginnings of requests that are then continued forever, byte by byte. */
+  /** Request prefixes that the test extends byte by byte without ever completing them. */
   readonly unfinished: readonly string[];
   readonly costly: readonly string[];
 }
@@ -138,7 +138,7 @@ const PORTS: readonly Port[] = [
   },
 ];
 
-/** Source files that make a server which the table cannot drive, and why. */
+/** Source files that create a server not covered by `PORTS`, with the reason for each exemption. */
 const EXEMPT: Readonly<Record<string, string>> = {
   "agent/cli/console.ts": "the command line, on loopback",
   "agent/cli/dev/layout.ts": "only checks that a port is free",
@@ -207,7 +207,7 @@ async function startImport(): Promise<number> {
   return port;
 }
 
-/** The TCP sockets that listen on this machine. */
+/** Returns the listening TCP sockets on this machine. */
 function listening(): { readonly host: string; readonly port: number; readonly pid: number }[] {
   const found = execFileSync("ss", ["-Hltnp"], { encoding: "utf8" }).matchAll(/(\S+):(\d+) .*pid=(\d+)/g);
   return [...found].map(([, host = "", port, pid]) => ({ host, port: Number(port), pid: Number(pid) }));
@@ -217,14 +217,17 @@ function pidOf({ numbers }: Port): number | undefined {
   return listening().find(({ host, port }) => host === agent.address && port === numbers()[0])?.pid;
 }
 
-/** proc(5). */
+/** Returns a process's main-thread user CPU time and peak memory from /proc; see proc(5). */
 function usageOf(pid: number | undefined): { readonly cpuMs: number; readonly peakMib: number } {
   const fields = readFileSync(`/proc/${pid}/task/${pid}/stat`, "utf8").replace(/.*\) /, "").split(" ");
   const [, peakKib] = /VmHWM:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, "utf8")) ?? [];
   return { cpuMs: Number(fields[11]) * 10, peakMib: Number(peakKib) / 1024 };
 }
 
-/** `from`: a host of the fleet's network. By default the system chooses the address, which is much faster. */
+/**
+ * Connects to the port. `from` selects a source address in the fleet's network; by default the kernel chooses one,
+ * which is much faster.
+ */
 function dial({ numbers }: Port, { from = 0, isTls = false } = {}, tls?: ConnectionOptions): Socket {
   const to = {
     host: agent.address,
@@ -240,7 +243,7 @@ function dial({ numbers }: Port, { from = 0, isTls = false } = {}, tls?: Connect
 
 const closed = (socket: Socket) => new Promise((resolve) => socket.resume().once("close", resolve));
 
-/** From an address that sends nothing else. */
+/** Asserts that the port responds to a probe from an otherwise unused source address. */
 async function expectServed(port: Port): Promise<void> {
   const socket = dial(port, { ...port, from: 101 }, port.identity?.());
   socket.write(port.probe[0], "latin1");
@@ -249,7 +252,7 @@ async function expectServed(port: Port): Promise<void> {
   expect(String(response)).toContain(port.probe[1]);
 }
 
-test("the table has every port that is open, and every source file that can open one", () => {
+test("PORTS covers every open port and every source file that can open one", () => {
   const pids = new Set(PORTS.map(pidOf));
   const open = listening().flatMap(({ pid, port }) => (pids.has(pid) ? [port] : []));
   expect(new Set(open)).toEqual(new Set(PORTS.flatMap(({ numbers }) => numbers())));
@@ -277,12 +280,12 @@ describe("costly input stays within the budget", () => {
   });
 });
 
-describe("an address that tries to take all connections leaves some for others", () => {
+describe("one address cannot exhaust a port's connections", () => {
   test.each(PORTS)("$name", async (port) => {
     const held: Socket[] = [];
     onTestFinished(() => held.forEach((socket) => socket.resetAndDestroy()));
     while (held.length < port.connectionsMax) {
-      // Fewer than the listen backlog, which the probe then drains.
+      // Keep each batch below the listen backlog; waiting for the probe then drains the backlog.
       const batch = Array.from({ length: 256 }, () => dial(port));
       held.push(...batch);
       await Promise.allSettled(batch.map((socket) => once(socket, "connect")));

@@ -12,17 +12,17 @@ import { readConfig } from "#agent/config/read.ts";
 import { call, type Answer } from "#test/support/http.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
-// One whole agent in this process, so that it can be seen what goes on in it. Every part that works by itself does so on a beat of the
-// clock: a part that nobody closed is one whose beat goes on, and after each change of its key an agent would have one more of them.
+// Runs a full agent in-process to inspect its timers. Every background component uses a periodic timer, so a timer
+// still active after shutdown reveals a component that would leak on each peer key change.
 
-/** Beats that go on: the period, and who began it. */
+/** Active periodic timers, with the interval and the call site that started each. */
 const beats = new Map<object, { readonly ms: number; readonly from: string }>();
-/** The member's. */
+/** Log of the `member` agent. */
 const log = new RecordingLog();
 let dir: string;
 let member: RunningAgent;
 
-/** Starts the agent that keeps its data and its socket in this folder. */
+/** Starts an agent whose data and socket are in the subdirectory `name`. */
 async function start(name: string, log = new RecordingLog()): Promise<RunningAgent> {
   const file = join(dir, `${name}.json`);
   const settings = {
@@ -77,17 +77,17 @@ afterAll(async () => {
   await rm(dir, { recursive: true });
 });
 
-test("raft.tick_ms: its consensus ticks at that pace", () => {
+test("raft.tick_ms sets the consensus tick interval", () => {
   expect([...beats.values()].map(({ ms }) => ms)).toContain(125);
 });
 
-test("the cluster knows in which folder its unix socket lies", async () => {
+test("the registry records the directory of the Unix socket", async () => {
   const backup = await api("member", "/muster/v1/backup");
   expect(backup.text).toContain(`"socket_directory":"${join(dir, "member/run")}"`);
 });
 
-test("a join that is under way when it stops is undone, and the next life says so", async () => {
-  // Takes the call and says nothing.
+test("stopping aborts a join in progress, and the error is reported after a restart", async () => {
+  // This server accepts connections but never responds.
   const mute = createServer();
   mute.listen(0, "127.0.0.1");
   await once(mute, "listening");
@@ -109,7 +109,7 @@ test("a join that is under way when it stops is undone, and the next life says s
   });
 });
 
-test("it starts anew and stops without leaving anything behind that goes on", async () => {
+test("restarting and stopping leaks no timers", async () => {
   const anew = await member.startAnew();
   expect((await api("member", "/api/v1/zone?consistency=linearizable")).status).toBe(200);
   await anew.stop();

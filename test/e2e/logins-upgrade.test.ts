@@ -8,7 +8,7 @@ import { Released } from "#test/support/released.ts";
 
 import { membersOf } from "./cluster-view.ts";
 
-// Logins that agents of 0.1.0 have stored in clear text, while these are replaced one by one.
+// Tests a rolling upgrade from 0.1.0, which stored database logins in plaintext.
 
 const PASSWORD = "m4rk3r-0f-a-s3cret-th4t-was-r3ad4ble";
 const stack = new AsyncDisposableStack();
@@ -32,7 +32,7 @@ async function shown(agent: AgentProcess): Promise<Shown> {
   return Object.values((json?.data ?? {}) as Record<string, Shown>)[0] ?? {};
 }
 
-test("they are the same at every agent before, meanwhile and afterwards; then no file of a store has them", async () => {
+test("logins stay readable during the upgrade, and no store file holds plaintext afterwards", async () => {
   const [first, second, third] = agents;
   const uuid = (await membersOf(first))[0]?.uuid ?? "";
   path = `/api/v1/registry/node/${uuid}`;
@@ -61,7 +61,7 @@ test("they are the same at every agent before, meanwhile and afterwards; then no
     await agent.until("has no login in clear text left", async () => (await filesWith(agent)).length === 0);
   }
   await second.untilSaid("no login in clear text is left");
-  // A restart finds nothing left to do.
+  // A restart does not repeat the plaintext cleanup.
   await second.stop();
   await second.start();
   await second.until("shows the login", async () => "user" in (await shown(second)));

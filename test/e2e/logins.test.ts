@@ -10,12 +10,12 @@ import { RecordingLog } from "#test/support/recording-log.ts";
 import { burn, membersOf, untilOver, untilWhole } from "./cluster-view.ts";
 import { untilSnapshot } from "./upgrades.ts";
 
-// Logins of nodes, from the request that brings them to the last host of the cluster. Tests run in order.
+// Tests the encryption of database logins, from the API request to every host's disk. Tests run in order.
 
 const PASSWORD = "m4rk3r-0f-a-s3cret-th4t-is-n0where";
 const LOGINS = { user: `shop:${PASSWORD}`, repl_user: `copier:${PASSWORD}` };
 const MASKED = { user: "shop:********", repl_user: "copier:********" };
-/** Stored as it is: shows that the search finds what is there. */
+/** A marker stored unencrypted, as a positive control for the plaintext search. */
 const URI = "a-place-th4t-is-ev3rywhere:3301";
 const VIEWER = { email: "eve@example.com", password: "a password of hers", role: "db_viewer", name: "Eve" };
 
@@ -29,7 +29,7 @@ beforeAll(async () => {
 });
 afterAll(() => fleet[Symbol.asyncDispose]());
 
-/** What an agent says of the node, once it can. */
+/** Returns the node's record from the agent, retrying on 503. */
 async function shown(agent: AgentProcess, auth?: string): Promise<unknown> {
   const path = `/api/v1/registry/node/${uuid}`;
   let node: unknown;
@@ -43,7 +43,7 @@ async function shown(agent: AgentProcess, auth?: string): Promise<unknown> {
   return node;
 }
 
-test("an administrator reads them in full at another agent, a viewer without the passwords", async () => {
+test("other agents show logins in full to an administrator and masked to a viewer", async () => {
   const [first, second, third] = agents;
   uuid = (await membersOf(first))[0]?.uuid ?? "";
   expect((await first.post("/api/v1/zone", { name: "zone" })).status).toBe(200);
@@ -59,14 +59,14 @@ test("an administrator reads them in full at another agent, a viewer without the
   }
 });
 
-test("the same login again is no change", async () => {
+test("resubmitting the same login stages no change", async () => {
   const [, second] = agents;
   const path = `/api/v1/registry/node/${uuid}`;
   expect((await second.call(path, { method: "PUT", auth: AUTH, body: LOGINS })).status).toBe(200);
   expect((await second.get("/api/v1/version/diff")).json.data.changes).toEqual([]);
 });
 
-test("a host that joins reads them", async () => {
+test("a newly joined host can read the logins", async () => {
   const [sponsor] = agents;
   const fourth = await fleet.add();
   await fourth.start();
@@ -76,7 +76,7 @@ test("a host that joins reads them", async () => {
   await untilWhole(sponsor, 4);
 });
 
-test("no file of any host holds a password, nor does a log or a backup", async () => {
+test("no file, log or backup contains a plaintext password", async () => {
   await untilSnapshot(agents);
   const [asked] = agents;
   const { text: backup } = await asked.get("/muster/v1/backup");
@@ -93,11 +93,11 @@ test("no file of any host holds a password, nor does a log or a backup", async (
   await Promise.all(fleet.agents.map((agent) => agent.start()));
 });
 
-test("after a restart of all, everybody reads them", async () => {
+test("every agent can read the logins after a full restart", async () => {
   for (const agent of fleet.agents) expect(await shown(agent)).toMatchObject(LOGINS);
 });
 
-test("a host that leaves keeps no key, and the others encrypt all logins with another one", async () => {
+test("a leaving host deletes its keys, and the cluster re-encrypts all logins with a new key", async () => {
   const [stays] = agents;
   const goes = fleet.agents[3] as AgentProcess;
   await untilWhole(stays, 4);
@@ -110,14 +110,14 @@ test("a host that leaves keeps no key, and the others encrypt all logins with an
     const { text } = await stays.get("/muster/v1/backup");
     return text.includes(".cluster") && !text.includes(former.replace(".key", ""));
   });
-  // Old backups need the old key.
+  // The old encryption key is retained because old backups need it.
   for (const agent of agents) {
     expect(await keysOf(agent)).toEqual(expect.arrayContaining([former]));
     expect(await shown(agent)).toMatchObject(LOGINS);
   }
 });
 
-test("the host that recovers a lost cluster reads them, and takes new ones", async () => {
+test("a host that recovers the cluster can read and update logins", async () => {
   const [survivor, ...lost] = fleet.agents as [AgentProcess, ...AgentProcess[]];
   await untilWhole(survivor, 3);
   await Promise.all(lost.map(burn));
@@ -133,7 +133,7 @@ test("the host that recovers a lost cluster reads them, and takes new ones", asy
   expect(await shown(survivor)).toMatchObject({ ...LOGINS, ...other });
 });
 
-test("a backup on an empty host needs the key: without it, a login is neither shown nor replaced by another", async () => {
+test("after recovery from a backup on an empty host, logins are unreadable until the key is restored", async () => {
   const [survivor] = fleet.agents as [AgentProcess];
   const { text: saved } = await survivor.get("/muster/v1/backup");
   await survivor.stop();
@@ -143,7 +143,7 @@ test("a backup on an empty host needs the key: without it, a login is neither sh
   await empty.start();
   const recovered = await untilOver(empty, "recover_cluster", { recovery_filename: file });
   expect(recovered).toMatchObject({ state: "completed" });
-  // The new host has the place of the former one, and its node.
+  // The new host replaces the old member and inherits its node.
   uuid = (await membersOf(empty)).find(({ name }) => name === empty.name)?.uuid ?? "";
   const path = `/api/v1/registry/node/${uuid}`;
   await empty.until("names the nodes whose logins cannot be read", async () => {
@@ -166,7 +166,7 @@ function keysOf({ dir }: AgentProcess): Promise<string[]> {
   return readdir(join(dir, "login-keys")).catch(() => []);
 }
 
-/** Files below the folder that contain the text. */
+/** Returns the files under `dir` that contain `text`. */
 async function filesWith(dir: string, text: string): Promise<string[]> {
   const found: string[] = [];
   for (const file of await readdir(dir, { recursive: true, withFileTypes: true })) {
@@ -176,7 +176,7 @@ async function filesWith(dir: string, text: string): Promise<string[]> {
   return found;
 }
 
-/** Log and snapshot of an agent that does not run, as they are before they are compressed. */
+/** Returns a stopped agent's registry snapshot and log entries as uncompressed text. */
 async function storedBy(agent: AgentProcess): Promise<string> {
   await using stores = await openStores(join(agent.dir, "store"), { log: new RecordingLog() });
   const held = await stores.held();

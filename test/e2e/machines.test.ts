@@ -14,7 +14,8 @@ import { makeGuest, WITHOUT_GUESTS } from "#test/support/guest.ts";
 import { ClusterGuest } from "#test/support/machine-cluster.ts";
 import { WebManager } from "#test/support/web-manager.ts";
 
-// Real guests in a cluster of three agents. What a network does to a migration is in test/netns/machines.test.ts.
+// Tests real VMs in a cluster of three agents. Migration under network faults is covered by
+// test/netns/machines.test.ts.
 
 const SLOW = { timeout: 120_000, interval: 200 };
 
@@ -26,7 +27,7 @@ const others = (...but: readonly AgentProcess[]) =>
   agents.filter((one) => !but.includes(one)) as [AgentProcess, AgentProcess];
 const flags = (agent: AgentProcess) => ["--url", `unix:${agent.socketPath}`];
 
-/** `muster instances console`, with what it has printed. */
+/** Starts `muster instances console` and collects its output. */
 function atConsole(agent: AgentProcess, ...args: string[]) {
   const child = spawn(process.execPath, [MUSTER, "instances", "console", ...args, ...flags(agent)]);
   let said = "";
@@ -55,9 +56,9 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
     await rm(folder, { recursive: true });
   });
 
-  describe("with disks on its host", () => {
+  describe("a VM with local disks", () => {
     const guest = new ClusterGuest("own", agents);
-    /** Its host, one to go to, and the third, which is asked. */
+    /** Returns the VM's host and a migration target, and directs API requests to the third host. */
     const cast = async () => {
       const from = await guest.host();
       const [to, third] = others(from);
@@ -76,7 +77,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
     });
     afterAll(() => guest.delete());
 
-    test("its serial port and its screen are reached through any agent, by administrators", async () => {
+    test("has serial and VNC consoles that only administrators can open, through any agent", async () => {
       await cast();
       const serial = atConsole(guest.asked, "own");
       serial.input.write("echo $((6 * 7))\n");
@@ -111,7 +112,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
       ]);
     });
 
-    test("it moves while it writes, also with a disk that it got while it ran, and leaves nothing behind", async () => {
+    test("live-migrates under writes with a hot-plugged disk, leaving no files behind", async () => {
       const { from, to } = await cast();
       await guest.does("modify", { disks: [["add", { size: 16 }]] });
       await guest.throughout(async () => {
@@ -129,7 +130,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
       expect((await readdir(to.dir, { recursive: true })).join(), "nor its key").not.toContain("keys.psk");
     });
 
-    test("it stays when the job is canceled, or what was to take it is killed", async () => {
+    test("stays on its host when the migration is canceled or the target QEMU is killed", async () => {
       const { from, to } = await cast();
       await guest.throughout(async () => {
         const canceled = await guest.beginMigration(to, "its memory");
@@ -141,7 +142,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
       });
     });
 
-    test("it stays when the agent of its host dies meanwhile", async () => {
+    test("stays on its host when the source agent is killed during migration", async () => {
       const { from, to } = await cast();
       await guest.throughout(async () => {
         const id = await guest.beginMigration(to, "its memory");
@@ -151,7 +152,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
       });
     });
 
-    test("it begins anew where it was when it is killed there meanwhile", async () => {
+    test("restarts on its host when the source QEMU is killed during migration", async () => {
       const { from, to } = await cast();
       const id = await guest.beginMigration(to, "its memory");
       for (const pid of await guest.qemus(from)) process.kill(pid, "SIGKILL");
@@ -159,7 +160,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
       expect(await (await guest.shell()).run("ls /count")).toContain("No such file");
     });
 
-    test("it takes its disks along when it ends on its host and begins anew on another one", async () => {
+    test("keeps its disk contents through a failover", async () => {
       const { to } = await cast();
       const begin = async () => (await guest.shell()).run("head -c 1048576 /dev/vda | md5sum");
       const written = await begin();
@@ -168,7 +169,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
       expect(await begin()).toBe(written);
     });
 
-    test("Ganeti's client finds its parameters and its console, migrates it, and empties its node", async () => {
+    test("can be inspected, migrated and evacuated with Ganeti's client", async () => {
       const { from, to } = await cast();
       const script = new URL("../support/ganeti-machines.py", import.meta.url).pathname;
       const env = { PASSWORD: ADMIN.password };
@@ -186,11 +187,11 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
       });
     });
 
-    test("Ganeti Web Manager's calls make one, find a console, migrate, and empty a node", async () => {
+    test("supports Ganeti Web Manager's create, console, migrate and evacuate calls", async () => {
       const { from } = await cast();
       const manager = new WebManager(guest);
       const made = new ClusterGuest("wizard.example.com", agents);
-      // Its wizard gives each a card on a bridge, and these hosts have none: so this one stays down.
+      // Web Manager's wizard adds a bridged NIC. The test hosts have no bridge, so the VM stays stopped.
       await manager.create(made.name, { os: "small", pnode: from.name });
       expect(await manager.instance(made.name)).toEqual({ pnode: from.name, status: "ADMIN_down" });
       expect(await manager.console("own")).toEqual([
@@ -213,7 +214,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
     });
   });
 
-  test("what is imported is built and told as what was exported, but for what is said anew", async () => {
+  test("an import inherits the exported parameters unless overridden, and user data stays hidden", async () => {
     const [first, copy] = [new ClusterGuest("first", agents), new ClusterGuest("copy", agents)];
     const make = async (guest: ClusterGuest, wish: object) => {
       const body = {
@@ -248,7 +249,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
     await copy.delete();
   });
 
-  test("with qcow2 it gets and grows disks, moves while it writes, and keeps them through a failover and an export", async () => {
+  test("qcow2 disks can be added and grown, and survive migration, failover and export", async () => {
     const [guest, copy] = [new ClusterGuest("thin", agents), new ClusterGuest("thin-copy", agents)];
     const [from, to] = others();
     const filesOf = async (one: ClusterGuest): Promise<readonly string[]> => {
@@ -292,7 +293,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
     await copy.delete();
   });
 
-  test("with disks that all share it moves while it writes, and begins anew elsewhere when its host is lost", async () => {
+  test("a VM on shared storage migrates under writes, and restarts elsewhere when its host is lost", async () => {
     const guest = new ClusterGuest("shared", agents);
     const [asked, to] = others();
     const [from] = others(asked, to);
@@ -301,7 +302,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
     await guest.throughout(() => guest.does("migrate", { target_node: to.name }));
     await guest.untilAlone(to);
     const written = await (await guest.shell()).run("md5sum </copy");
-    // Its guest goes on, until the fence ends it.
+    // After its agent is killed, the VM keeps running until it is fenced.
     await to.stop("SIGKILL");
     let most = 0;
     await asked.until("it runs elsewhere", async () => {

@@ -11,7 +11,8 @@ import { call } from "#test/support/http.ts";
 import { commandsOf, mentioned, printed, printedSetting } from "#test/support/manual.ts";
 import { terminalOn, typedOn, typedWithPassword } from "#test/support/typed.ts";
 
-// The commands of INSTANCES, on hosts with the settings that it prints. Tests run in order. Machines and containers are in test/systemd/guests.test.ts.
+// Runs the commands in docs/INSTANCES.md on hosts with the settings shown there. Tests run in order. VMs and containers
+// are covered by test/systemd/guests.test.ts.
 
 let fleet: TestFleet;
 let one: AgentProcess;
@@ -25,7 +26,7 @@ const untilRunning = (name: string) =>
 const untilServed = (address: string, port: number | undefined) =>
   one.until(`port ${port} serves`, async () => (await call(`http://${address}:${port}/`)).status === 200);
 
-/** With the client set up as docs/api/senlin.md says. */
+/** Runs a script with the OpenStack client configured as in docs/api/senlin.md. */
 function withOpenStack(script: string): Promise<string> {
   const setUp = printed("api/senlin", "export", {
     "https://127.0.0.1:9443": one.url,
@@ -62,7 +63,7 @@ beforeAll(async () => {
 });
 afterAll(() => fleet[Symbol.asyncDispose]());
 
-test("an instance in a minute", async () => {
+test("the quick start creates, shows, moves and stops an instance", async () => {
   const [create, show, watch, stop] = commandsOf(printed("INSTANCES", "muster instances create"), 4);
   await typed(create);
   await untilRunning("web1");
@@ -79,7 +80,7 @@ test("an instance in a minute", async () => {
   await typed("muster instances delete web1");
 });
 
-test("one is made by Ganeti's API", async () => {
+test("an instance is created through the Ganeti API", async () => {
   const own = { "-u admin": `-u ${ADMIN.username}`, "https://HOST:9443": one.url };
   const command = printed("api/ganeti", "curl", own);
   const job = await typedWithPassword(one, command, { password: ADMIN.password, cwd: fleet.root });
@@ -88,7 +89,7 @@ test("one is made by Ganeti's API", async () => {
   expect(await instance("web1")).toMatchObject({ "disk.sizes": [2048] });
 });
 
-test("one gets an address of a network, and disks in a shared folder", async () => {
+test("an instance gets an address from a network and disks on shared storage", async () => {
   await typed(printed("INSTANCES", "muster networks create"));
   await typed(mentioned("muster instances allow sharedfile"));
   await typed(

@@ -11,8 +11,8 @@ import { ROOT } from "#test/tidy/files.ts";
 
 import { membersOf, untilWhole } from "./cluster-view.ts";
 
-// The commands of OPERATIONS, SECURITY, SERVICES, UPGRADES and the pages of the APIs, on a cluster that they make. Tests run in order.
-// Those that need the package are in test/systemd/.
+// Runs the commands from the OPERATIONS, SECURITY, SERVICES, UPGRADES and API docs on a cluster that those commands
+// build. Tests run in order. Commands that need the installed package are in test/systemd/.
 
 const SOCKET = "/run/muster/muster.sock";
 
@@ -25,7 +25,7 @@ const asAdmin = (command: string, on = one) =>
 const at = ({ address, apiPort }: AgentProcess) => `${address}:${apiPort}`;
 const file = (name: string) => readFile(join(fleet.root, name), "utf8");
 const member = async ({ name }: AgentProcess) => (await membersOf(one)).find((found) => found.name === name);
-/** For a curl of the pages. */
+/** Returns the user and host substitutions for the docs' curl examples. */
 const adminAtOne = () => ({ "-u admin": `-u ${ADMIN.username}`, "HOST:9443": at(one) });
 const statusFor = async (auth: string) => (await one.call("/muster/v1/members", { auth })).status;
 const passwordIn = (said: string) => /(\S+) \(shown this once\)/.exec(said)?.[1] ?? expect.fail(said);
@@ -67,7 +67,7 @@ describe("hosts", () => {
     await untilWhole(one, 4);
   });
 
-  test("a token tells who has used it, and one that is revoked is of no use", async () => {
+  test("`muster token` lists which host used a token, and revokes an unused one", async () => {
     await typed("muster token create");
     const listed = await typed(mentioned("muster token list"));
     expect(listed).toContain(three.name);
@@ -76,7 +76,7 @@ describe("hosts", () => {
     expect(await typed("muster token list")).not.toMatch(/ valid /);
   });
 
-  test("one that lives is removed by force", async () => {
+  test("`muster remove --force` removes a live host", async () => {
     await typed(mentioned("muster remove NAME --force", { NAME: four.name }));
     await untilWhole(one, 3);
     await four.stop();
@@ -115,19 +115,19 @@ test("the cluster's settings are listed, and changed", async () => {
 describe("the APIs", () => {
   beforeAll(() => untilCertified([one, two, three]));
 
-  test("give what a client is generated from", async () => {
+  test("serve an OpenAPI document from which a client can be generated", async () => {
     await symlink(join(ROOT, "node_modules"), join(fleet.root, "node_modules"));
     const script = printed("api/COMMON", "muster authority", { "127.0.0.1:9443": at(one) });
     await typed(`export npm_config_offline=true\n${script}`);
     expect(await file("client.ts")).toContain("/muster/v1/members");
   });
 
-  test("are asked from another host", async () => {
+  test("can be queried from another host", async () => {
     const own = { "two:9443": at(two), "--user admin": `--user ${ADMIN.username}` };
     expect(await asAdmin(printed("OPERATIONS", "muster status --url", own), four)).toContain(three.name);
   });
 
-  test("make a zone, and change it only as it was read", async () => {
+  test("create a zone and reject a stale conditional update", async () => {
     const own = { "admin:PASSWORD": `${ADMIN.username}:${ADMIN.password}`, "127.0.0.1:9443": at(one) };
     const said = await typed(printed("api/COMMON", "m()", own));
     expect(said.match(/(?<="message":")\w+/g)).toEqual(["ok", "ok", "precondition_failed"]);
@@ -138,7 +138,7 @@ describe("the APIs", () => {
     expect(script).toContain(`# ${(await asAdmin(create)).replace('"id":2', '"id":1')}`);
   });
 
-  test("make a database by a job, which is followed", async () => {
+  test("create a database through a job that can be watched", async () => {
     const index = (await one.get("/muster/v1/jobs")).headers["x-muster-index"];
     const [create, follow] = commandsOf(printed("api/native", "curl", adminAtOne()), 2);
     const { job } = JSON.parse(await asAdmin(create)) as { readonly job: number };
@@ -151,7 +151,7 @@ describe("the APIs", () => {
     expect(said).toMatch(new RegExp(`^${job} +success[^]*WAITED[^]*host-\\d`, "m"));
   });
 
-  test("make a database as Redis Enterprise does", async () => {
+  test("create a database through the Redis Enterprise API", async () => {
     const own = { ...adminAtOne(), shop: "cache" };
     expect(JSON.parse(await asAdmin(printed("api/redis", "curl --cacert", own)))).toMatchObject({
       port: 12_000,
@@ -163,7 +163,7 @@ describe("the APIs", () => {
 });
 
 describe("users", () => {
-  test("are made, get another password, and are deleted", async () => {
+  test("are created, get a new password, and are deleted", async () => {
     const [create, change, remove] = commandsOf(printed("OPERATIONS", "muster users create ann"), 3);
     const first = `ann:${passwordIn(await typed(create))}`;
     expect(await statusFor(first)).toBe(200);
@@ -173,7 +173,7 @@ describe("users", () => {
     expect(await statusFor(second)).toBe(401);
   });
 
-  test("have tokens for scripts, until these are revoked", async () => {
+  test("have login tokens that work until revoked", async () => {
     const said = await typed(
       printed("OPERATIONS", "muster users create deploy", { "127.0.0.1:9443": at(one) }),
     );
@@ -184,7 +184,7 @@ describe("users", () => {
     expect((await one.call("/muster/v1/status", { headers })).status).toBe(401);
   });
 
-  test("are named in the audit, and what a thief has made is taken back", async () => {
+  test("appear in the audit, and `muster users revoke` revokes access created by a compromised user", async () => {
     const auth = `ann:${passwordIn(await typed("muster users create ann --role admin"))}`;
     const made = { email: "web1@example.com", name: "web1", password: "of the thief", role: "admin" };
     expect((await one.call("/v1/users", { method: "POST", auth, body: made })).status).toBe(200);
@@ -231,7 +231,7 @@ test("the registry is saved, and the file inspected", async () => {
   for (const name of ["my.cluster.backup", "before.backup"]) expect(await file(name)).toContain("hall 1");
 });
 
-test("the authority is printed, replaced by one's own, and renewed", async () => {
+test("the CA is printed, replaced by a custom CA, and renewed", async () => {
   const untilTrusted = (ca: string) =>
     two.until(`${ca} proves it`, () =>
       typed(`curl -s --cacert ${ca} ${two.url}/muster/v1/health/live`).then(() => true),

@@ -7,7 +7,7 @@ import { formCluster, TestFleet, type AgentProcess } from "#test/support/agents.
 import { mentioned } from "#test/support/manual.ts";
 import { terminalOn, typedOn } from "#test/support/typed.ts";
 
-// What START, OUTAGE and DATABASES name in passing, typed as it stands there. Tests run in order.
+// Runs the commands mentioned inline in the START, OUTAGE and DATABASES docs. Tests run in order.
 
 let fleet: TestFleet;
 let [one, two, three] = [] as unknown as [AgentProcess, AgentProcess, AgentProcess];
@@ -15,14 +15,14 @@ let uuid = "UUID";
 
 const typed = (command: string, on = one): Promise<string> => typedOn(on, command, fleet.root);
 
-/** One that ends with 2 when it finds something, as it may on the machine of the tests. */
+/** Runs a diagnostic command, tolerating exit code 2 because the test machine may have real issues. */
 const judged = (command: string): Promise<string> =>
   typed(command).catch((error: unknown) => {
     expect(error).toMatchObject({ code: 2 });
     return (error as { readonly stdout: string }).stdout;
   });
 
-/** One that goes on until it is ended. */
+/** Runs a long-running command until it prints the expected text, then sends Ctrl-C. */
 async function watched(command: string, wanted: string): Promise<void> {
   await using terminal = terminalOn(one, command);
   await terminal.shows(new RegExp(wanted));
@@ -65,7 +65,7 @@ beforeAll(async () => {
 });
 afterAll(() => fleet[Symbol.asyncDispose]());
 
-test("those that look", async () => {
+test("read-only commands work as documented", async () => {
   const wanted = [
     [mentioned("muster status"), two.name],
     [mentioned("muster host two", { two: two.name }), two.name],
@@ -88,7 +88,7 @@ test("those that look", async () => {
   await watched(mentioned("muster logs shop -f"), "Redis");
 });
 
-test("those that change instances and databases", async () => {
+test("commands that change instances and databases work as documented", async () => {
   await typed(mentioned("muster instances restart web1"));
   await typed(mentioned("muster version rollback 1"));
   await typed(mentioned("muster sharding set --buckets 3000"));
@@ -112,7 +112,7 @@ test("those that change instances and databases", async () => {
   await typed(mentioned("muster cluster set --automatic-failover off"));
 });
 
-test("those that end a cluster, and begin one", async () => {
+test("commands that remove a host, create a cluster and leave it work as documented", async () => {
   await typed("muster databases delete shop --force");
   await three.stop();
   await one.until("it is missed", async () =>

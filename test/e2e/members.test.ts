@@ -8,7 +8,7 @@ import type { Answer } from "#test/support/http.ts";
 
 import { untilWhole } from "./cluster-view.ts";
 
-// Coming and going, with real processes: one cluster of four, tests run in order and leave it whole.
+// Tests hosts leaving and rejoining a real cluster of four. Tests run in order and restore all members.
 
 let fleet: TestFleet;
 let agents: AgentProcess[] = [];
@@ -47,7 +47,7 @@ const others = (but: AgentProcess): AgentProcess[] => agents.filter((agent) => a
 
 const first = (list: readonly AgentProcess[]): AgentProcess => list[0] as AgentProcess;
 
-/** One agent with this role, once the leader sees all four alive and three of them voting. */
+/** Returns an agent with the given role, once the leader reports four live members and three voters. */
 async function ofRole(role: string): Promise<AgentProcess> {
   const leader = await leaderOf(agents);
   let found: AgentProcess | undefined;
@@ -62,7 +62,7 @@ async function ofRole(role: string): Promise<AgentProcess> {
   return found as AgentProcess;
 }
 
-/** Waits until it is `idle` and answers as another peer than before; the reason that it gives. */
+/** Waits until the agent is `idle` with a new peer id, and returns the reported reason. */
 async function untilAnew(agent: AgentProcess, before: string): Promise<string> {
   await agent.until("is idle under another peer id", async () => {
     const { status, json } = await agent.call("/muster/v1/mesh");
@@ -76,7 +76,7 @@ async function joinsAnew(agent: AgentProcess, sponsor: AgentProcess): Promise<vo
   await agent.untilState("completed");
 }
 
-test("leadership is handed over on demand, asked of any agent", async () => {
+test("any agent accepts a leadership transfer request", async () => {
   const to = await ofRole("voter");
   const asked = await ofRole("standby");
   const answer = await asked.post("/muster/v1/leader", { to: to.name });
@@ -92,7 +92,7 @@ test("leadership is handed over on demand, asked of any agent", async () => {
   expect(unknown.status).toBe(404);
 });
 
-test("the failed mark comes after the grace on all agents, and goes when the host is back", async () => {
+test("a host is marked failed after the grace period, and unmarked when it returns", async () => {
   const leader = await leaderOf(agents);
   const patched = await leader.call("/muster/v1/cluster", {
     method: "PATCH",
@@ -121,7 +121,7 @@ test("the failed mark comes after the grace on all agents, and goes when the hos
   });
 });
 
-test("a dead voter is replaced and removed; it comes back, hears of it, and joins anew", async () => {
+test("a dead voter is removed and replaced, then detects its removal on restart and rejoins", async () => {
   const leader = await leaderOf(agents);
   const dead = await ofRole("voter");
   const spare = await ofRole("standby");
@@ -148,7 +148,7 @@ test("a dead voter is replaced and removed; it comes back, hears of it, and join
   expect((await dead.post("/api/v1/zone", { name: "with it" })).status).toBe(200);
 });
 
-test("a live member is removed by force only, and goes to idle by itself", async () => {
+test("removing a live member requires force, and resets it to idle", async () => {
   const leader = await leaderOf(agents);
   await untilWhole(leader, 4);
   const goes = first(others(leader));
@@ -162,12 +162,12 @@ test("a live member is removed by force only, and goes to idle by itself", async
   expect(await membersOf(goes)).toHaveLength(4);
 });
 
-test("whoever hears that a host is idle need not wait for its next life: the very next request is taken", async () => {
+test("a removed host accepts a join request as soon as it reports idle", async () => {
   const leader = await leaderOf(agents);
   await untilWhole(leader, 4);
   const goes = first(others(leader));
   const unlike = "/v1/bootstrap?wait=10s&state=completed";
-  // Answered by the former life in the moment of the change.
+  // The long poll returns at the moment of removal, before the agent restarts with a new identity.
   const idle = goes.until("tells that it is idle", async () => {
     return (await goes.get(unlike)).json?.bootstrap_status?.state === "idle";
   });
@@ -176,7 +176,7 @@ test("whoever hears that a host is idle need not wait for its next life: the ver
   await joinsAnew(goes, leader);
 });
 
-test("the leader leaves: others lead and vote, its nodes stay, and it joins anew as the same host under another key", async () => {
+test("a leaving leader is replaced, keeps its nodes, and rejoins with the same uuid and a new key", async () => {
   const leader = await leaderOf(agents);
   await untilWhole(leader, 4);
   const rest = others(leader);

@@ -4,7 +4,7 @@ import { LEVEL_KNOWN } from "#shared/registry/level.ts";
 import { formCluster, TestFleet, untilDone } from "#test/support/agents.ts";
 import { alertQueries, dashboardQueries, promtool } from "#test/support/monitoring.ts";
 
-// What an agent tells Prometheus while it has a database, an instance and a service that fails.
+// Tests the Prometheus metrics of an agent with a database, an instance and a failing service.
 
 const stack = new AsyncDisposableStack();
 let text: string;
@@ -45,7 +45,7 @@ beforeAll(async () => {
 });
 afterAll(() => stack.disposeAsync());
 
-test("names, types and units are as Prometheus wants them", () => {
+test("metric names, types and units pass promtool", () => {
   expect(promtool(["check", "metrics"], text)).toBe("");
 });
 
@@ -57,11 +57,11 @@ test.each([
   /^muster_registry_commit_duration_seconds_count\{outcome="refused"\} [1-9]/m,
   /^muster_store_fsync_duration_seconds_count [1-9]/m,
   /^muster_service_up\{name="muster-agent",.*\} 1$/m,
-])("it has %s", (line) => {
+])("exports %s", (line) => {
   expect(text).toMatch(line);
 });
 
-test("the alerts and the dashboard name only metrics that it serves, with labels that these have", () => {
+test("alerts and the dashboard use only exported metrics and labels", () => {
   const served = [...text.matchAll(/^# TYPE (\w+) (\w+)$/gm)].flatMap(([, name = "", type]) =>
     type === "histogram" ? ["bucket", "sum", "count"].map((part) => `${name}_${part}`) : [name],
   );
@@ -69,7 +69,7 @@ test("the alerts and the dashboard name only metrics that it serves, with labels
     const names: string[] = query.match(/\b(?:muster|process)_\w+/g) ?? [];
     expect(names, query).not.toEqual([]);
     expect(names.filter((name) => !served.includes(name))).toEqual([]);
-    // Some have no series on one host that is well.
+    // Some metrics have no series on a single healthy host.
     const series = text.split("\n").filter((line) => names.includes(line.split(/[{ ]/)[0] ?? ""));
     if (series.length === 0) continue;
     const labels = [...query.matchAll(/(\w+)(?:=~?|!=)"|(?:by|on) \(([^)]*)\)/g)].flatMap(

@@ -5,11 +5,11 @@ import { Released } from "#test/support/released.ts";
 
 import { membersOf } from "./cluster-view.ts";
 
-// A cluster of more agents than keep links to everybody, with released ones among them, which keep links to all.
+// Tests a cluster too large for a full mesh, including old-version agents that connect to every peer.
 
 const OLD = 3;
 const NEW = 16;
-/** Neighbours, voters, and the old ones. */
+/** Maximum mesh connections of a non-voter: 10 neighbours, 5 voters, and the old-version agents. */
 const LINKS_MAX = 10 + 5 + OLD;
 
 let released: Released;
@@ -34,7 +34,7 @@ afterAll(async () => {
   await released?.[Symbol.asyncDispose]();
 });
 
-/** All agents that run see these, and no others, as alive. */
+/** Waits until every running agent reports exactly the `expected` agents as alive. */
 async function untilAlive(expected: readonly AgentProcess[]): Promise<void> {
   const names = expected.map(({ name }) => name).toSorted();
   for (const agent of agents.filter(({ running }) => running)) {
@@ -59,16 +59,16 @@ async function votes(agent: AgentProcess): Promise<boolean> {
   return own?.role === "leader" || own?.role === "voter";
 }
 
-test("all know all to be alive, and who does not vote keeps links to a few", async () => {
+test("every agent sees all members alive, and non-voters keep few connections", async () => {
   await untilAlive(agents);
   for (const agent of agents.slice(OLD)) {
     if (await votes(agent)) continue;
-    // Links of the time before it knew the cluster end once nobody has a use for them.
+    // Connections opened before the agent had the member list are closed once unused.
     await agent.until("keeps few links", async () => (await linksOf(agent)) <= LINKS_MAX);
   }
 });
 
-test("the death of an old and a new one is known to all, and so is their return", async () => {
+test("every agent detects the failure and return of an old and a new agent", async () => {
   const lost = [agents[1], agents.at(-1)] as AgentProcess[];
   for (const agent of lost) await agent.stop("SIGKILL");
   await untilAlive(agents.filter((agent) => !lost.includes(agent)));
@@ -76,7 +76,7 @@ test("the death of an old and a new one is known to all, and so is their return"
   await untilAlive(agents);
 });
 
-test("what one writes all others read", async () => {
+test("a write through one agent is readable on old and new agents", async () => {
   const [first, last] = [agents[0], agents.at(-1)] as [AgentProcess, AgentProcess];
   let index: unknown;
   await last.until("takes a write", async () => {

@@ -11,7 +11,7 @@ import { ROOT } from "#test/tidy/files.ts";
 
 const CHECKS = "--noEmit --strict --skipLibCheck --allowImportingTsExtensions --module nodenext --types node";
 
-/** All that a program of Node has printed, however it ended. */
+/** Runs a Node program and returns its stdout, stderr and any error message. Never rejects. */
 function said(cwd: string, ...args: string[]): Promise<string> {
   return new Promise((resolve) => {
     execFile(process.execPath, args, { cwd, timeout: 120_000 }, (error, out, err) =>
@@ -20,7 +20,7 @@ function said(cwd: string, ...args: string[]): Promise<string> {
   });
 }
 
-test("clients that are generated from what an agent serves compile, create a cluster, and use every API", async () => {
+test("clients generated from the served OpenAPI documents compile, create a cluster, and use every API", async () => {
   await using fleet = await TestFleet.create();
   const agent = await fleet.add({ MUSTER_SYSTEMS: JSON.stringify([{ name: "nothing", kind: "fake" }]) });
   await agent.start();

@@ -9,7 +9,7 @@ import { typedOn } from "#test/support/typed.ts";
 
 import { cell, row, run, type Said } from "./openstack-command.ts";
 
-// Goal: OpenStack's own command lines, as Debian has them, work unchanged against any agent, set up as docs/api/cinder.md says.
+// Tests Debian's unmodified OpenStack CLIs against every agent, configured as in docs/api/cinder.md.
 
 const [USER = "", PASSWORD = ""] = AUTH.split(":");
 const CLUSTER = "mycluster@lvm";
@@ -26,7 +26,7 @@ afterAll(async () => {
   await fleet[Symbol.asyncDispose]();
 });
 
-/** A service as a host has it that is part of a cluster; it tells itself that it is well. */
+/** Registers a clustered `cinder-volume` service on the agent's host and sends one heartbeat. */
 async function runVolumeService(agent: AgentProcess): Promise<void> {
   const own = (path: string, body: unknown) =>
     call(`http://localhost/muster/v1/local/services/volume${path}`, {
@@ -59,7 +59,7 @@ function openstack(agent: AgentProcess, ...args: string[]): Promise<Said> {
   return run("openstack", [...BASIC, ...reach(agent), "block", "storage", "cluster", ...args], LOGIN);
 }
 
-/** All agents have heard of the services, and of their cluster. */
+/** Waits until every agent reports the service cluster with `hosts` hosts, none of them down. */
 async function untilKnown(hosts: string): Promise<void> {
   for (const agent of agents) {
     await agent.until(`knows ${hosts} hosts of ${CLUSTER}`, async () => {
@@ -70,7 +70,7 @@ async function untilKnown(hosts: string): Promise<void> {
   }
 }
 
-describe("a cluster of services that two hosts have", () => {
+describe("a service cluster on two hosts", () => {
   beforeAll(() => untilKnown("2"));
 
   test("is listed and shown alike by both clients through each agent", async () => {
@@ -104,7 +104,7 @@ describe("a cluster of services that two hosts have", () => {
     await third.until("hears of it", async () => {
       return cell(await openstack(third, "show", CLUSTER), "Disabled Reason") === "new disks";
     });
-    // This client prints what it got as a tuple, and ends with 1 whatever came of it.
+    // This `openstack` subcommand prints the response as a tuple and exits with 1 even on success.
     const set = [mentioned("openstack block storage cluster set"), ...BASIC, ...reach(second)].join(" ");
     const enabled = await run("sh", ["-c", `${set} --enable ${CLUSTER}`], LOGIN);
     expect(enabled.out + enabled.err).toContain("'mycluster@lvm', 'cinder-volume', 'up', 'enabled'");
@@ -112,7 +112,7 @@ describe("a cluster of services that two hosts have", () => {
     expect([cell(shown, "status"), cell(shown, "disabled_reason")]).toEqual(["enabled", "None"]);
   });
 
-  test("the page's own commands work as they stand there", async () => {
+  test("works with the commands in the Cinder API docs", async () => {
     const [agent] = agents as [AgentProcess];
     await typedOn(agent, mentioned("muster authority > ca.pem"), fleet.root);
     const script = printed("api/cinder", "export", {
@@ -127,7 +127,7 @@ describe("a cluster of services that two hosts have", () => {
   });
 });
 
-test("clients that send tokens are told how to log in", async () => {
+test("clients with the wrong auth type get a hint to use http_basic", async () => {
   const [agent] = agents as [AgentProcess];
   const at = ["--os-endpoint", `${agent.url}/v3`, "--insecure", "--os-volume-api-version", "3.7"];
   const noauth = ["--os-auth-type", "noauth", "--os-user-id", "admin", "--os-project-id", "any"];

@@ -6,7 +6,7 @@ export interface Said {
   readonly err: string;
 }
 
-/** Runs a program with nothing in its environment but what is given, so that the login of whoever tests is not used. Never rejects. */
+/** Runs a program with a minimal environment, so the developer's credentials are not used. Never rejects. */
 export function run(
   program: string,
   args: readonly string[],
@@ -21,14 +21,14 @@ export function run(
   });
 }
 
-/** What a client's table says of a property. */
+/** Returns a property's value from a table printed by an OpenStack CLI. */
 export function cell({ out, err }: Said, name: string): string {
   const found = new RegExp(`^\\| ${name} +\\| (.*?) *\\|$`, "m").exec(out)?.[1];
   if (found === undefined) throw new Error(`no ${name} in: ${out}${err}`);
   return found;
 }
 
-/** A row of a client's table that starts with these cells. */
+/** Returns a pattern matching a CLI table row that starts with the given cells. */
 export function row(...cells: string[]): RegExp {
   return new RegExp(`^\\| ${cells.join(" +\\| ")} +\\|`, "m");
 }

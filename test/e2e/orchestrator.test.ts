@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { walk, type Ask } from "#test/contract/orchestrator/reference.ts";
 import { AUTH, TestFleet } from "#test/support/agents.ts";
 
-test("every call and every error of the orchestrator's reference, through three agents in turn", async () => {
+test("every call and error in the orchestrator API reference works across three agents", async () => {
   await using fleet = await TestFleet.create();
   const agents = await fleet.formed(3);
   const [first] = agents;

@@ -6,19 +6,19 @@ import { Released } from "#test/support/released.ts";
 
 import { expectAgreement, expectNoTrouble, lead } from "./upgrades.ts";
 
-// Agents of three versions in one cluster, which take orders all the while they are replaced.
+// Tests that a cluster mixing three agent versions plans and runs jobs throughout a rolling upgrade.
 
 const SYSTEMS = JSON.stringify([{ name: "nothing", kind: "fake" }]);
 const PROFILE = { type: "muster.instance", version: "1.0", properties: { system: "nothing", memory: 16 } };
 
-/** Has an instance made through this agent, and answers with what the request was told. */
+/** Requests an instance through the agent and returns the response. */
 function order(agent: AgentProcess, name: string): ReturnType<AgentProcess["post"]> {
   const wish = { mode: "create", os: "nothing", hypervisor: "fake", disk_template: "diskless" };
   const rest = { disks: [], nics: [{}], beparams: { memory: 128 } };
   return agent.post("/2/instances", { __version__: 1, ...wish, ...rest, name });
 }
 
-/** All of them take orders at once: each gets its instance, and the elastic cluster a node more. */
+/** Creates an instance and an elastic node through every agent concurrently, and expects all to succeed. */
 async function expectOrders(agents: readonly AgentProcess[], round: string): Promise<void> {
   await Promise.all(
     agents.map(async (agent) => {
@@ -54,7 +54,7 @@ async function untilLevel(agents: readonly AgentProcess[], level: number): Promi
     await agent.until(`goes by level ${level}`, async () => (await levelOf(agent)) === level);
 }
 
-test("every version carries out what any of them was ordered", async () => {
+test("agents of each version execute orders submitted through any other version", async () => {
   await using oldest = await Released.unpack("0.1.0");
   await using older = await Released.unpack("0.2.0");
   await using fleet = await TestFleet.create({ main: oldest.main });
@@ -63,7 +63,7 @@ test("every version carries out what any of them was ordered", async () => {
   const replace = async (agent: AgentProcess, main: string): Promise<void> => {
     expect(await agent.stop()).toBe(0);
     agent.main = main;
-    // The oldest one refuses a setting that it does not know.
+    // Set `MUSTER_SYSTEMS` only on upgrade, because 0.1.0 rejects unknown settings.
     agent.env["MUSTER_SYSTEMS"] = SYSTEMS;
     await agent.start();
   };
@@ -72,7 +72,7 @@ test("every version carries out what any of them was ordered", async () => {
 
   await replace(second, older.main);
   await replace(third, MAIN);
-  // At first it may not have found the others.
+  // Retry, because the restarted agent may not have discovered its peers yet.
   await third.until("names who is too old", async () => {
     const { status, text } = await order(third, "early");
     expect(status, text).toBe(503);

@@ -23,8 +23,9 @@ import { issue as certificate } from "#test/support/certificates.ts";
 import { printed } from "#test/support/manual.ts";
 import { smallDisk } from "#test/support/small-disk.ts";
 
-// Faults made on purpose on real agents. For each the screen names the cause, and its command is typed into a shell as it is printed. The agents are
-// no services here: `systemctl` and `timedatectl` note down what they are asked, and the test does that to the agent. One cluster goes through all.
+// Injects faults into one real cluster. For each, `muster status` must name the cause, and its suggested command is run
+// verbatim. The agents are not systemd services: stubs of `systemctl` and `timedatectl` record their arguments, and the
+// test applies the effect to the agent.
 
 const LONG = { timeout: 60_000, interval: 200 };
 const SECRET = "s3cret-of-a-check";
@@ -53,7 +54,7 @@ beforeAll(async () => {
   const settings = {
     MUSTER_SYSTEMS: JSON.stringify([{ name: "web", command: ["sh", "-c", web] }]),
     MUSTER_DATABASE_BACKUP_INTERVAL_H: "0",
-    // Meant for the command line.
+    // `MUSTER_URL` is a CLI variable, which the agent must ignore.
     MUSTER_URL: "unix:/nowhere",
   };
   one = await fleet.add(settings);
@@ -78,7 +79,7 @@ function envOn(host: AgentProcess): NodeJS.ProcessEnv {
   return { ...COMPILED, PATH: path, MUSTER_URL: `unix:${host.socketPath}` };
 }
 
-/** A line, typed into a shell on a host. */
+/** Runs a shell command with the CLI pointed at the given host. */
 function typed(line: string, host = one): Promise<{ code: number; out: string; err: string }> {
   return new Promise((resolve) => {
     execFile("sh", ["-c", line], { env: envOn(host), cwd: fleet.root }, (error, out, err) =>
@@ -98,7 +99,7 @@ const called = (name = ""): AgentProcess => fleet.agents.find((agent) => agent.n
 async function untilListed(kind: string, isListed: boolean, asked = one): Promise<void> {
   await vi.waitFor(async () => {
     const { issues } = (await asked.get("/muster/v1/issues")).json as { issues: Issue[] };
-    // The disks of the machine that runs this may fill, too.
+    // Ignore `disk_filling` issues about the test machine's own disks.
     const ours = issues.filter((found) => found.kind !== "disk_filling" || found.subject.endsWith(small));
     expect(
       ours.some((found) => found.kind === kind),
@@ -107,7 +108,10 @@ async function untilListed(kind: string, isListed: boolean, asked = one): Promis
   }, LONG);
 }
 
-/** Reads the screen, which has to name the cause, and types what it says where it says. `before`: what it asks for in words. Answers with what the command prints. */
+/**
+ * Waits for `muster status` to report `cause`, runs the suggested command on the suggested host, and returns its
+ * output. `before` performs any manual step of the remedy.
+ */
 async function obey(
   kind: string,
   cause: RegExp,
@@ -172,13 +176,13 @@ async function untilWhole(): Promise<void> {
   );
 }
 
-describe("many things at once", () => {
+describe("concurrent issues", () => {
   let broken: AgentProcess;
   const write = async (key: string, value: string) =>
     atDatabase((await copies())[0]?.address ?? "", "SET", key, value);
 
   beforeAll(async () => {
-    // No host joins with so little.
+    // Shrink the disk only now, because a host with so little space cannot join.
     await must(`mount -o remount,size=10m ${small}`);
     await writeFile(join(small, "forgotten.core"), Buffer.alloc(9.5 * 2 ** 20));
     await putCertificate(two, { from: -30, to: -1 });
@@ -212,7 +216,7 @@ describe("many things at once", () => {
     await expect(filling()).rejects.toThrow(/OOM/);
   });
 
-  test("the metric counts them, and --check ends with 2", async () => {
+  test("muster_issues counts the issues, and `status --check` exits with 2", async () => {
     await untilListed("instance_failing", true, two);
     const { text } = await two.get("/muster/v1/metrics");
     expect(text).toMatch(/^muster_issues\{kind="instance_failing",severity="critical"\} 1$/m);
@@ -223,7 +227,7 @@ describe("many things at once", () => {
     expect(issues).toContainEqual(expect.objectContaining({ subject: "web1", hosts: ["host-3"] }));
   });
 
-  test("a bundle has what is wrong, and no secret", async () => {
+  test("the debug bundle contains the issues but no secrets", async () => {
     const services = [{ binary: "web", check: { http: `http://${one.address}/`, headers: { key: SECRET } } }];
     await writeFile(at("settings.json"), JSON.stringify({ services }));
     await must("muster debug bundle bundle.json --config settings.json");
@@ -238,7 +242,7 @@ describe("many things at once", () => {
     expect((await stat(at("bundle.json"))).mode & 0o777).toBe(0o600);
   });
 
-  test("1: a copy of a database has broken files", async () => {
+  test("1: repairs a database replica with corrupt files", async () => {
     await untilListed("database_down", true);
     expect(await must(`muster logs shop --on ${broken.name}`, four)).toMatch(/Bad file format|signature/);
     await obey(
@@ -250,16 +254,16 @@ describe("many things at once", () => {
     await untilWhole();
   });
 
-  test("2: a database is full", async () => {
+  test("2: restores writes to a full database", async () => {
     await obey("database_full", /shop refuses writes on host-\d: OOM/);
     expect(await vi.waitFor(() => write("more", "x"), LONG)).toBe("OK");
   });
 
-  test("3: nobody backs up a database", async () => {
+  test("3: reports a database without backups", async () => {
     await obey("database_not_backed_up", /nobody backs up shop: database.backup_interval_h is 0/);
   });
 
-  test("4: a disk fills", async () => {
+  test("4: finds the largest files on a filling disk", async () => {
     const largest = await obey(
       "disk_filling",
       new RegExp(`the disk ${small} on host-3 fills: .* of 10.0 MiB`),
@@ -268,7 +272,7 @@ describe("many things at once", () => {
     await rm(join(small, "forgotten.core"));
   });
 
-  test("5: an instance restarts for ever; any host shows what it prints", async () => {
+  test("5: repairs a crash-looping instance, whose log can be followed from another host", async () => {
     const follower = spawn(at("bin", "muster"), ["logs", "web1", "-f"], {
       env: envOn(two),
       stdio: ["ignore", "pipe", "inherit"],
@@ -277,7 +281,7 @@ describe("many things at once", () => {
     let printed = "";
     follower.stdout.on("data", (piece) => (printed += String(piece)));
     await vi.waitFor(() => expect(printed).toContain("no web.conf\n"), LONG);
-    // Its host may start it by itself in the meantime: the screen is read before.
+    // Read the status before fixing the cause, because the host may then restart the instance by itself.
     await obey(
       "instance_failing",
       /instance web1 on host-3 ends again and again: .*exit code 3: no web.conf/,
@@ -289,7 +293,7 @@ describe("many things at once", () => {
     expect(printed).not.toContain("\u001b");
   });
 
-  test("6: a certificate has expired", async () => {
+  test("6: reloads a replacement for an expired certificate", async () => {
     const { code, out } = await typed("muster doctor --config settings.json", two);
     expect([code, out]).toEqual([
       2,
@@ -304,15 +308,15 @@ describe("many things at once", () => {
     await untilListed("certificate_expired", false);
   });
 
-  test("7: services were taken out of use, and forgotten", async () => {
+  test("7: re-enables services that were left disabled", async () => {
     await obey("service_disabled", /the services batch are out of use: new disks/);
   });
 
-  test("8: a clock is off", async () => {
+  test("8: corrects clock skew", async () => {
     await obey("clock_off", /the clock of host-4 is \d\.\d s ahead/);
   });
 
-  test("all of it has left the list", async () => {
+  test("the remedied issues are no longer listed", async () => {
     const kinds = [
       "database_down",
       "database_full",
@@ -324,7 +328,7 @@ describe("many things at once", () => {
   });
 });
 
-test("a terminal asks for the password and does not show it; --ca trusts a certificate", async () => {
+test("the CLI prompts for the password without echo, and --ca sets the trusted certificate", async () => {
   const line = `muster members --url ${two.url} --user ${ADMIN.username} --ca ${two.dir}/api-certificate.pem`;
   const terminal = spawn("script", ["--quiet", "--return", "--command", line, "/dev/null"], {
     env: envOn(one),
@@ -341,7 +345,7 @@ test("a terminal asks for the password and does not show it; --ca trusts a certi
   expect(other).toMatchObject({ code: 1, err: expect.stringContaining("not trusted here") as unknown });
 });
 
-test("everyday work needs no other client", async () => {
+test("the CLI covers routine elastic cluster and instance operations", async () => {
   expect(await must("muster elastic create farm --system web --memory 128M --size 1")).toMatch(
     /^nodes +1 of 1/m,
   );
@@ -359,7 +363,7 @@ test("everyday work needs no other client", async () => {
   expect(await readdir(join(one.dir, "persist", "exports"))).toHaveLength(1);
 });
 
-test("9: a host is drained and forgotten", async () => {
+test("9: returns a host that was left drained to service", async () => {
   await untilWhole();
   const writer = (await copies())[0]?.host ?? "";
   if (writer !== "host-3") await must(`muster instances move web1 --to ${writer}`);
@@ -371,7 +375,7 @@ test("9: a host is drained and forgotten", async () => {
   await mend("host_drained", new RegExp(`${writer} is drained`));
 });
 
-test("10, 11: a host dies with the master of a database, and failover was left off", async () => {
+test("10, 11: recovers from the loss of a primary's host while automatic failover is off", async () => {
   await untilWhole();
   await untilVoters(fleet.agents, 3);
   const lost = called((await copies())[0]?.host);
@@ -388,7 +392,7 @@ test("10, 11: a host dies with the master of a database, and failover was left o
   await untilListed("database_no_writer", false, asked);
 });
 
-test("12: the majority is lost, while somebody watches", async () => {
+test("12: `muster watch` shows a lost quorum, and the remedy restores it", async () => {
   const watcher = spawn(at("bin", "muster"), ["watch"], {
     env: envOn(one),
     stdio: ["ignore", "pipe", "inherit"],

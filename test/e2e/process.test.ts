@@ -17,7 +17,7 @@ import { issue } from "#test/support/certificates.ts";
 import { freePorts } from "#test/support/free-port.ts";
 import { ServiceManager } from "#test/support/service-manager.ts";
 
-// An agent as the system sees it that has started it: what it tells systemd, how it takes signals, how it ends, what it leaves on the disk.
+// Tests the agent as an OS process: systemd notifications, signals, exit codes and file permissions.
 
 const MUSTER = new URL("../../agent/muster.js", import.meta.url).pathname;
 
@@ -30,7 +30,7 @@ beforeAll(async () => {
   fleet = await TestFleet.create();
   manager = await ServiceManager.start();
   stays = await fleet.add();
-  // So impatient a watchdog is fed twice a second.
+  // With a 1 s systemd watchdog timeout, the agent pings twice a second.
   leaves = await fleet.add({ NOTIFY_SOCKET: manager.socket, WATCHDOG_USEC: "1000000" });
   await Promise.all([stays.start(), leaves.start()]);
   await formCluster([stays, leaves]);
@@ -44,14 +44,14 @@ afterAll(async () => {
 const peerOf = async (agent: AgentProcess): Promise<string> =>
   String((await agent.call("/muster/v1/mesh")).json?.peer_id);
 
-test("systemd hears that it is ready, that it lives, also when it goes on under another key, and that it stops", async () => {
+test("notifies systemd of readiness and shutdown, and pings the watchdog across a peer key change", async () => {
   const before = await peerOf(leaves);
   expect((await leaves.post("/muster/v1/leave", undefined)).status).toBe(200);
   await leaves.until("goes on under another key", async () => (await peerOf(leaves)) !== before);
   const heard = manager.messages.length;
   await leaves.until("feeds the watchdog", async () => manager.messages.length >= heard + 3);
 
-  // Ctrl-C reaches it twice, from the terminal and from npm; that counts as one.
+  // Ctrl-C signals the agent twice, from the terminal and from npm; both must count as one signal.
   leaves.signal("SIGSTOP");
   leaves.signal("SIGINT");
   leaves.signal("SIGTERM");
@@ -66,7 +66,7 @@ test("systemd hears that it is ready, that it lives, also when it goes on under 
   expect(readFileSync(`/proc/${stays.pid}/comm`, "utf8")).toBe("muster\n");
 });
 
-test("systemd hears why it cannot start", async () => {
+test("reports the cause of a startup failure to systemd", async () => {
   const heard = manager.messages.length;
   const agent = await fleet.add({ NOTIFY_SOCKET: manager.socket });
   const other = createServer().listen(agent.apiPort, agent.address);
@@ -84,12 +84,12 @@ test("systemd hears why it cannot start", async () => {
   ]);
 });
 
-test("the agents of muster dev end with it, however it ends", async () => {
+test("the agents of `muster dev` exit when it is killed", async () => {
   await using dir = await mkdtempDisposable(join(tmpdir(), "muster-dev-"));
   const port = String(await freePorts("127.0.0.1", 2));
   const args = [MUSTER, "dev", "--dir", dir.path, "--agents", "2", "--base-port", port];
   const child = spawn(process.execPath, args, {
-    env: { PATH: process.env["PATH"] }, // Without what the tests are told.
+    env: { PATH: process.env["PATH"] }, // Do not inherit the test runner's environment.
     stdio: ["ignore", "pipe", "inherit"],
   });
   for await (const line of createInterface(child.stdout)) if (line.includes("Ctrl-C stops all")) break;
@@ -100,7 +100,7 @@ test("the agents of muster dev end with it, however it ends", async () => {
   await stays.until("is alone again", async () => left().length === 0);
 });
 
-test("a second signal ends at once what cannot stop in order", async () => {
+test("a second signal aborts a stuck graceful shutdown", async () => {
   await using deaf = await ServiceManager.start();
   const agent = await fleet.add({ NOTIFY_SOCKET: deaf.socket });
   await agent.start();
@@ -112,10 +112,10 @@ test("a second signal ends at once what cannot stop in order", async () => {
     return !agent.running;
   });
   expect(await code).toBe(1);
-  await agent.untilSaid("second signal, ending at once");
+  await agent.untilSaid("received a second signal, exiting immediately");
 });
 
-test("callers that say nothing do not keep it from stopping in order", async () => {
+test("idle connections do not block a graceful shutdown", async () => {
   const agent = await fleet.add();
   await agent.start();
   const callers = [agent.apiPort, agent.apiPort + 1, agent.meshPort].flatMap((port) =>
@@ -134,7 +134,7 @@ test("callers that say nothing do not keep it from stopping in order", async () 
   for (const caller of callers) caller.destroy();
 });
 
-test("at SIGHUP it shows the certificate that is there now, and goes on", async () => {
+test("SIGHUP reloads the certificate without a restart", async () => {
   const own = await issue({ name: stays.name });
   await writeFile(join(stays.dir, "api-certificate.pem"), own.certificate);
   await writeFile(join(stays.dir, "api-key.pem"), own.key);
@@ -151,13 +151,13 @@ test("at SIGHUP it shows the certificate that is there now, and goes on", async 
   expect([stays.running, stays.pid]).toEqual([true, pid]);
 });
 
-test("in a terminal it stops in order when that is closed", async () => {
+test("shuts down gracefully when its terminal is closed", async () => {
   const { name, address, dir, apiPort, meshPort } = await fleet.add();
   const elsewhere = ["python3", "-c", "import pty, sys; pty.spawn(sys.argv[1:])"];
   const agent = new AgentProcess({ name, address, dir, apiPort, meshPort, elsewhere });
   await agent.start();
   const pid = Number(readFileSync(`/proc/${agent.pid}/task/${agent.pid}/children`, "utf8"));
-  await agent.stop("SIGKILL"); // Ends the terminal.
+  await agent.stop("SIGKILL"); // Killing the pty wrapper closes the agent's terminal.
   try {
     await agent.until("has removed its socket", async () => !existsSync(agent.socketPath));
   } catch (error) {
@@ -166,7 +166,7 @@ test("in a terminal it stops in order when that is closed", async () => {
   }
 });
 
-test("what keeps it from starting is told in one sentence, and the exit code is 1", async () => {
+test("a startup failure prints a one-sentence error and exits with 1", async () => {
   const { apiPort } = await fleet.add();
   const { address, meshPort } = stays;
   const rival = new AgentProcess({
@@ -183,12 +183,12 @@ test("what keeps it from starting is told in one sentence, and the exit code is 
   expect(rival.exitCode).toBe(1);
 });
 
-test("nobody but its user can read what it writes; its socket and the folders for databases are for its group as well", async () => {
+test("files are owner-only, except that the group can access the socket and database directories", async () => {
   const open: string[] = [];
   for (const name of await readdir(stays.dir, { recursive: true })) {
     const { mode } = await stat(join(stays.dir, name));
     if ((mode & 0o077) !== 0) open.push(`${name} ${(mode & 0o777).toString(8)}`);
   }
-  // The first is the test's own.
+  // `muster.json` is written by the test, not by the agent.
   expect(open.toSorted()).toEqual(["muster.json 644", "muster.sock 660", "persist 750", "tmp 750"]);
 });

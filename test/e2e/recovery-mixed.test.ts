@@ -5,8 +5,8 @@ import { Released } from "#test/support/released.ts";
 
 import { untilOver } from "./cluster-view.ts";
 
-// A cluster in the middle of an upgrade of which one host was cut off and recovered, while the others lived: each program does what it
-// always did, and understands the other one.
+// Tests a mixed-version cluster in which a partitioned host is recovered while the others are alive. Each version must
+// keep its own behaviour and interoperate with the other.
 
 let released: Released;
 let fleet: TestFleet;
@@ -24,14 +24,17 @@ afterEach(async () => {
   await fleet[Symbol.asyncDispose]();
 });
 
-/** Two hosts with one program live on while the third one, with the other program, is recovered; then they meet. */
+/**
+ * Recovers one host while two hosts on another version are paused, then resumes them. Returns one host from each side
+ * of the split.
+ */
 async function recoveredBeside(living: string, recovered: string): Promise<[AgentProcess, AgentProcess]> {
   const agents = [await fleet.add(), await fleet.add(), await fleet.add()] as const;
   const [first, second, third] = agents;
   for (const agent of [first, second]) agent.main = living;
   third.main = recovered;
   await Promise.all(agents.map((agent) => agent.start()));
-  // A released host cannot join a cluster that has none yet.
+  // An old-version host cannot join a cluster of only new hosts, so it must create the cluster.
   await formCluster(living === MAIN ? [third, first, second] : agents);
   await third.stop("SIGKILL");
   await first.until("takes writes", async () => {
@@ -47,7 +50,7 @@ async function recoveredBeside(living: string, recovered: string): Promise<[Agen
   return [first, third];
 }
 
-test("today's hosts live on beside a released one, name it, and can give way to it", async () => {
+test("new hosts report a split with a recovered old-version host, and can yield to it", async () => {
   const [first, third] = await recoveredBeside(MAIN, released.main);
   await first.until("names the other side", async () => {
     return (await first.get("/muster/v1/status")).json?.cluster?.split?.host === third.name;
@@ -61,7 +64,7 @@ test("today's hosts live on beside a released one, name it, and can give way to 
   expect((await third.post("/api/v1/zone", { name: "goes on" })).status).toBe(200);
 });
 
-test("released hosts give way to one of today's by themselves", async () => {
+test("old-version hosts yield automatically to a recovered new host", async () => {
   const [first, third] = await recoveredBeside(released.main, MAIN);
   await first.until("is out of the cluster", async () => (await first.bootstrapState()) === "idle");
   expect((await first.get("/v1/bootstrap")).text).toContain("recovered without this host (incarnation 2)");

@@ -20,7 +20,7 @@ import {
   type BootstrapStatus,
 } from "./cluster-view.ts";
 
-// Majorities whose disks are lost for good, and what the operator does about it.
+// Tests cluster recovery after a majority of the hosts permanently lose their disks.
 
 let fleet: TestFleet;
 type Three = [AgentProcess, AgentProcess, AgentProcess];
@@ -33,7 +33,7 @@ afterEach(async () => {
   await fleet[Symbol.asyncDispose]();
 });
 
-/** Three agents with something to lose: a registered node, a second user, and so many zones, each acknowledged. */
+/** Forms a cluster of three with a registered node, a second user, and the given number of zones. */
 async function clusterWith(zones: number): Promise<Three> {
   const agents = (await fleet.formed(3)) as Three;
   const [first] = agents;
@@ -69,22 +69,22 @@ async function incarnationAt(agent: AgentProcess): Promise<number> {
   return Number((await agent.get("/muster/v1/cluster")).json.incarnation);
 }
 
-/** A leader that has lost its majority goes on believing in itself for a moment. */
+/** Waits until the agent reports no leader and no quorum. A leader takes a moment to step down. */
 async function untilLost(agent: AgentProcess): Promise<void> {
   await agent.until("knows no leader", async () => {
     const { registry } = (await agent.get("/muster/v1/status")).json;
-    // An agent that is still starting answers 503.
+    // An agent that is still starting responds with 503.
     return registry?.leader === null && registry.quorum === false;
   });
 }
 
-/** Once the survivor knows that nobody leads, it takes a recovery; what it says. */
+/** Waits for the agent to detect the quorum loss, runs recovery, and returns the final status. */
 async function recover(agent: AgentProcess, body: object = {}): Promise<BootstrapStatus> {
   await untilLost(agent);
   return untilOver(agent, "recover_cluster", body);
 }
 
-/** An empty host takes the place of a lost node. */
+/** Joins an empty host as the replacement for the lost member `uid`. */
 async function rejoins(agent: AgentProcess, uid: number, sponsor: AgentProcess): Promise<void> {
   const cluster = nodesOf(sponsor);
   const { state, error_details } = await untilOver(agent, "join_cluster", {
@@ -95,7 +95,7 @@ async function rejoins(agent: AgentProcess, uid: number, sponsor: AgentProcess):
   expect(await uidOf(agent)).toBe(uid);
 }
 
-/** All that was there before is there, and more can be written everywhere. */
+/** Asserts that every agent still has the data from before the recovery and accepts writes. */
 async function expectKept(agents: readonly AgentProcess[], zones: number): Promise<void> {
   for (const agent of agents) {
     await write(agent, `after, at ${agent.name}`);
@@ -108,16 +108,16 @@ async function expectKept(agents: readonly AgentProcess[], zones: number): Promi
   }
 }
 
-test("two of three disks are lost: the survivor recovers, the others join as replacements, and all of it is there", async () => {
+test("the survivor of three hosts recovers all data, and the others rejoin as replacements", async () => {
   const agents = await clusterWith(10);
   const [survivor, second, third] = agents;
   const uids = await Promise.all([second, third].map(uidOf));
 
-  // While a majority lives it is refused, here and by the rehearsal.
+  // Recovery is rejected while the cluster has a quorum.
   const early = await survivor.post("/v1/bootstrap/recover_cluster", { action: "recover_cluster" });
   expect([early.status, early.json.error_code]).toEqual([409, "already_in_cluster"]);
 
-  // The survivor has all that was acknowledged through it.
+  // An agent is guaranteed to hold the writes it acknowledged, so write through the survivor.
   for (let i = 11; i <= 20; i += 1) await write(survivor, `zone ${i}`);
   await Promise.all([second, third].map(burn));
   await untilLost(survivor);
@@ -139,7 +139,7 @@ test("two of three disks are lost: the survivor recovers, the others join as rep
   expect((await stepsOf(survivor)).steps).toEqual(["preflight", "survey", "backup", "write", "start"]);
   expect((await readdir(join(survivor.dir, "persist", "backups"))).length).toBeGreaterThan(0);
 
-  // A second one by mistake is stopped.
+  // An accidental second recovery is rejected.
   const again = await survivor.post("/v1/bootstrap/recover_cluster", { action: "recover_cluster" });
   expect([again.status, again.json.error_code]).toEqual([409, "already_in_cluster"]);
 
@@ -154,7 +154,7 @@ test("two of three disks are lost: the survivor recovers, the others join as rep
   expect(names).toContain("zone 20");
 });
 
-test("all are dead and only a backup is left: an empty host recovers from the file, the others join with their uids", async () => {
+test("an empty host recovers from a backup file, and the others rejoin with their uids", async () => {
   const agents = await clusterWith(5);
   const [first, second, third] = agents;
   const uids = await Promise.all(agents.map(uidOf));
@@ -181,7 +181,7 @@ test("all are dead and only a backup is left: an empty host recovers from the fi
   await expectKept(agents, 5);
 });
 
-test("five members, two disks left: the better copy is elsewhere, and its holder is left behind until it joins again", async () => {
+test("recovery uses another survivor's newer registry, and that survivor must rejoin", async () => {
   const agents = await fleet.formed(5);
   const leader = await leaderOf(agents);
   const [behind, ahead, ...lost] = agents.filter((agent) => agent !== leader) as [AgentProcess, AgentProcess];
@@ -193,12 +193,12 @@ test("five members, two disks left: the better copy is elsewhere, and its holder
   await Promise.all([...lost, leader].map(burn));
   await behind.start();
 
-  await untilLost(ahead); // Until then it says that it knows a leader, and nothing is to be recovered.
+  await untilLost(ahead); // Recovery is rejected while the other survivor still reports a leader.
   const done = await recover(behind, { cluster: nodesOf(ahead) });
   expect(done).toMatchObject({ state: "completed" });
   expect((await zonesAt(behind)).map(({ name }) => name)).toEqual(["zone 1", "zone 2"]);
 
-  // Whoever lives in the past hears of it, says so, and comes back by its uid.
+  // A host on the old incarnation detects the recovery, reports it, and rejoins with its uid.
   expect(await untilOut(ahead, peer)).toContain(
     `recovered without this host (incarnation 2); join it again with node.identity.uid ${uid}`,
   );
@@ -207,7 +207,7 @@ test("five members, two disks left: the better copy is elsewhere, and its holder
   expect((await zonesAt(ahead)).map(({ name }) => name)).toEqual(["zone 1", "zone 2", "zone 3"]);
 });
 
-test("a straggler comes back after the recovery with its old disk: it takes part in nothing, and joins again", async () => {
+test("a host that returns with its old disk after a recovery is fenced and can rejoin", async () => {
   const agents = await clusterWith(3);
   const [survivor, straggler, burnt] = agents;
   const uid = await uidOf(straggler);
@@ -225,7 +225,7 @@ test("a straggler comes back after the recovery with its old disk: it takes part
   expect((await zonesAt(straggler)).map(({ name }) => name)).toContain("in the new one");
 });
 
-test("a host that was cut off is recovered while the others live: nobody loses anything until a person decides", async () => {
+test("after a partitioned host is recovered by mistake, both sides keep their data until one yields", async () => {
   const agents = await clusterWith(2);
   const [first, second, mistaken] = agents;
   const living = [first, second];
@@ -235,7 +235,7 @@ test("a host that was cut off is recovered while the others live: nobody loses a
   await first.until("has a leader again", async () => {
     return (await first.post("/api/v1/zone", { name: "kept" })).status === 200;
   });
-  // Nothing passes between the two sides, and the one that is thought to be lost has lost nothing.
+  // Simulate a partition by pausing the majority, which appears lost but keeps all its data.
   for (const agent of living) agent.signal("SIGSTOP");
   await mistaken.start();
   expect(await recover(mistaken)).toMatchObject({ state: "completed" });
@@ -255,7 +255,7 @@ test("a host that was cut off is recovered while the others live: nobody loses a
   await write(second, "goes on");
   expect((await zonesAt(first)).map(({ name }) => name)).toContain("kept");
 
-  // The recovered side is chosen: the others say what only they had, and come back.
+  // Yield to the recovered side: the other hosts list the records that only they had, then rejoin.
   const yielded = JSON.parse(
     await typedOn(second, `${printed("OUTAGE", "muster cluster yield")} --json`),
   ) as YieldedCluster;
@@ -275,13 +275,13 @@ test("a host that was cut off is recovered while the others live: nobody loses a
   );
 });
 
-test("the recovering agent is killed at every step: the old incarnation or the new one, never neither", async () => {
+test("an agent killed at any recovery step restarts in either the old or the new incarnation", async () => {
   const agents = await clusterWith(4);
   const [survivor, ...others] = agents;
   await Promise.all(others.map(burn));
   await survivor.stop("SIGKILL");
   const kept = join(fleet.root, "kept");
-  // The socket of a killed agent is still there, and is no file to copy.
+  // Skip the killed agent's leftover socket, which cannot be copied.
   const copied = { recursive: true, filter: (path: string) => !path.endsWith(".sock") };
   await cp(survivor.dir, kept, copied);
 

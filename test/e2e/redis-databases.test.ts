@@ -6,7 +6,8 @@ import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import { RedisClient } from "#test/engines/clients.ts";
 import { AUTH, TestFleet, type AgentProcess } from "#test/support/agents.ts";
 
-// What scripts do with Redis Enterprise once its nodes are bootstrapped: make a database, wait until it is active, write to its endpoint.
+// Mimics Redis Enterprise scripts after bootstrap: create a database, wait until it is active, and write to its
+// endpoint.
 
 const LONG = { timeout: 60_000, interval: 200 };
 
@@ -17,7 +18,7 @@ beforeAll(async () => {
   const fleet = stack.use(await TestFleet.create());
   agents = [await fleet.add(), await fleet.add(), await fleet.add()];
   await Promise.all(agents.map((agent) => agent.start()));
-  // Scripts go on as soon as the last node says that it has joined.
+  // Like the scripts, continue as soon as the last node reports that it has joined.
   const [first, ...others] = agents;
   await first.create();
   await first.untilState("completed");
@@ -46,7 +47,7 @@ async function untilActive(agent: AgentProcess, uid: number): Promise<Endpoint> 
   return (await send(agent, "GET", `/v1/bdbs/${uid}`)).json.endpoints[0] as Endpoint;
 }
 
-test("a database is made, written to at its endpoint as anybody, and deleted", async () => {
+test("a database is created, written to without a password, updated and deleted", async () => {
   const [first, second] = agents;
   const size = 100 * 2 ** 20;
   const wish = { name: "test-database", type: "redis", memory_size: size, port: 12_000, replication: true };
@@ -83,7 +84,7 @@ test.each([
   [{ data_persistence: "aof" }, true],
   [{ data_persistence: "disabled" }, false],
   [{ data_persistence: "disabled", replication: true }, true],
-])("%j: when its Redis dies it takes writes again, with its data: %s", async (more, stays) => {
+])("%j: accepts writes again after Redis is killed; data retained: %s", async (more, stays) => {
   const [first] = agents;
   const name = `keeps-${JSON.stringify(more).length}`;
   const made = await send(first, "POST", "/v1/bdbs", { name, memory_size: 100 * 2 ** 20, ...more });
@@ -105,7 +106,7 @@ test.each([
   }, LONG);
 });
 
-test("with a password and a replica it wants that password, keeps its uid, and outlives its master", async () => {
+test("a replicated database requires its password, and keeps its uid through a failover", async () => {
   const [first, second] = agents;
   const wish = {
     name: "kept",
@@ -143,7 +144,8 @@ test("with a password and a replica it wants that password, keeps its uid, and o
   await vi.waitFor(() => client.write(endpoint, "b", "x"), LONG);
   expect(await client.missing(endpoint, ["a", "b"])).toEqual([]);
   expect((await send(other, "GET", `/v1/bdbs/${uid}/availability`)).status).toBe(200);
-  // Nobody but its guard is left there to end the writes. It sends clients away, too, which may meet this one.
+  // With the agent dead, only the lease watchdog fences the old primary. It also disconnects clients, so the write may
+  // fail with a closed socket.
   await expect(client.write(nodes[0]?.address ?? "", "c", "x")).rejects.toThrow(/NOREPLICAS|Socket closed/);
   await master.start();
 });

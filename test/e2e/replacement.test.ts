@@ -13,7 +13,8 @@ import {
   type MemberView,
 } from "./cluster-view.ts";
 
-// Hosts that die for good, and others that take their places: one rack-aware cluster of three; tests run in order and leave it whole.
+// Tests replacing permanently failed hosts in a rack-aware cluster of three. Tests run in order, and each leaves three
+// live members.
 
 let fleet: TestFleet;
 let agents: AgentProcess[] = [];
@@ -56,7 +57,7 @@ async function memberOf(asked: AgentProcess, name: string): Promise<MemberView> 
   return found;
 }
 
-/** Some voter that does not lead, and what the cluster knows of it. */
+/** Returns a non-leader voter and its member record. */
 async function someFollower(): Promise<{ agent: AgentProcess; member: MemberView }> {
   const leader = await leaderOf(agents);
   const agent = first(but(leader));
@@ -70,7 +71,7 @@ async function untilFailed(name: string, asked: AgentProcess): Promise<void> {
   );
 }
 
-test("a dead host's place is taken by its uid: rack, registration and vote go over; it is out when it comes back", async () => {
+test("a replacement inherits a dead host's uid, rack, node and vote, and the old host stays removed", async () => {
   const { agent: dead, member } = await someFollower();
   const asked = first(but(dead));
   expect((await asked.post("/api/v1/zone", { name: "zone" })).status).toBe(200);
@@ -93,7 +94,7 @@ test("a dead host's place is taken by its uid: rack, registration and vote go ov
       replace_candidate: member.uid,
     },
   });
-  // The rehearsal says the same before anybody tries.
+  // A dry run of the join returns the same error.
   const rehearsed = await late.post("/v1/bootstrap/validate/join_cluster", {
     action: "join_cluster",
     cluster,
@@ -105,7 +106,7 @@ test("a dead host's place is taken by its uid: rack, registration and vote go ov
     rehearsed.json.bootstrap_status?.error_code ?? rehearsed.json.error_code,
   ]).toEqual([406, "repair_required"]);
 
-  // Two want the place at once, and one gets it.
+  // Two hosts claim the same uid concurrently; exactly one succeeds.
   const place = { cluster, node: { identity: { uid: member.uid } } };
   const ends = await Promise.all([newcomer, late].map((agent) => untilOver(agent, "join_cluster", place)));
   expect(ends.map(({ state }) => state).toSorted()).toEqual(["completed", "error"]);
@@ -133,7 +134,7 @@ test("a dead host's place is taken by its uid: rack, registration and vote go ov
   await (winner === newcomer ? late : newcomer).stop();
 });
 
-test("the leader's disk is gone: the same host, empty, takes its own place again", async () => {
+test("a leader that lost its disk rejoins under its own uid", async () => {
   const dead = await leaderOf(agents);
   const [asked] = but(dead) as [AgentProcess];
   const before = await memberOf(asked, dead.name);
@@ -164,7 +165,7 @@ test("the leader's disk is gone: the same host, empty, takes its own place again
   expect((await dead.get("/api/v1/zone")).json.data).toHaveLength(2);
 });
 
-test("a living host's place is not given away; with repair_policy open a plain join is let in beside a dead one", async () => {
+test("a live host cannot be replaced, and repair_policy open allows a plain join despite a failed host", async () => {
   const { agent: dead } = await someFollower();
   const [asked, other] = but(dead) as [AgentProcess, AgentProcess];
   const [newcomer] = (await fresh(1)) as [AgentProcess];

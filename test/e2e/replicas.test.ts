@@ -13,9 +13,9 @@ import { ClusterGuest } from "#test/support/machine-cluster.ts";
 import { mentioned } from "#test/support/manual.ts";
 import { typedOn } from "#test/support/typed.ts";
 
-// A real guest with the disk template drbd, in a cluster of three agents.
+// Tests a real VM with the `drbd` disk template in a cluster of three agents.
 
-/** Writes one number after the other to its disk, and prints each that was answered. */
+/** Guest script that writes increasing numbers to its disk and prints each acknowledged one. */
 const COUNT =
   'n=0; while n=$((n+1)); echo $n | dd of=/dev/vda seek=4096 conv=sync,notrunc,fsync 2>/dev/null; do echo "answered $n."; done';
 
@@ -24,7 +24,7 @@ let folder: string;
 const agents: AgentProcess[] = [];
 const guest = new ClusterGuest("twice", agents);
 
-/** The hosts by what they are to it; the third is asked from now on. */
+/** Returns the VM's primary host, its secondary host, and the third host, which then gets API requests. */
 async function cast() {
   const { pnode, snodes } = await guest.now();
   const named = (name?: string) => agents.find((one) => one.name === name) as AgentProcess;
@@ -33,7 +33,7 @@ async function cast() {
   return { primary, secondary, third: guest.asked };
 }
 
-/** What `muster instances` prints. */
+/** Runs `muster instances` and returns its output. */
 async function instances(...args: readonly string[]): Promise<string> {
   const all = [MUSTER, "instances", ...args, "--url", `unix:${guest.asked.socketPath}`];
   return (await promisify(execFile)(process.execPath, all)).stdout;
@@ -42,7 +42,7 @@ async function instances(...args: readonly string[]): Promise<string> {
 const untilReplica = (state: string) =>
   guest.asked.until(`its replica is ${state}`, async () => (await guest.now()).replica === state);
 
-/** A folder may go while it is read. */
+/** Lists the agent's files, retrying because a directory may be deleted during the scan. */
 async function filesOn({ dir }: AgentProcess): Promise<string[]> {
   return (await vi.waitFor(() => readdir(dir, { recursive: true }))).map((name) => join(dir, name));
 }
@@ -50,7 +50,7 @@ async function filesOn({ dir }: AgentProcess): Promise<string[]> {
 const isDisk = (path: string) =>
   basename(path).startsWith("disk-") && !/\/(?:exports|muster-retired)\//.test(path);
 
-/** The sum of each disk that a host has. */
+/** Returns the checksum of each VM disk on the host. */
 async function disksOn(host: AgentProcess): Promise<string[]> {
   const paths = (await filesOn(host)).filter(isDisk).toSorted();
   const sumOf = async (path: string) =>
@@ -60,7 +60,7 @@ async function disksOn(host: AgentProcess): Promise<string[]> {
   return Promise.all(paths.map(sumOf));
 }
 
-/** While its guest writes nothing. */
+/** Asserts that the primary and secondary hosts have identical disks. The VM must not be writing. */
 async function expectTwins(): Promise<void> {
   await untilReplica("up to date");
   const { primary, secondary } = await cast();
@@ -69,9 +69,9 @@ async function expectTwins(): Promise<void> {
   expect(await disksOn(secondary)).toEqual(disks);
 }
 
-/** How much its host has compared and sent when that has made its replica catch up. MiB. */
+/** Runs `work`, waits for the disk replica to resync, and returns the MiB that `host` compared and sent. */
 async function caughtUpBy(work: () => Promise<void>, host: AgentProcess) {
-  const lines = () => host.output.split("\n").filter((line) => line.includes("a replica has caught up"));
+  const lines = () => host.output.split("\n").filter((line) => line.includes("disk replica caught up"));
   const before = lines().length;
   await work();
   await host.until("it tells of that", async () => lines().length > before);
@@ -102,14 +102,14 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "a virtual machine wi
     await rm(folder, { recursive: true });
   });
 
-  test("has each write on the two hosts that were named", async () => {
+  test("mirrors writes to the requested primary and secondary hosts", async () => {
     const { primary, secondary, third } = await cast();
     expect([primary, secondary].map((one) => agents.indexOf(one))).toEqual([1, 2]);
     expect((await third.get(`/2/nodes/${secondary.name}`)).json).toMatchObject({ sinst_list: ["twice"] });
     await expectTwins();
   });
 
-  test("goes on when its replica fails or hangs, which then catches up by what has changed", async () => {
+  test("keeps running when its replica crashes or hangs, then resyncs incrementally", async () => {
     const { primary, secondary } = await cast();
     for (const signal of ["SIGKILL", "SIGSTOP"] as const) {
       const { compared } = await caughtUpBy(
@@ -129,7 +129,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "a virtual machine wi
     }
   });
 
-  test("keeps its replica through restarts of both agents, and with disks that it gets while it runs", async () => {
+  test("keeps its replica through restarts of both agents and online disk changes", async () => {
     const { primary, secondary } = await cast();
     const servers = await guest.replicaServers(secondary);
     await guest.throughout(async () => {
@@ -146,7 +146,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "a virtual machine wi
     await expectTwins();
   });
 
-  test("migrates to its replica and to no other host, and has either copy replaced, while it writes", async () => {
+  test("migrates only to its replica's host, and has either copy replaced under writes", async () => {
     const { primary, secondary, third } = await cast();
     expect((await guest.ended(await guest.order("migrate", { target_node: third.name }))).text).toContain(
       `${third.name} has no replica of its disks`,
@@ -171,7 +171,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "a virtual machine wi
     );
   });
 
-  test("compares nothing anew after it was shut down on one host and started on the other", async () => {
+  test("needs no resync after a clean failover", async () => {
     const { secondary } = await cast();
     const { compared } = await caughtUpBy(() => guest.does("failover"), secondary);
     expect(compared).toBeLessThan(1);
@@ -179,7 +179,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "a virtual machine wi
     await expectTwins();
   });
 
-  test("loses no answered write with its host, and never runs twice", async () => {
+  test("loses no acknowledged write when its host fails, and never runs twice", async () => {
     const { uuid } = await guest.now();
     const { primary, secondary, third } = await cast();
     const [log = ""] = (await filesOn(primary)).filter((path) => path.endsWith(`${uuid}/output.log`));
@@ -190,7 +190,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "a virtual machine wi
     await primary.stop("SIGKILL");
     const before = await answered();
     await third.until("it counts on without its agent", async () => (await answered()) > before);
-    // Nobody can note that down any more: so it has to stand still, until the fence ends it.
+    // With its agent dead, the replica's failure cannot be recorded, so the VM must block until it is fenced.
     for (const pid of await guest.replicaServers(secondary)) process.kill(pid, "SIGKILL");
     let most = 0;
     await third.until("it runs on the other host", async () => {
@@ -209,7 +209,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "a virtual machine wi
     await expectTwins();
   });
 
-  test("waits for its host while its replica is behind, unless an operator gives up what that lacks", async () => {
+  test("does not fail over to a stale replica without --even-if-behind", async () => {
     const { primary, secondary, third } = await cast();
     await secondary.stop("SIGKILL");
     for (const pid of await guest.replicaServers(secondary)) process.kill(pid, "SIGKILL");
@@ -220,7 +220,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "a virtual machine wi
     await third.until("it says why it waits", async () =>
       String((await guest.now()).trouble).includes(`its replica on ${secondary.name} is behind`),
     );
-    // Until the two that are left have a leader, and that has heard of both.
+    // Retry until the two remaining hosts have elected a leader that has reports from both.
     const SOON = { timeout: 60_000, interval: 500 };
     await vi.waitFor(
       () => expect(instances("move", "twice")).rejects.toThrow("has a replica that is behind"),
@@ -246,7 +246,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "a virtual machine wi
     }
   });
 
-  test("gets the disks of an export on both hosts, leaves a host that is emptied, and is emptied on both", async () => {
+  test("imports, evacuates and reinstalls with both disk copies in sync", async () => {
     const done = async (path: string, body: object) => {
       const { status, text } = await guest.ended((await guest.asked.post(path, body)).json as number);
       expect(status, text).toBe("success");

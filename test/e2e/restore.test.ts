@@ -18,7 +18,7 @@ import {
   type Kind,
 } from "#test/support/databases.ts";
 
-// A set on three hosts loses what an application has deleted by mistake, and gets it back. The cluster itself decides who takes writes.
+// Tests restoring a replica set on three hosts after an application error, with real primary election.
 
 const LONG = { timeout: 90_000, interval: 200 };
 const stack = new AsyncDisposableStack();
@@ -26,7 +26,7 @@ const sets: Record<Kind, Database[]> = { tarantool: [], redis: [] };
 let clients: Record<Kind, TestClient>;
 let agents: readonly AgentProcess[] = [];
 
-/** The settings of agents that keep their backups in a bucket. */
+/** Starts a local S3 server and returns the agent settings for storing backups in it. */
 async function startBucket(folder: string): Promise<Readonly<Record<string, string>>> {
   const configureBuckets = [{ name: "backups" }];
   const directory = join(folder, "bucket");
@@ -70,7 +70,7 @@ async function call(path: string, body?: unknown, method = "POST") {
   return answer.json;
 }
 
-/** What became of a job. */
+/** Waits for a job to end and asserts that it succeeded. */
 async function done({ job }: { readonly job: number }): Promise<void> {
   const ended = await vi.waitFor(async () => {
     const found = await call(`/muster/v1/jobs/${job}`, undefined, "GET");
@@ -92,7 +92,7 @@ describe.each(KINDS)("a set with %s", (kind) => {
   const writes = (at: number, key: string) =>
     vi.waitFor(() => clients[kind].write((databases[at] as Database).address, key, "x"), LONG);
 
-  test("gets back the data of a backup on all its hosts, and takes writes at the one that was named", async () => {
+  test("restores a backup on all hosts and makes the target node the primary", async () => {
     uuids = await detected(agents[0] as AgentProcess, databases);
     await stageSet(agents[0] as AgentProcess, databases, uuids);
     await call("/api/v1/version");
@@ -112,9 +112,10 @@ describe.each(KINDS)("a set with %s", (kind) => {
     await expect(clients[kind].write((databases[0] as Database).address, "k", "x")).rejects.toThrow();
   }, 240_000);
 
-  test("still has it once that host is lost, and when it is back", async () => {
+  test("keeps the restored data when the primary's host fails and returns", async () => {
     const { host } = databases[1] as Database;
-    // Its agent tells the registry once a second who could take its place. Nothing shows that, and before it the set would wait for this host.
+    // The primary's agent records its in-sync replicas once a second, which the test cannot observe. Until then, the
+    // replica set would wait for this host instead of failing over.
     await pause(3000);
     await host.stop("SIGKILL");
     await killWithGuard(databases[1] as Database);

@@ -3,7 +3,7 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { LEVEL_KNOWN } from "#shared/registry/level.ts";
 import { AUTH, TestFleet, untilVoters, type AgentProcess } from "#test/support/agents.ts";
 
-// What one agent has answered about a user holds on the others at once, although they hear of it a little later.
+// Tests that an acknowledged user change takes effect on all agents at once, despite replication lag.
 
 const ROUNDS = 4;
 
@@ -24,7 +24,7 @@ afterAll(async () => {
   await fleet[Symbol.asyncDispose]();
 });
 
-/** Makes an administrator at one agent. */
+/** Creates an administrator through the given agent. */
 async function addAdmin(
   at: AgentProcess,
   name: string,
@@ -35,7 +35,7 @@ async function addAdmin(
   return { uid: made.json.uid, auth: `${email}:Much-to-look-at-1` };
 }
 
-test("a new user logs in everywhere at once", async () => {
+test("a new user can log in on every agent immediately", async () => {
   const [first, ...others] = agents as [AgentProcess, ...AgentProcess[]];
   for (let round = 0; round < ROUNDS; round += 1) {
     const { auth } = await addAdmin(first, `new-${round}`);
@@ -49,14 +49,14 @@ test.each([
   ["made a viewer", "PUT", { role: "db_viewer" }, 403],
   ["given another password", "PUT", { password: "Another-one-2" }, 401],
 ] as const)(
-  "an administrator who was %s changes nothing any more, anywhere",
+  "an administrator who was %s immediately loses write access on every agent",
   async (what, method, body, status) => {
     const [first, ...others] = agents as [AgentProcess, ...AgentProcess[]];
     for (let round = 0; round < ROUNDS; round += 1) {
       const { uid, auth } = await addAdmin(first, `${what.replaceAll(" ", "-")}-${round}`);
       const write = (agent: AgentProcess, name: string) =>
         agent.call("/api/v1/zone", { method: "POST", body: { name }, auth });
-      // The others know the password now and need no hash for it.
+      // Warm the other agents' password caches, so that later requests skip hashing.
       for (const agent of others)
         expect((await write(agent, `${what} ${round} ${agent.name}`)).status).toBe(200);
       const change = { method, auth: AUTH, ...(body === undefined ? {} : { body }) };

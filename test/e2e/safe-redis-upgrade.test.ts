@@ -11,7 +11,7 @@ import { untilWhole } from "./cluster-view.ts";
 
 const LONG = { timeout: 60_000, interval: 200 };
 
-test("a safe Redis of 0.3.0 loses nothing in a rolling upgrade, and then takes writes only at its port", async () => {
+test("a `safe` Redis loses no writes in an upgrade from 0.3.0, then accepts writes only through its proxy", async () => {
   await using released = await Released.unpack("0.3.0");
   await using fleet = await TestFleet.create({ main: released.main });
   for (let n = 0; n < 3; n += 1) await fleet.add();
@@ -35,7 +35,7 @@ test("a safe Redis of 0.3.0 loses nothing in a rolling upgrade, and then takes w
     if (primary === undefined) throw new Error("there is no primary");
     await client.write(primary.address, "direct", "x");
   };
-  // One writer for each host, so that old and new proxies meet old and new primaries.
+  // One writer per host, to cover each combination of old and new proxies and primaries.
   await using writers = new AsyncDisposableStack();
   const ledgers = agents.map(({ name, address }) =>
     writers.use(new Ledger(name, [{ name, write: (key) => client.write(`${address}:${port}`, key, "x") }])),

@@ -8,13 +8,14 @@ import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { LEVEL_KNOWN } from "#shared/registry/level.ts";
 import { formCluster, TestFleet, untilDone, type AgentProcess } from "#test/support/agents.ts";
 
-// Redis answers before it replicates. A set that promises `safe` loses nothing that was answered at its port, though the host of the master ends at once.
+// Redis acknowledges writes before replicating them. In `safe` durability mode, no write acknowledged through the proxy
+// port may be lost, even if the primary's host crashes.
 
 const ROUNDS = Number(process.env["FAILOVERS"] ?? 3);
 const WRITERS = 8;
-/** Writes of one client that are under way together. */
+/** Concurrent writes per client. */
 const AT_ONCE = 10;
-/** For so long the replicas stand still before the master's host ends: Redis goes on answering. Milliseconds. */
+/** How long the replicas are paused before the primary's host is killed. Redis keeps acknowledging writes. */
 const BEHIND_MS = 300;
 const LONG = { timeout: 90_000, interval: 200 };
 
@@ -38,7 +39,7 @@ afterAll(async () => {
   await stack.disposeAsync();
 });
 
-/** All that an agent has started and that goes on without it, by their folders. */
+/** Returns the pids of the agent's detached child processes, keyed by pid file path. */
 async function processesOf(agent: AgentProcess): Promise<ReadonlyMap<string, number>> {
   const files = await readdir(agent.dir, { recursive: true });
   const found = files.filter((file) => file.endsWith("muster.pid"));
@@ -55,7 +56,7 @@ async function signalAll(agent: AgentProcess, signal: NodeJS.Signals, among = ""
     try {
       process.kill(-pid, signal);
     } catch {
-      // It has ended.
+      // The process has already exited.
     }
   }
 }
@@ -69,7 +70,7 @@ const clientAt = (host: string, port = access.port) => {
   return createClient({ socket, username: user ?? "", password: password ?? "" }).on("error", () => {});
 };
 
-/** Until both replicas have all data again: where two hosts lack it, the set waits for one of them. */
+/** Waits until both replicas have resynced. A set cannot fail over while both of them lack data. */
 const untilWhole = (through: AgentProcess) =>
   vi.waitFor(async () => {
     const client = clientAt(through.address);
@@ -81,7 +82,7 @@ const untilWhole = (through: AgentProcess) =>
     }
   }, LONG);
 
-/** Writes through a host until it is told to stop. Connects again whenever its connection ends. */
+/** Writes through a host's proxy until aborted, reconnecting whenever the connection drops. */
 async function write(at: () => string, answered: string[], name: string, over: AbortSignal): Promise<void> {
   for (let n = 0; !over.aborted;) {
     const host = at();
@@ -106,7 +107,7 @@ async function write(at: () => string, answered: string[], name: string, over: A
   }
 }
 
-test("nothing that was answered is lost when the master's host ends", async () => {
+test("no acknowledged write is lost when the primary's host crashes", async () => {
   const [asked] = agents as [AgentProcess];
   const wish = { name: "ledger", engine: "redis", copies: 3, promise: "safe" };
   await untilDone(asked, await asked.post("/muster/v1/databases", wish));
@@ -157,7 +158,7 @@ test("nothing that was answered is lost when the master's host ends", async () =
   client.destroy();
   expect(missing).toEqual([]);
 
-  // A client may remember the address that the primary had as a replica.
+  // Direct writes must fail: a client may have cached the primary's address from when it was a replica.
   const [primary] = (await seenBy(through)).nodes.map(({ address }) => new URL(`redis://${address}`));
   const direct = await clientAt(primary?.hostname ?? "", Number(primary?.port)).connect();
   await expect(direct.set("direct", "x")).rejects.toThrow("NOPERM");

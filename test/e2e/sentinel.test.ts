@@ -23,10 +23,10 @@ import {
 import { freePort } from "#test/support/free-port.ts";
 import { Application, installedClients } from "#test/support/redis-clients/clients.ts";
 
-// Three hosts with a Redis each, and applications that know nothing of muster: their clients ask Sentinels. Tests run in order.
+// Tests unmodified Redis Sentinel clients against three hosts with one Redis each. Tests run in order.
 
 const FAILOVERS = Number(process.env["FAILOVERS"] ?? 20);
-/** As `.ci/setup` installs it. */
+/** Path where `.ci/setup` installs redis_exporter. */
 const EXPORTER = "/opt/muster-tests/redis-exporter/usr/bin/prometheus-redis-exporter";
 const LONG = { timeout: 90_000, interval: 100 };
 
@@ -59,7 +59,7 @@ beforeAll(async () => {
 });
 afterAll(() => stack.disposeAsync());
 
-/** As all agents say that run. */
+/** Waits until all running agents report the same primary, and returns its index in `databases`. */
 const theMaster = () =>
   vi.waitFor(async () => {
     const running = agents.filter((agent) => agent.running);
@@ -68,11 +68,13 @@ const theMaster = () =>
     if (master === undefined || master === null || others.length > 0) throw new Error(named.join());
     return databases.findIndex(({ address }) => address === master);
   }, LONG);
-/** The next one. */
 const otherMaster = (before: number, after: string) =>
   vi.waitFor(async () => expect(await theMaster(), after).not.toBe(before), LONG);
 
-/** Without that, a master that is killed may have no heir, and rightly goes on once it is back. */
+/**
+ * Waits until both replicas are in sync. Otherwise a killed primary may have no failover candidate, and correctly
+ * resumes its role after a restart.
+ */
 const untilAllFollow = () =>
   vi.waitFor(async () => {
     const [agent] = agents as [AgentProcess];
@@ -86,10 +88,10 @@ interface Target {
   readonly next: string | undefined;
 }
 
-/** What makes another instance the master. */
+/** Events that cause a change of primary. */
 const FAULTS: readonly (readonly [what: string, happens: (target: Target) => Promise<unknown>])[] = [
   ["master killed", ({ database }) => killDatabase(database)],
-  // Also to the one that was just killed, which has yet to be made anew.
+  // The switchover may target the node that was just killed and has yet to be reinitialized.
   [
     "master switched",
     async ({ next }) => {
@@ -97,17 +99,17 @@ const FAULTS: readonly (readonly [what: string, happens: (target: Target) => Pro
       await api("/api/v1/version");
     },
   ],
-  // The master itself lives, refuses writes, and nobody is there to tell it of the next one.
+  // The old primary stays up and rejects writes, but has no agent to point it at the new primary.
   ["agent of the master killed", ({ agent }) => agent.stop("SIGKILL")],
 ];
 
 const median = (all: readonly number[]) => all.toSorted((a, b) => a - b)[Math.floor(all.length / 2)] ?? 0;
 
-test("where there is no Redis to tell of, no port is open", async () => {
+test("the Sentinel port is closed while there is no Redis replica set", async () => {
   await expect(askSentinel(agents[0]?.address ?? "", "PING")).rejects.toThrow("ECONNREFUSED");
 });
 
-test("every agent names the master of a set by its name, at both ports", async () => {
+test("every agent resolves a set's primary by name on both Sentinel ports", async () => {
   const [agent] = agents as [AgentProcess];
   uuids = await detected(agent, databases);
   await api("/api/v1/zone", { name: "zone" });
@@ -128,7 +130,7 @@ test("every agent names the master of a set by its name, at both ports", async (
   }, LONG);
 });
 
-test.skipIf(!existsSync(EXPORTER))("redis-cli and redis_exporter take an agent for a Sentinel", async () => {
+test.skipIf(!existsSync(EXPORTER))("redis-cli and redis_exporter accept an agent as a Sentinel", async () => {
   const [{ address }, port] = [agents[0] as AgentProcess, await freePort()];
   const asked = await promisify(execFile)("redis-cli", [
     "-3",
@@ -154,7 +156,7 @@ test.skipIf(!existsSync(EXPORTER))("redis-cli and redis_exporter take an agent f
   }, LONG);
 });
 
-test("HAProxy follows the master by the health checks", async () => {
+test("HAProxy follows the primary through the health checks", async () => {
   const port = await freePort();
   const file = join(fleet.root, "haproxy.cfg");
   const servers = databases.map(({ host, address }) => {
@@ -194,7 +196,7 @@ test("HAProxy follows the master by the health checks", async () => {
 });
 
 test(
-  `each client finds the new master by itself, ${FAILOVERS} times under writes`,
+  `each client finds the new primary through ${FAILOVERS} failovers under writes`,
   { timeout: 900_000 },
   async () => {
     const { name, password } = APPLICATION;

@@ -5,7 +5,7 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import { formCluster, TestFleet, type AgentProcess } from "#test/support/agents.ts";
 import { untilDown, WebServer } from "#test/support/web-server.ts";
 
-// Three hosts with a web server each, which together are one cluster of services; one after the other is lost and comes back.
+// Tests a service cluster of three web servers on separate hosts through failures and recoveries.
 
 let fleet: TestFleet;
 const servers: WebServer[] = [];
@@ -17,7 +17,7 @@ afterEach(async () => {
   await fleet[Symbol.asyncDispose]();
 });
 
-test("a web server is killed, another one hangs, a host dies: each is seen to be down, and up again", async () => {
+test("a service is reported down, then up again, after a crash, a hang and a host failure", async () => {
   const agents: AgentProcess[] = [];
   for (let n = 1; n <= 3; n += 1) {
     const server = new WebServer(join(fleet.root, `nginx-${n}`), `${fleet.net.address(n)}:14000`);

@@ -16,7 +16,7 @@ import {
 } from "#test/support/agents.ts";
 import type { Answer } from "#test/support/http.ts";
 
-// One address that stays: every host has the port of a replica set, and leads there to whoever takes the writes.
+// Tests stable database endpoints: every host listens on a replica set's port and proxies to the primary.
 
 const LONG = { timeout: 60_000, interval: 200 };
 
@@ -59,7 +59,7 @@ const masterOf = (agent: AgentProcess, name: string, other = "") =>
   }, LONG);
 
 test.each(["redis", "tarantool"])(
-  "%s is reached at one port of every host, also while its master is switched and killed",
+  "%s is reachable on the same port of every host through a switchover and a failover",
   async (engine) => {
     const [first, second, third] = agents;
     const name = `shop-${engine}`;
@@ -73,7 +73,7 @@ test.each(["redis", "tarantool"])(
       await vi.waitFor(() => client.write(at(agent), `from ${agent.name}`, "x"), LONG);
     for (const agent of agents) expect(await client.missing(at(agent), keys)).toEqual([]);
 
-    // A second port, if somebody wants it: there replicas answer.
+    // An optional read port is served by replicas.
     const [reading, path] = [(access.port ?? 0) + 100, `/muster/v1/databases/sets/${name}`];
     await done(await first.call(path, { method: "PATCH", auth: AUTH, body: { read_port: reading } }));
     for (const { address } of agents)
@@ -82,8 +82,8 @@ test.each(["redis", "tarantool"])(
         await expect(client.write(`${address}:${reading}`, "read", "x")).rejects.toThrow(/read.?only/i);
       }, LONG);
 
-    // Connections outlast the agent through which they were made.
-    // Not the leader's: on a busy machine the election can outlast the primary's lease, and a failover closes connections.
+    // Proxied connections survive an agent restart. Avoid restarting the leader: on a busy machine the election can
+    // outlast the primary's lease, and a failover closes connections.
     const leader = await leaderOf(agents);
     const beside = agents.find(
       (agent) => agent !== leader && agent.name !== access.nodes[0]?.host,
@@ -98,7 +98,7 @@ test.each(["redis", "tarantool"])(
     }
     through.destroy();
 
-    // An application that connects again when its connection breaks, and otherwise knows nothing.
+    // Simulate an application whose only failover handling is to reconnect.
     const written: string[] = [];
     const over = new AbortController();
     const host = { at: third };
@@ -110,7 +110,7 @@ test.each(["redis", "tarantool"])(
           await client.write(address, key, "x");
           written.push(key);
         } catch {
-          // It was under way when the master changed.
+          // The write was in flight when the primary changed.
         }
         await new Promise((resolve) => setTimeout(resolve, 5));
       }
@@ -137,7 +137,7 @@ test.each(["redis", "tarantool"])(
     const after = await masterOf(first, name, before);
     await more();
 
-    // The application's own host lives.
+    // Move the client to a host that stays up.
     const killed = agents.find((agent) => agent.name === after) as AgentProcess;
     const left = agents.filter((agent) => agent !== killed) as [AgentProcess, AgentProcess];
     host.at = left[0];
@@ -149,7 +149,7 @@ test.each(["redis", "tarantool"])(
     await writing;
     for (const agent of left) expect(await client.missing(at(agent), written)).toEqual([]);
 
-    // The host whose agent has stopped still leads there.
+    // After its agent restarts, the old primary's host proxies to the new primary.
     await killed.start();
     await vi.waitFor(() => client.write(at(killed), "again", "x"), LONG);
     await done(
@@ -159,7 +159,7 @@ test.each(["redis", "tarantool"])(
   },
 );
 
-test("a host on which another program has the port says so, and gets it as soon as it is free", async () => {
+test("a host reports a port conflict, and binds the port once it is free", async () => {
   const [first, second] = agents;
   const port = 10_500;
   const other = createServer().listen({ host: second.address, port });

@@ -9,15 +9,15 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 
 import { formCluster, otherClock, TestFleet, type AgentProcess } from "#test/support/agents.ts";
 
-// What an operator sets is what a running agent does. A setting that is read, checked and then forgotten shows here and nowhere else.
-// Tests run in order, on one cluster of two and a host outside.
+// Checks that settings take effect in a running agent. Only these tests catch a setting that is parsed and validated
+// but never used. They run in order, on a cluster of two and one non-member.
 
-/** An address of this machine at which callers count as from elsewhere. */
+/** A non-loopback address of this machine, on which clients count as remote. */
 const outside = Object.values(networkInterfaces())
   .flatMap((list) => list ?? [])
   .find(({ family, internal }) => family === "IPv4" && !internal)?.address;
 
-/** A port that leads to another one, as address translation makes them. */
+/** Forwards a local TCP port to another address, to simulate NAT. */
 class Detour implements AsyncDisposable {
   callers = 0;
   readonly #server: Server;
@@ -59,7 +59,7 @@ let detour: Detour;
 let detourPort: number;
 
 beforeAll(async () => {
-  // With the cheapest hash a joiner proves itself only to agents that are told to take it.
+  // Use a higher scrypt cost: a joining agent accepts the cheapest hash only when configured to.
   fleet = await TestFleet.create({ env: { MUSTER_PASSWORD_SCRYPT_N: "16384" } });
   founder = await fleet.add({ MUSTER_LOG_LEVEL: "warn", ...otherClock() });
   detour = new Detour({ host: founder.address, port: founder.meshPort });
@@ -81,7 +81,7 @@ afterAll(async () => {
   await fleet[Symbol.asyncDispose]();
 });
 
-test("mesh_advertise, api_advertise: others know an agent by what it advertises, and call it there", async () => {
+test("mesh_advertise, api_advertise: peers list and use the advertised addresses", async () => {
   expect(detour.callers).toBeGreaterThan(0);
   const { members } = (await second.get("/muster/v1/members")).json;
   expect(members).toMatchObject([
@@ -99,12 +99,12 @@ test("mesh_advertise, api_advertise: others know an agent by what it advertises,
   expect((await founder.get("/v1/cluster")).json.cnm_https_port).toBe(8443);
 });
 
-test("password.scrypt_n: passwords are kept as verifiers of that cost", async () => {
+test("password.scrypt_n: sets the cost of stored password verifiers", async () => {
   const backup = await founder.get("/muster/v1/backup");
   expect(backup.text).toMatch(/"kdf":"scrypt","n":16384\b/);
 });
 
-test("persistent_path, ephemeral_path, bigstore_path: their disks are told of", async () => {
+test("persistent_path, ephemeral_path, bigstore_path: their disks appear in the host facts", async () => {
   const { facts } = (await second.get(`/muster/v1/hosts/${second.name}`)).json;
   expect(facts.live.storage).toMatchObject([
     { kind: "persistent", path: join(fleet.root, "disk-1/persistent"), size: expect.any(Number) },
@@ -113,7 +113,7 @@ test("persistent_path, ephemeral_path, bigstore_path: their disks are told of", 
   ]);
 });
 
-test("name: the certificate of an agent is for its name and its address", async () => {
+test("name: appears in the agent's certificate", async () => {
   const { address: host, apiPort: port } = founder;
   const socket = connectTls({ host, port, rejectUnauthorized: false });
   await once(socket, "secureConnect");
@@ -121,19 +121,19 @@ test("name: the certificate of an agent is for its name and its address", async 
   socket.destroy();
 });
 
-test("log.level: what weighs less is not logged", async () => {
+test("log.level: suppresses less severe messages", async () => {
   await second.untilSaid('"level":"info"');
   expect(founder.output).not.toContain('"level":"info"');
 });
 
-test("backup.interval_h: a member keeps backups by itself", async () => {
+test("backup.interval_h: a member takes backups automatically", async () => {
   await founder.until("has made one", async () => {
     founder.signal("SIGUSR2");
     return (await readdir(join(founder.dir, "persist"))).includes("backups");
   });
 });
 
-test("mesh_seeds: members whose addresses have all changed find each other by one that is told", async () => {
+test("mesh_seeds: members reconnect through a seed after all addresses change", async () => {
   await Promise.all([founder.stop(), second.stop()]);
   await detour[Symbol.asyncDispose]();
   delete founder.env["MUSTER_MESH_ADVERTISE"];
@@ -148,7 +148,7 @@ test("mesh_seeds: members whose addresses have all changed find each other by on
 });
 
 const only = outside === undefined ? " (not from elsewhere: this machine has no other address)" : "";
-test(`bootstrap.allow_from, bootstrap.clock_limit_ms: told from elsewhere to join, a host whose clock is off is refused${only}`, async () => {
+test(`bootstrap.allow_from, bootstrap.clock_limit_ms: a remote join request fails on clock skew${only}`, async () => {
   const host = await fleet.add(otherClock(3000));
   if (outside !== undefined) {
     host.address = outside;

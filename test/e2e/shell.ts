@@ -1,14 +1,13 @@
 import { execFile } from "node:child_process";
 
-/** What a shell script sees of one `curl`. */
 export interface Curl {
-  /** Exit code: 0 for any answer, unless `-f` makes 22 of a status from 400 on; 7 when nobody listens. */
+  /** curl's exit code: 0 for any response, 22 for a status of 400 or more with `-f`, 7 if it cannot connect. */
   readonly code: number;
-  /** Standard output: the body, or what `-w` makes of it. */
+  /** Standard output: the response body, or the output of curl's `-w` format. */
   readonly out: string;
 }
 
-/** Runs the real curl, quietly, without checking certificates: each of the scripts does. Never rejects. */
+/** Runs curl silently and without certificate checks, as the bootstrap scripts do. Never rejects. */
 export function curl(...args: string[]): Promise<Curl> {
   return new Promise((resolve) => {
     execFile("curl", ["-s", "-k", "--max-time", "20", ...args], (error, out) => {
@@ -17,12 +16,12 @@ export function curl(...args: string[]): Promise<Curl> {
   });
 }
 
-/** `curl -o /dev/null -w '%{http_code}'`: only the status counts; `000` when there is no answer. */
+/** Returns the HTTP status of a curl request, or `000` if there was no response. */
 export async function httpCode(...args: string[]): Promise<string> {
   return (await curl("-o", "/dev/null", "-w", "%{http_code}", ...args)).out;
 }
 
-/** `jq -r .a.b`: what stands there as text, `null` when nothing does; nothing at all for an empty input or what is no JSON. */
+/** Mimics `jq -r .a.b`: returns the value as text, `null` if missing, or "" for empty or invalid JSON. */
 export function jq(text: string, path: string): string {
   if (text.trim() === "") return "";
   let at: unknown;
@@ -37,8 +36,8 @@ export function jq(text: string, path: string): string {
 }
 
 /**
- * A script's loop: looks, sleeps, looks again. The scripts sleep for seconds and give up after so many tries; here the pauses are
- * short, and only a minute without the answer counts as given up.
+ * Polls until `check` returns a value, for up to a minute. Replaces the bootstrap scripts' retry loops, which sleep for
+ * seconds and limit the number of attempts.
  */
 export async function poll<T>(what: string, look: () => Promise<T | undefined>, everyMs = 150): Promise<T> {
   const deadline = Date.now() + 60_000;

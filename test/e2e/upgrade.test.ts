@@ -17,8 +17,8 @@ import {
   untilSnapshot,
 } from "./upgrades.ts";
 
-// Agents are replaced by newer ones, host by host, while clients write through all of them: nothing that was acknowledged is lost, and old and
-// new hold the same state all the while.
+// Tests a rolling agent upgrade while clients write through every agent. No acknowledged write may be lost, and old and
+// new agents must hold the same state throughout.
 
 let released: Released;
 
@@ -30,7 +30,7 @@ afterAll(async () => {
   await released[Symbol.asyncDispose]();
 });
 
-/** A cluster of three released agents, and clients at work on each. */
+/** Starts a cluster of three old-version agents with a write load on each. */
 async function underWay(): Promise<{ fleet: TestFleet; agents: AgentProcess[]; load: Load }> {
   const fleet = await TestFleet.create({ main: released.main });
   const agents = await fleet.formed(3);
@@ -43,19 +43,19 @@ async function underWay(): Promise<{ fleet: TestFleet; agents: AgentProcess[]; l
 const others = (agents: readonly AgentProcess[], but: AgentProcess): [AgentProcess, AgentProcess] =>
   agents.filter((agent) => agent !== but) as [AgentProcess, AgentProcess];
 
-/** Starts that program on the agent's data folder. */
+/** Starts the agent from the entry point `main`, on its existing data directory. */
 async function start(agent: AgentProcess, main: string): Promise<void> {
   agent.main = main;
   await agent.start();
 }
 
-/** What an upgrade of one host does. */
+/** Stops the agent and restarts it from `main`, as a host upgrade does. */
 async function replace(agent: AgentProcess, main: string): Promise<void> {
   expect(await agent.stop()).toBe(0);
   await start(agent, main);
 }
 
-/** Starts an agent behind whose back the others have forgotten their logs. */
+/** Starts an agent whose peers have compacted their logs, and waits for it to install a snapshot. */
 async function untilCaughtUp(agent: AgentProcess, main: string): Promise<void> {
   const before = agent.output.length;
   await start(agent, main);
@@ -64,7 +64,7 @@ async function untilCaughtUp(agent: AgentProcess, main: string): Promise<void> {
   );
 }
 
-/** What the clients were told is what every agent holds. */
+/** Stops the load and asserts that every agent's state matches the responses that clients received. */
 async function expectAll(load: Load, agents: readonly AgentProcess[]): Promise<void> {
   await load.stop();
   expect({ ...(await judge(load, agents)), surprises: load.surprises }).toEqual({
@@ -77,7 +77,7 @@ async function expectAll(load: Load, agents: readonly AgentProcess[]): Promise<v
   await expectAgreement(agents);
 }
 
-describe("the leader is replaced last", () => {
+describe("upgrading the leader last", () => {
   let fleet: TestFleet;
   let agents: AgentProcess[];
   let load: Load;
@@ -91,7 +91,7 @@ describe("the leader is replaced last", () => {
     await load.stop();
   });
 
-  test("nothing is lost, and what is new can be used as soon as the last one is replaced", async () => {
+  test("loses no writes, and enables new features once the last agent is upgraded", async () => {
     const leader = await leaderOf(agents);
     for (const agent of [...others(agents, leader), leader]) {
       await expectNoGroups(agents, released.main);
@@ -103,7 +103,7 @@ describe("the leader is replaced last", () => {
     expectNoTrouble(agents);
   });
 
-  test("an old program on what a new one has written says that it must be upgraded, and loses nothing", async () => {
+  test("an old agent started on new data reports that it needs an upgrade, and loses nothing", async () => {
     const [withLog, withSnapshot] = agents as [AgentProcess, AgentProcess];
     await replace(withLog, released.main);
     await withLog.until("says that it must be upgraded", async () => {
@@ -118,7 +118,7 @@ describe("the leader is replaced last", () => {
     await expectAll(load, agents);
   });
 
-  test("a host with an old program cannot join any more, and is told why", async () => {
+  test("an old agent can no longer join, and gets a version error", async () => {
     const late = await fleet.add();
     await late.start();
     expect((await late.join(agents)).status).toBe(200);
@@ -129,10 +129,10 @@ describe("the leader is replaced last", () => {
   });
 });
 
-describe("the leader is replaced first, and much happens before the last one is", () => {
+describe("upgrading the leader first, with a long mixed-version phase", () => {
   let fleet: TestFleet;
   let load: Load;
-  /** In the order in which they are replaced. */
+  /** The agents in upgrade order. */
   let [first, second, third] = [] as unknown as [AgentProcess, AgentProcess, AgentProcess];
 
   beforeAll(async () => {
@@ -147,21 +147,21 @@ describe("the leader is replaced first, and much happens before the last one is"
     await load.stop();
   });
 
-  test("a new agent takes the snapshot of old ones, follows one of them, and takes writes", async () => {
+  test("a new agent installs a snapshot from old agents and accepts writes", async () => {
     expect(await first.stop()).toBe(0);
     await untilForgotten([second, third]);
     await untilCaughtUp(first, MAIN);
     await load.untilMore(3, [first]);
   });
 
-  test("a new agent leads old ones: all take writes, and hold the same, refusals included", async () => {
+  test("under a new leader, all agents accept writes and agree on state, including rejected commands", async () => {
     await lead(first);
     for (const agent of [first, second, third]) await load.untilMore(3, [agent]);
     for (const agent of [first, second]) await expectRefusals(agent);
     await expectAgreement([first, second, third]);
   });
 
-  test("an old agent takes the snapshot of new ones", async () => {
+  test("an old agent installs a snapshot from new agents", async () => {
     await replace(second, MAIN);
     expect(await third.stop()).toBe(0);
     await untilForgotten([first, second]);
@@ -184,13 +184,13 @@ describe("the leader is replaced first, and much happens before the last one is"
     await expectAgreement(fleet.agents);
   });
 
-  test("an old agent in the place of a new one works as before", async () => {
+  test("a downgraded agent keeps working", async () => {
     await replace(second, released.main);
     await load.untilMore(3, [second]);
     await expectAgreement(fleet.agents);
   });
 
-  test("once the last old ones are replaced nothing is lost, and what is new can be used", async () => {
+  test("finishing the upgrade loses no writes and enables new features", async () => {
     for (const agent of fleet.agents.filter(({ main }) => main !== MAIN)) await replace(agent, MAIN);
     await untilGroup(fleet.agents);
     await expectAll(load, fleet.agents);

@@ -2,25 +2,24 @@ import { expect } from "vitest";
 
 import { AUTH, type AgentProcess } from "#test/support/agents.ts";
 
-/** Makes this agent the leader of its cluster. */
 export async function lead(agent: AgentProcess): Promise<void> {
   await agent.until("leads", async () => {
     return (await agent.post("/muster/v1/leader", { to: agent.name })).status === 200;
   });
 }
 
-/** Characters of a command that is refused: the log holds it all the same, and nothing else does. */
+/** Padding for a command that will be rejected, so that it grows the log but not the registry state. */
 const BALLAST = 450_000;
 const AT_ONCE = 4;
 
-/** Writes until these agents have forgotten every entry of their logs that is there now: whoever lacks one takes a snapshot of theirs. */
+/** Writes until the agents have compacted all current log entries, so a lagging peer needs a snapshot. */
 export async function untilForgotten(agents: readonly AgentProcess[]): Promise<void> {
   const [asked] = agents as [AgentProcess];
   const { applied } = (await asked.get("/muster/v1/status")).json.registry as { applied: number };
   await untilSnapshot(agents, ({ upTo }) => upTo > applied);
 }
 
-/** Writes until each of these agents has taken such a snapshot of its own state. `upTo`: the last entry that it has forgotten. */
+/** Writes until each agent takes a snapshot that satisfies `matches`. `upTo` is the last compacted index. */
 export async function untilSnapshot(
   agents: readonly AgentProcess[],
   fits: (taken: { readonly upTo: number }) => boolean = () => true,
@@ -43,7 +42,7 @@ export async function untilSnapshot(
   });
 }
 
-/** Changes that the registry refuses, most of them with a sentence, which is a part of its state from then on. There must be a zone 1. */
+/** Requests that the registry rejects, most with a message that becomes replicated state. Requires zone 1. */
 const REFUSED = [
   ["POST", "/api/v1/zones/weights", { weights: { 999_999: {} } }],
   ["POST", "/api/v1/zones/weights", { weights: { 1: { 1: 1 } } }],
@@ -53,7 +52,7 @@ const REFUSED = [
   ["DELETE", "/v1/users/1", undefined],
 ] as const;
 
-/** Has an agent ask for changes that are refused. */
+/** Sends each request in `REFUSED` to the agent and expects a 4xx response. */
 export async function expectRefusals(agent: AgentProcess): Promise<void> {
   for (const [method, path, body] of REFUSED) {
     const { status, text } = await agent.call(path, { method, auth: AUTH, body });
@@ -61,10 +60,13 @@ export async function expectRefusals(agent: AgentProcess): Promise<void> {
   }
 }
 
-/** All of them apply what is committed and hold the same state: one hash at one index. */
+/** Asserts that all agents have the same state hash at a common log index and that none has halted. */
 export async function expectAgreement(agents: readonly AgentProcess[]): Promise<void> {
   const [asked] = agents as [AgentProcess];
-  /** Index → agent → hash. They are seldom at one index while clients write, so they are asked until all have been seen at the same. */
+  /**
+   * Log index → agent → state hash. Under load, agents are rarely at the same index, so they are polled until one index
+   * has been seen on all.
+   */
   const seen = new Map<number, Map<string, string>>();
   let common: ReadonlyMap<string, string> = new Map();
   await asked.until("all were seen at the same index", async () => {
@@ -83,20 +85,20 @@ export async function expectAgreement(agents: readonly AgentProcess[]): Promise<
   }
 }
 
-/** Words of an agent whose state is not what the others hold, or that cannot apply what they can. */
+/** Matches log lines of an agent whose registry has diverged or that cannot apply a committed entry. */
 const TROUBLE = /quarantine|stands still|differs/;
 
-/** None of them has ever been in trouble, not even for a while. */
+/** Asserts that no agent has ever logged a diverged or halted registry, even temporarily. */
 export function expectNoTrouble(agents: readonly AgentProcess[]): void {
   const lines = agents.flatMap(({ output }) => output.split("\n"));
   expect(lines.filter((line) => TROUBLE.test(line))).toEqual([]);
 }
 
-/** While some run the old program, which knows no node groups, all others refuse to make one, and name those. */
+/** Asserts that upgraded agents refuse to create a node group, listing the agents too old to support it. */
 export async function expectNoGroups(agents: readonly AgentProcess[], old: string): Promise<void> {
   const names = agents.filter(({ main }) => main === old).map(({ name }) => name);
   for (const agent of agents.filter(({ main }) => main !== old)) {
-    // One that was just replaced may not have told its version yet.
+    // Retry, because a just-upgraded agent may not have reported its version yet.
     await agent.until(`names ${names.join()}`, async () => {
       const { status, text, json } = await agent.post("/muster/v1/groups", { name: "too early" });
       expect(status, text).toBe(503);
@@ -106,7 +108,7 @@ export async function expectNoGroups(agents: readonly AgentProcess[], old: strin
   }
 }
 
-/** Makes a node group, which no old agent knows, as soon as that may be; returns once all of them have it. */
+/** Creates a node group, which old agents do not support, once allowed. Waits until all agents have it. */
 export async function untilGroup(agents: readonly AgentProcess[]): Promise<void> {
   const [asked] = agents as [AgentProcess];
   await asked.until("has made a node group", async () => {
@@ -131,7 +133,7 @@ interface Copy {
   readonly hash: string;
 }
 
-/** What an agent holds at this moment: a backup is one line about itself and then the state, with its hash. */
+/** Returns the agent's log index and state hash from a backup, which is a header line and then the state. */
 async function copyOf(agent: AgentProcess): Promise<Copy> {
   const { status, text } = await agent.get("/muster/v1/backup");
   expect(status, text).toBe(200);

@@ -21,7 +21,7 @@ const stack = new AsyncDisposableStack();
 const programs = mkdtempSync(join(tmpdir(), "muster-valkey-"));
 let line: MusterCommand;
 
-/** All programs of this machine but those of Redis, and those of Valkey. */
+/** Fills the agents' PATH directory with links to Valkey and to every system program except Redis. */
 async function install(): Promise<void> {
   const has = new Set<string>();
   for (const folder of ["/usr/local/bin", "/usr/bin", "/usr/sbin", "/bin", "/sbin"]) {
@@ -48,7 +48,7 @@ beforeAll(async () => {
 });
 afterAll(() => stack.disposeAsync());
 
-test.skipIf(valkey === undefined)("a database is made, backed up and restored with it", async () => {
+test.skipIf(valkey === undefined)("a Valkey database is created, backed up and restored", async () => {
   const made = await line.databases("create", "shop", "--engine", "valkey");
   expect(made).toMatchObject({ engine: "redis", nodes: [{ takes_writes: true }, {}] });
   await using client = new RedisClient({ name: "shop", password: made.password ?? "" });

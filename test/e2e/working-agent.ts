@@ -6,15 +6,15 @@ import { readConfig } from "#agent/config/read.ts";
 import { createLog } from "#agent/log/logger.ts";
 import { jobCommand, type StepWish } from "#shared/jobs/wish.ts";
 
-// The agent with a part that carries out steps of jobs: each thing that a step wants is a line in the file `made` of its data directory.
-// SIGUSR2 makes it submit a job with every kind of step.
+// Agent entry point with a test task handler, which records each task as a line in the file `made` in the data
+// directory. SIGUSR2 submits a job with every step type.
 
 process.umask(0o077);
 const outcome = readConfig(process.argv.slice(2), process.env);
 if (outcome.type !== "run") throw new Error("the agent has nothing to run");
 const { config } = outcome;
 
-// The API answers before the parts that work are built, and a signal that nobody listens to would end the process.
+// Register early: the API is up before task handlers exist, and an unhandled signal kills the process.
 const built = Promise.withResolvers<Parameters<BuildWorks>[0]>();
 process.on("SIGUSR2", () => void submit());
 
@@ -25,7 +25,7 @@ async function submit(): Promise<void> {
     do: "commands",
     commands: [{ type: "zone.create", name: `${name} ${nextJobId}` }],
   });
-  /** Until the test has made the zone of that name, as the next one. */
+  /** Returns a job step that waits until the test creates the named zone with the expected id. */
   const until = (name: string, place: number): StepWish => {
     const is = { field: "name", in: [`${name} ${nextJobId}`] };
     return {
@@ -47,7 +47,7 @@ const works: BuildWorks = (parts) => {
   return [{ name: "make", carryOut: async ({ params }) => make(String(params["thing"])) }];
 };
 
-/** Makes what is not there yet. */
+/** Appends a line to the `made` file unless it is already present. */
 function make(thing: string): void {
   const file = join(config.dataDir, "made");
   const made = linesOf(file);

@@ -27,7 +27,7 @@ const WANTED: WantedEngine = {
   replicaSet: null,
 };
 
-describe("a Redis that others have set up is adopted", () => {
+describe("adopting an unmanaged Redis", () => {
   const clock = new SystemClock();
   let stack: AsyncDisposableStack;
   beforeEach(() => {
@@ -35,7 +35,7 @@ describe("a Redis that others have set up is adopted", () => {
   });
   afterEach(() => stack.disposeAsync());
 
-  /** The driver that an agent has for it. */
+  /** Returns the agent's engine driver for an unmanaged Redis. */
   const adopt = async (
     redis: Pick<OthersRedis, "folder" | "port">,
     files: RedisFiles = {},
@@ -68,7 +68,7 @@ describe("a Redis that others have set up is adopted", () => {
   };
   const guardsFile = ({ folder }: OthersRedis, name: string) => join(folder, "guard", name);
 
-  test("with a password: the agent logs in by a file, and says which setting names it", async () => {
+  test("authenticates with `login_file`, and names that setting in errors", async () => {
     const old = stack.use(await OthersRedis.start(["requirepass Old-pass-1"]));
     const advice = "`login_file` has to name a file with a login";
     await expect((await adopt(old)).configure(WANTED)).rejects.toThrow(advice);
@@ -85,7 +85,7 @@ describe("a Redis that others have set up is adopted", () => {
     );
   });
 
-  test("and made safe: the warning names a shared password, and users of one data type", async () => {
+  test("warns in `safe` mode about users that can write directly", async () => {
     const lines = ["requirepass Old-pass-1", "user queue on >q ~* +@list", "user viewer on >v ~* +@read"];
     const old = stack.use(await OthersRedis.start(lines, { files: { login: "default:Old-pass-1" } }));
     const engine = await adopt(old, { login_file: join(old.folder, "login") });
@@ -97,7 +97,7 @@ describe("a Redis that others have set up is adopted", () => {
     expect((await engine.report()).warning).toContain("writes as default, queue at its own address");
   });
 
-  test("and told where files that its configuration includes would undo what muster tells it", async () => {
+  test("reports included config files that would undo muster's settings", async () => {
     const include = ["include FOLDER/more.conf"];
     const users = { "more.conf": "user other on nopass ~* +@all\n" };
     const named = stack.use(await OthersRedis.start(include, { files: users }));
@@ -110,7 +110,7 @@ describe("a Redis that others have set up is adopted", () => {
     expect((await engine.report()).warning).toContain("it follows another master after a restart");
   });
 
-  test("with an administrator, while anybody may read: the agent stays that administrator", async () => {
+  test("stays logged in as the administrator when anonymous reads are allowed", async () => {
     const lines = ["user admin on >Of-the-admin ~* &* +@all", "user default on nopass ~* &* -@all +get"];
     const old = stack.use(await OthersRedis.start(lines, { files: { login: "admin:Of-the-admin\n" } }));
     const engine = await adopt(old, { login_file: join(old.folder, "login") });
@@ -118,7 +118,7 @@ describe("a Redis that others have set up is adopted", () => {
     expect(await engine.configure({ ...WANTED, cfg: { hz: 30 } })).toEqual(["hz"]);
   });
 
-  test("with TLS only, where clients need certificates", async () => {
+  test("supports a TLS-only server that requires client certificates", async () => {
     const ca = await issue({ name: "authority", ca: true });
     const own = await issue({ name: "redis", issuer: ca, hosts: ["redis.example.com"] });
     const files = { "ca.crt": ca.certificate, "redis.crt": own.certificate, "redis.key": own.key };
@@ -142,7 +142,7 @@ describe("a Redis that others have set up is adopted", () => {
     const engine = await adopt(old, all);
     expect(await engine.configure(WANTED)).toContain("hz");
     expect((await engine.report()).tls).toBe(true);
-    // So do the others of its set, and they find each other.
+    // A second TLS-only Redis can replicate from the first.
     const other = stack.use(await OthersRedis.start(lines, { files }));
     const replica = await adopt(other, all);
     const master = { uuid: "another", address: `127.0.0.1:${old.port}` };
@@ -159,7 +159,7 @@ describe("a Redis that others have set up is adopted", () => {
     await expect(stat(guardsFile(old, "key.pem"))).rejects.toThrow("ENOENT");
   });
 
-  test("with TLS, a password and other names at once: the guard gets in as well, and ends the writes", async () => {
+  test("the lease watchdog fences a server with TLS, a password and renamed commands", async () => {
     const ca = await issue({ name: "authority", ca: true });
     const own = await issue({ name: "redis", issuer: ca, hosts: ["redis.example.com"] });
     const files = {
@@ -193,7 +193,7 @@ describe("a Redis that others have set up is adopted", () => {
     await vi.waitFor(async () => expect(await takesWrites()).toBe(false), LONG);
   });
 
-  test("with other names for its commands, as its own configuration has them", async () => {
+  test("reads renamed commands from redis.conf", async () => {
     const renamed = ["rename-command CONFIG cfg-7f3a", 'rename-command REPLICAOF "follow"'];
     const old = stack.use(await OthersRedis.start(renamed));
     const engine = await adopt(old, { renamed_commands_file: join(old.folder, "redis.conf") });
@@ -204,7 +204,7 @@ describe("a Redis that others have set up is adopted", () => {
     );
   });
 
-  test("what is no Redis is told as that", async () => {
+  test("reports a server that is not Redis", async () => {
     const server = createServer().listen(0, "127.0.0.1");
     await once(server, "listening");
     stack.defer(() => void server.close());

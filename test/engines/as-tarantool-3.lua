@@ -1,11 +1,11 @@
--- Makes a database of 2.6 look like one of 3.1 to the agent, in what the documentation and the sources of the engine say has changed. The
--- engine beneath is real.
+-- Makes a real Tarantool 2.6 appear as 3.1 to the agent, emulating the differences found in Tarantool's documentation
+-- and sources.
 if rawget(_G, 'is_as_3') then return true end
 local beneath = box
 
 local SET_UUID = {cluster = true, replicaset_uuid = true}
 local strategy = 'auto'
--- Of the queue of synchronous writes.
+-- Id of the instance that owns the synchronous write queue.
 local owner = 0
 
 local function with(object, changes)
@@ -52,7 +52,7 @@ end
 
 local function is_foreign() return owner ~= 0 and owner ~= beneath.info.id end
 
--- There is none before the first configuration.
+-- Resolve `box.info` lazily, because it is unavailable before the first `box.cfg` call.
 local info = with(setmetatable({}, {
     __index = function(_, key) return beneath.info[key] end,
     __call = function() return beneath.info() end,

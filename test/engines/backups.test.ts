@@ -43,7 +43,7 @@ describe.each([
   }, 60_000);
   afterAll(() => stack.disposeAsync(), 60_000);
 
-  test("is backed up at a replica by order, once, and the backup can be opened", async () => {
+  test("a backup task on a replica is idempotent and produces a loadable backup", async () => {
     const said = await b.carryOut(BACK_UP, 7);
     expect(await b.carryOut(BACK_UP, 7)).toEqual(said);
     const backups = await storeOf(b).list();
@@ -61,7 +61,7 @@ describe.each([
   if (engine === "redis")
     test("a verification fails, and does not block later backups, when its database is deleted meanwhile", async () => {
       const scratch = join(b.backups, "vanishing");
-      // The file goes after the first check, just before the verifying Redis starts.
+      // Delete the dump after the `check-rdb` run, just before the verifying Redis starts.
       const onProcess = (message: unknown): void => {
         const { process: child } = message as { readonly process: ChildProcess };
         if (former?.spawnargs.some((word) => word.endsWith("check-rdb")) === true)
@@ -97,7 +97,7 @@ describe.each([
       60_000,
     );
 
-  test("two that are ordered within a second are both kept", async () => {
+  test("two backups requested in the same second are both stored", async () => {
     vi.spyOn(all.clock, "now").mockReturnValue(all.clock.now());
     const said = await Promise.all([8, 9].map((job) => a.carryOut(BACK_UP, job)));
     vi.restoreAllMocks();
@@ -119,7 +119,7 @@ describe.each([
     for (const one of [foreign, id]) await store.remove(one);
   }, 60_000);
 
-  test("a backup that was changed is neither brought back nor opened", async () => {
+  test("a corrupted backup can be neither fetched nor opened", async () => {
     const name = first.files.find((file) => /\.(?:snap|rdb)$/.test(file.name))?.name ?? "";
     const path = join(b.backups, first.id, name);
     const data = await readFile(path);
@@ -130,9 +130,9 @@ describe.each([
     await expect(openDump(dump, options)).rejects.toThrow("cannot be opened");
   }, 60_000);
 
-  // It takes a minute, and is the same for all engines: one of them shows it.
+  // Scheduled backups take a minute to test and are engine-independent, so only Redis is tested.
   test.skipIf(engine === "tarantool")(
-    "is backed up by itself where nobody takes writes, and that is told",
+    "a scheduled backup runs on a replica and appears in the status",
     async () => {
       await storeOf(b).remove(first.id);
       all.backupEveryMs = 3_600_000;

@@ -23,7 +23,7 @@ import { LocalRegistry } from "#test/support/local-registry.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 
-// Goal: a real HAProxy sends requests to the nodes that the registry names, whatever becomes of the agent, of HAProxy and of the nodes.
+// Tests that a real HAProxy routes to the registry's nodes despite agent, HAProxy and node failures.
 
 const SELF = "12D3KooWLocal";
 const LONG = { timeout: 20_000, interval: 20 };
@@ -42,10 +42,10 @@ let registry: LocalRegistry;
 let log: RecordingLog;
 let membership: FakeMembership;
 let balancers: Balancers;
-/** In the place of nodes: each answers with its number. */
+/** Fake backend nodes, each responding with its index. */
 let servers: Server[];
 
-/** It is never time to look whether all is as it was left: what changes has to be listened for. */
+/** A clock that suppresses the periodic resync, so changes must be picked up through events. */
 class EndlessClock extends SystemClock {
   override sleep(ms: number, signal?: AbortSignal): Promise<void> {
     return super.sleep(ms < 10_000 ? ms : 3_600_000, signal);
@@ -116,7 +116,7 @@ async function attach(): Promise<void> {
   await submit({ type: "policy.create", ...policy }, BINDING);
 }
 
-/** The host says how its instances are, in the order of the nodes. */
+/** Injects a host report with the given instance states, in node order. */
 function hear(...states: readonly InstanceReport["state"][]): void {
   const instances = nodesOfCluster(registry.state, "farm").map(({ instance }, i) => {
     const state = states[i] ?? "up";
@@ -130,7 +130,7 @@ function hear(...states: readonly InstanceReport["state"][]): void {
 const pid = async (): Promise<number | undefined> => (await readPidFile(join(folder, "farm")))?.pid;
 const ask = async (): Promise<string> => (await call(`http://127.0.0.1:${port}/`)).text;
 
-/** Waits until those answer and no others. */
+/** Waits until exactly the given backends receive requests. */
 async function untilAnswered(...numbers: readonly string[]): Promise<void> {
   await vi.waitFor(async () => {
     const answers = await Promise.all(Array.from({ length: 12 }, ask));
@@ -138,7 +138,7 @@ async function untilAnswered(...numbers: readonly string[]): Promise<void> {
   }, LONG);
 }
 
-test("requests go to the nodes there are, through the end of the agent and of HAProxy", async () => {
+test("routes to the current nodes across restarts of the agent and of HAProxy", async () => {
   await attach();
   await untilAnswered("0", "1", "2");
   const [first] = nodesOfCluster(registry.state, "farm");
@@ -148,7 +148,7 @@ test("requests go to the nodes there are, through the end of the agent and of HA
   const before = await pid();
   await balancers[Symbol.asyncDispose]();
   expect(["1", "2"]).toContain(await ask());
-  // The action has ended without taking it away.
+  // End the action without deleting the drained node, which returns it to service.
   await submit({ type: "elasticcluster.end", id: "farm", action: "a" });
   await start();
   await untilAnswered("0", "1", "2");
@@ -159,7 +159,7 @@ test("requests go to the nodes there are, through the end of the agent and of HA
   await untilAnswered("0", "1", "2");
 });
 
-test("an instance that its host says is down gets no requests until it is up again", async () => {
+test("an instance reported down gets no requests until it is up again", async () => {
   await attach();
   await untilAnswered("0", "1", "2");
   hear("up", "failed");
@@ -168,7 +168,7 @@ test("an instance that its host says is down gets no requests until it is up aga
   await untilAnswered("0", "1", "2");
 });
 
-test("a copy of the registry from another member counts at once", async () => {
+test("an installed registry snapshot takes effect immediately", async () => {
   await attach();
   await untilAnswered("0", "1", "2");
   const before = decodeState(encodeState(registry.state));
@@ -179,11 +179,11 @@ test("a copy of the registry from another member counts at once", async () => {
   await untilAnswered("0", "1", "2");
 });
 
-test("a policy that comes back at once balances again, and one that went while the agent was away does not", async () => {
+test("a reattached policy resumes balancing, and one detached while the agent was down stops it", async () => {
   await attach();
   await untilAnswered("0", "1", "2");
   await submit({ type: "elasticcluster.detach", id: "farm", policy: "lb" });
-  // Its folder is still being removed then.
+  // Reattach the policy while the balancer's directory is still being removed.
   while ((await pid()) !== undefined) await setImmediate();
   await submit(BINDING);
   await untilAnswered("0", "1", "2");
@@ -195,7 +195,7 @@ test("a policy that comes back at once balances again, and one that went while t
   await vi.waitFor(async () => expect(await pid()).toBeUndefined(), LONG);
 });
 
-test("the log says why it does not listen, and it does once it can", async () => {
+test("logs a port conflict, and listens once the port is free", async () => {
   const other = createServer().listen(port, "127.0.0.1");
   await once(other, "listening");
   await attach();

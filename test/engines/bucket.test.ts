@@ -22,10 +22,10 @@ import type { NewBackup } from "#agent/databases/backups/store.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { HAS_SEAWEED, startSeaweed } from "#test/support/seaweed.ts";
 
-// Against a store that checks signatures by an implementation of its own.
+// Tests backups against S3 servers that verify request signatures with an independent implementation.
 
 const clock = new SystemClock();
-/** Two days ahead, and without pauses between retries. */
+/** A clock that runs two days ahead and skips retry delays. */
 const later = { sleep: async () => {}, now: () => epochMs(clock.now() + 2 * 86_400_000) } as unknown as Clock;
 const { signal } = new AbortController();
 const stack = new AsyncDisposableStack();
@@ -83,7 +83,7 @@ async function made(id: string, files: Readonly<Record<string, Uint8Array>>): Pr
   return { folder: source, files: Object.keys(files), about };
 }
 
-test("a backup is there whole, with files of any size, and is brought back as it was", async () => {
+test("saves, fetches and removes a backup with empty, small and multipart files", async () => {
   const large = randomBytes(33 * 2 ** 20);
   const files = {
     "1.snap": large,
@@ -105,7 +105,7 @@ test("a backup is there whole, with files of any size, and is brought back as it
   expect(await new BucketStore({ clock }, setting).list(signal)).toEqual([]);
 }, 60_000);
 
-/** A store that does to requests and answers what is said here, with the real one behind it. */
+/** Starts a proxy in front of the S3 server that alters requests and responses as `change` specifies. */
 async function through(change: {
   readonly sent?: (body: Buffer) => Buffer;
   readonly etag?: string;
@@ -141,7 +141,7 @@ async function through(change: {
   };
 }
 
-test("what the store has got otherwise than it was sent is no backup", async () => {
+test("a backup corrupted during upload fails and is not listed", async () => {
   const flipped = (body: Buffer) => Buffer.from(body.map((byte, at) => (at === 3 ? byte ^ 1 : byte)));
   await using changed = await through({ sent: flipped });
   const backup = await made("spoilt", { "1.snap": randomBytes(100) });
@@ -149,7 +149,7 @@ test("what the store has got otherwise than it was sent is no backup", async () 
   expect(await store.list(signal)).toEqual([]);
 });
 
-test("a store that tells no checksum is read instead", async () => {
+test("verifies an upload by reading it back when the ETag is not a checksum", async () => {
   await using encrypting = await through({ etag: '"of what is stored"' });
   const backup = await new BucketStore({ clock }, encrypting).save(
     await made("sealed", { "1.snap": randomBytes(5 * 2 ** 20) }),
@@ -159,7 +159,7 @@ test("a store that tells no checksum is read instead", async () => {
   await store.remove("sealed", signal);
 });
 
-test("a wrong key is told without a word of it", async () => {
+test("reports a wrong key without leaking it", async () => {
   const keyFile = join(folder, "wrong");
   await writeFile(keyFile, "S3RVER:not-the-Secret");
   const failure = await new BucketStore({ clock }, { ...setting, keyFile }).list(signal).catch(String);
@@ -289,7 +289,7 @@ describe.runIf(HAS_SEAWEED)("SeaweedFS", () => {
   );
 });
 
-test("a list that comes in pages is read to its end", async () => {
+test("follows a paginated listing to the end", async () => {
   const asked: string[] = [];
   const pages = createServer((request, response) => {
     const { searchParams } = new URL(request.url ?? "", "http://store");
@@ -312,7 +312,7 @@ test("a list that comes in pages is read to its end", async () => {
   pages.close();
 });
 
-test("its client can be loaded by Node itself, which sees less in packages than this runner", async () => {
+test("the S3 client loads in plain Node, whose module interop is stricter than the test runner's", async () => {
   const module = JSON.stringify(new URL("../../agent/databases/backups/bucket-store.ts", import.meta.url));
   const program = `console.log(typeof (await import(${module})).BucketStore)`;
   const run = promisify(execFile)(process.execPath, ["--input-type=module", "-e", program]);

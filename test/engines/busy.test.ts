@@ -7,14 +7,14 @@ import { RedisClient, TarantoolClient } from "./clients.ts";
 import { SET, TestHosts, type TestHost } from "./hosts.ts";
 
 const LONG = { timeout: 40_000, interval: 50 };
-/** Longer than a master may be silent that does nothing. */
+/** Duration of the blocking command: twice the lease, longer than an idle primary may be unresponsive. */
 const BUSY_S = (2 * ENGINE_LEASE_MS) / 1000;
 
 test.each([
   ["tarantool", () => TarantoolClient.start(APPLICATION)],
   ["redis", async () => new RedisClient(APPLICATION)],
 ] as const)(
-  "a %s that works on one long command keeps its place and its process",
+  "a %s primary running one long command is neither failed over nor restarted",
   async (engine, makeClient) => {
     await using all = await TestHosts.start(engine, 2);
     await using client = await makeClient();

@@ -3,18 +3,18 @@ import { createClient } from "redis";
 import type { Login } from "#agent/databases/engines/engine.ts";
 import { TarantoolProcess } from "./tarantool-process.ts";
 
-/** An application that uses databases over the network. */
+/** A test client that accesses databases over the network, as an application would. */
 export interface TestClient extends AsyncDisposable {
-  /** Rejects when the database does not take the write. */
+  /** Writes a key. Rejects if the database refuses the write. */
   write(address: string, key: string, value: string): Promise<void>;
   read(address: string, key: string): Promise<string | null>;
-  /** Which of these keys the database does not have. */
+  /** Returns the keys that the database does not have. */
   missing(address: string, keys: readonly string[]): Promise<readonly string[]>;
-  /** Keeps a database busy with one command: it answers nobody else meanwhile. */
+  /** Runs one long command that blocks all other clients of the database. */
   occupy(address: string, seconds: number): Promise<void>;
 }
 
-/** Scripts have no clock in Redis, so they count. */
+/** Loop iterations used to calibrate a busy loop, because Redis scripts have no clock. */
 const COUNT = 20_000_000;
 const busy = (count: number) => `for _ = 1, ${Math.ceil(count)} do end`;
 
@@ -42,7 +42,7 @@ export class TarantoolClient implements TestClient {
     this.#login = login;
   }
 
-  /** @param elsewhere what launches a program on its host, if that is not this machine */
+  /** @param launcher Command prefix that runs the client on another host; empty for this machine. */
   static async start(login: Login, elsewhere: readonly string[] = []): Promise<TarantoolClient> {
     return new TarantoolClient(await TarantoolProcess.start(elsewhere), login);
   }
@@ -75,14 +75,14 @@ const clientOf = (address: string, login: Login | null) => {
     RESP: 2,
     socket: { host, port: Number(port), reconnectStrategy: false },
     ...(login === null ? {} : { username: login.name, password: login.password }),
-  }).on("error", () => {}); // What was under way rejects with it.
+  }).on("error", () => {}); // Ignore client error events: pending commands reject with the same error.
 };
 
 export class RedisClient implements TestClient {
   readonly #clients = new Map<string, ReturnType<typeof clientOf>>();
   readonly #login: Login | null;
 
-  /** @param login null: the databases ask for none */
+  /** @param login Null if the databases require no authentication. */
   constructor(login: Login | null) {
     this.#login = login;
   }
@@ -112,7 +112,7 @@ export class RedisClient implements TestClient {
     for (const client of this.#clients.values()) if (client.isOpen) client.destroy();
   }
 
-  /** One connection to each database, until it breaks: to make one costs more than all that is sent over it. */
+  /** Sends a command, reusing one connection per database because connecting costs more than the commands. */
   async #send(address: string, command: readonly string[]): Promise<unknown> {
     let client = this.#clients.get(address);
     if (client?.isReady !== true) {

@@ -5,14 +5,15 @@ import { APPLICATION } from "#test/support/application.ts";
 import { RedisClient, TarantoolClient, type TestClient } from "./clients.ts";
 import { SET, TestHosts, type TestHost } from "./hosts.ts";
 
-// Goal: a master goes on although the agents have lost their majority, for as long as all others of its set agree, and no longer.
+// Tests that a primary stays writable without a registry quorum only while all other members of its replica set grant
+// it a failsafe lease.
 
 const LONG = { timeout: 40_000, interval: 50 };
 
 describe.each([
   ["tarantool", () => TarantoolClient.start(APPLICATION)],
   ["redis", async () => new RedisClient(APPLICATION)],
-] as const)("three hosts with %s whose cluster has lost its majority", (engine, makeClient) => {
+] as const)("a %s primary with two replicas and no registry quorum", (engine, makeClient) => {
   const stack = new AsyncDisposableStack();
   let all: TestHosts;
   let client: TestClient;
@@ -30,12 +31,12 @@ describe.each([
   }, 60_000);
   afterAll(() => stack.disposeAsync(), 60_000);
 
-  test("takes writes for longer than any lease", async () => {
+  test("accepts writes beyond the lease duration", async () => {
     const untilMs = performance.now() + 3 * ENGINE_LEASE_MS;
     for (let n = 0; performance.now() < untilMs; n += 1) await client.write(master.address, `more-${n}`, "x");
   });
 
-  test("takes none once one of the others cannot be asked, and some as soon as it can", async () => {
+  test("rejects writes while a replica's host is unreachable, and resumes afterwards", async () => {
     const [, other] = all.hosts as [TestHost, TestHost];
     all.mesh.cut([other.peer], [master.peer]);
     await vi.waitFor(() => expect(client.write(master.address, "late", "x")).rejects.toThrow(), LONG);

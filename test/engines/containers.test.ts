@@ -28,7 +28,7 @@ import { wantInstance } from "#test/support/instances.ts";
 import { LONG, LoneHost, SELF } from "#test/support/lone-host.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
-// Real runc. Cards on bridges, and crun, are in test/systemd/guests.test.ts.
+// Tests containers with real runc. Bridged NICs and crun are covered by test/systemd/guests.test.ts.
 
 let folder: string;
 let image: string;
@@ -43,7 +43,7 @@ describe.skipIf(WITHOUT_CONTAINERS !== null)(WITHOUT_CONTAINERS ?? "containers",
   });
   afterAll(() => rm(folder, { recursive: true }));
 
-  describe("their driver", () => {
+  describe("driver", () => {
     driverSuite(async () => {
       const dataDir = await mkdtemp(join(folder, "host-"));
       await mkdir(join(dataDir, "instances"));
@@ -104,7 +104,7 @@ describe.skipIf(WITHOUT_CONTAINERS !== null)(WITHOUT_CONTAINERS ?? "containers",
     const printed = () => readFile(join(host.root, "instances", "i-1", "output.log"), "utf8");
     let runs = 0;
 
-    /** Starts it anew with that script, after which it goes on. Answers with what the script has printed. */
+    /** Restarts the container with `script`, leaves it running, and returns the script's output. */
     async function told(script: string): Promise<string> {
       runs += 1;
       const params = { do: `echo "<${runs}"; { ${script}; } 2>&1; echo "${runs}>"; sleep 100000 & wait` };
@@ -117,14 +117,14 @@ describe.skipIf(WITHOUT_CONTAINERS !== null)(WITHOUT_CONTAINERS ?? "containers",
       }, LONG);
     }
 
-    test("one has the files of its image, with their owners, and its name", async () => {
+    test("a container has its image's files and owners, and its own hostname", async () => {
       expect(await create(1)).toMatchObject({ status: "success" });
       expect(
         await told("cat /etc/note; stat -c '%u %g %a' /etc/note; id -u; hostname; echo $DISK_0_PATH"),
       ).toBe("shipped\n33 34 4640\n0\nweb1.example.com\n/");
     });
 
-    test("its root is nobody on its host, and sees nothing of that", async () => {
+    test("container root is unprivileged and isolated from the host", async () => {
       const tries = [
         `ls ${host.root}`,
         "ls /dev/disk",
@@ -141,7 +141,7 @@ describe.skipIf(WITHOUT_CONTAINERS !== null)(WITHOUT_CONTAINERS ?? "containers",
       );
     });
 
-    test("two that run at once have different ranges of ids, and their disks store the same ones", async () => {
+    test("concurrent containers get distinct uid ranges, while their disks use a fixed range", async () => {
       expect(
         await create(3, { params: { do: "cat /proc/self/uid_map; sleep 100000 & wait" } }),
       ).toMatchObject({ status: "success" });
@@ -157,7 +157,7 @@ describe.skipIf(WITHOUT_CONTAINERS !== null)(WITHOUT_CONTAINERS ?? "containers",
       expect(stored.toString()).toContain("User: 1878982656");
     });
 
-    test("without a card on a bridge it answers at its port of the host, also while the agent restarts", async () => {
+    test("a container without a bridged NIC serves on a host port across an agent restart", async () => {
       await told("httpd -p 127.0.0.1:$PORT -h /etc");
       const url = `http://127.0.0.1:${report()?.port}/note`;
       await host.stop();
@@ -165,7 +165,7 @@ describe.skipIf(WITHOUT_CONTAINERS !== null)(WITHOUT_CONTAINERS ?? "containers",
       expect(await (await fetch(url)).text()).toBe("shipped\n");
     });
 
-    test("it has no more room than its disks, which grow and come from its next start on", async () => {
+    test("storage is limited to the disks, and grown or added disks apply at the next start", async () => {
       expect(await told("dd if=/dev/zero of=/big bs=1M count=40; rm /big")).toContain("No space left");
       await succeeds(growDisk(host.scene, box(), 0, 64));
       await succeeds(changeInstance(host.scene, box(), { disks: [...box().disks, diskOf(9)] }));
@@ -173,13 +173,13 @@ describe.skipIf(WITHOUT_CONTAINERS !== null)(WITHOUT_CONTAINERS ?? "containers",
       expect(await told(`${script}; rm /big; cat /mnt/disk1/note`)).toBe("fits");
     });
 
-    test("it is asked to end, and what it writes then is there at its next start", async () => {
+    test("a stop sends SIGTERM, and writes made during shutdown persist", async () => {
       await told("trap 'echo asked >/etc/last; exit' TERM");
       expect(await told("cat /etc/last")).toBe("asked");
     });
 
-    test("one that is ended by force leaves nothing that runs or is mounted, and a whole disk", async () => {
-      // It does not tell whose it is.
+    test("a forced stop leaves no processes or loop devices, and an intact disk", async () => {
+      // The background process clears its environment, so nothing there identifies its instance.
       await told("echo kept >/etc/note; trap '' TERM; (env -i setsid sleep 100077 &)");
       await succeeds(stopInstance(host.scene, box(), { graceS: 0 }));
       expect(execFileSync("ps", ["-eo", "args"], { encoding: "utf8" })).not.toContain("sleep 100077");
@@ -190,7 +190,7 @@ describe.skipIf(WITHOUT_CONTAINERS !== null)(WITHOUT_CONTAINERS ?? "containers",
       );
     });
 
-    test("the end of its program is told, and it gets its image anew when it is reinstalled", async () => {
+    test("the program's exit is reported, and a reinstall restores the image", async () => {
       await succeeds(changeInstance(host.scene, box(), { params: { do: "cat /etc/note; exit 7" } }));
       await succeeds(reinstallInstance(host.scene, box()));
       await host.order(startInstance(host.scene, box()));
@@ -198,7 +198,7 @@ describe.skipIf(WITHOUT_CONTAINERS !== null)(WITHOUT_CONTAINERS ?? "containers",
       await vi.waitFor(() => expect(report()).toMatchObject({ end }), LONG);
     });
 
-    test("what it uses is counted, though it has a session of its own", async () => {
+    test("resource usage is counted although the container has its own session", async () => {
       await succeeds(growDisk(host.scene, box(), 0, 128));
       await told(USE);
       await host.stop();
@@ -208,7 +208,7 @@ describe.skipIf(WITHOUT_CONTAINERS !== null)(WITHOUT_CONTAINERS ?? "containers",
       expect(used?.stored).toBeGreaterThan(64 * 2 ** 20);
     });
 
-    test("it is ended when it takes more memory than it may, and may take more as soon as it is given more", async () => {
+    test("the memory limit is enforced, and can be raised without a restart", async () => {
       const holds = (mib: number) => `dd if=/dev/zero of=/dev/null bs=${mib}M count=1 2>/dev/null`;
       const script = `until ${holds(150)}; do echo refused; sleep 0.3; done; echo granted; exec ${holds(300)}`;
       await succeeds(stopInstance(host.scene, box()));
@@ -221,7 +221,7 @@ describe.skipIf(WITHOUT_CONTAINERS !== null)(WITHOUT_CONTAINERS ?? "containers",
       await vi.waitFor(() => expect(report()).toMatchObject({ end }), LONG);
     });
 
-    test("a cluster with older agents hears nothing of containers", async () => {
+    test("container systems are not reported at an older rules level", async () => {
       await using older = await LoneHost.create({ systems: [systemOf("small")] });
       expect(older.instances.reports().systems).toEqual([]);
     });

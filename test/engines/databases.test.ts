@@ -41,7 +41,7 @@ describe.each([
   const arrives = (at: TestHost, key: string) =>
     vi.waitFor(async () => expect(await client.read(at.address, key)).toBe("x"), LONG);
 
-  test("an applied set has one master, and what is written there reaches all", async () => {
+  test("an applied set has one primary, whose writes reach all replicas", async () => {
     await all.apply(a);
     await writes(a, "first");
     for (const host of [b, c]) {
@@ -55,16 +55,16 @@ describe.each([
     }
   });
 
-  /** What the agents have changed in databases since they were asked the last time. */
+  /** Number of reconfiguration log lines per host that `changesSince` has already returned. */
   const seen = new Map<TestHost, number>();
   const changesSince = () =>
     all.hosts.map((host) => {
-      const lines = host.log.matching("a database follows its configuration");
+      const lines = host.log.matching("applied the configuration to a database");
       const before = seen.get(host) ?? 0;
       seen.set(host, lines.length);
       return lines.slice(before).flatMap(({ fields }) => (fields as { changed: string[] }).changed);
     });
-  /** All are as the newest version wants them. */
+  /** Waits until every database has applied the latest configuration version. */
   const followAll = () =>
     vi.waitFor(async () => {
       for (const host of all.hosts)
@@ -77,7 +77,7 @@ describe.each([
     const statuses = await Promise.all(all.hosts.map((host) => host.status()));
     return all.hosts.filter((_, at) => statuses[at]?.report?.takesWrites);
   };
-  /** A busy machine may have had to choose another one just now. */
+  /** Waits for a writable primary, since a failover may be in progress on a busy machine. */
   const theMaster = () =>
     vi.waitFor(async () => {
       const [master] = await masters();
@@ -94,7 +94,7 @@ describe.each([
     );
 
   test.runIf(engine === "tarantool")(
-    "the application learns of the sharding of the applied version",
+    "the application receives the applied version's sharding configuration",
     async () => {
       const run = (code: string) => {
         const program = `local result = loadstring(...)() return require('digest').base64_encode(require('json').encode({result}), {nowrap = true})`;
@@ -118,7 +118,7 @@ describe.each([
     },
   );
 
-  test("a version that changes one option touches one database", async () => {
+  test("a version that changes one option reconfigures only one database", async () => {
     await followAll();
     changesSince();
     await all.do({ type: "node.update", uuid: b.uuid, cfg: option });
@@ -127,7 +127,7 @@ describe.each([
     expect(changesSince()).toEqual([[], Object.keys(option), []]);
   });
 
-  test("agents that restart change nothing, and the writes go on meanwhile", async () => {
+  test("restarting the agents neither reconfigures databases nor interrupts writes", async () => {
     changesSince();
     const writing = writeAtAll();
     await Promise.all(all.hosts.map((host) => host.stop()));
@@ -140,7 +140,7 @@ describe.each([
     expect(await masters()).toEqual([a]);
   });
 
-  test("another master: it begins when the former one has ended, with all that was acknowledged there", async () => {
+  test("a switchover fences the old primary first and loses no acknowledged write", async () => {
     const writing = writeAtAll();
     await all.clock.sleep(300);
     await all.apply(b);
@@ -155,7 +155,7 @@ describe.each([
     await followAll();
   });
 
-  test.each([["ends"], ["does not answer any more"]])("a master that %s is replaced", async (how) => {
+  test.each([["ends"], ["does not answer any more"]])("a primary that %s is replaced", async (how) => {
     const [before] = await masters();
     if (before === undefined) throw new Error("no master");
     await writes(before, how);
@@ -176,7 +176,7 @@ describe.each([
     await writing.stop();
   });
 
-  test("a master that loses its data does not begin its set anew", async () => {
+  test("a primary that loses its data is replaced instead of emptying its set", async () => {
     const before = await theMaster();
     await writes(before, "kept");
     for (const host of all.hosts) await arrives(host, "kept");
@@ -193,7 +193,7 @@ describe.each([
     }
   });
 
-  test("without a majority, nor all others of its set, nobody takes writes after the lease, and all goes on with it", async () => {
+  test("without a quorum or a failsafe lease, writes stop at lease expiry and resume after recovery", async () => {
     const master = await theMaster();
     const [other] = all.hosts.filter((host) => host !== master) as [TestHost];
     all.mesh.cut([other.peer], [master.peer]);
@@ -227,7 +227,7 @@ describe.each([
     await arrives(other, "without it");
   }, 150_000);
 
-  test("when its agent stops, a master has another one take the writes, and follows it", async () => {
+  test("stopping the primary's agent promotes a replica, which the old primary then follows", async () => {
     const master = await theMaster();
     await master.stop();
     await expect(client.write(master.address, "late", "x")).rejects.toThrow();
@@ -240,7 +240,7 @@ describe.each([
   });
 });
 
-test("a copy of a master on another host takes no part, and says why", async () => {
+test("a clone of a primary on another host stays unconfigured and reports the duplicate uuid", async () => {
   await using stack = new AsyncDisposableStack();
   const all = stack.use(await TestHosts.start("tarantool", 2));
   const client = stack.use(await TarantoolClient.start(APPLICATION));
@@ -267,7 +267,7 @@ test("a copy of a master on another host takes no part, and says why", async () 
   expect(refused).toEqual(new Set([b.peer, copy.peer]));
 }, 90_000);
 
-test("a Redis with data of its own keeps that, and tells why it does not join", async () => {
+test("a Redis with existing data keeps it and reports why it cannot join", async () => {
   await using stack = new AsyncDisposableStack();
   const all = stack.use(await TestHosts.start("redis", 2, false));
   const [a, b] = all.hosts as [TestHost, TestHost];
@@ -281,7 +281,7 @@ test("a Redis with data of its own keeps that, and tells why it does not join", 
   expect(await read()).toBe("x");
 });
 
-test.each(["tarantool", "redis"] as const)("%s that somebody else keeps running", async (engine) => {
+test.each(["tarantool", "redis"] as const)("an unmanaged %s replicates and fails over", async (engine) => {
   await using stack = new AsyncDisposableStack();
   const all = stack.use(await TestHosts.start(engine, 2, false));
   const client = stack.use(
@@ -292,7 +292,7 @@ test.each(["tarantool", "redis"] as const)("%s that somebody else keeps running"
   await vi.waitFor(() => client.write(a.address, "k", "x"), LONG);
   await vi.waitFor(async () => expect(await client.read(b.address, "k")).toBe("x"), LONG);
   await expect(client.write(b.address, "k", "y")).rejects.toThrow();
-  // Nobody can end it: another one begins when its lease has ended.
+  // The agent cannot kill an unmanaged primary, so failover waits for its lease to expire.
   a.signal("SIGSTOP");
   await vi.waitFor(() => client.write(b.address, "k", "z"), LONG);
   a.signal("SIGCONT");
@@ -300,7 +300,7 @@ test.each(["tarantool", "redis"] as const)("%s that somebody else keeps running"
   await expect(client.write(a.address, "k", "y")).rejects.toThrow();
 });
 
-test("a Redis that has taken the port of a database meanwhile is left alone, and named", async () => {
+test("a foreign Redis on a database's port is reported and not modified", async () => {
   await using stack = new AsyncDisposableStack();
   const all = stack.use(await TestHosts.start("redis", 1));
   const [a] = all.hosts as [TestHost];

@@ -9,7 +9,7 @@ import { APPLICATION } from "#test/support/application.ts";
 import { freePort } from "#test/support/free-port.ts";
 import { HostedInstance } from "./hosted-instance.ts";
 
-// An application that sends `AUTH PASSWORD`, or nothing at all, is the default user of its Redis.
+// Tests applications that act as Redis's `default` user, by sending `AUTH PASSWORD` or no login at all.
 
 const LONG = { timeout: 30_000, interval: 100 };
 const USER: Login = { name: "default", password: "of-the-script" };
@@ -28,7 +28,7 @@ const configured = (user: Login | null) => {
   return vi.waitFor(() => own.engine.configure(wanted), LONG);
 };
 
-/** What a client is answered that sends this password first, if it has one. */
+/** Sends a command, authenticating first if a password is given. Returns the reply or the error code. */
 async function said(command: readonly string[], password?: string): Promise<string> {
   const socket = { host: "127.0.0.1", port, reconnectStrategy: false } as const;
   const client = createClient({ RESP: 2, socket, disableClientInfo: true }).on("error", () => {});
@@ -51,7 +51,7 @@ async function restart(): Promise<void> {
   await vi.waitFor(async () => expect(await said(["PING"])).toMatch(/PONG|NOAUTH/), LONG);
 }
 
-test("it writes, administers nothing, and stays when the agent has lost its memory of the database", async () => {
+test("the default user can write but not administer, and survives the loss of the agent's local state", async () => {
   await configured(USER);
   expect([await said(SET, USER.password), await said(SET, "wrong"), await said(SET)]).toEqual([
     "OK",
@@ -67,7 +67,7 @@ test("it writes, administers nothing, and stays when the agent has lost its memo
   expect(await said(SET, USER.password)).toBe("OK");
 });
 
-test("with an empty password it needs none; when another user takes its place, it is let in no more", async () => {
+test("an empty password allows anonymous access until another user is configured", async () => {
   await configured({ ...USER, password: "" });
   expect(await said(SET)).toBe("OK");
   expect(await said(["CONFIG", "GET", "port"])).toBe("NOPERM");

@@ -25,7 +25,7 @@ import { LocalRegistry } from "#test/support/local-registry.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 
-// Elastic clusters of real processes: the registry, the leader's duties and the host's part are those of an agent.
+// Tests elastic clusters of real processes with the real registry, controllers and instance runtime.
 
 const SELF = "12D3KooWLocal";
 const LONG = { timeout: 40_000, interval: 50 };
@@ -47,7 +47,7 @@ beforeEach(async () => {
     request: () => Promise.reject(new Error("alone")),
     onRequest: () => undefined,
   };
-  // Ends well once there is a file with its name, so that its host does not start it again.
+  // The server exits with 0, which prevents a restart, once a file named after its instance exists.
   const server = `while [ ! -e ${root}/$INSTANCE_NAME ]; do sleep 0.1; done`;
   const systems = [{ name: "server", kind: "process", command: ["sh", "-c", server], user: null } as const];
   const options = {
@@ -96,7 +96,7 @@ async function submit(command: Command): Promise<void> {
   if (!result.ok) throw new Error(`${command.type}: ${JSON.stringify(result.refusal)}`);
 }
 
-/** Has it done to the end. */
+/** Submits an elastic cluster action and runs the controllers until its job succeeds. */
 async function act(order: ElasticOrder, ...before: Command[]): Promise<void> {
   const wanted = { action: crypto.randomUUID(), cause: "RPC Request", inputs: {} } as const;
   const subject = clusterSubject({ id: "farm", name: "farm", timeoutS: 60 });
@@ -121,7 +121,7 @@ const runs = (pid: number): boolean => {
   }
 };
 
-test("a cluster of processes is made, restarted, scaled, healed and deleted", async () => {
+test("a cluster of processes is created, restarted, scaled, healed and deleted", async () => {
   const sizes = { min_size: 1, max_size: 5, desired_capacity: 2, timeout_s: 60 };
   const own = { id: "farm", name: "farm", profile: "p", metadata: {}, config: {}, by: "a" };
   await act({ what: "fill" }, { type: "elasticcluster.create", ...own, ...sizes });
@@ -154,7 +154,7 @@ test("a cluster of processes is made, restarted, scaled, healed and deleted", as
     lead();
     expect(farm().status).toBe("warning");
   }, LONG);
-  // The log's own time stands still here, and a node is left alone for a while after a change.
+  // Skip the grace period that follows a node change; registry time does not advance in this test.
   vi.spyOn(clock, "now").mockReturnValue((registry.state.at + 60_000) as ReturnType<typeof clock.now>);
   await vi.waitFor(async () => {
     lead();

@@ -27,7 +27,7 @@ async function releasedGuard(): Promise<string> {
   return files["guard.sh"] ?? "";
 }
 
-test("the guard that version 0.2.0 has left running is replaced without a refused write", async () => {
+test("a running 0.2.0 lease watchdog is replaced without rejecting a write", async () => {
   const root = await mkdtemp(join(tmpdir(), "muster-former-"));
   const [folder, workDir, file] = [join(root, "agent"), join(root, "work"), join(root, "guard.sh")];
   const guardFolder = join(folder, "guard");
@@ -44,10 +44,10 @@ test("the guard that version 0.2.0 has left running is replaced without a refuse
   };
   await mkdir(folder);
   await writeFile(file, await releasedGuard());
-  // Nor did it ask anybody for a password.
+  // Version 0.2.0 left Redis's default user without a password.
   const open = "user default on nopass ~* &* +@all -psync -sync";
   await writeFile(join(folder, "redis.conf"), `min-replicas-to-write 2147483647\n${open}\n`);
-  /** One life of the agent. */
+  /** Creates the supervisor and the driver of one agent run. */
   const live = async () => {
     const supervisor = new Supervisor({ clock, log: new RecordingLog() });
     return {

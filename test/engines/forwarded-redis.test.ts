@@ -9,11 +9,11 @@ import type { Route } from "#shared/forwarding/messages.ts";
 import { freePort } from "#test/support/free-port.ts";
 import { RedisServer } from "./redis-server.ts";
 
-// The port of a replica set that promises `safe`, with a real master and two replicas.
+// Tests the proxy of a Redis replica set in `safe` mode, with a real primary and two replicas.
 
 const ADDRESS = "127.0.0.1";
 const LOGIN = { name: "tester", password: "kept-by-the-tester" };
-/** Applications may publish: agent/databases/engines/redis/users.ts. */
+/** Allows pub/sub on all channels, as agent/databases/engines/redis/users.ts does for applications. */
 const LINES = { lines: ["acl-pubsub-default allchannels"] };
 const LONG = { timeout: 15_000, interval: 50 };
 
@@ -63,7 +63,7 @@ const clientOf = async (RESP: 2 | 3) => {
   };
 };
 
-test.each([2, 3] as const)("a client sees no difference: version %i of the protocol", async (version) => {
+test.each([2, 3] as const)("the proxy is transparent to a RESP%i client", async (version) => {
   using one = await clientOf(version);
   using other = await clientOf(version);
   const { client } = one;
@@ -90,7 +90,7 @@ test.each([2, 3] as const)("a client sees no difference: version %i of the proto
   expect((await client.getDel("long")) === long).toBe(true);
 });
 
-test("one replica is enough, and none is not", async () => {
+test("a write is acknowledged with one responsive replica, but not with none", async () => {
   using one = await clientOf(2);
   const { client } = one;
   await first?.freeze();
@@ -98,13 +98,13 @@ test("one replica is enough, and none is not", async () => {
   await second?.freeze();
   const [write, read] = [client.set("a", "2"), client.get("a")];
   await expect(write).rejects.toThrow(/^UNKNOWN whether this write lasts/);
-  // Who reads sees it all the same, and goes on.
+  // The unconfirmed write is still visible to reads, and the connection stays usable.
   expect(await read).toBe("2");
   first?.thaw();
   await vi.waitFor(async () => expect(await client.set("a", "3")).toBe("OK"), LONG);
 });
 
-test("an answer that was held back when the client hung up still comes", async () => {
+test("a delayed response is delivered after the client half-closes", async () => {
   const socket: Socket = connect({ host: ADDRESS, port, allowHalfOpen: true });
   await once(socket, "connect");
   socket.end(`AUTH ${LOGIN.name} ${LOGIN.password}\r\nSET a 5\r\nGET a\r\n`);
@@ -114,7 +114,7 @@ test("an answer that was held back when the client hung up still comes", async (
   expect(got).toBe("+OK\r\n+OK\r\n$1\r\n5\r\n");
 });
 
-test("a master that has ended answers nothing more, and is found again", async () => {
+test("a pending write fails when the primary dies, and the proxy reconnects after its restart", async () => {
   using one = await clientOf(2);
   await first?.freeze();
   await second?.freeze();

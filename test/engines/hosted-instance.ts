@@ -10,7 +10,7 @@ import type { Engine } from "#agent/databases/engines/engine.ts";
 import { DRIVERS } from "#agent/databases/engines/kinds.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
-/** What the agent of one host does with an instance that its settings declare, a Redis unless they say otherwise; without the rest of the agent. */
+/** One database (Redis by default) with its driver and supervisor, without the rest of the agent. */
 export class HostedInstance implements AsyncDisposable {
   readonly uuid = "cc6568a2-63ca-413d-8e39-704b20adb7ae";
   readonly workDir: string;
@@ -34,7 +34,7 @@ export class HostedInstance implements AsyncDisposable {
     };
   }
 
-  /** @param before does something in the folder of the instance */
+  /** @param before Prepares the database's working directory before the first start. */
   static async start(
     setting: Partial<EngineSetting> & Pick<EngineSetting, "listen">,
     before: (workDir: string) => Promise<void> = async () => {},
@@ -52,7 +52,7 @@ export class HostedInstance implements AsyncDisposable {
     return this.#engine;
   }
 
-  /** As after a restart of the agent. */
+  /** Recreates the driver, simulating an agent restart. */
   async reopen(): Promise<void> {
     await this.#engine?.[Symbol.asyncDispose]();
     const options = {

@@ -32,7 +32,7 @@ import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 
 export const SET = "5d2a1a4e-3f0c-4b8e-9a51-0c6f7e1b2d3a";
 
-/** One host: what its agent does with its database, without the rest of the agent. */
+/** A test host that runs only the agent's database subsystem, with one database. */
 export class TestHost {
   readonly peer: string;
   readonly log = new RecordingLog();
@@ -55,7 +55,7 @@ export class TestHost {
     return `127.0.0.1:${this.setting.listen.port}`;
   }
 
-  /** Where it keeps backups of the data. */
+  /** Directory of this host's database backups. */
   get backups(): string {
     return `${this.#folder}-backups`;
   }
@@ -92,13 +92,13 @@ export class TestHost {
     await this.#databases.start();
   }
 
-  /** Ends the agent; its database goes on. */
+  /** Stops the agent and leaves its database running. */
   async stop(): Promise<void> {
     await this.#databases?.[Symbol.asyncDispose]();
     this.#hosts.mesh.leave(this.peer);
   }
 
-  /** To its database. */
+  /** Sends a signal to the database process. */
   signal(signal: NodeJS.Signals): void {
     const { pid } = JSON.parse(readFileSync(join(this.setting.workDir, "muster.pid"), "utf8")) as {
       pid: number;
@@ -106,7 +106,7 @@ export class TestHost {
     process.kill(pid, signal);
   }
 
-  /** Ends its database and empties the folder, but for what belongs to the process. */
+  /** Kills the database and deletes everything in its directory except the pid file. */
   loseData(): void {
     const { workDir } = this.setting;
     this.signal("SIGKILL");
@@ -115,14 +115,14 @@ export class TestHost {
     }
   }
 
-  /** As a job asks for it. */
+  /** Runs the named database task as a job would. */
   async carryOut(name: string, job: number, params: object = {}): Promise<unknown> {
     const work = this.#databases?.works.find((one) => one.name === name);
     const { signal } = new AbortController();
     return work?.carryOut({ job, params: { node: this.uuid, ...params }, signal, tell: () => {} });
   }
 
-  /** @param from a host that can reach it */
+  /** @param from A host that has access to the backup. */
   restore(backup: string, from: TestHost, job: number): Promise<unknown> {
     return this.carryOut(RESTORE, job, { backup, from: from.peer });
   }
@@ -138,17 +138,17 @@ export class TestHost {
   }
 }
 
-/** Hosts that share a registry, with one database each, and the least of what a leader does to choose masters. */
+/** Test hosts with one database each, a shared registry, and a minimal fake of primary election. */
 export class TestHosts implements AsyncDisposable {
   readonly clock = new SystemClock();
   readonly registry = new LocalRegistry();
   readonly mesh = new FakeMesh({ clock: this.clock });
-  /** As another member asks. */
+  /** Queries database status over the mesh, as another member would. */
   readonly reports = new MeshEngineReports({ transport: this.mesh.join("asker") });
   readonly hosts: TestHost[] = [];
-  /** Starts programs as units of their own, for agents that start afterwards. */
+  /** Root helper that starts programs as separate units. Applies to agents started after it is set. */
   privileged: Privileged | null = null;
-  /** Between two backups of the set; 0: none but those that are asked for. It counts for agents that start afterwards. */
+  /** Scheduled backup interval, or 0 for manual backups only. Applies to agents started after it is set. */
   backupEveryMs = 0;
   readonly #root: string;
   readonly #elsewhere = new Supervisor({ clock: this.clock, log: new RecordingLog() });
@@ -159,7 +159,7 @@ export class TestHosts implements AsyncDisposable {
     this.#root = root;
   }
 
-  /** @param managed whether the agents keep the databases running, or somebody else */
+  /** @param managed Whether the agents supervise the database processes. */
   static async start(engine: EngineKind, size: number, managed = true): Promise<TestHosts> {
     const hosts = new TestHosts(await mkdtemp(join(tmpdir(), "muster-hosts-")));
     const member = (n: number) => makeMember(n, { software_version: SOFTWARE_VERSION });
@@ -179,7 +179,7 @@ export class TestHosts implements AsyncDisposable {
     if (!result.ok) throw new Error(JSON.stringify(result.refusal));
   }
 
-  /** Applies a set of all of them with this master. From then on one is chosen whenever there is none. */
+  /** Applies a replica set of all hosts with the given primary, and enables automatic elections. */
   async apply(
     master: TestHost,
     cfg: Readonly<Record<string, unknown>> = {},
@@ -209,7 +209,7 @@ export class TestHosts implements AsyncDisposable {
     await this.#choose();
   }
 
-  /** One more host, on which somebody has put a copy of the folder of this one's database. */
+  /** Adds a host whose database directory is a copy of the given host's. */
   async copy({ setting: { engine, workDir } }: TestHost): Promise<TestHost> {
     const n = this.hosts.length + 1;
     await this.do({ type: "member.add", member: makeMember(n, { software_version: SOFTWARE_VERSION }) });
@@ -268,7 +268,7 @@ export class TestHosts implements AsyncDisposable {
     this.#elsewhere.run({ command: [...command], workDir });
   }
 
-  /** Whoever gets a backup takes the writes once it has loaded that. */
+  /** Promotes the node that is being restored once it has loaded the backup. */
   async #chooseRestored({ term, restore, released }: Master): Promise<void> {
     const { state } = this.registry;
     if (!released) await this.clock.sleep(ENGINE_LEASE_MS);
@@ -292,7 +292,7 @@ export class TestHosts implements AsyncDisposable {
     }
   }
 
-  /** Follows the wish of the newest version; where a master was lost, the next host takes its place. */
+  /** Moves the primary role to the node that the latest version specifies, or to another host after a failure. */
   async #choose(): Promise<void> {
     const { state } = this.registry;
     const applied = appliedConfiguration(state);
@@ -308,7 +308,7 @@ export class TestHosts implements AsyncDisposable {
     } else if (known.node !== null && known.version < version && known.node !== set.master) {
       await this.do({ type: "master.release", ...of, term: known.term, next: set.master });
     } else if (known.node === null && !known.released) {
-      // Its agent may be gone before it could say that it has ended.
+      // Wait out the lease: the old primary's agent may have died before confirming its release.
       await this.clock.sleep(ENGINE_LEASE_MS);
       if (state.masters.get(SET)?.term !== known.term) return;
       const node = known.next ?? set.master;

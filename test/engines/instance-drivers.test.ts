@@ -32,7 +32,7 @@ const run = promisify(execFile);
 
 const PROGRAMS: Readonly<Record<string, readonly [string, ...string[]]>> = {
   sleeper: ["sleep", "1000"],
-  // Its child leaves its group, its session, and what it was told.
+  // This program's child escapes its process group and session.
   escaper: ["sh", "-c", "setsid sleep 1001 & exec sleep 1002"],
   teller: ["sh", "-c", 'env | sort; id -un; exit "$OSP_CODE"'],
   missing: ["/no/such/program"],
@@ -43,7 +43,7 @@ const PROGRAMS: Readonly<Record<string, readonly [string, ...string[]]>> = {
     "-c",
     "import threading as t, time; e = t.Event(); [t.Thread(target=e.wait, daemon=True).start() for _ in range(60)]; print('60 threads', flush=True); time.sleep(1000)",
   ],
-  // The file that it has written stays in the cache.
+  // The file that this program writes stays in the page cache.
   worker: ["sh", "-c", `${USE}; echo done; sleep 1000`],
   eater: ["sh", "-c", "head -c 300m /dev/zero | tail"],
 };
@@ -122,14 +122,14 @@ describe("process", () => {
 });
 
 test.for(["end", "ask", "kill"] as const)(
-  "what cannot be noted down keeps no program up: %s",
+  "a program is stopped even if its state files cannot be written: %s",
   LONG,
   async (how) => {
     await using harness = await processes(null);
     const { driver, folder } = harness;
     const launch = await harness.launch(1);
     await driver.start(launch);
-    // Nothing can be written where a folder is, as on a disk that is full.
+    // A directory at each file's path makes writes fail, as a full disk would.
     const notes = ["asked", "reason"].map((name) => join(folder, launch.uuid, name));
     for (const note of notes) await mkdir(note);
     await driver[how](launch.uuid, "its disk is full");
@@ -141,7 +141,7 @@ test.for(["end", "ask", "kill"] as const)(
   },
 );
 
-test("of a unit it is known, too, how and when it has ended and what it said last", async () => {
+test("a unit's exit code, exit time and last output are reported", async () => {
   using units = new Units();
   await using harness = await processes(null, units);
   const before = Date.now();
@@ -155,7 +155,7 @@ test("of a unit it is known, too, how and when it has ended and what it said las
   expect(at).toBeLessThanOrEqual(Date.now());
 });
 
-describe("process that runs apart", () => {
+describe("isolated process", () => {
   driverSuite(async () => {
     const units = new Units();
     const harness = await processes(null, units);
@@ -168,7 +168,7 @@ describe("process that runs apart", () => {
 });
 
 test.each(["started.json", "apart.json"])(
-  "a program that ended with its host is to run again, though it ended with success (%s)",
+  "a program from before a reboot counts as failed even if it exited with 0 (%s)",
   async (file) => {
     using units = new Units();
     await using harness = await processes(null, file === "apart.json" ? units : undefined);
@@ -187,17 +187,17 @@ test.each(["started.json", "apart.json"])(
       well: false,
       why: "its host was restarted",
     });
-    // A disk that has lost that keeps nobody from starting.
+    // A corrupt start record counts as absent, so it does not block a start.
     await writeFile(path, "\0\0");
     const next = harness.reopen();
     expect([await next.known(), await next.see("drv-1")]).toEqual([[], { state: "absent" }]);
   },
 );
 
-describe.skipIf(groups === null)("process in control groups (skipped where none can be made)", () => {
+describe.skipIf(groups === null)("process in cgroups (skipped if none can be created)", () => {
   driverSuite(() => processes(groups));
 
-  test("one that takes more memory than it may is ended", async () => {
+  test("a process that exceeds its memory limit is killed", async () => {
     await using harness = await processes(groups);
     const launch = { ...(await harness.launch(1)), system: "eater", memory: 32 };
     await harness.driver.start(launch);
@@ -212,7 +212,7 @@ describe.skipIf(groups === null)("process in control groups (skipped where none 
 test.each([
   ["where there are any", groups],
   ["without", null],
-])("what a program uses is counted: control groups %s", async (_how, some) => {
+])("resource usage is counted: cgroups %s", async (_how, some) => {
   await using harness = await processes(some);
   await harness.driver.start({ ...(await harness.launch(1)), system: "worker", memory: 256 });
   const output = join(harness.folder, "drv-1", "output.log");
@@ -220,7 +220,7 @@ test.each([
   expectUse((await harness.driver.usage())[0]);
 });
 
-test("without control groups, too, one that takes more memory than it may is ended, and is told why", async () => {
+test("without cgroups, a process that exceeds its memory limit is killed and the reason reported", async () => {
   await using harness = await processes(null);
   const launch = { ...(await harness.launch(1)), system: "hoarder", memory: 64 };
   await harness.driver.start(launch);
@@ -230,7 +230,7 @@ test("without control groups, too, one that takes more memory than it may is end
   }, LONG);
 });
 
-test("the stacks of threads that sleep are no memory (needs python3)", async ({ skip }) => {
+test("idle thread stacks do not count toward the memory limit (needs python3)", async ({ skip }) => {
   skip(!(await hasProgram("python3")), "there is no python3");
   await using harness = await processes(null);
   await harness.driver.start({ ...(await harness.launch(1)), system: "pool", memory: 128 });
@@ -239,7 +239,7 @@ test("the stacks of threads that sleep are no memory (needs python3)", async ({ 
   expect((await harness.driver.see("drv-1")).state).toBe("up");
 });
 
-test("nothing is left of an instance whose processes have run away", async () => {
+test("killing an instance also kills processes that left its session", async () => {
   await using harness = await processes(null);
   const launch = { ...(await harness.launch(1)), system: "escaper" };
   const running = async () =>
@@ -250,7 +250,7 @@ test("nothing is left of an instance whose processes have run away", async () =>
   expect(await running()).toEqual([]);
 });
 
-test("a program is told of its instance, has its own user, and its end is known to any later agent", async () => {
+test("a program gets its instance's variables and user, and its exit status survives an agent restart", async () => {
   await using harness = await processes(null);
   const isRoot = process.getuid?.() === 0;
   const driver = isRoot ? harness.open("nobody") : harness.driver;
@@ -278,10 +278,10 @@ test("a program is told of its instance, has its own user, and its end is known 
   );
 });
 
-test("of what a program prints the end is kept, and no more than there is room for", async () => {
+test("output is rotated at the size limit, keeping the newest part", async () => {
   await using harness = await processes(null);
   const launch = { ...(await harness.launch(1)), system: "noisy" };
-  // The second time it begins with files that are full.
+  // The second run starts with full log files.
   for (const run of [1, 2]) {
     await harness.driver.start({ ...launch, run });
     await vi.waitFor(async () => expect((await harness.driver.see("drv-1")).state).toBe("ended"), LONG);
@@ -294,7 +294,7 @@ test("of what a program prints the end is kept, and no more than there is room f
   }
 });
 
-test("what a program prints is followed into its next file, and a flood is skipped", async () => {
+test("output is followed across rotation, and a large burst is truncated to its end", async () => {
   const folder = await mkdtemp(join(tmpdir(), "muster-printed-"));
   const file = join(folder, "output.log");
   let after: string | null = null;
@@ -313,16 +313,24 @@ test("what a program prints is followed into its next file, and a flood is skipp
   await rm(folder, { recursive: true });
 });
 
-test.skipIf(process.getuid?.() !== 0)("who runs as a user is in all of his groups (needs root)", async () => {
-  await using own = await folder();
-  const groups = join(own.path, "group");
-  await writeFile(groups, "nogroup:x:65534:\ncertificates:x:4242:nobody\n");
-  const inOther = ["--mount", "sh", "-c", 'mount --bind "$0" /etc/group && exec "$@"', groups];
-  const { stdout } = await run("unshare", [...inOther, ...asUser({ uid: 65_534, gid: 65_534 }), "id", "-G"]);
-  expect(stdout).toBe("65534 4242\n");
-});
+test.skipIf(process.getuid?.() !== 0)(
+  "a process run as a user has that user's supplementary groups (needs root)",
+  async () => {
+    await using own = await folder();
+    const groups = join(own.path, "group");
+    await writeFile(groups, "nogroup:x:65534:\ncertificates:x:4242:nobody\n");
+    const inOther = ["--mount", "sh", "-c", 'mount --bind "$0" /etc/group && exec "$@"', groups];
+    const { stdout } = await run("unshare", [
+      ...inOther,
+      ...asUser({ uid: 65_534, gid: 65_534 }),
+      "id",
+      "-G",
+    ]);
+    expect(stdout).toBe("65534 4242\n");
+  },
+);
 
-test("each program is told a port of its own, or the one that it asks for", async () => {
+test("each program gets a unique port, or the requested one", async () => {
   await using harness = await processes(null);
   const own = [1, 2].map(async (n) => harness.driver.start(await harness.launch(n)));
   const ports = (await Promise.all(own)).map(({ port }) => port);
@@ -334,7 +342,7 @@ test("each program is told a port of its own, or the one that it asks for", asyn
   }, LONG);
 });
 
-test("what cannot be started is refused with the reason", async () => {
+test("a failed start is rejected with the reason", async () => {
   await using harness = await processes(null);
   const launch = await harness.launch(1);
   await expect(harness.driver.start({ ...launch, system: "rm" })).rejects.toThrow("does not offer rm");
@@ -343,9 +351,9 @@ test("what cannot be started is refused with the reason", async () => {
   expect(await harness.driver.see(launch.uuid)).not.toMatchObject({ state: "up" });
 });
 
-describe("control groups of version 2", () => {
-  // As a kernel fills them; this machine may have its memory controller in version 1.
-  test("hold an instance to its limits", async () => {
+describe("cgroups v2", () => {
+  // Uses a fake cgroup tree, because this machine's memory controller may be on cgroups v1.
+  test("set an instance's memory and CPU limits", async () => {
     await using root = await folder();
     const own = join(root.path, "system.slice", "muster.service");
     const files = ["memory.max", "cpu.max", "cgroup.procs"];
@@ -358,7 +366,7 @@ describe("control groups of version 2", () => {
       await mkdir(place, { recursive: true });
       for (const name of names) await writeFile(join(place, name), "");
     }
-    // Also for the next life of the agent in the same process.
+    // Also cover an in-process agent restart, when the agent is already in its `muster-agent` subgroup.
     for (const aside of ["", "/muster-agent"]) {
       const place = { mount: root.path, own: `0::/system.slice/muster.service${aside}\n` };
       const made = await (await ControlGroups.open(place))?.make("drv-1", { memory: 128, vcpus: 1.5 });
@@ -368,7 +376,7 @@ describe("control groups of version 2", () => {
     expect([await read("memory.max"), await read("cpu.max")]).toEqual(["134217728", "150000 100000"]);
   });
 
-  test("tell what it uses, and what goes through devices that lie on each other counts once", async () => {
+  test("report usage without double-counting I/O on stacked devices", async () => {
     await using group = await folder();
     const files = {
       "memory.current": "9000\n",
@@ -385,7 +393,7 @@ describe("control groups of version 2", () => {
 
   const [mount, controller] = versionTwo();
   test.skipIf(controller === undefined)(
-    "are made beside the processes of a service (skipped where version 2 has no controller)",
+    "are delegated by moving a service's processes to a subgroup (skipped without a v2 controller)",
     async () => {
       const service = join(mount, `muster-test-${process.pid}.service`);
       const session = join(mount, `muster-test-${process.pid}.scope`);
@@ -423,7 +431,7 @@ describe("control groups of version 2", () => {
   );
 });
 
-/** Where version 2 is mounted, and a controller that it has; none where this user may not make groups. */
+/** Returns the cgroup v2 mount and one of its controllers, or no controller if it is not writable. */
 function versionTwo(): readonly [mount: string, controller?: string] {
   for (const mount of ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"]) {
     try {
@@ -431,7 +439,7 @@ function versionTwo(): readonly [mount: string, controller?: string] {
       const [controller] = readFileSync(join(mount, "cgroup.controllers"), "utf8").trim().split(" ");
       if (controller) return [mount, controller];
     } catch {
-      // Not there.
+      // This mount is missing or not writable.
     }
   }
   return ["/"];

@@ -31,11 +31,11 @@ import { wantInstance } from "#test/support/instances.ts";
 import { LONG, LoneHost, SELF } from "#test/support/lone-host.ts";
 import { smallDisk } from "#test/support/small-disk.ts";
 
-// Real processes, by the orders that dialects give.
+// Tests instances as real processes, driven by the same operations that the APIs submit.
 
 const SYSTEMS = [
   { name: "web", kind: "process", command: ["sh", "-c", "echo began >>began; exec sleep 1000"], user: null },
-  // Ends well unless it is told another code.
+  // This program exits with the `code` parameter, 0 by default.
   {
     name: "task",
     kind: "process",
@@ -69,14 +69,14 @@ const status = () => instanceView(scene(), web()).status;
 const pid = () => host.pidOf("i-1");
 const place = (...names: readonly string[]) => join(host.root, "disks", "i-1", ...names);
 
-/** Of a disk, which is too large to be read whole. */
+/** Returns the first 8 bytes of a disk file, which is too large to read in full. */
 async function beginOf(path: string): Promise<string> {
   await using disk = await open(path);
   const { buffer } = await disk.read(Buffer.alloc(8), 0, 8, 0);
   return buffer.toString();
 }
 
-test("an instance goes through its whole life", async () => {
+test("an instance is created, restarted, resized, reinstalled and deleted", async () => {
   expect(host.instances.reports().systems).toEqual([
     { name: "web", kind: "process" },
     { name: "task", kind: "process" },
@@ -122,7 +122,7 @@ test("an instance goes through its whole life", async () => {
   expect(await readdir(join(host.root, "instances"))).not.toContain("i-1");
 });
 
-test("it goes on without the agent, and its next life finds it", async () => {
+test("an instance keeps running without the agent, which reattaches after a restart", async () => {
   await order(createInstance(scene(), wantInstance(1)));
   const before = await pid();
   await host.stop();
@@ -137,11 +137,11 @@ test("it goes on without the agent, and its next life finds it", async () => {
   await vi.waitFor(() => expect(status()).toBe("running"), LONG);
 });
 
-test("what a deleted instance had printed is gone, also when it was deleted behind the host's back", async () => {
+test("logs of instances deleted while the agent was down are removed", async () => {
   await order(createInstance(scene(), wantInstance(1)));
   await host.stop();
   for (const gone of ["i-7", "i-8"]) await mkdir(join(host.root, "instances", gone));
-  // Its disks are kept, and so is what tells of it.
+  // An unknown instance that still has disks also keeps its log directory.
   await mkdir(join(host.root, "disks", "i-8"));
   await host.begin();
   const left = async () =>
@@ -149,7 +149,7 @@ test("what a deleted instance had printed is gone, also when it was deleted behi
   await vi.waitFor(async () => expect(await left()).toEqual(["i-1", "i-8"]), LONG);
 });
 
-test("what ends with a failure is started again, and what ends well is not", async () => {
+test("an instance is restarted after a failure, but not after a clean exit", async () => {
   await order(createInstance(scene(), wantInstance(1, { system: "task", params: { code: "0" } })));
   await vi.waitFor(() => expect(status()).toBe("USER_down"), LONG);
   await order(startInstance(scene(), web()));
@@ -158,7 +158,7 @@ test("what ends with a failure is started again, and what ends well is not", asy
   await order(reinstallInstance(scene(), web(), { params: { code: "3" } }));
   const before = Date.now();
   const why = "it ended with exit code 3: no /etc/shop";
-  // On a busy machine it may take longer to end than anybody waits for that.
+  // Retry: on a busy machine, the process may exit only after the start job has stopped watching it.
   await vi.waitFor(async () => {
     await order(stopInstance(scene(), web()));
     const { log } = await order(startInstance(scene(), web()));
@@ -176,7 +176,7 @@ test("what ends with a failure is started again, and what ends well is not", asy
   expect(host.instances.reports().instances[0]).not.toHaveProperty("end");
 });
 
-test("a node is told what its profile says, however long", async () => {
+test("an elastic node receives its profile's parameters, up to the maximum length", async () => {
   const { registry } = host;
   const submit = async (command: Command): Promise<void> => {
     expect((await registry.submit(command, { by: "agent" })).result).toMatchObject({ ok: true });
@@ -198,7 +198,7 @@ test("a node is told what its profile says, however long", async () => {
   await vi.waitFor(async () => expect(await readFile(told, "utf8")).toBe("a 65536"), LONG);
 });
 
-test("a copy is made while it stands still, and another instance of that", async () => {
+test("an instance is stopped for export, and the export is imported as a new instance", async () => {
   const params = { PORT: "80" };
   await order(
     createInstance(scene(), wantInstance(1, { disk_template: "file", disks: DISKS, params, tags: ["shop"] })),
@@ -223,7 +223,7 @@ test("a copy is made while it stands still, and another instance of that", async
     { by: "test" },
   );
   for (const to of [3, 4]) await host.registry.submit({ type: "level.raise", to }, { by: "test" });
-  // A failed import leaves the name free.
+  // A failed import leaves the instance name available.
   const failing = importInstance(scene(), { ...wish, uuid: "i-3" }, { ...from, name: "missing" });
   expect(await order(failing)).toMatchObject({ status: "error" });
   expect(await readdir(join(host.root, "disks"))).toEqual(["i-1"]);
@@ -239,7 +239,7 @@ test("a copy is made while it stands still, and another instance of that", async
   expect(await readdir(join(host.root, "exports"))).toEqual(["web1.example.com"]);
 });
 
-test("of two disks the lost one is told, and made anew when somebody asks", async () => {
+test("a missing disk is reported and recreated on request, keeping the other disk", async () => {
   const disks = [...DISKS, { uuid: "d-2", name: null, size: 1024 }];
   await order(createInstance(scene(), wantInstance(1, { disk_template: "file", disks, wanted: "down" })));
   await writeFile(place("disk-d-1"), "precious");
@@ -255,7 +255,7 @@ test("of two disks the lost one is told, and made anew when somebody asks", asyn
   expect((await stat(place("disk-d-2"))).size).toBe(1024 ** 3);
 });
 
-test("lost disks are not made anew unasked", async () => {
+test("missing disks are not recreated automatically", async () => {
   await order(createInstance(scene(), wantInstance(1, { disk_template: "file", disks: DISKS })));
   await order(stopInstance(scene(), web()));
   await rm(place(), { recursive: true });
@@ -269,7 +269,7 @@ test("lost disks are not made anew unasked", async () => {
   expect((await order(startInstance(scene(), web()))).status).toBe("success");
 });
 
-test("an instance that the cluster does not know is ended, and keeps its disks", async () => {
+test("an instance missing from the registry is stopped but keeps its disks", async () => {
   await order(createInstance(scene(), wantInstance(1, { disk_template: "file", disks: DISKS })));
   const before = await pid();
   await writeFile(place("home", "letter"), "dear");
@@ -279,12 +279,12 @@ test("an instance that the cluster does not know is ended, and keeps its disks",
   await mkdir(place(), { recursive: true });
 });
 
-test("a host that has left its cluster runs nothing for it any more", async () => {
+test("a host that leaves its cluster stops its instances", async () => {
   await order(createInstance(scene(), wantInstance(1, { disk_template: "file", disks: DISKS })));
   const before = await pid();
   await host.stop();
   const { registry } = host;
-  // Whoever asks for a moment, as while the agent starts, has not left.
+  // A transient `not_in_cluster` error, as during agent startup, does not mean that the host has left.
   registry.readBarrier = () => Promise.reject(new AppError("not_in_cluster", {}));
   const state = { ...registry.state, instances: new Map() };
   registry.replace(state);
@@ -313,10 +313,10 @@ test("two instances of the manual's example run on one host (needs python3)", as
 });
 
 test.skipIf(process.getuid?.() !== 0)(
-  "a program that takes the last of its host's disk is ended, and only that one (needs root)",
+  "only the instance that fills the host's disk is stopped (needs root)",
   async () => {
     await using disk = await smallDisk("60m");
-    // So slowly at the end that a busy machine sees it in time.
+    // Fill the last part of the disk slowly, so that the agent detects it in time on a busy machine.
     const fill = "head -c 35M /dev/zero >>big; while :; do head -c 1M /dev/zero >>big; sleep 0.4; done";
     const note = "while :; do date >>notes; sleep 0.1; done";
     const systems = [fill, note].map(
@@ -334,7 +334,7 @@ test.skipIf(process.getuid?.() !== 0)(
     const { bavail, bsize } = await statfs(disk.path);
     expect(bavail * bsize).toBeGreaterThan(1024 ** 2);
 
-    // Whoever has made room can start it.
+    // The instance can start again once space has been freed.
     await rm(join(disk.path, "i-1", "home", "big"));
     await own.order(startInstance(own.scene, own.registry.state.instances.get("i-1") as Instance));
     expect(reports()["i-1"]?.state).toBe("up");

@@ -33,7 +33,7 @@ import { LoneHost, SELF } from "#test/support/lone-host.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { driverSuite } from "#test/suites/instance-drivers.ts";
 
-// Real QEMU, emulated where the machine has no KVM, with a real Linux in it.
+// Tests Linux guests on real QEMU, using emulation if KVM is unavailable.
 
 const SLOW = { timeout: 120_000, interval: 50 };
 const WITHOUT_KVM = await whyEmulated(false);
@@ -51,7 +51,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
   });
   afterAll(() => rm(folder, { recursive: true }));
 
-  describe("their driver", () => {
+  describe("driver", () => {
     driverSuite(async () => {
       const dataDir = await mkdtemp(join(folder, "host-"));
       await mkdir(join(dataDir, "instances"));
@@ -172,13 +172,13 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
     });
 
     test.skipIf(WITHOUT_KVM !== null)(
-      `it runs with KVM${WITHOUT_KVM === null ? "" : `; not here: ${WITHOUT_KVM}`}`,
+      `a VM runs with KVM${WITHOUT_KVM === null ? "" : `; not here: ${WITHOUT_KVM}`}`,
       async () => {
         expect(await (await shellOf()).run("dmesg | grep 'Hypervisor detected'")).toContain("KVM");
       },
     );
 
-    test("what it uses is in the metrics of its host", async () => {
+    test("a VM's resource usage appears in the host's metrics", async () => {
       await (await shellOf()).run("dd if=/dev/zero of=/dev/vda bs=1M seek=4 count=3 conv=fsync");
       const metrics = instanceMetrics(() => host.instances.usage);
       const least = {
@@ -198,7 +198,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
       }, SLOW);
     });
 
-    test("it goes on through a restart of the agent, and gets and loses devices while it runs", async () => {
+    test("a VM survives an agent restart and supports device hot-plug and removal", async () => {
       await (
         await shellOf()
       ).run("echo remembered >/note; printf 'as it was changed' | dd of=/dev/vda conv=fsync 2>/dev/null");
@@ -222,7 +222,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
       expect(await readdir(join(host.root, "disks", "i-1"))).not.toContain("disk-d-2");
     });
 
-    test("a card that cannot be connected is refused with the reason, and the guest goes on", async () => {
+    test("a NIC on a missing bridge is rejected, and the VM keeps running", async () => {
       const { nics } = vm();
       const wrong = nics.flatMap((nic) => [nic, { ...nic, uuid: "n-3", mac: null, link: "nosuchbridge" }]);
       const { ops } = await host.order(changeInstance(host.scene, vm(), { nics: wrong }));
@@ -231,7 +231,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
       await succeeds(changeInstance(host.scene, vm(), { nics }));
     });
 
-    test("no link is followed that is in the place of its console", async () => {
+    test("a symlink in place of the console socket is not followed", async () => {
       const home = join(host.root, "disks", "i-1", "home");
       const names = await readdir(home);
       const [vnc = "", monitor = ""] = ["vnc", "monitor"].map((begin) =>
@@ -242,7 +242,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
       await expect(host.instances.consoles.open(SELF, "i-1", "vnc")).rejects.toThrow("open its console");
     });
 
-    test("one that panics is started again, and one that powers off stays down", async () => {
+    test("a VM is restarted after a kernel panic, but not after a power-off", async () => {
       await (await shellOf()).type("echo c >/proc/sysrq-trigger");
       await vi.waitFor(() => expect(view().report).toMatchObject({ state: "up", end: { code: 1 } }), SLOW);
       await (await shellOf()).type("poweroff -f");
@@ -250,7 +250,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
       expect(view().report?.end?.why).toBe("its guest has powered off");
     });
 
-    test("it is stopped by its power button, keeps its disk, and gets its image anew when it is reinstalled", async () => {
+    test("a stop uses the power button and keeps the disk, and a reinstall restores the image", async () => {
       const begin = async () =>
         (await readFile(join(host.root, "disks", "i-1", "disk-d-1"))).toString("utf8", 0, 17);
       await succeeds(startInstance(host.scene, vm()));
@@ -264,7 +264,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
       expect(fetched, "it was fetched once").toEqual(["/image.qcow2"]);
     });
 
-    test("one whose image does not come keeps neither its agent from stopping, nor anybody from deleting it", async () => {
+    test("a stalled image download blocks neither agent shutdown nor deletion", async () => {
       const id = await host.submit(
         createInstance(host.scene, wish(2, { system: "slow" }), { ignorePolicy: true }),
       );
@@ -279,7 +279,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
       await succeeds(deleteInstance(host.scene, vm(2), { graceS: 0 }));
     });
 
-    test("a cluster with older agents hears nothing of machines", async () => {
+    test("VM systems are not reported at an older rules level", async () => {
       await using older = await LoneHost.create({
         systems: [systemOf("small"), parseSystem({ name: "a", kind: "fake" }, 1) as SystemSetting],
       });

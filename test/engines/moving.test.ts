@@ -12,7 +12,7 @@ test.each([
   ["tarantool", () => TarantoolClient.start(APPLICATION)],
   ["redis", async () => new RedisClient(APPLICATION)],
 ] as const)(
-  "databases of %s that run as the agent's user move out of it, one after the other, and lose no write",
+  "%s databases running as the agent's user are isolated one at a time without losing writes",
   async (engine, makeClient) => {
     using units = new Units();
     await using all = await TestHosts.start(engine, 3);
@@ -55,7 +55,7 @@ test.each([
   240_000,
 );
 
-test("one that is alone goes on, and its status says so", async () => {
+test("a database without replicas keeps running as the agent's user and reports a warning", async () => {
   using units = new Units();
   await using all = await TestHosts.start("redis", 1);
   const [only] = all.hosts as [TestHost];

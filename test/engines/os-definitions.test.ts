@@ -16,7 +16,8 @@ import type { Job } from "#shared/registry/records/job.ts";
 import { wantInstance } from "#test/support/instances.ts";
 import { LoneHost, LONG } from "#test/support/lone-host.ts";
 
-// Scripts that root really runs, for machines that never start. The package's way to root is in test/systemd/guests.test.ts.
+// Runs real OS definition scripts as root, for VMs that are never started. The packaged root helper is covered by
+// test/systemd/guests.test.ts.
 
 const NOOP = "/usr/share/ganeti/os/noop";
 const CAN =
@@ -52,7 +53,7 @@ function creation(n: number, system: string, params = {}) {
   return createInstance(host.scene, wish, { ignorePolicy: true });
 }
 
-/** The variables that `create` has written to its disk. */
+/** Returns the environment that the `create` script wrote to the instance's disk. */
 async function toldTo(n: number): Promise<Record<string, string>> {
   const disk = await readFile(join(host.root, "disks", `i-${n}`, `disk-d-${n}`), "utf8");
   expect(disk).toHaveLength(4 * 2 ** 20);
@@ -62,7 +63,7 @@ async function toldTo(n: number): Promise<Record<string, string>> {
 
 describe.skipIf(!CAN)("OS definitions (with root, loop devices and ganeti-os-noop)", () => {
   beforeAll(async () => {
-    // Everybody may write to the usual place.
+    // Avoid the temp directory: OS definitions under a world-writable path are rejected.
     root = await mkdtemp("/var/lib/muster-definitions-");
     own = join(root, "own");
     await mkdir(own, { mode: 0o755 });
@@ -87,7 +88,7 @@ describe.skipIf(!CAN)("OS definitions (with root, loop devices and ganeti-os-noo
     await rm(root, { recursive: true });
   });
 
-  test("a host offers each variant of those that it can run, and the check says why not the others", async () => {
+  test("a host offers each variant of its usable definitions, and reports why others are unusable", async () => {
     const { systems } = host.instances.reports();
     expect(systems.map(({ name }) => name)).toEqual(["noop", "own+a", "own+b", "hasty+a"]);
     const settings = [
@@ -101,13 +102,13 @@ describe.skipIf(!CAN)("OS definitions (with root, loop devices and ganeti-os-noo
     ]);
   });
 
-  test("Debian's noop makes a machine, and makes it anew", async () => {
+  test("Debian's noop definition installs and reinstalls a VM", async () => {
     expect(await host.order(creation(1, "noop"))).toMatchObject({ status: "success" });
     expect(await host.order(reinstallInstance(host.scene, vm(1)))).toMatchObject({ status: "success" });
     expect(await toldTo(1)).toEqual({});
   });
 
-  test("`create` is told what Ganeti tells it, and the job what it prints", async () => {
+  test("`create` gets Ganeti's environment variables, and its output goes to the job log", async () => {
     const job = await host.order(creation(2, "own+b", { "to-do": "a $b", dns: "192.0.2.1" }));
     expect(logOf(job)).toContain("making web2.example.com");
     const told = await toldTo(2);
@@ -145,7 +146,7 @@ describe.skipIf(!CAN)("OS definitions (with root, loop devices and ganeti-os-noo
     expect(await toldTo(2)).toMatchObject({ OS_VARIANT: "a", INSTANCE_REINSTALL: "1" });
   });
 
-  test("the job fails with the last words of a script, or when its time is over", async () => {
+  test("the job fails with a failed script's last output, or on timeout", async () => {
     const failed = await host.order(creation(3, "own+a", { "to-do": "fail" }));
     expect(errorOf(failed)).toContain("create has ended with exit code 3: no mirror");
     const late = await host.order(creation(4, "hasty+a", { "to-do": "hang" }));
@@ -170,7 +171,7 @@ describe.skipIf(!CAN)("OS definitions (with root, loop devices and ganeti-os-noo
     await vi.waitFor(() => expect(left()).toEqual([false, false, false]), LONG);
   });
 
-  describe("root refuses", () => {
+  describe("the root helper rejects", () => {
     const orderWith = (change: Partial<InstallOrder>) => () =>
       installationOf(
         {
@@ -192,7 +193,7 @@ describe.skipIf(!CAN)("OS definitions (with root, loop devices and ganeti-os-noo
       [{ facts: { BASH_ENV: "a" } }, "no script is told"],
       [{ disks: [{ path: "/srv/disk", size: -1 }] }, "no disks"],
       [{ seconds: 0 }, "no time"],
-    ])("an order with %j", (change, reason) => {
+    ])("a request with %j", (change, reason) => {
       expect(orderWith(change)).toThrow(reason);
     });
 

@@ -9,7 +9,7 @@ import { createClient } from "redis";
 
 import { freePort } from "#test/support/free-port.ts";
 
-/** A Redis that somebody else has set up and started, on 127.0.0.1. */
+/** A Redis server on 127.0.0.1 that is configured and started outside muster. */
 export class OthersRedis implements AsyncDisposable {
   readonly folder: string;
   readonly port: number;
@@ -22,8 +22,8 @@ export class OthersRedis implements AsyncDisposable {
   }
 
   /**
-   * @param lines more of its configuration; `FOLDER` and `PORT` stand for its own
-   * @param files texts by the names that they get in its folder
+   * @param lines Extra redis.conf lines; `FOLDER` and `PORT` expand to the server's directory and port.
+   * @param files Files to create in the server's directory, by name.
    */
   static async start(
     lines: readonly string[] = [],
@@ -50,11 +50,11 @@ export class OthersRedis implements AsyncDisposable {
     return this.#process.pid ?? 0;
   }
 
-  /** As its own administrator. */
+  /** Sends a command as the server's administrator. */
   async send(command: readonly string[], password?: string): Promise<unknown> {
     const socket = { host: "127.0.0.1", port: this.port, reconnectStrategy: false } as const;
     const client = createClient({ RESP: 2, socket, ...(password !== undefined && { password }) });
-    client.on("error", () => {}); // What is under way rejects with it.
+    client.on("error", () => {}); // Ignore client error events: pending commands reject with the same error.
     try {
       await client.connect();
       return await client.sendCommand(command);
@@ -63,13 +63,13 @@ export class OthersRedis implements AsyncDisposable {
     }
   }
 
-  /** What others than its administrator have had it do, beside telling who it is. */
+  /** Returns the commands that the server has executed, other than PING, INFO and connection setup. */
   async commandsOfOthers(password?: string): Promise<readonly string[]> {
     await this.send(["PING"], password);
     const own = new Set(["ping", "info", "auth", "client|setinfo", "client|maint_notifications"]);
     const stats = String(await this.send(["INFO", "commandstats"], password));
     const done = [...stats.matchAll(/^cmdstat_(\S+?):calls=(\d+)/gm)];
-    // Valkey asks itself for two options when it starts.
+    // Valkey itself runs CONFIG GET twice at startup.
     const isValkey = String(await this.send(["INFO", "server"], password)).includes("valkey_version");
     const atStart = (name: string): string => (isValkey && name === "config|get" ? "2" : "0");
     return done

@@ -29,20 +29,20 @@ beforeEach(() => {
 });
 afterEach(() => stack.disposeAsync());
 
-/** Ends the process of a pid file, if it still runs. */
+/** Kills the process named in a pid file, if it is still running. */
 async function endThere(pidFile: string): Promise<void> {
   const pid = Number(await readFile(pidFile, "utf8").catch(() => "0"));
   try {
     if (pid > 0) process.kill(pid, "SIGKILL");
   } catch {
-    // It has ended.
+    // The process has already exited.
   }
 }
 
 const hosted = async (port: number, setting: Partial<EngineSetting> = {}) =>
   stack.use(await HostedInstance.start({ listen: { address: "127.0.0.1", port }, ...setting }));
 
-describe("where the port of a database is taken, nothing there is changed, and the error says who has it", () => {
+describe("the driver names the owner and changes nothing when a database's port is taken", () => {
   test.each([
     ["that anybody may use", undefined],
     ["with a password", "theirs"],
@@ -50,7 +50,7 @@ describe("where the port of a database is taken, nothing there is changed, and t
     const lines = password === undefined ? [] : [`requirepass ${password}`];
     const others = stack.use(await OthersRedis.start(lines));
     const own = await hosted(others.port);
-    // A password that the agent has must not get there, either.
+    // The agent must not send its password to the foreign server.
     await writeFile(join(own.folder, "redis.json"), '{"password":"of-the-agent"}');
     await own.reopen();
     const file = join(others.folder, "redis.conf");
@@ -61,12 +61,12 @@ describe("where the port of a database is taken, nothing there is changed, and t
     expect(await readFile(file, "utf8")).toBe(before);
     expect(await others.commandsOfOthers(password)).toEqual([]);
     expect(String(await others.send(["ACL", "LOG"], password))).toBe("");
-    // Once it is gone, the database starts by itself.
+    // Once the foreign server is gone, the database starts automatically.
     await others[Symbol.asyncDispose]();
     await vi.waitFor(() => own.engine.configure(WANTED), LONG);
   });
 
-  test("by a program that is no Redis", async () => {
+  test("by a program other than Redis", async () => {
     const server = createServer().listen(0, "127.0.0.1");
     await once(server, "listening");
     stack.defer(() => void server.close());
@@ -79,7 +79,7 @@ describe("where the port of a database is taken, nothing there is changed, and t
     );
   });
 
-  test("on one address of the host, though not on that where the agent looks", async () => {
+  test("on a local address other than the one the agent connects to", async () => {
     const server = createServer().listen(0, "127.0.0.5");
     await once(server, "listening");
     stack.defer(() => void server.close());
@@ -89,7 +89,7 @@ describe("where the port of a database is taken, nothing there is changed, and t
   });
 });
 
-test("what the configuration of a Redis includes does not undo what it was told since: neither its master, nor its seal, nor its users", async () => {
+test("included config files do not undo the role, read-only fence or users after a restart", async () => {
   const former = stack.use(await OthersRedis.start());
   await former.send(["SET", "former", "x"]);
   const port = await freePort();
@@ -147,14 +147,14 @@ test("what the configuration of a Redis includes does not undo what it was told 
   expect((await stat(file)).mode & 0o777).toBe(0o600);
 });
 
-describe("a Redis that a command of the operator's starts", () => {
+describe("a Redis started by a custom command", () => {
   const file = "port PORT\nbind 127.0.0.1\ndir WORK\npidfile WORK/own.pid\n";
   const started = async (script: string) => {
     const port = await freePort();
     const folder = stack.use(await OthersRedis.start()).folder;
     const conf = join(folder, "own.conf");
     await writeFile(conf, file.replace("PORT", String(port)).replaceAll("WORK", folder));
-    // One in another session is nobody's to end.
+    // The supervisor does not stop a Redis in another session, so the test must kill it.
     stack.defer(() => endThere(join(folder, "own.pid")));
     return { port, own: await hosted(port, { command: ["sh", "-c", script, "sh", conf] }) };
   };
@@ -166,7 +166,7 @@ describe("a Redis that a command of the operator's starts", () => {
       "in a session that does not belong to it, as a container",
       'setsid -f redis-server "$1"; while :; do sleep 1; done',
     ],
-  ])("%s is its own", async (_, script) => {
+  ])("is recognized as managed (%s)", async (_, script) => {
     const { own } = await started(script);
     await vi.waitFor(() => own.engine.configure(WANTED), LONG);
     await own.reopen();
@@ -174,7 +174,7 @@ describe("a Redis that a command of the operator's starts", () => {
     await own.engine.report();
   });
 
-  test("is somebody else's when it is older than the command", async () => {
+  test("is treated as foreign if it predates the command", async () => {
     const others = stack.use(await OthersRedis.start());
     await vi.waitFor(
       async () => expect(String(await others.send(["INFO", "server"]))).toMatch(/uptime_in_seconds:[4-9]/),
@@ -188,7 +188,7 @@ describe("a Redis that a command of the operator's starts", () => {
   });
 });
 
-test("one that the agent has made lets nobody in without a login, unless the operator turns protected mode off", async () => {
+test("a managed Redis requires a login unless protected mode is turned off", async () => {
   const port = await freePort();
   const own = await hosted(port);
   await vi.waitFor(() => own.engine.report(), LONG);

@@ -13,10 +13,10 @@ import { HostedInstance } from "./hosted-instance.ts";
 
 const LONG = { timeout: 30_000, interval: 100 };
 const WANTED: WantedEngine = { user: null, replUser: null, cfg: {}, replicaSet: null };
-/** Whether it has been configured. */
+/** Lua that returns true if `box.cfg` has not been called yet. */
 const IS_BARE = "return require('digest').base64_encode(require('json').encode(type(box.cfg) == 'function'))";
 
-test("a Tarantool that somebody else has started in the folder of a database is left alone, and named", async () => {
+test("a foreign Tarantool in a database's directory is reported and not modified", async () => {
   await using stack = new AsyncDisposableStack();
   const port = await freePort();
   const program = "tarantool";

@@ -14,7 +14,8 @@ import { OthersRedis } from "./others-redis.ts";
 import { TarantoolHarness, TarantoolProcess } from "./tarantool-process.ts";
 import { form, inSet } from "./tarantool-sets.ts";
 
-// A read port that has fallen back to the primary. safe-redis.test.ts covers the registered login of Redis.
+// Tests a read-only proxy port that has fallen back to the primary. test/engines/safe-redis.test.ts covers Redis with
+// the registered login.
 
 const host = "127.0.0.1";
 const OTHER = { name: "other", password: "secret" };

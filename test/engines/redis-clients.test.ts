@@ -15,7 +15,7 @@ beforeEach(() => {
 });
 afterEach(() => stack.disposeAsync());
 
-test("clients are sent away for good from a master that follows another one, not from one that is only sealed", async () => {
+test("clients are disconnected when a primary is demoted, but not when it is only fenced", async () => {
   const one = stack.use(await RedisServer.start());
   const two = stack.use(await RedisServer.start());
   const set = { uuid: "s", master: one.self };
@@ -43,7 +43,7 @@ test("clients are sent away for good from a master that follows another one, not
   await one.engine.seal();
   await one.engine.configure(wanted);
   await vi.waitFor(() => expect(isOpen()).toEqual([false, false, true]), LONG);
-  // Those that come to read stay.
+  // Readers that connect after the demotion stay connected.
   const reader = stack.use(await one.connect(APPLICATION));
   await one.reopen();
   await one.engine.configure(wanted);
@@ -51,12 +51,12 @@ test("clients are sent away for good from a master that follows another one, not
   await reader.client.sendCommand(["GET", "a"]);
 });
 
-test("nobody stays with a former master who came back while that still called itself so", async () => {
+test("a client that reconnects to a fenced primary is disconnected again on demotion", async () => {
   await using one = await RedisServer.start();
   await using two = await RedisServer.start();
   await one.engine.configure({ ...WANTED, replicaSet: { uuid: "s", master: one.self, peers: [two.self] } });
   await one.engine.promote(AT_ONCE);
-  // As redis-rb with a Sentinel that has not heard yet: it asks for the role when it connects, and never again.
+  // Mimics redis-rb with a stale Sentinel: it checks the server's role only when it connects.
   const roles: string[] = [];
   const stubborn = (async () => {
     while (roles.at(-1) !== "slave") {

@@ -9,10 +9,10 @@ import { RedisServer } from "./redis-server.ts";
 const REPLICATION: Login = { name: "copier", password: "kept-by-the-copier" };
 const LONG = { timeout: 40_000, interval: 50 };
 const AT_ONCE = { after: null, timeoutMs: 0 };
-/** A master lets its replicas know each second that it lives: its position grows. */
+/** Makes the primary ping its replicas every second, which advances its replication offset. */
 const LINES = ["repl-ping-replica-period 1"];
 
-describe("a former master", () => {
+describe("a former primary", () => {
   let stack: AsyncDisposableStack;
   let set: [RedisServer, RedisServer, RedisServer];
 
@@ -38,7 +38,7 @@ describe("a former master", () => {
   const arrives = (one: RedisServer, key: string) =>
     vi.waitFor(async () => expect(await one.read(key)).toBe("x"), LONG);
   const positionOf = async (one: RedisServer) => (await one.engine.report()).position;
-  /** The next one begins without having heard of the master again. */
+  /** Promotes `next` without fencing the old primary, and returns its position at promotion. */
   const replace = async (next: RedisServer): Promise<Position> => {
     const from = await positionOf(next);
     await next.engine.promote(AT_ONCE);
@@ -50,7 +50,7 @@ describe("a former master", () => {
     await vi.waitFor(async () => expect(await offsetOf()).toBeGreaterThanOrEqual(before + bytes), LONG);
   };
 
-  test("that handed its place on follows, and so do all others, whatever is written and expires", async () => {
+  test("rejoins as a replica after each switchover, under writes and key expiry", async () => {
     const done = new AbortController();
     stack.defer(() => done.abort());
     const writers = set.map(async (one, writer) => {
@@ -71,7 +71,7 @@ describe("a former master", () => {
     await Promise.all(writers);
   }, 120_000);
 
-  test("that was replaced without a word follows if nobody has written there since", async () => {
+  test("rejoins after an unfenced failover if it has accepted no writes since", async () => {
     const [one, two, three] = set;
     const from = await replace(two);
     await follow(two, two, from);
@@ -82,7 +82,7 @@ describe("a former master", () => {
     for (const each of set) await arrives(each, "second");
   });
 
-  test("keeps writes that nobody else has, and says so", async () => {
+  test("keeps unreplicated writes and reports divergence", async () => {
     const [one, two] = set;
     const from = await replace(two);
     await one.write("alone", "x");
@@ -92,7 +92,7 @@ describe("a former master", () => {
     await expect(one.write("more", "x")).rejects.toThrow("NOREPLICAS");
   });
 
-  test("that has crashed does not follow before it is certain that it has nothing else", async () => {
+  test("rejoins after a crash only if it provably has no extra writes", async () => {
     const [one, two] = set;
     await one.send(["SAVE"]);
     await one.kill();

@@ -39,7 +39,7 @@ describe("the append-only file", () => {
       await one.engine.report();
       expect([await one.option("appendonly"), await inFile()]).toEqual([value, value]);
     }, LONG);
-  /** It had an append-only file: its newest part, and how long that is. */
+  /** Enables the AOF, writes a key and kills Redis. Returns the newest AOF part and its size. */
   const killed = async () => {
     await one.engine.configure(WANTED);
     await isKept("yes");
@@ -53,10 +53,10 @@ describe("the append-only file", () => {
   const crash = async () => {
     await one.kill();
     await one.restart();
-    await one.reopen(); // A child that still writes a file keeps the former connections open.
+    await one.reopen(); // Reconnect, because a forked Redis child that is still saving keeps the old connections open.
   };
 
-  test("a Redis that has its data in a dump only begins one, and loses nothing any more when it crashes", async () => {
+  test("is enabled on an RDB-only Redis, after which a crash loses nothing", async () => {
     expect(await one.engine.configure(WANTED)).toContain("appendonly");
     expect(await one.engine.configure(WANTED)).toEqual([]);
     await isKept("yes");
@@ -65,7 +65,7 @@ describe("the append-only file", () => {
     expect([await one.read("new"), await one.read("old:0")]).toEqual(["x", "x"]);
   });
 
-  test("zeros that a power cut has left at its end are cut off, with half a command before them", async () => {
+  test("is truncated to drop trailing zeros and a partial command after a power cut", async () => {
     const { folder, newest, size } = await killed();
     await appendFile(newest, "*3\r\n$3\r\nSET\r\n");
     await appendFile(newest, Buffer.alloc(9000));
@@ -76,7 +76,7 @@ describe("the append-only file", () => {
     expect((await stat(newest)).size).toBe(size);
   });
 
-  test("a hole that a power cut has left is cut off once Redis has refused it, with what came after it", async () => {
+  test("is truncated at a zero-filled hole only after Redis has rejected it", async () => {
     const { folder, newest, size } = await killed();
     await appendFile(newest, Buffer.alloc(4096));
     await appendFile(newest, "*3\r\n$3\r\nSET\r\n$5\r\nnewer\r\n$1\r\nx\r\n");
@@ -91,7 +91,7 @@ describe("the append-only file", () => {
     expect([await one.read("new"), await one.read("old:0")]).toEqual(["x", "x"]);
   });
 
-  test("a crash before all data is in it costs no more than without it", async () => {
+  test("loses no saved data in a crash during its initial rewrite", async () => {
     await one.send(["CONFIG", "SET", "rdb-key-save-delay", "100000"]);
     await one.engine.configure(WANTED);
     await one.engine.configure({ ...WANTED, cfg: { hz: 20 } });
@@ -105,7 +105,7 @@ describe("the append-only file", () => {
   });
 
   test.skipIf(process.getuid?.() !== 0)(
-    "without room for it none is begun, and the report says so",
+    "is not enabled without enough disk space, and a warning is reported",
     async () => {
       await using disk = await smallDisk("3m");
       const small = servers.use(await RedisServer.start({ lines: [`dir ${disk.path}`], defaults }));
@@ -120,7 +120,7 @@ describe("the append-only file", () => {
     },
   );
 
-  test("it ends when the operator wants none, once all data is saved otherwise", async () => {
+  test("is disabled on request, after all data has been saved to an RDB file", async () => {
     await one.engine.configure(WANTED);
     await isKept("yes");
     await one.write("new", "x");

@@ -16,7 +16,7 @@ const LONG = { timeout: 30_000 };
 const AT_ONCE = { after: null, timeoutMs: 0 };
 const VALUE = "x".repeat(30_000);
 
-describe("a master that is full", () => {
+describe("a primary", () => {
   let stack: AsyncDisposableStack;
 
   beforeEach(() => {
@@ -25,7 +25,7 @@ describe("a master that is full", () => {
 
   afterEach(() => stack.disposeAsync());
 
-  /** The first takes the writes. */
+  /** Configures a replica set with the first server as its primary. */
   const form = async (set: readonly [RedisServer, RedisServer], cfg: WantedEngine["cfg"]): Promise<void> => {
     const [master] = set;
     for (const one of set) {
@@ -60,7 +60,7 @@ describe("a master that is full", () => {
     await to.engine.promote({ after, timeoutMs: 30_000 });
   };
 
-  test("of memory: another one takes its place, and what is removed there makes room again", async () => {
+  test("can be switched over when out of memory, and deleting keys restores writes", async () => {
     const one = stack.use(await RedisServer.start());
     const two = stack.use(await RedisServer.start());
     const cfg = { maxmemory: "6mb", "maxmemory-policy": "noeviction" };
@@ -88,7 +88,7 @@ describe("a master that is full", () => {
     await expect(one.write("late", "x")).rejects.toThrow();
   });
 
-  test.skipIf(process.getuid?.() !== 0)("of disk: another one takes its place", async () => {
+  test.skipIf(process.getuid?.() !== 0)("can be switched over when its disk is full", async () => {
     const disk = stack.use(await smallDisk("8m"));
     const one = stack.use(
       await RedisServer.start({
@@ -105,7 +105,7 @@ describe("a master that is full", () => {
     await two.write("new", "x");
   });
 
-  test.skipIf(process.getuid?.() !== 0)("of disk: it goes on once there is room", async () => {
+  test.skipIf(process.getuid?.() !== 0)("resumes writes once space is freed on its full disk", async () => {
     const disk = stack.use(await smallDisk("8m"));
     const filler = join(disk.path, "filler");
     await appendFile(filler, Buffer.alloc(4 * 2 ** 20));

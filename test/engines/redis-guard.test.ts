@@ -22,7 +22,7 @@ const LONG = { timeout: 30_000 };
 
 let redis: RedisServer;
 let over: AbortController;
-/** What goes on until then: it rejects when it could not. */
+/** Background loops that run until the test ends. Each rejects if it fails. */
 let underWay: Promise<unknown>[];
 
 beforeEach(async () => {
@@ -38,7 +38,7 @@ afterEach(async () => {
 
 const lease = () => ({ term: 1, untilMs: uptimeMs() + ENGINE_LEASE_MS - ENGINE_SEAL_MS });
 
-/** Makes it the master of a set. */
+/** Makes Redis the primary of a replica set, with a lease and a lease watchdog. */
 async function promote(): Promise<void> {
   const replicaSet: WantedEngine["replicaSet"] = { uuid: "s", master: redis.self, peers: [] };
   await redis.engine.configure({ user: APPLICATION, replUser: null, cfg: {}, replicaSet });
@@ -46,7 +46,7 @@ async function promote(): Promise<void> {
   await redis.engine.promote({ ...AT_ONCE, lease: lease() });
 }
 
-/** Prolongs its lease as an agent does that is well. */
+/** Renews the primary lease in the background, as a healthy agent does. */
 function prolong(): void {
   const go = async () => {
     while (!over.signal.aborted) {
@@ -57,7 +57,7 @@ function prolong(): void {
   underWay.push(go());
 }
 
-/** All connections that are left. */
+/** Opens connections until Redis reaches `maxclients`. */
 async function useUp(): Promise<void> {
   const clients = Array.from({ length: 50 }, client);
   await vi.waitFor(() => expect(clients.some(({ closed }) => closed)).toBe(true), LONG);
@@ -70,7 +70,7 @@ function client(): Socket {
   return one.resume();
 }
 
-test("a lease counts as a whole, however slowly the guard gets to read it", async () => {
+test("the watchdog reads a lease correctly when it arrives byte by byte", async () => {
   await redis.guard();
   tellGuard(redis.folder, uptimeMs() + 60_000);
   const untilMs = Math.floor(uptimeMs()) + 120_000;
@@ -82,11 +82,11 @@ test("a lease counts as a whole, however slowly the guard gets to read it", asyn
   expect(await untilArmed(redis.folder, untilMs, { clock })).toBe(true);
 });
 
-test("a master goes on taking writes while its clients try to get more connections than there are", async () => {
+test("a primary keeps accepting writes while clients exceed maxclients", async () => {
   await promote();
   await redis.write("a", "0");
   prolong();
-  // Each that is accepted stays; each that is refused tries again at once.
+  // Accepted connections stay open; rejected ones retry immediately.
   const leak = async () => {
     while (!over.signal.aborted) await once(client(), "close");
   };
@@ -99,7 +99,7 @@ test("a master goes on taking writes while its clients try to get more connectio
   );
 });
 
-test("an agent gets into a master whose clients have used up all connections, also after a restart", async () => {
+test("a restarted agent can reach a primary that is at maxclients", async () => {
   await promote();
   await redis.reopen();
   await useUp();
@@ -107,7 +107,7 @@ test("an agent gets into a master whose clients have used up all connections, al
   expect(await redis.engine.prolong(lease())).toBe(true);
 });
 
-test("a guard that starts when clients have used up all connections is let in by the agent", async () => {
+test("the agent makes a connection available to a watchdog that starts at maxclients", async () => {
   const replicaSet: WantedEngine["replicaSet"] = { uuid: "s", master: redis.self, peers: [] };
   await redis.engine.configure({ user: APPLICATION, replUser: null, cfg: {}, replicaSet });
   await redis.read("a");
@@ -117,7 +117,7 @@ test("a guard that starts when clients have used up all connections is let in by
   await redis.write("a", "1");
 });
 
-test("writes wait while a command takes longer than a lease, and are done then", async () => {
+test("writes queued behind a command longer than the lease succeed if the lease is renewed", async () => {
   await promote();
   prolong();
   await redis.write("a", "1");
@@ -128,7 +128,7 @@ test("writes wait while a command takes longer than a lease, and are done then",
   await redis.write("a", "3");
 });
 
-test.each([350, 900])("scripts of %i ms each, one right after the other, are all done", async (ms) => {
+test.each([350, 900])("back-to-back scripts of %i ms each all succeed", async (ms) => {
   await promote();
   prolong();
   const script = `
@@ -145,7 +145,7 @@ test.each([350, 900])("scripts of %i ms each, one right after the other, are all
   await Promise.all([run(), run()]);
 });
 
-test("writes are done while slow commands that only read come one right after the other", async () => {
+test("writes succeed between back-to-back slow read-only commands", async () => {
   await promote();
   prolong();
   const read = async () => {
@@ -158,7 +158,7 @@ test("writes are done while slow commands that only read come one right after th
   while (uptimeMs() < endMs) expect(await application.client.sendCommand(["SET", "a", "1"])).toBe("OK");
 });
 
-test("writes that come while a command takes longer than the last lease are refused then", async () => {
+test("writes queued behind a slow command are rejected if the lease expires meanwhile", async () => {
   await promote();
   await redis.write("a", "1");
   const slow = redis.send(["DEBUG", "SLEEP", "4"]);
@@ -168,7 +168,7 @@ test("writes that come while a command takes longer than the last lease are refu
   expect(await redis.read("a")).toBe("1");
 });
 
-test("a guard that is started again in the middle of a lease goes on with it", async () => {
+test("a restarted watchdog continues to enforce the current lease", async () => {
   await promote();
   const { untilMs } = lease();
   await redis.engine.prolong({ term: 1, untilMs });
@@ -180,7 +180,7 @@ test("a guard that is started again in the middle of a lease goes on with it", a
   expect(uptimeMs()).toBeGreaterThan(untilMs - ENGINE_SEAL_MS);
 });
 
-test("a guard says nothing to another Redis that has the port, its password least of all", async () => {
+test("the watchdog sends no password or changes to a foreign Redis on its port", async () => {
   await using other = await OthersRedis.start();
   const memory = join(other.folder, "agent.json");
   await writeFile(memory, JSON.stringify({ ownRunId: "that-of-the-own-one", password: "secret" }));
@@ -199,8 +199,8 @@ test("a guard says nothing to another Redis that has the port, its password leas
   }
 });
 
-// As the agent does it for a Redis before 7.0, where they write on a master that needs more replicas than it has.
-test("a guard that is alone ends scripts, where the agent has told it how", async () => {
+// The agent disables scripts on Redis before 7.0, where they can write despite `min-replicas-to-write`.
+test("on lease expiry, the watchdog runs the agent's stored commands to disable scripts", async () => {
   await promote();
   const script = ["EVAL", "return 1", "0"];
   expect(await redis.send(script, APPLICATION)).toBe(1);
@@ -209,12 +209,12 @@ test("a guard that is alone ends scripts, where the agent has told it how", asyn
   await vi.waitFor(() => expect(redis.send(script, APPLICATION)).rejects.toThrow("NOPERM"), LONG);
 });
 
-test("clients leave a master whose agent is gone, again and again, but not a replica", async () => {
+test("without an agent, the watchdog repeatedly disconnects a primary's clients, but not a replica's", async () => {
   await promote();
   await redis.write("a", "1");
   const isEnded = async () => {
     const one = client();
-    // It is known to Redis once it has an answer.
+    // Wait for a reply, to be sure that Redis has registered the connection.
     one.write("PING\r\n");
     await once(one, "data");
     return once(one, "close");

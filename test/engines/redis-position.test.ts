@@ -9,7 +9,7 @@ const REPLICATION: Login = { name: "copier", password: "kept-by-the-copier" };
 const LONG = { timeout: 40_000, interval: 200 };
 const AT_ONCE = { after: null, timeoutMs: 0 };
 
-describe("how far the data of a Redis goes that has restarted", () => {
+describe("the replication position of a restarted Redis", () => {
   let stack: AsyncDisposableStack;
   let one: RedisServer;
   let two: RedisServer;
@@ -44,7 +44,7 @@ describe("how far the data of a Redis goes that has restarted", () => {
     return server.engine.report();
   };
 
-  test("with an append-only file: as far as it was known to be on the disk", async () => {
+  test("with an AOF, is the last position known to be on disk", async () => {
     await form(["appendonly yes"]);
     const { position } = await one.engine.report();
     const fromMs = Date.now();
@@ -62,7 +62,7 @@ describe("how far the data of a Redis goes that has restarted", () => {
     expect(report.dataAt).toBeGreaterThanOrEqual(fromMs - 1000);
     expect(await one.read("second")).toBe("x");
     expect(await one.engine.seal()).toBeNull();
-    // Again, and with a new agent.
+    // The position survives a second crash and an agent restart.
     expect(await crash(one)).toMatchObject({ position, restored: true, atMost: report.atMost });
 
     await one.engine.configure(wantedOf(one, two));
@@ -75,7 +75,7 @@ describe("how far the data of a Redis goes that has restarted", () => {
     expect(await two.engine.report()).not.toHaveProperty("restored");
   });
 
-  test("of a replica as well, whose master is gone", async () => {
+  test("is also restored on a replica whose primary is down", async () => {
     await form(["appendonly yes"]);
     const { position } = await one.engine.report();
     await vi.waitFor(async () => {
@@ -85,7 +85,7 @@ describe("how far the data of a Redis goes that has restarted", () => {
     await one.kill();
     expect(await crash(two)).toMatchObject({ position, restored: true });
     expect(await two.read("first")).toBe("x");
-    // As soon as it follows one that has data, it tells that itself.
+    // Once the replica syncs from a primary with data, Redis reports its own position again.
     await one.restart();
     await one.reopen();
     await one.engine.configure(wantedOf(one, two));
@@ -93,7 +93,7 @@ describe("how far the data of a Redis goes that has restarted", () => {
     await vi.waitFor(async () => expect(await two.engine.report()).not.toHaveProperty("restored"), LONG);
   });
 
-  test("in the first seconds: who has more is known all the same", async () => {
+  test("has an upper bound that ranks nodes even just after a write", async () => {
     await form(["appendonly yes"]);
     await vi.waitFor(async () => {
       const [{ position }] = await Promise.all([one.engine.report(), two.engine.report()]);
@@ -109,7 +109,7 @@ describe("how far the data of a Redis goes that has restarted", () => {
     expect(reaches(less.atMost ?? "", more.atMost ?? "-")).toBe(false);
   });
 
-  test("with dumps only: as far as the last one", async () => {
+  test("without an AOF, is that of the last RDB save", async () => {
     await form(["appendonly no"]);
     await one.send(["SAVE"]);
     const { position } = await one.engine.report();
@@ -119,7 +119,7 @@ describe("how far the data of a Redis goes that has restarted", () => {
     expect(await one.engine.seal()).toBe(position);
   });
 
-  test("nobody knows it once the folder is empty", async () => {
+  test("is unknown once the data files are deleted", async () => {
     await form(["appendonly yes"]);
     const { position } = await one.engine.report();
     await vi.waitFor(async () => {

@@ -27,9 +27,9 @@ import { freezeIdle } from "#test/support/freeze.ts";
 
 const run = promisify(execFile);
 
-/** An administrator of the database that the agent does not know. */
+/** A Redis administrator for tests, not managed by the agent. */
 export const TESTER: Login = { name: "tester", password: "kept-by-the-tester" };
-/** How long a frozen database may keep its driver waiting. */
+/** Timeout for driver calls, which bounds the wait on a frozen database. */
 const CALL_MS = 3000;
 
 const clientOf = (port: number, login: Login | null) =>
@@ -37,22 +37,22 @@ const clientOf = (port: number, login: Login | null) =>
     RESP: 2,
     socket: { host: "127.0.0.1", port, reconnectStrategy: false },
     ...(login === null ? {} : { username: login.name, password: login.password }),
-  }).on("error", () => {}); // What was under way rejects with it.
+  }).on("error", () => {}); // Ignore client error events: pending commands reject with the same error.
 type Client = ReturnType<typeof clientOf>;
 
 interface StartOptions {
-  /** More lines of its configuration. */
+  /** Extra redis.conf lines. */
   readonly lines?: readonly string[];
-  /** As whom the agent has to log in. */
+  /** The login that the agent's driver must use. */
   readonly login?: Login | null;
   readonly hasFile?: boolean;
-  /** Where its folder is made. */
+  /** Directory in which the server's temporary directory is created. */
   readonly under?: string;
-  /** See RedisEngine. */
+  /** Default Redis options, passed to `RedisEngine`. */
   readonly defaults?: Readonly<Record<string, string>>;
 }
 
-/** A Redis of its own on loopback, in a temporary folder, with its driver. */
+/** A dedicated Redis server on loopback, in a temporary directory, with its driver. */
 export class RedisServer implements TestInstance, AsyncDisposable {
   readonly self: Peer;
   readonly folder: string;
@@ -86,7 +86,7 @@ export class RedisServer implements TestInstance, AsyncDisposable {
       "bind 127.0.0.1",
       `dir ${folder}`,
       "repl-diskless-sync-delay 0",
-      "repl-ping-replica-period 3600", // Pings move a master's position.
+      "repl-ping-replica-period 3600", // Suppress replication pings, which would advance the primary's position.
       `user ${TESTER.name} on >${TESTER.password} ~* +@all`,
       ...lines,
     ];
@@ -115,7 +115,7 @@ export class RedisServer implements TestInstance, AsyncDisposable {
     return (await this.#asApplication()).sendCommand(["GET", key]);
   }
 
-  /** As the application, on its one connection. */
+  /** Sends a command on the application user's shared connection. */
   async ask(command: readonly string[]): Promise<unknown> {
     return (await this.#asApplication()).sendCommand([...command]);
   }
@@ -142,13 +142,13 @@ export class RedisServer implements TestInstance, AsyncDisposable {
     }
   }
 
-  /** What `ACL LIST` says of each, in an order that is always the same. */
+  /** Returns the `ACL LIST` entries, each with its rules sorted for stable comparison. */
   async users(): Promise<readonly string[]> {
     const users = (await this.send(["ACL", "LIST"])) as string[];
     return users.map((user) => user.split(" ").toSorted().join(" "));
   }
 
-  /** A connection of its own, as that of an agent. */
+  /** Opens a separate, disposable connection to the server. */
   async connect(login: Login | null = null) {
     const client = clientOf(this.#port, login);
     await client.connect();
@@ -173,7 +173,7 @@ export class RedisServer implements TestInstance, AsyncDisposable {
     this.#process?.kill("SIGSTOP");
   }
 
-  /** The same, at a moment at which it waits for its clients. */
+  /** Pauses Redis with SIGSTOP at a moment when it is idle, waiting for clients. */
   async freezeIdle(): Promise<void> {
     await freezeIdle(this.#process?.pid ?? 0);
   }
@@ -184,10 +184,10 @@ export class RedisServer implements TestInstance, AsyncDisposable {
     this.#guard = guard;
     await once(guard, "spawn");
     await vi.waitFor(() => access(join(this.folder, "lease")));
-    await this.reopen(); // The guard may have ended the driver's connections.
+    await this.reopen(); // Reconnect, because the lease watchdog may have closed the driver's connections.
   }
 
-  /** Ends the guard, as a host that is short of memory might. */
+  /** Kills the lease watchdog, as the OOM killer might. */
   async endGuard(): Promise<void> {
     const guard = this.#guard;
     this.#guard = null;
@@ -196,7 +196,10 @@ export class RedisServer implements TestInstance, AsyncDisposable {
     await once(guard, "exit");
   }
 
-  /** Puts it and its guard on one core, where it goes first: it reads each piece as soon as the guard has written it. For others than root only mostly. */
+  /**
+   * Pins Redis and its lease watchdog to one core and gives Redis priority, so that it reads each chunk as soon as the
+   * watchdog writes it. Best effort without root.
+   */
   async preemptGuard(): Promise<void> {
     const redis = String(this.#process?.pid);
     for (const pid of [redis, String(this.#guard?.pid)]) await run("taskset", ["-pc", "0", pid]);
@@ -213,18 +216,18 @@ export class RedisServer implements TestInstance, AsyncDisposable {
     await this.#run();
   }
 
-  /** As if its disk was new. */
+  /** Deletes the data files and the position file, simulating a replaced disk. */
   async removeData(): Promise<void> {
     for (const name of ["dump.rdb", "appendonly.aof", "appendonlydir", POSITION_FILE])
       await rm(join(this.folder, name), { recursive: true, force: true });
   }
 
-  /** What its agent has noted beside the data. */
+  /** Returns the replication position file that the agent stores next to the data. */
   noted(): Promise<string> {
     return readFile(join(this.folder, POSITION_FILE), "latin1");
   }
 
-  /** What the agent and Redis have written down about it. */
+  /** Returns the contents of redis.conf and of the agent's local state file. */
   files(): Promise<readonly string[]> {
     return Promise.all([readFile(this.file, "utf8"), readFile(this.memoryPath, "utf8")]);
   }
@@ -237,7 +240,7 @@ export class RedisServer implements TestInstance, AsyncDisposable {
     await rm(this.folder, { recursive: true });
   }
 
-  /** One connection for all writes and reads, until it breaks. */
+  /** Returns the application user's shared connection, reconnecting if it has dropped. */
   async #asApplication(): Promise<Client> {
     if (this.#application?.isReady === true) return this.#application;
     this.#application = clientOf(this.#port, APPLICATION);

@@ -14,7 +14,7 @@ beforeEach(async () => {
 });
 afterEach(() => rm(folder, { recursive: true }));
 
-test("a new Redis asks for a password from the beginning, which only the agent knows", async () => {
+test("a new Redis requires the agent's password from its first start", async () => {
   const path = join(folder, "redis.json");
   const prepare = () => prepareStart(join(folder, "redis.conf"), folder, redisMemory(path));
   const asked = async () =>
@@ -22,7 +22,7 @@ test("a new Redis asks for a password from the beginning, which only the agent k
   await prepare();
   const { password } = await redisMemory(path).read();
   expect(await asked()).toBe(passwordRule(password ?? ""));
-  // Where its memory was lost, it gets another one.
+  // If the agent's local state is lost, a new password is generated.
   await rm(path);
   await prepare();
   const { password: next } = await redisMemory(path).read();

@@ -13,7 +13,7 @@ test.each([
   { user: APPLICATION, silent: 50, isEvicted: false },
   { user: { ...APPLICATION, name: "default" }, silent: 85, isEvicted: false },
 ])(
-  "$silent of 100 connections without a login, beside the user $user.name: evicted is $isEvicted",
+  "$silent of 100 connections unauthenticated, with application user $user.name: evicted is $isEvicted",
   async ({ user, silent, isEvicted }) => {
     await using redis = await RedisServer.start({ lines: ["maxclients 100"] });
     await redisMemory(redis.memoryPath).change({ ownUser: TESTER.name, password: TESTER.password });

@@ -16,9 +16,9 @@ import { RedisServer } from "./redis-server.ts";
 
 const [, program, version = ""] =
   /^(\w+) server v=(\S+)/.exec(execFileSync("redis-server", ["--version"], { encoding: "utf8" })) ?? [];
-/** Older ones neither count subcommands nor judge an option without setting it. */
+/** Redis before 7.0 has no per-subcommand statistics and cannot validate an option without setting it. */
 const isBefore7 = !isSince(version, "7.0");
-/** These read commands ahead, and do not show what waits behind one that blocks. */
+/** Redis 8.4 and later read commands ahead, so input queued behind a blocking command is not visible. */
 const readsAhead = program === "Redis" && isSince(version, "8.4");
 
 engineSuite("RedisEngine", async () => {
@@ -36,12 +36,12 @@ const WANTED: WantedEngine = { user: APPLICATION, replUser: REPLICATION, cfg: {}
 const LONG = { timeout: 30_000 };
 const AT_ONCE = { after: null, timeoutMs: 0 };
 
-/** Until it has all of what its master had when it came. */
+/** Waits until the replica has finished its initial sync. */
 function replicates(replica: RedisServer): Promise<void> {
   return vi.waitFor(async () => expect(await replica.send(["ROLE"])).toContain("connected"), LONG);
 }
 
-describe("only with Redis", () => {
+describe("Redis-specific behaviour", () => {
   let servers: AsyncDisposableStack;
   let one: RedisServer;
 
@@ -52,7 +52,7 @@ describe("only with Redis", () => {
 
   afterEach(() => servers.disposeAsync());
 
-  test("an agent that was held up cannot undo the seal with what it still had to say", async () => {
+  test("a stalled agent's late command cannot lift the read-only fence", async () => {
     await one.engine.configure({ ...WANTED, user: null });
     await one.guard();
     await using agent = await one.connect();
@@ -65,7 +65,7 @@ describe("only with Redis", () => {
     await expect(one.send(["SET", "a", "3"])).rejects.toThrow("NOREPLICAS");
   });
 
-  test("a master that stood still ends its writes before it reads what clients have sent meanwhile", async () => {
+  test("a primary paused past its lease is fenced before it processes queued writes", async () => {
     const replicaSet = { uuid: "s", master: one.self, peers: [] };
     await one.engine.configure({ ...WANTED, replicaSet });
     await one.guard();
@@ -82,7 +82,7 @@ describe("only with Redis", () => {
   });
 
   test.skipIf(readsAhead)(
-    "told of its first lease, it has all in hand at once that it is to do in the end",
+    "the watchdog queues its fencing commands in Redis as soon as it gets the first lease",
     async () => {
       await one.guard();
       await one.preemptGuard();
@@ -94,7 +94,7 @@ describe("only with Redis", () => {
     },
   );
 
-  test("without a user it joins no databases on other hosts, unless its protected mode is off", async () => {
+  test("remote peers require a user unless protected mode is off", async () => {
     const peers = [{ uuid: "far", address: "10.0.0.1:6379" }];
     const wanted = { ...WANTED, user: null, replicaSet: { uuid: "s", master: one.self, peers } };
     await expect(one.engine.configure(wanted)).rejects.toMatchObject({ name: "CfgRefused", option: "user" });
@@ -103,7 +103,7 @@ describe("only with Redis", () => {
     await one.engine.configure({ ...wanted, replicaSet: { ...wanted.replicaSet, peers: near } });
   });
 
-  test("a sealed master stays sealed by itself when it crashes, for administrators as well", async () => {
+  test("a fenced primary stays fenced after a crash, even for administrators", async () => {
     await one.engine.configure(WANTED);
     await one.engine.seal();
     await one.kill();
@@ -112,7 +112,7 @@ describe("only with Redis", () => {
     expect((await one.engine.report()).takesWrites).toBe(false);
   });
 
-  test("a replica keeps the writes that its master has lost in a crash", async () => {
+  test("a replica keeps the writes that its primary lost in a crash", async () => {
     const two = servers.use(await RedisServer.start());
     const set = { uuid: "s", master: one.self };
     await one.engine.configure({ ...WANTED, replicaSet: { ...set, peers: [two.self] } });
@@ -125,7 +125,7 @@ describe("only with Redis", () => {
     await one.restart();
     expect(await one.read("a")).toBeNull();
     await one.engine.configure({ ...WANTED, replicaSet: { ...set, peers: [two.self] } });
-    // Until the replica has tried to get the master's data.
+    // Wait until the replica has attempted to sync from the primary.
     await vi.waitFor(async () => expect(String(await one.send(["ACL", "LOG"]))).toContain("copier"), LONG);
     expect(await two.read("a")).toBe("on no disk");
     const { position } = await two.engine.report();
@@ -137,34 +137,31 @@ describe("only with Redis", () => {
     { logins: "with one for all", user: APPLICATION, replUser: APPLICATION, asks: "psync" },
     { logins: "with one for the replicas only", user: null, replUser: REPLICATION, asks: "copier" },
     { logins: "without any", user: null, replUser: null, asks: "psync" },
-  ])(
-    "$logins: a master that comes back without data gives none to its replicas",
-    async ({ asks, ...logins }) => {
-      const two = servers.use(await RedisServer.start());
-      const set = { uuid: "s", master: one.self };
-      const asMaster = { ...WANTED, ...logins, replicaSet: { ...set, peers: [two.self] } };
-      await one.engine.configure(asMaster);
-      await one.engine.promote(AT_ONCE);
-      const users = await one.users();
-      await two.engine.configure({ ...WANTED, ...logins, replicaSet: { ...set, peers: [one.self] } });
-      await one.send(["SET", "a", "1"]);
-      await vi.waitFor(async () => expect(await two.send(["GET", "a"])).toBe("1"), LONG);
-      await one.kill();
-      await one.removeData();
-      await one.restart();
-      const asked = async () => expect(String(await one.send(["ACL", "LOG"]))).toContain(asks);
-      await vi.waitFor(asked, LONG);
-      await one.engine.configure(asMaster);
-      await one.send(["ACL", "LOG", "RESET"]);
-      await vi.waitFor(asked, LONG);
-      expect(await two.send(["GET", "a"])).toBe("1");
-      await one.engine.promote(AT_ONCE);
-      await vi.waitFor(async () => expect(await two.send(["GET", "a"])).toBeNull(), LONG);
-      expect(await one.users()).toEqual(users);
-    },
-  );
+  ])("$logins: a primary that restarts empty does not wipe its replicas", async ({ asks, ...logins }) => {
+    const two = servers.use(await RedisServer.start());
+    const set = { uuid: "s", master: one.self };
+    const asMaster = { ...WANTED, ...logins, replicaSet: { ...set, peers: [two.self] } };
+    await one.engine.configure(asMaster);
+    await one.engine.promote(AT_ONCE);
+    const users = await one.users();
+    await two.engine.configure({ ...WANTED, ...logins, replicaSet: { ...set, peers: [one.self] } });
+    await one.send(["SET", "a", "1"]);
+    await vi.waitFor(async () => expect(await two.send(["GET", "a"])).toBe("1"), LONG);
+    await one.kill();
+    await one.removeData();
+    await one.restart();
+    const asked = async () => expect(String(await one.send(["ACL", "LOG"]))).toContain(asks);
+    await vi.waitFor(asked, LONG);
+    await one.engine.configure(asMaster);
+    await one.send(["ACL", "LOG", "RESET"]);
+    await vi.waitFor(asked, LONG);
+    expect(await two.send(["GET", "a"])).toBe("1");
+    await one.engine.promote(AT_ONCE);
+    await vi.waitFor(async () => expect(await two.send(["GET", "a"])).toBeNull(), LONG);
+    expect(await one.users()).toEqual(users);
+  });
 
-  test("a promoted replica that crashes does not return to its former master", async () => {
+  test("a promoted replica does not follow its former primary after a crash", async () => {
     const two = servers.use(await RedisServer.start());
     const set = { uuid: "s", master: one.self, peers: [one.self] };
     await one.engine.configure({ ...WANTED, replicaSet: { ...set, peers: [two.self] } });
@@ -177,7 +174,7 @@ describe("only with Redis", () => {
     await expect(two.write("a", "1")).rejects.toThrow("NOREPLICAS");
   });
 
-  test("no client notices that the files are written as if the database was sealed", async () => {
+  test("persisting the fenced configuration rejects no client writes", async () => {
     await one.engine.configure({ ...WANTED, replicaSet: { uuid: "s", master: one.self, peers: [] } });
     await one.engine.promote(AT_ONCE);
     let refused = 0;
@@ -195,7 +192,7 @@ describe("only with Redis", () => {
     expect(await one.logsIn(REPLICATION)).toBe(true);
   });
 
-  test("a master that gets its set later restarts sealed, too", async () => {
+  test("a standalone server added to a set as its primary restarts fenced", async () => {
     await one.engine.configure(WANTED);
     const replicaSet = { uuid: "s", master: one.self, peers: [] };
     expect(await one.engine.configure({ ...WANTED, replicaSet })).toEqual([]);
@@ -204,7 +201,7 @@ describe("only with Redis", () => {
     await expect(one.write("a", "2")).rejects.toThrow("NOREPLICAS");
   });
 
-  test("no script writes to a sealed master, and a replica reads with them", async () => {
+  test("scripts cannot write to a fenced primary, but can read on a replica", async () => {
     const two = servers.use(await RedisServer.start());
     const set = { uuid: "s", master: one.self };
     const asMaster = { ...WANTED, replicaSet: { ...set, peers: [two.self] } };
@@ -230,14 +227,14 @@ describe("only with Redis", () => {
     }
   });
 
-  test("a replica takes no writes when somebody else ends its replication", async () => {
+  test("a replica rejects writes after an external REPLICAOF NO ONE", async () => {
     const replicaSet = { uuid: "s", master: { uuid: "m", address: "127.0.0.1:1" }, peers: [] };
     await one.engine.configure({ ...WANTED, replicaSet });
     await one.send(["REPLICAOF", "NO", "ONE"]);
     await expect(one.write("a", "1")).rejects.toThrow("NOREPLICAS");
   });
 
-  test("the replicas that the operator wants for each write are asked for again after a seal", async () => {
+  test("the configured min-replicas-to-write is restored when the fence is lifted", async () => {
     const name = "min-replicas-to-write";
     const wanted = (value: number) => ({ ...WANTED, cfg: { [name]: value } });
     await one.engine.configure(wanted(1));
@@ -256,7 +253,7 @@ describe("only with Redis", () => {
     expect(await one.option(name)).toBe("2");
   });
 
-  test("a set that promises to lose nothing takes writes only while a replica is there", async () => {
+  test("a `safe` set accepts writes only while a replica is connected", async () => {
     const peers = [{ uuid: "other", address: "127.0.0.1:1" }];
     const replicaSet = { uuid: "s", master: one.self, peers, promise: "safe" as const };
     await one.engine.configure({ ...WANTED, replicaSet });
@@ -267,7 +264,7 @@ describe("only with Redis", () => {
     await one.write("a", "1");
   });
 
-  test.skipIf(isBefore7)("a database that is as wanted gets no command that changes anything", async () => {
+  test.skipIf(isBefore7)("an unchanged configuration sends no modifying commands", async () => {
     const changes = async (): Promise<readonly string[]> => {
       const lines = String(await one.send(["INFO", "commandstats"])).split("\r\n");
       return lines
@@ -282,7 +279,7 @@ describe("only with Redis", () => {
     expect(await changes()).toEqual(before);
   });
 
-  test("a call that was given up changes nothing any more once Redis goes on", async () => {
+  test("a timed-out call has no effect after Redis resumes", async () => {
     await one.engine.configure(WANTED);
     await one.freeze();
     await expect(one.engine.configure({ ...WANTED, cfg: { hz: 20 } })).rejects.toThrow("no answer in time");
@@ -291,20 +288,20 @@ describe("only with Redis", () => {
     expect(await one.option("hz")).toBe("10");
   });
 
-  test.skipIf(isBefore7)("a value that Redis would refuse is known before it is set", async () => {
+  test.skipIf(isBefore7)("an invalid value is detected without setting any option", async () => {
     await one.engine.configure(WANTED);
     const judged = one.engine.judge({ "maxmemory-policy": "allkeys-lru", hz: "often" });
     await expect(judged).rejects.toMatchObject({ name: "CfgRefused", option: "hz" });
     expect(await one.option("maxmemory-policy")).toBe("noeviction");
   });
 
-  test("values that Redis writes in its own way are no difference", async () => {
+  test("values that Redis normalizes do not count as changes", async () => {
     const wanted = { ...WANTED, cfg: { maxmemory: "100mb" } };
     expect(await one.engine.configure(wanted)).toContain("maxmemory");
     expect(await one.engine.configure(wanted)).toEqual([]);
   });
 
-  test("an option that is wanted no more is the operator's again", async () => {
+  test("an option removed from the spec is no longer managed", async () => {
     await one.engine.configure({ ...WANTED, cfg: { hz: 20 } });
     await one.engine.configure(WANTED);
     await one.send(["CONFIG", "SET", "hz", "33"]);
@@ -312,7 +309,7 @@ describe("only with Redis", () => {
     expect(await one.option("hz")).toBe("33");
   });
 
-  test("what could not be written into Redis's own file is written by the next call", async () => {
+  test("a failed config rewrite is retried by the next call", async () => {
     const wanted = { ...WANTED, cfg: { hz: 20 } };
     await rename(one.file, `${one.file}.aside`);
     await mkdir(one.file);
@@ -324,12 +321,12 @@ describe("only with Redis", () => {
     expect(await one.option("hz")).toBe("20");
   });
 
-  test("a Redis without a file of its own is refused", async () => {
+  test("a Redis without a config file is rejected", async () => {
     const forgetful = servers.use(await RedisServer.start({ hasFile: false }));
     await expect(forgetful.engine.configure(WANTED)).rejects.toMatchObject({ option: "config_file" });
   });
 
-  test("where the application has a login, nobody gets in without one, and the application does not administer", async () => {
+  test("an application login disables anonymous access and has no admin permissions", async () => {
     await one.engine.configure({ ...WANTED, user: null });
     expect(await one.send(["PING"], null)).toBe("PONG");
     await one.engine.configure(WANTED);
@@ -346,13 +343,13 @@ describe("only with Redis", () => {
     expect(await one.send(["PING"], null)).toBe("PONG");
   });
 
-  test("users whom the agent has not made are left alone", async () => {
+  test("users not created by the agent are preserved", async () => {
     await one.engine.configure(WANTED);
     await one.engine.configure({ ...WANTED, user: null, replUser: null });
     expect(await one.send(["ACL", "USERS"])).toEqual(["default", "tester"]);
   });
 
-  test("the application's password is in no file, and the agent's own one in a file for the agent only", async () => {
+  test("the application's password is in no file, and the agent's is in an owner-only file", async () => {
     await one.engine.configure(WANTED);
     expect((await one.files()).join("\n")).not.toContain(APPLICATION.password);
     expect((await stat(one.memoryPath)).mode & 0o777).toBe(0o600);
@@ -361,7 +358,7 @@ describe("only with Redis", () => {
     await expect(one.engine.report()).rejects.toThrow(/^\S+agent\.json is damaged$/);
   });
 
-  test("a Redis that had a password before goes on with it", async () => {
+  test("an existing Redis password keeps working", async () => {
     const login = { name: "default", password: "older" };
     const guarded = servers.use(await RedisServer.start({ lines: ["requirepass older"], login }));
     await guarded.engine.configure(WANTED);
@@ -370,7 +367,7 @@ describe("only with Redis", () => {
     expect(await guarded.logsIn(login)).toBe(true);
   });
 
-  test("with a wrong password it is unreachable, and the error does not tell the password", async () => {
+  test("a wrong password fails with EngineUnreachable and is not leaked", async () => {
     const login = { name: "default", password: "mistaken" };
     const guarded = servers.use(await RedisServer.start({ lines: ["requirepass older"], login }));
     const error = await guarded.engine.report().catch((thrown: unknown) => thrown);
@@ -379,7 +376,7 @@ describe("only with Redis", () => {
   });
 });
 
-test("its files stay where its agent looks for them; what an older agent has taken is left out", async () => {
+test("data path options are rejected, or ignored if an older agent had accepted them", async () => {
   await using one = await RedisServer.start();
   const elsewhere = { ...WANTED, cfg: { dir: "/", dbfilename: "other.rdb" } };
   await expect(one.engine.configure(elsewhere)).rejects.toMatchObject({ name: "CfgRefused", option: "dir" });

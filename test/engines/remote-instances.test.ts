@@ -32,7 +32,7 @@ import { GANETI, python } from "#test/support/ganeti-tools.ts";
 import { wantInstance } from "#test/support/instances.ts";
 import { LONG, LoneHost, SELF } from "#test/support/lone-host.ts";
 
-// An instance goes from one cluster to another, and what becomes of it when something breaks.
+// Tests moving an instance between clusters, including failures during the move.
 
 const SYSTEMS = [
   { name: "web", kind: "process", command: ["sh", "-c", "echo began >>began; exec sleep 1000"], user: null },
@@ -43,7 +43,10 @@ let folder: string;
 let secretPath: string;
 let from: LoneHost;
 let to: LoneHost;
-/** For the sending host minutes pass whenever it looks at its clock, and it sleeps only until the other one is asked. */
+/**
+ * When set, the source host's clock advances a minute per read, and its sleeps last only until the destination tries to
+ * create the instance.
+ */
 let isHurried: boolean;
 let asked: PromiseWithResolvers<void>;
 let count: number;
@@ -55,7 +58,7 @@ beforeAll(async () => {
 afterAll(() => rm(folder, { recursive: true }));
 
 beforeEach(async () => {
-  // As an editor on Windows saves it.
+  // Write the secret with a BOM and CRLF, as a Windows editor would.
   await writeFile(secretPath, `\u{FEFF}${SECRET}\r\n`);
   await chmod(secretPath, 0o600);
   [isHurried, count] = [false, 21];
@@ -86,7 +89,7 @@ interface Prepared {
   readonly x509_ca: string;
 }
 
-/** Resolves once the other cluster awaits it: with the number of its job there, and what is told of the place. */
+/** Starts an import and waits until the destination listens. Returns its job id and connection details. */
 async function awaited(change: (said: Prepared) => Prepared = (said) => said) {
   const { ops } = await from.order(prepareInstance(from.scene, here()));
   const [said] = (ops[0]?.result ?? []) as [Prepared];
@@ -107,7 +110,7 @@ async function awaited(change: (said: Prepared) => Prepared = (said) => said) {
 
 const reasonOf = (job: Job): string => JSON.stringify(job.ops[0]?.error);
 
-test("one that leaves is stopped and removed here, and runs there with its disks", async () => {
+test("a moved instance is removed from the source and runs at the destination with its disks", async () => {
   const before = await from.pidOf("i-21");
   const there = await awaited();
   expect(identify(before), "it runs until somebody can take it").not.toBeNull();
@@ -129,7 +132,7 @@ test("one that leaves is stopped and removed here, and runs there with its disks
     expect(JSON.stringify([...one.registry.state.jobs.values()])).not.toContain(SECRET);
 });
 
-test("one that the other cluster refuses in the end runs on here, and nothing of it is left there", async () => {
+test("if the destination rejects the instance, it runs at the source and the copy is removed", async () => {
   const there = await awaited();
   await to.order(createInstance(to.scene, wantInstance(23, { name: here().name })));
   const sent = await from.order(sendInstance(from.scene, here(), there.to, { leaves: true }));
@@ -139,7 +142,7 @@ test("one that the other cluster refuses in the end runs on here, and nothing of
   expect(await disksThere()).toEqual(["i-23"]);
 });
 
-test("when the other host fails while it is sent, it runs on here", async () => {
+test("if the destination host is down, the instance keeps running at the source", async () => {
   const there = await awaited();
   const before = await from.pidOf("i-21");
   await to.stop();
@@ -149,7 +152,7 @@ test("when the other host fails while it is sent, it runs on here", async () => 
   await to.begin();
 });
 
-test("while nobody knows whether the other cluster has it, it stays down here", async () => {
+test("the source instance stays down while the outcome of the move is unknown", async () => {
   const there = await awaited();
   const { registry } = to;
   const submit = registry.submit.bind(registry);
@@ -172,7 +175,7 @@ test("while nobody knows whether the other cluster has it, it stays down here", 
   expect(await to.pidOf("i-22")).not.toBe(0);
 });
 
-test("one that was taken when the sending agent is restarted is not sent again, and leaves", async () => {
+test("a source agent restarted after the transfer completes the move without resending", async () => {
   const there = await awaited();
   const { registry } = from;
   const submit = registry.submit.bind(registry);
@@ -192,7 +195,7 @@ test("one that was taken when the sending agent is restarted is not sent again, 
   expect((await to.ended(there.id)).status).toBe("success");
 });
 
-test("one that the other host's agent has begun to take when it is restarted is taken whole", async () => {
+test("a destination agent restarted after registering the instance completes the import", async () => {
   const there = await awaited();
   const { registry } = to;
   using _watch = registry.onChange(() => {
@@ -208,7 +211,7 @@ test("one that the other host's agent has begun to take when it is restarted is 
   expect(from.registry.state.instances.get("i-21")?.wanted ?? "gone").not.toBe("up");
 });
 
-test("what has come of one is removed when the agent is back and nobody sends it any more", async () => {
+test("partially received disks are removed after the destination agent restarts", async () => {
   const { id } = await awaited();
   await to.stop();
   for (const uuid of ["i-22", "i-9"])
@@ -219,7 +222,7 @@ test("what has come of one is removed when the agent is back and nobody sends it
   expect(await disksThere()).toEqual([]);
 });
 
-test("who only reads in the job where an instance is awaited can send nothing there", async () => {
+test("the endpoint details in the job log are not enough to upload disks", async () => {
   const there = await awaited();
   const [[host, port, magic]] = there.to.disks as [[string, number, string]];
   const strangers = [{}, identityOf("of somebody else", "x", { from: new Date(0), until: new Date(4e12) })];
@@ -232,11 +235,11 @@ test("who only reads in the job where an instance is awaited can send nothing th
   const sent = await from.order(sendInstance(from.scene, here(), there.to, { leaves: false }));
   expect(sent.status).toBe("success");
   expect((await to.ended(there.id)).status).toBe("success");
-  // A copy: both run.
+  // The instance was copied rather than moved, so it also runs at the source.
   await vi.waitFor(() => expect(statusHere()).toBe("running"), LONG);
 });
 
-test("strangers who connect and say nothing are few, and keep nobody out", async () => {
+test("idle unauthenticated connections are capped and do not block the transfer", async () => {
   const there = await awaited();
   const [[host, port]] = there.to.disks as [[string, number]];
   const strangers = Array.from({ length: 3 * STRANGERS_MAX }, () => {
@@ -255,7 +258,7 @@ test("strangers who connect and say nothing are few, and keep nobody out", async
   for (const socket of strangers) socket.destroy();
 });
 
-test("what a job says leads to no other folder", async () => {
+test("path traversal in task parameters is rejected", async () => {
   const [uuid, name] = ["../outside", "../../outside"];
   for (const [work, params] of [
     [EXPORT, { uuid, from: SELF }],
@@ -271,14 +274,14 @@ test("what a job says leads to no other folder", async () => {
       "malformed",
     );
   }
-  // Before the third level of its rules the registry takes any uuid.
+  // Below rules level 3, the registry accepts any string as an instance uuid.
   const wish = { ...wantInstance(7, { disk_template: "file" }), uuid, nics: [], host: SELF };
   await from.registry.submit({ type: "instance.create", ...wish }, { by: "a" });
   expect(await readdir(from.root)).not.toContain("outside");
   from.registry.state.instances.delete(uuid);
 });
 
-test("who does not know the secret sends nothing and gets nothing", async () => {
+test("a transfer fails with a wrong, short or world-readable domain secret", async () => {
   const other = async (text: string, mode = 0o600) => {
     await writeFile(secretPath, text);
     await chmod(secretPath, mode);
@@ -302,7 +305,7 @@ test("who does not know the secret sends nothing and gets nothing", async () => 
   expect((await to.ended(there.id)).status).toBe("canceled");
 });
 
-// As Ganeti's own code judges what clusters sign.
+// Python script that verifies muster's signatures with Ganeti's own code.
 const JUDGE = `
 import json, sys
 from ganeti import utils
@@ -316,7 +319,7 @@ print(json.dumps([places, instance.CheckRemoteExportHandshake(secret, said["hand
 
 const isThere = existsSync(GANETI);
 test.skipIf(!isThere)(
-  "a cluster of Ganeti knows the signatures, and is told that disks go in another form (skipped without its modules)",
+  "Ganeti verifies the signatures and detects the different transfer protocol (skipped without its modules)",
   async () => {
     const secret = await DomainSecret.read(secretPath);
     const { cert } = secret.identityOf(secret.drawName(Date.now()));

@@ -12,7 +12,7 @@ const LONG = { timeout: 40_000, interval: 100 };
 describe.each([
   ["tarantool", () => TarantoolClient.start(APPLICATION)],
   ["redis", async () => new RedisClient(APPLICATION)],
-] as const)("a replica with %s", (engine, makeClient) => {
+] as const)("reinitializing a %s node", (engine, makeClient) => {
   const stack = new AsyncDisposableStack();
   let client: TestClient;
   let [a, b] = [] as unknown as [TestHost, TestHost];
@@ -30,7 +30,7 @@ describe.each([
   const arrives = (at: TestHost, key: string) =>
     vi.waitFor(async () => expect(await client.read(at.address, key)).toBe("x"), LONG);
 
-  test("is made anew with the data of its master, and its own is kept beside", async () => {
+  test("resyncs from the primary and keeps a copy of the old data", async () => {
     await b.renew();
     await arrives(b, "first");
     const { copies = [], ...status } = await b.status();
@@ -42,20 +42,20 @@ describe.each([
     const names = await readdir(copy?.path ?? "");
     expect(names.length).toBeGreaterThan(1);
     expect(copy?.bytes).toBeGreaterThan(0);
-    // Asked again for the same job, as after a restart of the agent, it has nothing left to do.
+    // Repeating the task for the same job, as after an agent restart, is a no-op.
     await b.renew();
     expect((await b.status()).copies).toEqual(copies);
     await vi.waitFor(() => client.write(a.address, "second", "x"), LONG);
     await arrives(b, "second");
   }, 60_000);
 
-  test("is not made anew from itself", async () => {
+  test("is rejected on the primary", async () => {
     await expect(a.renew({ keeps: true }, 2)).rejects.toThrow("it is the master");
     expect(await client.read(a.address, "first")).toBe("x");
     expect(await a.status()).toMatchObject({ applied: 1, error: null });
   });
 
-  test("tells why its process does not start with a broken file, and is made anew without keeping that", async () => {
+  test("repairs a replica that reports a corrupt file, optionally without keeping a copy", async () => {
     await breakFiles(b.setting.workDir);
     b.signal("SIGKILL");
     await vi.waitFor(async () => expect((await b.status()).error).toMatch(/its process ends .*: .+/), LONG);
@@ -66,7 +66,7 @@ describe.each([
   }, 120_000);
 });
 
-/** In the middle of each, after what says which database has written it. */
+/** Overwrites the second half of each snapshot file, sparing the header that identifies the database. */
 async function breakFiles(folder: string): Promise<void> {
   const names = await readdir(folder, { recursive: true });
   const files = names.filter((name) => /\.(?:snap|rdb)$/.test(name) && !name.includes("muster-copies"));

@@ -40,7 +40,7 @@ describe.each([
   }, 90_000);
   afterAll(() => stack.disposeAsync(), 60_000);
 
-  test("takes the place of what its set has, which each database keeps", async () => {
+  test("replaces the set's data, and each node keeps a copy of its old data", async () => {
     const said = await a.restore(backup, b, 2);
     expect(await client.read(a.address, "first")).toBe("x");
     expect(await client.read(a.address, "late")).toBeNull();
@@ -49,17 +49,17 @@ describe.each([
     await writes(a, "after");
     await reads(b, "after", "x");
     for (const host of [a, b]) {
-      // The data may be there before its agent has done all that it does for it.
+      // The data may be readable before the agent has finished the restore.
       await vi.waitFor(async () => expect((await host.status()).error).toBeNull(), LONG);
       const { copies = [] } = await host.status();
       expect([copies.length, copies[0]?.reason]).toEqual([1, expect.stringContaining("backup")]);
     }
-    // Asked again for the same job, as after a restart of the agent, it has nothing left to do.
+    // Repeating the task for the same job, as after an agent restart, is a no-op.
     expect(await a.restore(backup, b, 2)).toEqual(said);
     expect(await client.read(a.address, "after")).toBe("x");
   }, 120_000);
 
-  test("is no match for data on a host that was away", async () => {
+  test("also replaces the data of a host that was down during the restore", async () => {
     await writes(a, "gone");
     await reads(b, "gone", "x");
     await b.stop();
@@ -71,7 +71,7 @@ describe.each([
     expect(await client.read(a.address, "gone")).toBeNull();
   }, 120_000);
 
-  test("is restored to the end, though the agent ends in between", async () => {
+  test("is restored completely despite an agent restart", async () => {
     await writes(a, "lost");
     await reads(b, "lost", "x");
     const ordered = new Promise<void>((resolve) => {
@@ -91,7 +91,7 @@ describe.each([
     await reads(a, "lost", null);
   }, 120_000);
 
-  test("is refused before anything has changed where it does not fit", async () => {
+  test("is rejected before any change if incompatible, too large or missing", async () => {
     const { master, path } = { master: b, path: join(a.backups, backup, "backup.json") };
     const text = await readFile(path, "utf8");
     const about = JSON.parse(text) as object;
@@ -109,7 +109,7 @@ describe.each([
     await writes(master, "still");
   }, 120_000);
 
-  test("can begin another replica set", async () => {
+  test("can seed another replica set", async () => {
     await using other = await TestHosts.start(engine, 2);
     const [c, d] = other.hosts as [TestHost, TestHost];
     await other.apply(c);
@@ -122,7 +122,7 @@ describe.each([
     await reads(d, "more", "x");
   }, 120_000);
 
-  test("is restored where there is one database only", async () => {
+  test("can be restored into a single-node set", async () => {
     await using other = await TestHosts.start(engine, 1);
     const [only] = other.hosts as [TestHost];
     await other.apply(only);

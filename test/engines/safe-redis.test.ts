@@ -12,7 +12,7 @@ import { freePort } from "#test/support/free-port.ts";
 import { HostedInstance } from "./hosted-instance.ts";
 import { RedisServer, TESTER } from "./redis-server.ts";
 
-// The driver and the proxy together: the paths on which a real Redis acknowledges a write.
+// Tests the driver and the proxy together, covering each path on which a real Redis acknowledges a write.
 
 const host = "127.0.0.1";
 const LONG = { timeout: 30_000, interval: 20 };
@@ -64,7 +64,7 @@ test.each([
   ["a user", APPLICATION],
   ["a password only", { name: "default", password: "secret" }],
   ["no login", { name: "default", password: "" }],
-])("an application with %s writes to a safe database only at its port", async (_, login) => {
+])("an application with %s can write to a `safe` database only through its proxy", async (_, login) => {
   const own = await freePort();
   const { engine, uuid, folder } = stack.use(
     await HostedInstance.start({ listen: { address: host, port: own } }),
@@ -94,7 +94,7 @@ test.each([
     expect(await client.eval("return redis.call('GET', KEYS[1])", { keys: ["a"] })).toBe("1");
   };
 
-  // The proxy also serves a primary that has no user for the port, as under an older agent.
+  // The proxy also works with a primary that has no dedicated proxy user, as under an older agent.
   const earlier = [await connect(own, login), await connect(port, login)];
   for (const client of earlier) await client.set("a", "1");
   await expectReadOnly(await proxy(own, { safe: null, readOnly: { protocol: "resp", login } }));
@@ -106,7 +106,7 @@ test.each([
   for (const version of [2, 3] as const)
     await (await connect(port, login, version)).multi().incr("n").incr("n").exec();
 
-  // A restart keeps both the transactions and the restriction.
+  // A Redis restart preserves both the committed transactions and the ban on direct writes.
   const info = await (await connect(own, login)).info("server");
   process.kill(Number(/process_id:(\d+)/.exec(info)?.[1]), "SIGKILL");
   await vi.waitFor(promote, LONG);
@@ -139,15 +139,15 @@ test("a replica confirms nothing until it has an append-only file again after a 
   });
   expect(await write()).toEqual(["OK", "OK"]);
 
-  // From here on a rewrite outlasts the test. A routine one delays nothing.
+  // Make AOF rewrites outlast the test. A routine rewrite must not delay writes.
   await replica.send(["CONFIG", "SET", "rdb-key-save-delay", "120000000"]);
   await replica.send(["BGREWRITEAOF"]);
   expect(await write()).toEqual(["OK", "OK"]);
-  // Only WAITAOF can vouch for a replica that a proxy first meets during a rewrite.
+  // If the proxy first connects to a replica during an AOF rewrite, only WAITAOF can confirm durability.
   if (String(await primary.send(["COMMAND", "INFO", "WAITAOF"])) !== "")
     expect(await (await clientWith([peer])).set("a", "1")).toBe("OK");
 
-  // Valkey needs no rewrite when the snapshot of a full sync goes through its disk.
+  // Force a diskless load: Valkey skips the AOF rewrite when a full sync's snapshot goes through its disk.
   await replica.send(["CONFIG", "SET", "repl-diskless-load", "swapdb"]);
   await replica.send(["REPLICAOF", "NO", "ONE"]);
   await follow();
@@ -158,7 +158,7 @@ test("a replica confirms nothing until it has an append-only file again after a 
   await vi.waitFor(async () => expect(await write()).toEqual(["OK", "OK"]), LONG);
 });
 
-test("a safe database overrides options that void it, and disconnects and names users that can bypass its port", async () => {
+test("`safe` mode overrides unsafe options, and disconnects and reports users that can bypass the proxy", async () => {
   const one = stack.use(await RedisServer.start());
   const cfg = { appendonly: "no", appendfsync: "everysec", "no-appendfsync-on-rewrite": "yes" };
   const replicaSet = {

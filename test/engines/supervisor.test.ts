@@ -13,7 +13,7 @@ import { Supervisor } from "#agent/supervision/supervisor.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
-// Real processes. Time is virtual, so that nothing is started again before a test lets time pass.
+// Supervises real processes with a fake clock, so that restarts happen only when a test advances time.
 
 const LONG = { timeout: 30_000 };
 const FOREVER = ["sleep", "1000"] as const;
@@ -38,7 +38,7 @@ afterEach(async () => {
 
 const runs = (pid: number | null): boolean => pid !== null && identify(pid) !== null;
 
-/** The process id, once there is another one than that. Lets time pass meanwhile. */
+/** Advances the clock until a process with a pid different from `other` runs, and returns its pid. */
 async function started(other: number | null = null): Promise<number> {
   return vi.waitFor(async () => {
     await clock.advance(100);
@@ -54,7 +54,7 @@ function prints(text: string): Promise<void> {
   }, LONG);
 }
 
-/** As the next life of the agent. */
+/** Replaces the supervisor, simulating an agent restart. */
 async function succeed(): Promise<void> {
   await supervisor[Symbol.asyncDispose]();
   supervisor = new Supervisor({ clock, log });
@@ -75,7 +75,7 @@ test("a process that hangs is killed, and started again", async () => {
   expect(starts).toEqual([pid, await started(pid)]);
 });
 
-test("a process that cannot end when it is asked first is asked again", async () => {
+test("SIGTERM is repeated until the process exits", async () => {
   const program =
     'asked=0; trap "asked=\\$((asked + 1)); echo \\$asked; [ \\$asked -lt 3 ] || exit 0" TERM; echo up; while :; do sleep 0.02; done';
   supervisor.run({ command: ["bash", "-c", program], workDir });
@@ -88,7 +88,7 @@ test("a process that cannot end when it is asked first is asked again", async ()
   expect((await readFile(join(workDir, "output.log"), "utf8")).match(/\d/g)).toEqual(["1", "2", "3"]);
 });
 
-test("arguments reach the program as they are, and what it prints goes into a file in its folder", async () => {
+test("arguments are passed verbatim, and output goes to a file in the working directory", async () => {
   supervisor.run({ command: ["printf", "%s|", "$HOME; echo", "a  b", "*"], workDir });
   await prints("$HOME; echo|a  b|*|");
   expect((await stat(workDir)).mode & 0o777).toBe(0o700);
@@ -108,7 +108,7 @@ test("a process leads a group of its own, and does not get the agent's variables
   }, LONG);
 });
 
-test("a process that ends is started again, later each time", async () => {
+test("a process that exits is restarted with exponential backoff", async () => {
   supervisor.run({ command: ["false"], workDir });
   const ends = () => log.matching("has ended").map(({ fields }) => fields);
   await vi.waitFor(async () => {
@@ -122,7 +122,7 @@ test("a process that ends is started again, later each time", async () => {
   ]);
 });
 
-test("a program that is not there is tried again, too", async () => {
+test("a missing program is retried", async () => {
   supervisor.run({ command: ["no-such-program"], workDir });
   await vi.waitFor(() => expect(log.matching("has ended")).toHaveLength(1), LONG);
   expect(log.lines[0]?.fields).toMatchObject({ reason: expect.stringContaining("ENOENT") });
@@ -130,7 +130,7 @@ test("a program that is not there is tried again, too", async () => {
   expect(runs(await started())).toBe(true);
 });
 
-test("the next agent finds the process, starts no second one, and starts it again when it ends", async () => {
+test("a restarted agent adopts the running process and restarts it when it exits", async () => {
   supervisor.run({ command: FOREVER, workDir });
   const pid = await started();
   await succeed();
@@ -141,7 +141,7 @@ test("the next agent finds the process, starts no second one, and starts it agai
   expect(runs(await started(pid))).toBe(true);
 });
 
-/** Keeps a database in the folder that is its argument, and prints the process id of that. */
+/** Script for a fake agent that supervises a process in the given directory and prints its pid. */
 const AGENT = `
   import { SystemClock } from "#agent/clock/system-clock.ts";
   import { Supervisor } from "#agent/supervision/supervisor.ts";
@@ -153,7 +153,7 @@ const AGENT = `
     if (pid !== null) console.log(pid);
   }, 10);`;
 
-/** Starts another agent that does so. */
+/** Spawns the fake agent and returns it with the pid of its supervised process. */
 async function startAgent() {
   const child = spawn(process.execPath, ["--input-type=module-typescript", "-e", AGENT, workDir], {
     detached: true,
@@ -175,7 +175,7 @@ test("a process outlives an agent that is interrupted or killed", async () => {
   expect(runs(pids[0] ?? null)).toBe(true);
 });
 
-test("a process that another agent keeps is left alone while that one lives", async () => {
+test("a process supervised by another live agent is not touched", async () => {
   const { child, pid } = await startAgent();
   const reason = new Promise((ended) => supervisor.run({ command: FOREVER, workDir }, { ended }));
   expect(await reason).toContain(`another agent (process ${child.pid}) runs a process in ${workDir}`);
@@ -185,13 +185,13 @@ test("a process that another agent keeps is left alone while that one lives", as
   expect(await started()).toBe(pid);
 });
 
-test("a process that has got the id of a former one is left alone", async () => {
+test("an unrelated process that reuses a recorded pid is not touched", async () => {
   const stranger = spawn("sleep", ["1000"]);
   await mkdir(workDir);
   const told = { ...identify(stranger.pid ?? 0), inode: (await stat(workDir)).ino };
   const tell = (wrong: object) =>
     writeFile(join(workDir, "muster.pid"), JSON.stringify({ ...told, ...wrong }));
-  // The last one came with a folder that was copied.
+  // The inode mismatch simulates a pid file in a copied directory.
   for (const wrong of [{ startTicks: "1" }, { bootId: "former" }, { inode: told.inode + 1 }]) {
     await tell(wrong);
     await supervisor.end(workDir, { timeoutMs: 0 });
@@ -205,7 +205,7 @@ test("a process that has got the id of a former one is left alone", async () => 
   await once(stranger, "exit");
 });
 
-test("a process that could not be found again does not go on", async () => {
+test("a process is killed if its pid file cannot be written", async () => {
   await mkdir(join(workDir, "muster.pid.new"), { recursive: true });
   supervisor.run({ command: ["sh", "-c", "echo $$; exec sleep 1000"], workDir });
   await vi.waitFor(() => expect(log.matching("has ended")).toHaveLength(1), LONG);
@@ -217,7 +217,7 @@ test("a process that could not be found again does not go on", async () => {
 test.each([
   ["that is told to", "exit 0"],
   ["that does not want to, by force", ""],
-])("ends a process %s, with its children, and one of a former agent as well", async (_, onTerm) => {
+])("stops a previous agent's process %s, along with its children", async (_, onTerm) => {
   const ending = new Supervisor({ clock: new SystemClock(), log });
   const script = `trap '${onTerm}' TERM; sleep 1000 & echo $!; while :; do wait; done`;
   supervisor.run({ command: ["sh", "-c", script], workDir });
@@ -234,7 +234,7 @@ test.each([
   await expect(stat(join(workDir, "muster.pid"))).rejects.toThrow("ENOENT");
 });
 
-test("long output moves aside, and the process writes on", async () => {
+test("a large output file is rotated while the process keeps writing", async () => {
   await mkdir(workDir);
   await writeFile(join(workDir, "words"), "first\n");
   supervisor.run({ command: ["tail", "-n", "+1", "-f", "words"], workDir });

@@ -6,13 +6,13 @@ import { TarantoolHarness } from "./tarantool-process.ts";
 import { ALONE, form, inSet, LONG_MS } from "./tarantool-sets.ts";
 import { engineSuite } from "#test/suites/engines.ts";
 
-// Debian has no Tarantool 3, so the engine here is the one that it has, behind a `box` as 3.1 has it.
+// Debian has no Tarantool 3, so these tests run Debian's version behind a shim of the 3.1 `box` API.
 const AS_3 = await readFile(new URL("./as-tarantool-3.lua", import.meta.url), "utf8");
 const make = () => TarantoolHarness.make(AS_3);
 
 engineSuite("Tarantool 3", make);
 
-test("a database keeps the uuid that its data began with, and belongs to another set all the same", async () => {
+test("a database can seed a new set although its replica set uuid is immutable", async () => {
   await using harness = await make();
   const [a, b] = [await harness.start(), await harness.start()];
   await a.engine.configure(ALONE);

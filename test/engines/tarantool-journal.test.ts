@@ -7,7 +7,7 @@ import { mendJournal } from "#agent/databases/engines/tarantool/torn-journal.ts"
 
 import { TarantoolProcess } from "./tarantool-process.ts";
 
-// What a power cut leaves of the last journal.
+// Tests the repair of Tarantool's last WAL file after a power cut.
 
 const BEGIN = `
   box.cfg({})
@@ -15,7 +15,7 @@ const BEGIN = `
   space:create_index('primary')
   for n = 1, 50 do space:insert({n, string.rep('x', n * 100)}) end
   return true`;
-/** How many of them are there after a start, from the first one on. */
+/** Lua that starts the database and returns the number of recovered rows. */
 const COUNT = "box.cfg({}) return box.space.kept:count()";
 
 let tarantool: TarantoolProcess;
@@ -36,25 +36,25 @@ async function startedWith(): Promise<unknown> {
   return tarantool.look(COUNT);
 }
 
-test("a whole journal stays as it is", async () => {
+test("an intact WAL is not modified", async () => {
   const before = await stat(journal);
   await mendJournal(tarantool.folder);
   expect((await stat(journal)).size).toBe(before.size);
   expect(await startedWith()).toBe(50);
 });
 
-test("zeros at its end are cut off: all that is whole is there", async () => {
+test("trailing zeros are truncated without losing complete writes", async () => {
   await appendFile(journal, Buffer.alloc(9000));
   expect(await startedWith()).toBe(50);
 });
 
-test("half a write at its end, and zeros behind it, are cut off", async () => {
+test("a torn final write and trailing zeros are truncated", async () => {
   await truncate(journal, (await stat(journal)).size - 10);
   await appendFile(journal, Buffer.alloc(5000));
   expect(await startedWith()).toBe(49);
 });
 
-/** Files that were begun after it, as the power failed. */
+/** Creates later WAL files without records, as if they were opened just as the power failed. */
 async function begin(content: Buffer): Promise<void> {
   const later = (by: number) =>
     journal.replace(/\d+(?=\.xlog$)/, (name) => String(Number(name) + by).padStart(20, "0"));
@@ -65,7 +65,7 @@ async function begin(content: Buffer): Promise<void> {
 }
 
 test.each([0, 4096])(
-  "files that were just begun go with half a write before them (%i zeros)",
+  "empty later WAL files are dropped along with a torn write before them (%i zeros)",
   async (zeros) => {
     await truncate(journal, (await stat(journal)).size - 10);
     await begin(Buffer.alloc(zeros));
@@ -73,12 +73,15 @@ test.each([0, 4096])(
   },
 );
 
-test.each([0, 4096])("a file without a header goes alone (%i zeros)", async (zeros) => {
-  await writeFile(journal.replace(/\d+(?=\.xlog$)/, "9".padStart(20, "0")), Buffer.alloc(zeros));
-  expect(await startedWith()).toBe(50);
-});
+test.each([0, 4096])(
+  "a WAL file without a header is dropped without losing writes (%i zeros)",
+  async (zeros) => {
+    await writeFile(journal.replace(/\d+(?=\.xlog$)/, "9".padStart(20, "0")), Buffer.alloc(zeros));
+    expect(await startedWith()).toBe(50);
+  },
+);
 
-test("a snapshot that did not get to the disk gives its place to the one before", async () => {
+test("an empty snapshot is discarded in favour of the previous one", async () => {
   await tarantool.run();
   await tarantool.look("box.cfg({}) box.snapshot() return true");
   await tarantool.kill();
@@ -92,7 +95,7 @@ test("a snapshot that did not get to the disk gives its place to the one before"
   expect(await startedWith()).toBe(50);
 });
 
-test("a journal with damage in the middle is left to whoever can mend it", async () => {
+test("a WAL corrupted in the middle is left for manual repair", async () => {
   const { size } = await stat(journal);
   await using file = await open(journal, "r+");
   await file.write(Buffer.alloc(100), 0, 100, Math.floor(size / 2));
@@ -100,7 +103,7 @@ test("a journal with damage in the middle is left to whoever can mend it", async
   expect((await stat(journal)).size).toBe(size);
 });
 
-test("a folder without data has nothing to mend", async () => {
+test("an empty or missing directory needs no repair", async () => {
   await using other = await TarantoolProcess.start();
   await mendJournal(other.folder);
   await mendJournal(join(other.folder, "missing"));

@@ -13,10 +13,10 @@ import { APPLICATION } from "#test/support/application.ts";
 import { freePort } from "#test/support/free-port.ts";
 import { freezeIdle } from "#test/support/freeze.ts";
 
-/** Longer than anything takes that is to happen. Milliseconds. */
+/** Generous timeout for operations that are expected to complete. */
 const LONG_MS = 30_000;
 
-/** What a client does, over the network like any other, and what a test looks up in a database. */
+/** Lua helper that logs in or evaluates code as a network client, or evaluates code locally. */
 const CLIENT = `
   local call, request = ...
   local json = require('json')
@@ -49,7 +49,10 @@ const WRITE = `
 `;
 const READ = "local kept = box.space.kept and box.space.kept:get((...)) return kept and kept[2]";
 
-/** Clients write from a process of its own: the seventh 1, 2, … to the key "7", with so much beside it that the journal takes its time. */
+/**
+ * Lua for concurrent writers, run in a separate process. Writer N writes 1, 2, 3 and so on to the key "N", with padding
+ * that slows down the WAL.
+ */
 const WRITERS = `
   local address, login, count = ...
   local fiber = require('fiber')
@@ -73,7 +76,7 @@ const WRITERS = `
   return acknowledged
 `;
 
-/** So many clients write so often, one after another. Answers with what went wrong. */
+/** Lua that runs `count` clients, each making `writes` sequential writes, and returns their errors. */
 const MANY = `
   local address, login, count, writes = ...
   local fiber = require('fiber')
@@ -96,7 +99,7 @@ const MANY = `
   return wrong
 `;
 
-/** One process of Tarantool in a temporary folder, as an agent finds it. */
+/** An initially unconfigured Tarantool process in a temporary directory. */
 export class TarantoolProcess {
   readonly folder: string;
   readonly #elsewhere: readonly string[];
@@ -104,8 +107,8 @@ export class TarantoolProcess {
   #child: ChildProcess | null = null;
 
   /**
-   * @param elsewhere what launches a program on its host, if that is not this machine
-   * @param first Lua that it runs before anybody else speaks to it
+   * @param launcher Command prefix that runs Tarantool on another host; empty for this machine.
+   * @param initLua Lua to run at startup, before any other request.
    */
   constructor(folder: string, elsewhere: readonly string[] = [], first: string | null = null) {
     this.folder = folder;
@@ -150,7 +153,7 @@ export class TarantoolProcess {
     this.#child?.kill(signal);
   }
 
-  /** Stops it at a moment at which it waits for its clients, with the process beside it, as all of its host. Resolves with what lets them go on. */
+  /** Pauses an idle Tarantool and its children, simulating a frozen host. Returns a function to resume them. */
   async freezeIdle(): Promise<() => void> {
     const pid = this.#child?.pid ?? 0;
     const beside = (await readFile(`/proc/${pid}/task/${pid}/children`, "utf8"))
@@ -171,12 +174,12 @@ export class TarantoolProcess {
     await ended;
   }
 
-  /** What Lua gives inside of the database, as its administrator. */
+  /** Evaluates Lua inside this database as its administrator. */
   look(code: string, ...values: readonly unknown[]): Promise<unknown> {
     return this.#ask("look", { code, values });
   }
 
-  /** What Lua gives at another database, for a client that logs in there. */
+  /** Evaluates Lua on the database at `address`, as a network client with the given login. */
   evalAt(address: string, login: Login, code: string, ...values: readonly unknown[]): Promise<unknown> {
     return this.#ask("eval", { ...login, address, code, values });
   }
@@ -246,14 +249,14 @@ export class TestTarantool implements TestInstance {
     this.process.signal("SIGSTOP");
   }
 
-  /** Restarts it in an empty folder. */
+  /** Restarts the database with an empty data directory. */
   async loseData(): Promise<void> {
     await this.process.kill();
     for (const name of await readdir(this.process.folder)) await rm(join(this.process.folder, name));
     await this.process.run();
   }
 
-  /** So many clients write one after another, until each is refused. Resolves with how many writes each was acknowledged. */
+  /** Runs concurrent writers until each is rejected. Returns each writer's count of acknowledged writes. */
   writeUntilRefused(writers: number): Promise<readonly number[]> {
     return this.#client.look(WRITERS, this.self.address, APPLICATION, writers) as Promise<readonly number[]>;
   }
@@ -262,12 +265,12 @@ export class TestTarantool implements TestInstance {
     return this.#client.look(MANY, this.self.address, APPLICATION, clients, writes);
   }
 
-  /** A client with an open connection, over which it sends a write when it is told to. `outcome`: what became of that. */
+  /** Opens a client connection on which `send` starts a write and `outcome` waits for its result. */
   async lateWriter(): Promise<{
     readonly send: () => Promise<void>;
     readonly outcome: () => Promise<unknown>;
     readonly isConnected: () => Promise<unknown>;
-    /** What a function of that database answers. */
+    /** Calls a stored function over the connection and returns its result. */
     readonly call: (name: string) => Promise<unknown>;
   }> {
     const open = `
@@ -286,7 +289,7 @@ export class TestTarantool implements TestInstance {
     };
   }
 
-  /** A second driver, as of an agent that knows nothing of the first one. */
+  /** Returns an independent driver for the same database, simulating a second agent. */
   anotherAgent(): TarantoolEngine {
     return this.#open();
   }
@@ -311,7 +314,7 @@ export class TarantoolHarness implements EngineHarness {
     this.#first = first;
   }
 
-  /** @param first Lua that each database runs before anybody else speaks to it */
+  /** @param initLua Lua that each database runs at startup, before any other request. */
   static async make(first: string | null = null): Promise<TarantoolHarness> {
     return new TarantoolHarness(await TarantoolProcess.start(), first);
   }

@@ -23,7 +23,7 @@ afterEach(async () => {
   await harness[Symbol.asyncDispose]();
 });
 
-/** A fresh database on a disk of its own; null where nobody may mount one. */
+/** Starts a database on a small dedicated tmpfs. Returns null if mounting is not permitted. */
 async function startOnSmallDisk(): Promise<TestTarantool | null> {
   const one = await harness.start();
   await one.kill();
@@ -48,7 +48,7 @@ async function fill(path: string): Promise<void> {
 
 const refusal = async (one: TestTarantool) => (await one.engine.report()).refuses;
 
-test("a master whose memory is full says so, and hands its writes on", async () => {
+test("a primary reports full memory and can be switched over", async () => {
   const [a, b] = [await harness.start(), await harness.start()];
   const set = [a, b] as const;
   await a.engine.configure({ ...inSet(a, set), cfg: { memtx_memory: 32 * MIB } });
@@ -76,7 +76,7 @@ test("a master whose memory is full says so, and hands its writes on", async () 
   expect(await refusal(b)).toBeUndefined();
 });
 
-test("a master whose disk is full says so, hands its writes on, and follows once there is room", async ({
+test("a primary reports a full disk, can be switched over, and replicates once space is freed", async ({
   skip,
 }) => {
   const a = await startOnSmallDisk();
@@ -89,7 +89,7 @@ test("a master whose disk is full says so, hands its writes on, and follows once
   expect(await refusal(a)).toBeUndefined();
   const ballast = join(a.process.folder, "ballast");
   await fill(ballast);
-  // The journal is compressed.
+  // Write random data, because the WAL is compressed.
   const write = () => a.write("second", randomBytes(60_000).toString("hex"));
   await expect(
     (async () => {

@@ -34,7 +34,7 @@ describe("synchronous spaces", () => {
     expect(await a.process.look(PAY, 1)).toBe(true);
   });
 
-  test("a master that dies leaves its writes to the next one, and follows it after a restart", async () => {
+  test("a dead primary's pending writes are committed by the next primary, which it follows after a restart", async () => {
     await a.process.look("box.cfg{replication_synchro_quorum = 4, replication_synchro_timeout = 60}");
     const outcome = a.process.look(PAY, 2).catch(String);
     for (const each of [b, c])
@@ -48,7 +48,7 @@ describe("synchronous spaces", () => {
     const prolonged: boolean[] = [];
     const over = new AbortController();
     void itself.catch(() => null).then(() => over.abort());
-    // An agent that has lost its patience asks for that.
+    // Keep trying to renew the lease, as an agent does once it has stopped waiting for the promotion.
     while (!over.signal.aborted) prolonged.push(await a.engine.prolong(lease));
     await expect(itself).rejects.toMatchObject({ name: "Behind" });
     expect(new Set(prolonged)).toEqual(new Set([false]));
@@ -65,34 +65,37 @@ describe("synchronous spaces", () => {
     expect(await a.process.look(PAY, 4)).toBe(true);
   });
 
-  test.each(["seal", "the end of its lease"])("%s refuses what still waits for replicas", async (end) => {
-    await a.process.look("box.cfg{replication_synchro_quorum = 4, replication_synchro_timeout = 60}");
-    if (end !== "seal") {
-      const lease = { term: 1, untilMs: uptimeMs() + 1000 };
-      await a.engine.promote({ after: null, timeoutMs: LONG_MS, lease });
-    }
-    const outcome = a.process.look(PAY, 2);
-    await vi.waitFor(async () => expect(await paidAt(b)).toContainEqual([2]), { timeout: LONG_MS });
-    const position = end === "seal" ? await a.engine.seal() : null;
-    expect(await outcome).toContain("timed out");
-    await b.engine.promote({ after: position ?? (await a.engine.seal()), timeoutMs: LONG_MS });
-    for (const each of [a, c]) await each.engine.configure(inSet(each, [b, a, c]));
-    expect(await b.process.look(PAY, 3)).toBe(true);
-    for (const each of [a, b, c])
-      await vi.waitFor(async () => expect(await paidAt(each)).toEqual([[1], [3]]), { timeout: LONG_MS });
-    expect(await a.option("replication_synchro_timeout")).toBe("60");
-  });
+  test.each(["seal", "the end of its lease"])(
+    "fencing by %s rejects writes that are still waiting for replicas",
+    async (end) => {
+      await a.process.look("box.cfg{replication_synchro_quorum = 4, replication_synchro_timeout = 60}");
+      if (end !== "seal") {
+        const lease = { term: 1, untilMs: uptimeMs() + 1000 };
+        await a.engine.promote({ after: null, timeoutMs: LONG_MS, lease });
+      }
+      const outcome = a.process.look(PAY, 2);
+      await vi.waitFor(async () => expect(await paidAt(b)).toContainEqual([2]), { timeout: LONG_MS });
+      const position = end === "seal" ? await a.engine.seal() : null;
+      expect(await outcome).toContain("timed out");
+      await b.engine.promote({ after: position ?? (await a.engine.seal()), timeoutMs: LONG_MS });
+      for (const each of [a, c]) await each.engine.configure(inSet(each, [b, a, c]));
+      expect(await b.process.look(PAY, 3)).toBe(true);
+      for (const each of [a, b, c])
+        await vi.waitFor(async () => expect(await paidAt(each)).toEqual([[1], [3]]), { timeout: LONG_MS });
+      expect(await a.option("replication_synchro_timeout")).toBe("60");
+    },
+  );
 });
 
-/** The newest file, and how large it is. */
+/** Returns the name and size of the newest WAL file. */
 const journal = (one: TestTarantool) =>
   one.process.look(`
     local files = require('fio').glob('*.xlog')
     table.sort(files)
     return {require('fio').basename(files[#files]), require('fio').stat(files[#files]).size}`);
 
-describe("the journal", () => {
-  // Takes note of what is sent to the disk, and how large it was.
+describe("the WAL", () => {
+  // Lua that records each fsynced file and its size at that time.
   const WATCH = `
     local fio = require('fio')
     local open = fio.open
@@ -110,7 +113,7 @@ describe("the journal", () => {
     end`;
   const synced = (one: TestTarantool) => one.process.look("return synced");
 
-  test("gets to the disk soon after each write, also when a new file was begun", async () => {
+  test("is fsynced soon after each write, including after rotation", async () => {
     const one = await harness.start();
     await one.process.look(WATCH);
     await one.engine.configure(ALONE);
@@ -122,7 +125,7 @@ describe("the journal", () => {
     expect(await synced(one)).toContainEqual([".", expect.any(Number)]);
   });
 
-  test("is left alone where the operator has chosen how it is written", async () => {
+  test("gets no extra fsync when the operator sets wal_mode", async () => {
     const [one, other] = [await harness.start(), await harness.start()];
     for (const each of [one, other]) await each.process.look(WATCH);
     await one.engine.configure({ ...ALONE, cfg: { wal_mode: "write" } });
@@ -133,7 +136,7 @@ describe("the journal", () => {
   });
 });
 
-describe("writes that nobody else has", () => {
+describe("divergence detection", () => {
   let [a, b, c] = [] as unknown as [TestTarantool, TestTarantool, TestTarantool];
 
   beforeEach(async () => {
@@ -145,32 +148,35 @@ describe("writes that nobody else has", () => {
     one.engine.configure(inSet(one, [master, ...[a, b, c].filter((each) => each !== master)]));
   const cutOff = (one: TestTarantool) => one.process.look("box.cfg{replication = {}}");
 
-  test.each(["has restarted", "has gone on"])("keep a former master that %s out of the set", async (how) => {
-    for (const each of [b, c]) await cutOff(each);
-    await a.write("formed", "old");
-    if (how === "has restarted") await a.restart();
-    else await a.engine.seal();
-    await b.engine.promote({ after: null, timeoutMs: LONG_MS });
-    await b.write("formed", "new");
-    await follows(b, b);
-    await follows(c, b);
-    for (let n = 0; n < 2; n += 1)
-      await expect(follows(a, b)).rejects.toMatchObject({ name: "Diverged", message: /1 change / });
-    const { replication } = await a.engine.report();
-    expect(replication).toMatchObject([{ state: "disconnected", error: expect.stringContaining("lacks") }]);
-    await b.write("later", "yes");
-    await arrives(c, "later", "yes");
-    expect([await a.read("formed"), await b.read("formed"), await c.read("formed")]).toEqual([
-      "old",
-      "new",
-      "new",
-    ]);
-    await a.loseData();
-    await follows(a, b);
-    await arrives(a, "later", "yes");
-  });
+  test.each(["has restarted", "has gone on"])(
+    "excludes a former primary with unreplicated writes that %s",
+    async (how) => {
+      for (const each of [b, c]) await cutOff(each);
+      await a.write("formed", "old");
+      if (how === "has restarted") await a.restart();
+      else await a.engine.seal();
+      await b.engine.promote({ after: null, timeoutMs: LONG_MS });
+      await b.write("formed", "new");
+      await follows(b, b);
+      await follows(c, b);
+      for (let n = 0; n < 2; n += 1)
+        await expect(follows(a, b)).rejects.toMatchObject({ name: "Diverged", message: /1 change / });
+      const { replication } = await a.engine.report();
+      expect(replication).toMatchObject([{ state: "disconnected", error: expect.stringContaining("lacks") }]);
+      await b.write("later", "yes");
+      await arrives(c, "later", "yes");
+      expect([await a.read("formed"), await b.read("formed"), await c.read("formed")]).toEqual([
+        "old",
+        "new",
+        "new",
+      ]);
+      await a.loseData();
+      await follows(a, b);
+      await arrives(a, "later", "yes");
+    },
+  );
 
-  test("are found in a replica that got more than the next master", async () => {
+  test("rejects a replica that is ahead of the new primary", async () => {
     await cutOff(b);
     await a.write("more", "for c");
     await arrives(c, "more", "for c");
@@ -179,7 +185,7 @@ describe("writes that nobody else has", () => {
     await expect(follows(c, b)).rejects.toMatchObject({ name: "Diverged" });
   });
 
-  /** The master comes back with its journal as it was before `lost` was written, which the others have. */
+  /** Kills the primary and truncates its WAL, dropping writes that the replicas already have. */
   async function loseLastWrites(): Promise<void> {
     const [name, size] = (await journal(a)) as [string, number];
     for (let n = 0; n < 6; n += 1) await a.write("lost", String(n));
@@ -194,7 +200,7 @@ describe("writes that nobody else has", () => {
   const findsOut = (one: TestTarantool) =>
     vi.waitFor(async () => expect(await one.engine.report()).toMatchObject({ diverged: true }), LONG_MS);
 
-  test("are found by a replica whose master has lost them, and goes on while nobody looks", async () => {
+  test("flags a replica whose primary lost writes and then accepted new ones", async () => {
     await loseLastWrites();
     await a.restart();
     await follows(a, a);
@@ -209,9 +215,9 @@ describe("writes that nobody else has", () => {
     expect(await b.read("lost")).toBeNull();
   });
 
-  test("are found although the master has begun twice by then, also after a restart", async () => {
+  test("works after two promotions of the primary, and across a replica restart", async () => {
     await loseLastWrites();
-    // Its engine connects again, and nothing else of it gets through.
+    // Block the replica's `net.box` connections, so that only native replication reconnects.
     await b.process.look("require('net.box').connect = function() require('fiber').sleep(1e6) end");
     await a.restart();
     await follows(a, a);
@@ -223,9 +229,9 @@ describe("writes that nobody else has", () => {
     await expect(follows(b, a)).rejects.toMatchObject({ name: "Diverged" });
   });
 
-  test("have a sibling: a replica that was away for longer than its master's journal reaches back", async () => {
+  test("rejects a replica that needs WAL files the primary no longer has", async () => {
     await c.kill();
-    await a.restart(); // Until then it keeps its journal for that replica.
+    await a.restart(); // Until it restarts, the primary retains WAL files for the dead replica.
     await follows(a, a);
     for (const key of ["one", "two", "three"]) {
       await takeWritesAgain(key);
@@ -240,7 +246,7 @@ describe("writes that nobody else has", () => {
     await arrives(c, "three", "9");
   });
 
-  test("are not suspected where a replica is late, nor after many switches in order", async () => {
+  test("does not flag a lagging replica or repeated clean switchovers", async () => {
     await cutOff(c);
     for (let n = 0; n < 40; n += 1) {
       const [from, to] = n % 2 === 0 ? [a, b] : [b, a];
@@ -258,7 +264,7 @@ describe("writes that nobody else has", () => {
     for (const each of [b, c]) await arrives(each, "last", "yes");
   });
 
-  test("a master that does not answer is followed once it does", async () => {
+  test("lets a replica follow an unreachable primary once it returns", async () => {
     await a.kill();
     await c.restart();
     await follows(c, a);
@@ -271,7 +277,7 @@ describe("writes that nobody else has", () => {
   });
 });
 
-test("clients leave a former master once there is another one, and can ask for it", async () => {
+test("a demoted primary disconnects its clients, which can then query the new primary's address", async () => {
   const [a, b] = [await harness.start(), await harness.start()];
   await form([a, b]);
   const client = await a.lateWriter();
@@ -291,7 +297,7 @@ test("clients leave a former master once there is another one, and can ask for i
   expect(await reader.call("muster_masters")).toEqual([b.self.address]);
 });
 
-test("a master that comes back with older data gets its own writes back, and takes none from others", async () => {
+test("a former primary restarted with old data recovers its own writes, and the new primary loses none", async () => {
   const [a, b] = [await harness.start(), await harness.start()];
   await form([a, b]);
   await a.kill();
@@ -312,7 +318,7 @@ test("a master that comes back with older data gets its own writes back, and tak
   expect(await b.read("newer")).toBe("yes");
 });
 
-describe("the promise that a write is answered once others have it", () => {
+describe("`safe` durability mode", () => {
   const safe = (one: TestTarantool, set: readonly [TestTarantool, ...TestTarantool[]], is = true) => {
     const wanted = inSet(one, set);
     const promise = is ? { promise: "safe" as const } : {};
@@ -323,7 +329,7 @@ describe("the promise that a write is answered once others have it", () => {
   };
   const isSync = (one: TestTarantool, space: string) =>
     one.process.look("return box.space[...].is_sync", space);
-  /** They write one after another, whatever becomes of that. */
+  /** Lua that starts background writers, which keep writing regardless of errors. */
   const WRITERS = `
     local fiber = require('fiber')
     for writer = 1, 3 do
@@ -341,7 +347,7 @@ describe("the promise that a write is answered once others have it", () => {
     await form([a, b, c]);
   });
 
-  test("overrides options that would void it, without a restart", async () => {
+  test("overrides unsafe options without a restart", async () => {
     const wanted = {
       ...inSet(a, [a, b, c]),
       cfg: { wal_mode: "write", replication_synchro_quorum: 1, readahead: 32_000 },
@@ -356,7 +362,7 @@ describe("the promise that a write is answered once others have it", () => {
     expect(await a.option("replication_synchro_quorum")).toBe("2");
   });
 
-  test("holds for spaces that are there, for new ones, and until it is taken back", async () => {
+  test("applies to existing and new spaces until disabled", async () => {
     await a.process.look("box.schema.space.create('paid', {is_sync = true}):create_index('pk')");
     expect((await a.engine.report()).promise).toBeUndefined();
     for (const each of [a, b, c]) expect(await safe(each, [a, b, c])).toContain("promise");
@@ -377,7 +383,7 @@ describe("the promise that a write is answered once others have it", () => {
     for (const each of [b, c]) await arrives(each, "last", "yes");
   });
 
-  test("loses nothing when a master dies under many clients", async () => {
+  test("loses no acknowledged write when the primary dies under load", async () => {
     for (const each of [a, b, c]) await safe(each, [a, b, c]);
     const writers = a.writeUntilRefused(30);
     await vi.waitFor(async () => expect(Number(await a.read("30"))).toBeGreaterThan(20), LONG_MS);
@@ -399,14 +405,14 @@ describe("the promise that a write is answered once others have it", () => {
   const sum = (position: string) =>
     Object.values(JSON.parse(position) as Record<string, number>).reduce((total, lsn) => total + lsn, 0);
 
-  // So many answers of replicas at once make some versions of the engine lose count, and end.
-  test("fails no write of many clients", async () => {
+  // Some Tarantool versions miscount and crash when many replica acknowledgements arrive at once.
+  test("fails no writes with many concurrent clients", async () => {
     for (const each of [a, b, c]) await safe(each, [a, b, c]);
     expect(await a.writeMany({ clients: 40, writes: 100 })).toEqual([]);
     await a.write("after", "yes");
   });
 
-  // In 2.6.0 a second CONFIRM record can make the primary roll back writes that its replicas commit.
+  // In Tarantool 2.6.0, a second CONFIRM record can make the primary roll back writes that replicas commit.
   test("confirms each write once when a replica has just reconnected", async () => {
     for (const each of [a, b, c]) await safe(each, [a, b, c]);
     await a.write("first", "yes");
@@ -417,12 +423,12 @@ describe("the promise that a write is answered once others have it", () => {
       await c.process.look("box.cfg{replication = sources}");
       await arrives(c, "round", round);
       await a.process.look("for n = 1, 50 do box.space.kept:replace({'n', n}) end");
-      // One record for each write, and one for its confirmation.
+      // Expect two WAL records per write: the write and its confirmation.
       expect(await a.process.look("return box.info.lsn - ...", from)).toBe(100);
     }
   });
 
-  test("holds for spaces and indexes themselves", async () => {
+  test("applies to schema changes", async () => {
     for (const each of [a, b, c]) await safe(each, [a, b, c]);
     await a.process.look("box.schema.space.create('new'):create_index('pk')");
     for (const n of [1, 2, 3]) await a.process.look("box.space.new:replace({...})", n);
@@ -442,7 +448,7 @@ describe("the promise that a write is answered once others have it", () => {
     await a.process.look("box.schema.space.create('alone'):create_index('pk')");
   });
 
-  test("has each write on the disk before it is answered, and tells where it cannot", async () => {
+  test("syncs each write to disk before acknowledging it, or warns if unsupported", async () => {
     const isSo = async (path: string): Promise<boolean> => {
       const listed = await run("lsattr", ["-d", path]).catch(() => null);
       return listed !== null && /^\S*S/.test(listed.stdout);
@@ -451,14 +457,14 @@ describe("the promise that a write is answered once others have it", () => {
       const [newest] = (await journal(one)) as [string];
       return isSo(join(one.process.folder, newest));
     };
-    // What this file system can do.
+    // Probe whether the file system supports the synchronous-write attribute.
     const trial = join(a.process.folder, "trial");
     await mkdir(trial);
     await run("chattr", ["+S", trial]).catch(() => null);
     const canBe = await isSo(trial);
     for (const each of [a, b, c]) await safe(each, [a, b, c]);
     await a.write("some", "yes");
-    // Each looks after its own journal, once a second.
+    // Each node checks its own WAL's sync attribute once a second.
     const isTold = async () => [
       (await a.engine.report()).warning === undefined,
       await isThrough(a),
@@ -472,7 +478,7 @@ describe("the promise that a write is answered once others have it", () => {
     await vi.waitFor(async () => expect(await isThrough(a)).toBe(false), LONG_MS);
   });
 
-  test("takes back nodes that have lost their data, though applications go on writing", async () => {
+  test("lets nodes that lost their data rejoin under continuous writes", async () => {
     for (const each of [a, b, c]) await safe(each, [a, b, c]);
     await a.write("some", "yes");
     await a.process.look(WRITERS);
@@ -481,7 +487,7 @@ describe("the promise that a write is answered once others have it", () => {
       expect((await a.engine.report()).warning).toContain("--promise fast");
     }, LONG_MS);
     for (const each of [b, c]) await each.loseData();
-    // A join that meets a write that fails ends the process, which an agent starts again.
+    // A failed write during a join crashes the joining process; restart it as an agent would.
     const joins = (one: TestTarantool): Promise<unknown> =>
       safe(one, [a, b, c]).catch(async (error: unknown) => {
         if (!(error instanceof EngineUnreachable)) throw error;
@@ -494,7 +500,7 @@ describe("the promise that a write is answered once others have it", () => {
     for (const each of [b, c]) await arrives(each, "last", "yes");
   });
 
-  test("comes back after a power cut of all nodes, with what is in their snapshots and what came after", async () => {
+  test("recovers snapshots and later writes after all nodes crash", async () => {
     for (const each of [a, b, c]) await safe(each, [a, b, c]);
     for (const key of ["one", "two"]) await a.write(key, "old");
     for (const each of [b, c]) await arrives(each, "two", "old");
@@ -503,7 +509,7 @@ describe("the promise that a write is answered once others have it", () => {
     await Promise.all([a, b, c].map((each) => each.kill()));
     await Promise.all([a, b, c].map((each) => each.restart()));
     for (const each of [a, b, c]) await safe(each, [a, b, c]);
-    // Where the journal takes its time, it has to be asked again.
+    // Retry the promotion, which can fail while the WAL is slow.
     await vi.waitFor(() => a.engine.promote({ after: null, timeoutMs: LONG_MS }), LONG_MS);
     const found = await Promise.all(["one", "two", "three"].map((key) => a.read(key)));
     expect(found).toEqual(["old", "new", "new"]);
@@ -513,7 +519,7 @@ describe("the promise that a write is answered once others have it", () => {
     expect(await b.process.look(`return ${open}`)).toBe(await a.process.look(`return ${open}`));
   });
 
-  test("lets backups be opened", async () => {
+  test("produces loadable backups", async () => {
     for (const each of [a, b, c]) await safe(each, [a, b, c]);
     for (const key of ["one", "two"]) await a.write(key, "yes");
     const dump = await vi.waitFor(async () => {
@@ -527,7 +533,7 @@ describe("the promise that a write is answered once others have it", () => {
     expect(await opened).toBe("opened");
   });
 
-  test("refuses a write that nobody else gets", async () => {
+  test("rejects a write that no replica receives", async () => {
     for (const each of [a, b, c]) await safe(each, [a, b, c]);
     await a.process.look("box.cfg{replication_synchro_timeout = 0.5}");
     for (const each of [b, c]) await each.kill();

@@ -9,7 +9,7 @@ const REPLICATION: Login = { name: "copier", password: "copies" };
 export const ALONE: WantedEngine = { user: APPLICATION, replUser: REPLICATION, cfg: {}, replicaSet: null };
 export const SET = "cc6568a2-63ca-413d-8e39-704b20adb7ae";
 
-/** The first of the set takes the writes. */
+/** Returns the configuration of `one` as a member of `set`, whose first node is the primary. */
 export function inSet(one: TestTarantool, set: readonly [TestTarantool, ...TestTarantool[]]): WantedEngine {
   const peers = set.filter((each) => each !== one).map(({ self }) => self);
   return { ...ALONE, replicaSet: { uuid: SET, master: set[0].self, peers } };

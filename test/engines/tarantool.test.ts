@@ -21,7 +21,7 @@ beforeEach(async () => {
 });
 afterEach(() => harness[Symbol.asyncDispose]());
 
-test("is not started with options that were meant for the process before it", async () => {
+test("a restarted process does not get the configuration meant for the previous process", async () => {
   const { engine } = await harness.start();
   const replaced = new AbortController();
   const configured = engine.configure(ALONE, replaced.signal);
@@ -30,8 +30,8 @@ test("is not started with options that were meant for the process before it", as
   expect(await engine.report()).toMatchObject({ configured: false });
 });
 
-describe("a master that stood still, or was busy, while its lease ended", () => {
-  /** Until then it does nothing else. */
+describe("a primary that is paused or busy when its lease expires", () => {
+  /** Lua that blocks the database until the given system uptime, in milliseconds. */
   const BUSY = `
     local ends_ms = ...
     io.open('busy', 'w'):close()
@@ -47,7 +47,7 @@ describe("a master that stood still, or was busy, while its lease ended", () => 
     await form([a, b]);
   });
 
-  /** Resolves once it is busy. */
+  /** Blocks the primary until `endsMs`. Resolves as soon as the busy loop has started. */
   const occupy = async (endsMs: number): Promise<{ readonly work: Promise<unknown> }> => {
     const work = a.process.look(BUSY, endsMs);
     await vi.waitFor(() => access(join(a.process.folder, "busy")), { timeout: LONG_MS });
@@ -61,7 +61,7 @@ describe("a master that stood still, or was busy, while its lease ended", () => 
     return untilMs + ENGINE_SEAL_MS;
   };
 
-  test("is ended where it is busy, so that nobody is told that a write was done which came meanwhile", async () => {
+  test("is killed if busy, so that no queued write is acknowledged", async () => {
     const busy = await a.lateWriter();
     const { work } = await occupy((await promote(1)) + LONG_MS);
     work.catch(() => {});
@@ -71,7 +71,7 @@ describe("a master that stood still, or was busy, while its lease ended", () => 
     await vi.waitFor(() => expect(a.process.runs).toBe(false), LONG_MS);
   });
 
-  test("tells nobody that a write was done which came while it stood still", async () => {
+  test("acknowledges no write that arrived while it was paused", async () => {
     const endsMs = await promote(1);
     const frozen = await a.lateWriter();
     const goOn = await a.process.freezeIdle();
@@ -81,7 +81,7 @@ describe("a master that stood still, or was busy, while its lease ended", () => 
     expect(await frozen.outcome()).not.toBe("done");
   });
 
-  test("takes no writes where its promotion came after the end of the lease, though a later one follows", async () => {
+  test("stays read-only if promoted with an expired lease, even after a renewal", async () => {
     await a.engine.seal();
     const late = { after: null, timeoutMs: 0, lease: { term: 1, untilMs: uptimeMs() - 1 } };
     await expect(a.engine.promote(late)).rejects.toThrow("its lease has run out");
@@ -90,12 +90,12 @@ describe("a master that stood still, or was busy, while its lease ended", () => 
   });
 
   test.each(["is sealed", "loses its lease"])(
-    "takes no writes where it %s in the midst of its promotion",
+    "stays read-only if it %s during its promotion",
     async (what) => {
       await a.process.look("box.schema.space.create('paid', {is_sync = true})");
       await a.engine.seal();
       const { turn } = await a.engine.report();
-      // As while a busy engine takes its time for the queue of synchronous writes.
+      // Stall the promotion, as when a busy Tarantool is slow to process its synchronous write queue.
       await a.process.look(
         "local kept = _muster kept.options_turn = kept.options_turn or require('fiber').channel(1) kept.options_turn:put(true)",
       );
@@ -119,7 +119,7 @@ describe("a master that stood still, or was busy, while its lease ended", () => 
     },
   );
 
-  test("goes on where its agent has prolonged the lease meanwhile", async () => {
+  test("keeps accepting writes if its agent renewed the lease meanwhile", async () => {
     const writer = await a.lateWriter();
     const endsMs = await promote(1);
     const { work } = await occupy(endsMs);
@@ -132,7 +132,7 @@ describe("a master that stood still, or was busy, while its lease ended", () => 
   });
 });
 
-test("a program that configures the engine itself has its writes ended as soon as muster hears of it, and its operator is told", async () => {
+test("an application that calls box.cfg itself is fenced on detection, with a warning", async () => {
   const [a, b] = [await harness.start(), await harness.start()];
   await form([a, b]);
   await a.restart();
@@ -153,7 +153,7 @@ describe("the sharding configuration", () => {
     return { bucket_count: 30, sharding };
   };
 
-  test("reaches the application through the function that it defines for that, once for each change", async () => {
+  test("is passed to the application's muster_apply once per change", async () => {
     const one = await harness.start();
     await one.engine.configure(inSet(one, [one]));
     const storage = shardingOf(one, 1);
@@ -165,7 +165,7 @@ describe("the sharding configuration", () => {
     await expect(one.engine.shard({ storage })).rejects.toMatchObject({ option: "muster_apply" });
   });
 
-  // A stand-in for the module: it takes note of what it is told.
+  // A fake `vshard` module that records its configuration calls.
   const VSHARD = `
     local mode = ...
     told = {}
@@ -173,7 +173,7 @@ describe("the sharding configuration", () => {
     package.loaded.vshard = {storage = cfg_of('storage'), router = cfg_of('router')}
     package.loaded['vshard.cfg'] = {check = function(cfg) cfg.box_cfg_mode = mode return cfg end}`;
 
-  test("reaches vshard, which may not decide who takes writes", async () => {
+  test("is passed to vshard without letting it choose the primary", async () => {
     const one = await harness.start();
     await one.engine.configure(inSet(one, [one]));
     await one.process.look(VSHARD, "auto");
@@ -194,9 +194,9 @@ describe("the sharding configuration", () => {
   });
 });
 
-describe("options that would end the process", () => {
+describe("options that would crash Tarantool", () => {
   const DEADLY = [
-    // The example of the Orchestrator API reference.
+    // This value is from the example in the orchestrator API reference.
     ["memtx_memory", 100_000],
     ["memtx_memory", 2 ** 42 - 1024],
     ["memtx_max_tuple_size", 100],
@@ -205,7 +205,7 @@ describe("options that would end the process", () => {
     ["slab_alloc_arena", 0.0001],
   ] as const;
 
-  test("are refused before the first start and after, and the database goes on", async () => {
+  test("are rejected before and after the first start, and the database keeps running", async () => {
     const one = await harness.start();
     const refuseAll = async (): Promise<void> => {
       for (const [option, value] of DEADLY) {
@@ -223,7 +223,7 @@ describe("options that would end the process", () => {
     expect(await one.read("a")).toBe("1");
   });
 
-  test("what the engine itself refuses leaves a new database as it was", async () => {
+  test("leave a new database unconfigured when Tarantool itself rejects them", async () => {
     const one = await harness.start();
     const taken = createServer().listen(0, "127.0.0.1");
     await once(taken, "listening");
@@ -236,7 +236,7 @@ describe("options that would end the process", () => {
     taken.close();
   });
 
-  test("an option that only a start can change is refused while the database runs", async () => {
+  test("a startup-only option is rejected while the database runs", async () => {
     const one = await harness.start();
     await one.engine.configure(ALONE);
     const cfg = { wal_mode: "fsync" };
@@ -247,14 +247,14 @@ describe("options that would end the process", () => {
   });
 });
 
-test("nothing is told to the makers of the engine", async () => {
+test("Tarantool's feedback telemetry is disabled", async () => {
   const one = await harness.start();
   await one.engine.configure(ALONE);
   expect(await one.option("feedback_enabled")).toBe("false");
 });
 
 describe("logins", () => {
-  test("are data, whatever they look like", async () => {
+  test("may contain special characters without being run as code", async () => {
     const one = await harness.start();
     for (const text of [`'"]]..os.exit(1)--`, "\\n...", "ü 語", "a:b@c/d?e%41"]) {
       const user = { name: text, password: text };
@@ -264,7 +264,7 @@ describe("logins", () => {
     }
   });
 
-  test("what a user has made stays when the user goes", async () => {
+  test("can be removed without losing the data they created", async () => {
     const one = await harness.start();
     await one.engine.configure(ALONE);
     await one.write("a", "1");
@@ -278,7 +278,7 @@ describe("logins", () => {
   test.each([
     ["first", 0],
     ["last", 1],
-  ])("a new login for replication reaches all; the master gets it %s", async (_order, first) => {
+  ])("a new replication login reaches all nodes when the primary gets it %s", async (_order, first) => {
     const set = [await harness.start(), await harness.start()] as const;
     await form(set);
     const replUser = { name: "other", password: "copies, too".replaceAll(/[ ,]/g, "-") };
@@ -299,7 +299,7 @@ describe("logins", () => {
 });
 
 describe("joining", () => {
-  test("a replica waits for the master outside, and lives on", async () => {
+  test("a replica stays running and unconfigured until the primary is available", async () => {
     const set = [await harness.start(), await harness.start()] as const;
     const [master, replica] = set;
     const early = replica.engine.configure(inSet(replica, set));
@@ -310,7 +310,7 @@ describe("joining", () => {
     expect(await replica.engine.report()).toMatchObject({ configured: true, takesWrites: false });
   });
 
-  test("a third one joins later, and not while nobody takes writes", async () => {
+  test("a third node can join only while the primary accepts writes", async () => {
     const [a, b, c] = [await harness.start(), await harness.start(), await harness.start()];
     await form([a, b]);
     await a.engine.seal();
@@ -320,7 +320,7 @@ describe("joining", () => {
     await arrives(c, "formed", "yes");
   });
 
-  test("a master that has lost its folder gets its data from the others", async () => {
+  test("a primary that lost its directory recovers its data from the replicas", async () => {
     const set = [await harness.start(), await harness.start()] as const;
     await form(set);
     const [master] = set;
@@ -332,7 +332,7 @@ describe("joining", () => {
     await arrives(set[1], "again", "yes");
   });
 
-  test("a database with data begins a set, and joins none", async () => {
+  test("a database with data can seed a set but cannot join one", async () => {
     const [a, b] = [await harness.start(), await harness.start()];
     for (const each of [a, b]) {
       await each.engine.configure(ALONE);
@@ -347,7 +347,7 @@ describe("joining", () => {
   });
 });
 
-test("a dead master is told in the report, also by one that never reached it", async () => {
+test("a replica reports a dead primary, even if it has not connected since its restart", async () => {
   const set = [await harness.start(), await harness.start()] as const;
   const [a, b] = set;
   await form(set);
@@ -367,8 +367,8 @@ test("a dead master is told in the report, also by one that never reached it", a
   expect(await linksOfB()).toMatchObject([gone]);
 });
 
-describe("a seal", () => {
-  test("is not possible, nor a promotion, before the data is loaded", async () => {
+describe("the read-only fence", () => {
+  test("cannot be set or lifted before the data is loaded", async () => {
     const one = await harness.start();
     await one.engine.configure(ALONE);
     await one.restart();
@@ -377,14 +377,14 @@ describe("a seal", () => {
     await expect(promotion).rejects.toBeInstanceOf(EngineUnreachable);
   });
 
-  test("comes with the news of another master", async () => {
+  test("is set when another node is configured as the primary", async () => {
     const [a, b] = [await harness.start(), await harness.start()];
     await form([a, b]);
     expect(await a.engine.configure(inSet(a, [b, a]))).toEqual(["replication", "read_only"]);
     await expect(a.write("a", "1")).rejects.toThrow("read-only");
   });
 
-  test("covers all that many clients were acknowledged", async () => {
+  test("returns a position that covers every acknowledged write under load", async () => {
     const set = [await harness.start(), await harness.start()] as const;
     const [a, b] = set;
     for (const each of set) await each.engine.configure({ ...inSet(each, set), cfg: { wal_mode: "fsync" } });
@@ -402,7 +402,7 @@ describe("a seal", () => {
       expect(Number(await b.read(String(writer + 1)))).toBeGreaterThanOrEqual(count);
   });
 
-  test("outlasts an older promotion that still waits for data", async () => {
+  test("cancels an earlier promotion that is still waiting for data", async () => {
     const set = [await harness.start(), await harness.start()] as const;
     const [a, b] = set;
     await form(set);

@@ -3,25 +3,23 @@ import { call, type Answer } from "#test/support/http.ts";
 
 import type { Action, Call, Result } from "./history.ts";
 
-/** Whom clients ask. */
 export interface Asked {
   readonly name: string;
   readonly plainUrl: string;
 }
 
-/** What a client wants to be done. */
 export interface Wish {
   readonly action: Action;
-  /** Null for a write. */
+  /** Consistency options of a read, or null for a write. */
   readonly read: Call["read"];
-  /** A write with a key may be tried again while its outcome is unknown: it takes effect once. */
+  /** Idempotency key. A write that has one can safely be retried while its outcome is unknown. */
   readonly key: string | null;
 }
 
-/** How long a client waits for an answer. Milliseconds; less than an agent may take, so some outcomes stay unknown. */
+/** The client timeout is shorter than an agent may take to respond, so some outcomes stay unknown. */
 const PATIENCE_MS = 4000;
 
-/** Refusals that are answers of the registry, judged when the command was applied. */
+/** Errors that the registry returns when it applies a command. They count as definite results. */
 const ANSWERS: ReadonlySet<string> = new Set([
   "zone_exists",
   "zone_not_found",
@@ -29,19 +27,19 @@ const ANSWERS: ReadonlySet<string> = new Set([
   "node_already_registered",
   "node_not_registered",
 ]);
-/** Errors that say for certain that nothing was written: docs/api/COMMON.md. */
+/** Errors that guarantee that nothing was written (docs/api/COMMON.md). */
 const NO_EFFECT: ReadonlySet<string> = new Set([
   "quorum_lost",
   "overloaded",
   "not_in_cluster",
   "index_not_reached",
 ]);
-/** Errors that leave open whether something was written. */
+/** Errors after which the write may or may not have been applied. */
 const OPEN: ReadonlySet<string> = new Set(["outcome_unknown", "request_expired"]);
-/** Errors of a connection that never came about. */
+/** Error codes meaning that the connection was never established. */
 const NOT_CONNECTED: ReadonlySet<unknown> = new Set(["ECONNREFUSED", "EHOSTUNREACH", "ENETUNREACH"]);
 
-/** One request and what it came to. Never rejects: no answer is an outcome, too. */
+/** Sends one request and classifies its outcome. Never rejects: a missing response is also an outcome. */
 export async function attempt(
   agent: Asked,
   { action, read, key }: Wish,

@@ -4,15 +4,15 @@ import { attempt, type Asked, type Wish } from "./attempt.ts";
 import type { Call, History } from "./history.ts";
 import { draw } from "./workload.ts";
 
-/** Attempts at a write with an Idempotency-Key. */
+/** Maximum attempts for a write with an `Idempotency-Key`. */
 const ATTEMPTS_MAX = 4;
-/** Share of the writes with a key whose first answer the client does not hear. */
+/** Fraction of idempotent writes whose first response the client discards. */
 const UNHEARD = 0.2;
-/** Most a client thinks between two calls. Milliseconds. */
+/** Maximum pause between two calls of a client. */
 const THINK_MS_MAX = 15;
-/** Zones that clients play with: the newest few, so that they meet. */
+/** Clients operate on only this many of the newest zones, so that their operations conflict. */
 const ZONES_IN_PLAY = 4;
-/** Id of the first zone. Nobody deletes it. */
+/** Id of the first zone, which is never deleted. */
 export const HOME = 1;
 
 interface Options {
@@ -22,7 +22,7 @@ interface Options {
   readonly nodes: readonly [string, ...string[]];
 }
 
-/** Clients that talk to real agents over HTTP, and the record of all they saw. */
+/** Concurrent HTTP clients of real agents that record every call and its outcome. */
 export class Clients {
   readonly #agents: readonly Asked[];
   readonly #options: Options;
@@ -37,7 +37,7 @@ export class Clients {
   #underWay = 0;
   #writesTried = 0;
   #newestIndex = 0;
-  /** How long clients wait for an answer from now on. Milliseconds; null: as long as is usual. */
+  /** Timeout for subsequent requests, or null for the default. */
   patienceMs: number | null = null;
 
   constructor(agents: readonly Asked[], options: Options) {
@@ -45,7 +45,7 @@ export class Clients {
     this.#options = options;
   }
 
-  /** Makes the first zone, the first one to play with and the first node's record, then starts that many clients; they go on until `stop`. */
+  /** Creates two zones and registers one node, then starts the clients, which run until `stop`. */
   async start(clients: number): Promise<void> {
     const [first] = this.#agents as [Asked];
     const [node] = this.#options.nodes;
@@ -59,7 +59,7 @@ export class Clients {
     for (let client = 1; client <= clients; client += 1) this.#running.push(this.#client(client));
   }
 
-  /** Resolves when no client has a call under way any more. */
+  /** Stops the clients and waits for their calls in flight. */
   async stop(): Promise<void> {
     this.#stopped = true;
     await Promise.all(this.#running);
@@ -70,17 +70,17 @@ export class Clients {
     return this.#acknowledged;
   }
 
-  /** Attempts that wait for their answer. */
+  /** Number of requests awaiting a response. */
   get underWay(): number {
     return this.#underWay;
   }
 
-  /** Attempts at a write that have ended so far, however they did. */
+  /** Number of finished write attempts, whatever their outcome. */
   get writesTried(): number {
     return this.#writesTried;
   }
 
-  /** Newest index that anybody was shown. */
+  /** Highest log index in any response so far. */
   get newestIndex(): number {
     return this.#newestIndex;
   }
@@ -90,7 +90,7 @@ export class Clients {
     return { scenario, seed, calls: this.#calls };
   }
 
-  /** Clients leave this agent alone, as a load balancer would; what they have asked it already goes on. */
+  /** Stops sending new requests to the agent, as a load balancer would. Requests in flight continue. */
   away({ name }: Asked): void {
     this.#away.add(name);
   }
@@ -103,12 +103,12 @@ export class Clients {
     this.#away.delete(name);
   }
 
-  /** The process is about to be started anew: to go on where it was is promised for one life only. */
+  /** Records that the agent is about to restart. Its indexes are monotonic only within one process lifetime. */
   reborn({ name }: Asked): void {
     this.#lives.set(name, this.#lifeOf(name) + 1);
   }
 
-  /** Asks this very agent once, even one that is away. */
+  /** Sends one request to the given agent without retries, even if the agent is excluded. */
   async ask(agent: Asked, wish: Wish): Promise<Call> {
     const [asked, life] = [performance.now(), this.#lifeOf(agent.name)];
     return this.#record(0, wish, asked, { name: agent.name, life }, await this.#attempt(agent, wish));
@@ -127,10 +127,13 @@ export class Clients {
     }
   }
 
-  /** One wish, tried again under its key while its outcome is unknown: one operation from the first call to the last answer. */
+  /**
+   * Sends a request, retrying with its idempotency key while the outcome is unknown. Records all attempts as one
+   * operation.
+   */
   async #perform(prng: Prng, client: number, wish: Wish): Promise<Call> {
     const asked = performance.now();
-    // As if the answer had been lost on its way: the write must not take effect again, and must be answered alike.
+    // Simulate a lost response: the retry must return the same result without applying the write again.
     let unheard = wish.key !== null && prng.chance(UNHEARD);
     let unknown = false;
     for (let attempts = 1; ; attempts += 1) {
@@ -143,7 +146,7 @@ export class Clients {
         unheard = false;
         continue;
       }
-      // A refusal is certain about its own attempt only.
+      // A rejected retry does not prove that the earlier attempts had no effect.
       const told = unknown && outcome.type === "refused" ? { ...outcome, type: "unknown" as const } : outcome;
       return this.#record(client, wish, asked, { name: agent.name, life }, told);
     }
@@ -158,7 +161,7 @@ export class Clients {
     return outcome;
   }
 
-  /** The agents that clients may ask, once there are any; all when nobody waits for that any more. */
+  /** Waits for agents that are not excluded and returns them. Falls back to all agents after `stop`. */
   async #present(): Promise<readonly Asked[]> {
     for (;;) {
       const present = this.#agents.filter(({ name }) => !this.#away.has(name));

@@ -1,11 +1,14 @@
 import type { Counterexample, Model, Operation } from "./linearize.ts";
 
-/** Operations of the prefix that are told: the end of it is where the trouble is. */
+/** Number of operations printed from the end of the linearizable prefix, where the violation is. */
 const TOLD_MAX = 8;
-/** A state or an answer may be long. Characters. */
+/** States and responses longer than this are truncated. */
 const LINE_CHARS_MAX = 400;
 
-/** Why a history is not linearizable, for people: what came before, what cannot be placed, what else was under way. */
+/**
+ * Explains why a history is not linearizable: lists the preceding operations, the one that cannot be ordered, and those
+ * concurrent with it.
+ */
 export function explain<State, Input, Output>(
   model: Model<State, Input, Output>,
   { prefix, state, stuck, concurrent }: Counterexample<State, Input, Output>,

@@ -3,8 +3,8 @@ import { readFile, writeFile } from "node:fs/promises";
 import { Type, type Static } from "typebox";
 import { Value } from "typebox/value";
 
-// What concurrent clients asked of a cluster and what they were answered, as it is kept in a file: JSON lines, the first
-// about the run, then one for each call in the order in which they ended. Times are milliseconds since the run began.
+// File format for the requests and responses of concurrent clients. JSON lines: a header about the run, then one line
+// per call in completion order. Times are milliseconds since the start of the run.
 
 const Zone = Type.Object({ id: Type.Integer(), name: Type.String() });
 const Node = Type.Object({ zone: Type.Integer(), uri: Type.String() });
@@ -27,32 +27,32 @@ const Action = Type.Union([
   Type.Object({ type: Type.Literal("read_node"), node: Type.String() }),
 ]);
 
-/** What the registry said: a success, or the name of a refusal that is an answer (`zone_exists`). */
+/** The registry's result for a call: a success, or a definite error such as `zone_exists`. */
 export type Result = Static<typeof Result>;
 const Result = Type.Union([
   Type.Object({ type: Type.Literal("done") }),
   Type.Object({ type: Type.Literal("id"), id: Type.Integer() }),
-  /** In the order of ids. */
+  /** Zones are sorted by id. */
   Type.Object({ type: Type.Literal("zones"), zones: Type.Array(Zone) }),
-  /** Null: not registered. */
+  /** `node` is null if the node is not registered. */
   Type.Object({ type: Type.Literal("node"), node: Type.Union([Node, Type.Null()]) }),
   Type.Object({ type: Type.Literal("error"), error: Type.String() }),
 ]);
 
 const Outcome = Type.Union([
-  /** `index` is the answer's X-Muster-Index. */
+  /** `index` is the response's `X-Muster-Index` header. */
   Type.Object({
     type: Type.Literal("answered"),
     index: Type.Union([Type.Integer(), Type.Null()]),
     result: Result,
   }),
-  /** It certainly had no effect. */
+  /** The call definitely had no effect. */
   Type.Object({ type: Type.Literal("refused"), reason: Type.String() }),
-  /** It may have taken effect, or take effect yet. */
+  /** The call may have taken effect, or may still do so. */
   Type.Object({ type: Type.Literal("unknown"), reason: Type.String() }),
 ]);
 
-/** What a read asked for; null for a write. */
+/** Consistency options of a read, or null for a write. */
 const Read = Type.Union([
   Type.Object({
     consistency: Type.Union([Type.Literal("linearizable"), Type.Literal("default"), Type.Literal("stale")]),
@@ -64,7 +64,7 @@ const Read = Type.Union([
 export type Call = Static<typeof Call>;
 const Call = Type.Object({
   client: Type.Integer(),
-  /** The agent that was asked (last, if it was asked again), and how often it had been started by then. */
+  /** The agent that received the last attempt. `life` is how many times it had been started by then. */
   agent: Type.String(),
   life: Type.Integer(),
   action: Action,
@@ -84,7 +84,7 @@ export async function saveHistory(path: string, { calls, ...run }: History): Pro
   await writeFile(path, [run, ...calls].map((line) => `${JSON.stringify(line)}\n`).join(""));
 }
 
-/** Throws on a line that is no part of a history, with its number. */
+/** Reads a history file. Throws with the line number if a line is invalid. */
 export async function loadHistory(path: string): Promise<History> {
   const [run = "", ...calls] = (await readFile(path, "utf8")).trimEnd().split("\n");
   return {

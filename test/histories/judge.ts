@@ -1,7 +1,7 @@
 import { loadHistory } from "./history.ts";
 import { judge } from "./verdict.ts";
 
-// Judges a history that was kept: `node test/histories/judge.ts FILE`. Exit code 1 when a promise was broken.
+// Checks a saved history: `node test/histories/judge.ts FILE`. Exits with 1 on a consistency violation.
 
 const [path] = process.argv.slice(2);
 if (path === undefined) {

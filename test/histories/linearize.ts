@@ -1,56 +1,63 @@
 /**
- * Is there an order of these operations, one after the other, that explains every answer and respects real time? (Herlihy and
- * Wing, "Linearizability", 1990.) The search is Wing and Gong's with Lowe's improvements ("Testing for linearizability", 2017):
- * an operation is put into the order only when an answer needs it (just in time), and no configuration is searched twice.
+ * Searches for a sequential order of operations that explains every response and respects real time (Herlihy and Wing,
+ * "Linearizability", 1990). Uses Wing and Gong's algorithm with Lowe's improvements ("Testing for linearizability",
+ * 2017): an operation is linearized only when a response requires it (just in time), and no configuration is visited
+ * twice.
  */
 
-/** One call of a client, as it saw it. Times are milliseconds of one clock. */
+/** One call as observed by its client. All times are milliseconds on the same clock. */
 export interface Operation<Input, Output> {
-  /** Who called whom: for people. */
+  /** Names the client and the agent in failure messages. */
   readonly who: string;
   readonly input: Input;
   readonly invokedMs: number;
-  /** Null when the outcome is unknown: it may take effect at any later time, or never. What certainly had no effect is left out. */
+  /**
+   * Null if the outcome is unknown: the operation may take effect at any later time, or never. Operations that
+   * definitely had no effect are omitted from the history.
+   */
   readonly completed: { readonly atMs: number; readonly output: Output } | null;
 }
 
-/** What the service promises, as if it served one call at a time. States are values, never null: a step makes a new one. */
+/** Sequential specification of the service under test. States are immutable and never null. */
 export interface Model<State, Input, Output> {
   readonly init: State;
-  /** The state after the operation; null when this output is impossible here. The output is undefined when nobody knows it. */
+  /**
+   * Returns the state after the operation, or null if the output is impossible in this state. `output` is undefined if
+   * the outcome is unknown.
+   */
   step(state: State, input: Input, output: Output | undefined): NonNullable<State> | null;
-  /** Whether an operation with this answer changes no state whatever. */
+  /** Returns whether an operation with this output leaves every state unchanged. */
   isRead(input: Input, output: Output): boolean;
-  /** Equal for equal states only. */
+  /** Returns a key that uniquely identifies the state. */
   key(state: State): string;
-  /** Equal for operations with the same effect in every state; without it, those with the same input. */
+  /** Returns a key shared by operations that have the same effect in every state. Defaults to the input. */
   effect?(input: Input): string;
-  /** The operation in words. */
+  /** Formats the operation for failure messages. */
   describe(input: Input, output: Output | undefined): string;
 }
 
 /** Why a history is not linearizable. */
 export interface Counterexample<State, Input, Output> {
-  /** An order for everything that was answered before the stuck operation's answer: there is none for more. */
+  /** The longest valid order found. It covers every operation that completed before `stuck`. */
   readonly prefix: readonly Operation<Input, Output>[];
-  /** What that order ends in. */
+  /** The model's state after the operations in `prefix`. */
   readonly state: State;
-  /** Its answer fits nowhere. */
+  /** The operation whose response no order can explain. */
   readonly stuck: Operation<Input, Output>;
-  /** Under way at that time and not part of the prefix. */
+  /** Operations that were in flight when `stuck` completed and are not in `prefix`. */
   readonly concurrent: readonly Operation<Input, Output>[];
 }
 
 type Verdict<State, Input, Output> =
   | { readonly kind: "linearizable"; readonly order: readonly Operation<Input, Output>[] }
   | { readonly kind: "not_linearizable"; readonly counterexample: Counterexample<State, Input, Output> }
-  /** The search cost more than allowed. Neither yes nor no: a test must not pass on it. */
+  /** The search exceeded its budget. Tests must not treat this inconclusive result as a pass. */
   | { readonly kind: "undecided"; readonly configurations: number };
 
-/** Configurations looked at before the search gives up. A good history needs a few for each operation. */
+/** Configurations visited before the search gives up. A valid history needs a few per operation. */
 const CONFIGURATIONS_MAX = 300_000;
 
-/** Looks for an order. Cost: near linear when there is one, bounded by the budget when there is none. */
+/** Searches for a linearization. The cost is near linear if one exists, and otherwise bounded by the budget. */
 export function linearize<State, Input, Output>(
   model: Model<State, Input, Output>,
   operations: readonly Operation<Input, Output>[],
@@ -60,9 +67,9 @@ export function linearize<State, Input, Output>(
 }
 
 /**
- * The same operations by what they are about. Linearizability is local: a history is linearizable if it is so for each object
- * (Herlihy and Wing, theorem 1), and many short searches cost far less than a long one (Horn and Kroening, "Faster
- * linearizability checking via P-compositionality", 2015).
+ * Groups operations by the object they access. A history is linearizable if each object's history is (Herlihy and Wing,
+ * theorem 1), and many short searches cost far less than a long one (Horn and Kroening, "Faster linearizability
+ * checking via P-compositionality", 2015).
  */
 export function partition<Input, Output>(
   operations: readonly Operation<Input, Output>[],
@@ -71,32 +78,35 @@ export function partition<Input, Output>(
   return Map.groupBy(operations, ({ input }) => object(input));
 }
 
-/** An operation with what the search needs of it. */
+/** An operation with the bookkeeping for the linearization search. */
 interface Item<Input, Output> {
   readonly operation: Operation<Input, Output>;
-  /** Its bit among the answered ones that are under way; given to another once it is answered. Unknown ones keep theirs. */
+  /**
+   * The operation's bit in the `known` or `unknown` mask. A bit is reused after its operation returns, so operations
+   * with an unknown outcome keep theirs.
+   */
   readonly bit: bigint;
   readonly unknown: boolean;
-  /** Unknown operations with equal effects are interchangeable. */
+  /** Operations with an unknown outcome and the same effect are interchangeable. */
   readonly effect: string;
 }
 
-/** An answer that must be explained, and what was under way when it came. */
+/** A response that the search must explain, with the operations in flight when it arrived. */
 interface Return<Input, Output> {
   readonly item: Item<Input, Output>;
   readonly pending: readonly Item<Input, Output>[];
 }
 
-/** How far an attempt has come. */
+/** A node of the search tree: a partial linearization and the resulting model state. */
 interface Configuration<State, Input, Output> {
-  /** Returns explained so far. */
+  /** Number of responses that the partial linearization explains. */
   readonly at: number;
   readonly state: State;
   /** Id of the state's key. */
   readonly stateId: number;
-  /** Bits of answered operations that are in the order, though their answers are still to come. */
+  /** Bit mask of operations that are already linearized but return later in the history. */
   readonly known: bigint;
-  /** Bits of operations without an answer that are in the order. */
+  /** Bit mask of linearized operations whose outcome is unknown. */
   readonly unknown: bigint;
   readonly placed: Item<Input, Output> | null;
   readonly parent: Configuration<State, Input, Output> | null;
@@ -107,9 +117,9 @@ class Search<State, Input, Output> {
   readonly #returns: readonly Return<Input, Output>[];
   readonly #configurationsMax: number;
   readonly #stateIds = new Map<string, number>();
-  /** The ids once more, for states that are objects: most steps leave the state as it is, and keys cost time. */
+  /** Caches state ids by object identity. Most steps leave the state unchanged, and keys are slow to compute. */
   readonly #objectIds = new WeakMap<object, number>();
-  /** What was looked at, as sets of unknown operations in use: see #isNew. */
+  /** Visited configurations, each with the masks of unknown-outcome operations it used. See `#isNew`. */
   readonly #seen = new Map<string, bigint[]>();
 
   constructor(
@@ -149,8 +159,8 @@ class Search<State, Input, Output> {
   }
 
   /**
-   * Puts every read into the order that is under way and fits here: it can never stand better. Without this, every set of
-   * the reads under way would be a configuration of its own.
+   * Greedily linearizes every pending read that matches the current state, since delaying it never helps. Otherwise
+   * every subset of the pending reads would be a separate configuration.
    */
   #withReads(from: Configuration<State, Input, Output>): Configuration<State, Input, Output> {
     let here = from;
@@ -169,7 +179,9 @@ class Search<State, Input, Output> {
     return here;
   }
 
-  /** Every operation that may come next, the one whose answer is due as the last: it is tried first. */
+  /**
+   * Returns the successor configurations. The one for the operation that returns next is last, so it is popped first.
+   */
   #next(here: Configuration<State, Input, Output>): Configuration<State, Input, Output>[] {
     const { item: due, pending } = this.#returns[here.at] as Return<Input, Output>;
     const out: Configuration<State, Input, Output>[] = [];
@@ -177,7 +189,7 @@ class Search<State, Input, Output> {
     for (const item of pending) {
       if ((item.bit & (item.unknown ? here.unknown : here.known)) !== 0n) continue;
       if (item.unknown) {
-        // The one invoked first stands for all that are equal: whoever could use another could use it.
+        // Of operations with the same effect, try only the earliest: it can replace any of the others.
         if (tried.has(item.effect)) continue;
         tried.add(item.effect);
       }
@@ -185,7 +197,7 @@ class Search<State, Input, Output> {
       const state = this.#model.step(here.state, input, completed?.output);
       if (state === null) continue;
       const stateId = this.#stateId(state);
-      // An unknown operation without effect explains nothing; it may as well never have happened.
+      // Skip an operation with an unknown outcome that changes nothing: it cannot explain any response.
       if (item.unknown && stateId === here.stateId) continue;
       const moved = { ...here, state, stateId, placed: item, parent: here };
       if (item.unknown) out.push({ ...moved, unknown: here.unknown | item.bit });
@@ -194,7 +206,7 @@ class Search<State, Input, Output> {
     return out;
   }
 
-  /** Goes over the answers that are explained already. */
+  /** Advances past the responses whose operations are already linearized. */
   #advance(
     here: Configuration<State, Input, Output>,
     explains: boolean,
@@ -210,8 +222,8 @@ class Search<State, Input, Output> {
   }
 
   /**
-   * False for a configuration that can reach nothing new: one like it was looked at that had used the same unknown operations
-   * or fewer. What it could still do, the other could do, for unknown operations may always be left out.
+   * Returns false if an equivalent configuration was visited that used a subset of this one's unknown-outcome
+   * operations. Such operations can always be omitted, so this configuration can reach nothing new.
    */
   #isNew({ at, stateId, known, unknown }: Configuration<State, Input, Output>): boolean {
     const key = `${at} ${stateId} ${known}`;
@@ -249,7 +261,10 @@ class Search<State, Input, Output> {
   }
 }
 
-/** All answers in the order of time. Of two at the same moment, calls come before answers: they may have overlapped. */
+/**
+ * Returns all responses in time order. On a tie, invocations precede responses, because the operations may have
+ * overlapped.
+ */
 function returnsOf<Input, Output>(
   operations: readonly Operation<Input, Output>[],
   effectOf: (input: Input) => string,
@@ -282,7 +297,7 @@ function returnsOf<Input, Output>(
     const item = items.get(answer) as Item<Input, Output>;
     known.delete(item);
     free.push(item.bit);
-    // Those without an answer are tried last, the one that is due first: see #next.
+    // `#next` relies on this order to try the returning operation first and unknown outcomes last.
     return { item, pending: [...unknown, ...known, item] };
   });
 }

@@ -1,23 +1,23 @@
 import type { Action, Call } from "./history.ts";
 
-// What clients can tell for certain of acknowledged writes that are missing at the end (lost), and of writes that took effect
-// more than once (doubled). The models judge the same and more; this counts, and names what is gone.
+// Finds acknowledged writes that are provably lost, and writes that were applied more than once. The linearizability
+// models also detect both, but this module counts and names the affected writes.
 
 /** One field of a node's record; null while the node is not registered. */
 type Value = string | number | null;
 
-/** What became of one field of one node: who wrote what, and what linearizable reads showed. */
+/** The writes and linearizable reads of one field of one node. */
 interface Field {
   readonly writes: readonly { readonly call: Call; readonly value: Value }[];
   readonly looks: readonly { readonly call: Call; readonly value: Value }[];
 }
 
-/** Acknowledged writes that are certainly missing from what the last linearizable reads show, in words. */
+/** Describes each acknowledged write that is provably missing from the final linearizable reads. */
 export function lostWrites(calls: readonly Call[]): string[] {
   return [...lostZones(calls), ...[...fieldsOf(calls)].flatMap(([name, field]) => lostValues(name, field))];
 }
 
-/** Writes that certainly took effect more than once, in words. */
+/** Describes each write that provably took effect more than once. */
 export function doubledWrites(calls: readonly Call[]): string[] {
   return [
     ...doubledZones(calls),
@@ -29,7 +29,10 @@ export function isAcknowledged({ outcome }: Call): boolean {
   return outcome.type === "answered" && outcome.result.type !== "error";
 }
 
-/** Acknowledged creates that the last linearizable list lacks although nobody tried to delete them, and deletes it lacks. */
+/**
+ * Returns acknowledged zone creations and deletions that the final linearizable read does not reflect. Ignores the
+ * creation of a zone that a client may have deleted.
+ */
 function lostZones(calls: readonly Call[]): string[] {
   const last = calls
     .filter(({ read, action }) => read?.consistency === "linearizable" && action.type === "read_zones")
@@ -51,7 +54,10 @@ function lostZones(calls: readonly Call[]): string[] {
     });
 }
 
-/** Ids that two creates were given, and creates refused for a name that only they had asked for: they met themselves. */
+/**
+ * Finds zone ids assigned twice, and creations rejected for a name that no other call used, which must have conflicted
+ * with their own retry.
+ */
 function doubledZones(calls: readonly Call[]): string[] {
   const creates = calls.filter(({ action }) => action.type === "create_zone");
   const ids = creates.flatMap(({ outcome }) =>
@@ -90,8 +96,8 @@ function fieldsOf(calls: readonly Call[]): Map<string, Field> {
 }
 
 /**
- * The newest acknowledged writes of a field, when the last look shows what only older writes can have made. A write that was
- * replaced by another acknowledged one is not missed: nobody can tell.
+ * Returns a field's newest acknowledged writes if the final read shows a value that only older writes produced. The
+ * loss of a write that another acknowledged write overwrote is undetectable.
  */
 function lostValues(name: string, { writes, looks }: Field): string[] {
   const last = looks.at(-1);
@@ -111,8 +117,8 @@ function lostValues(name: string, { writes, looks }: Field): string[] {
 }
 
 /**
- * A uri is written once. Seen by one read, gone in a later one, back in a third: it was written again. Unless the third read
- * is itself an old one, which its index tells.
+ * Finds URIs that are read, disappear and then reappear. Each URI is written once, so its write was applied twice.
+ * Reads whose index shows them to be stale are ignored.
  */
 function doubledValues(name: string, { looks }: Field): string[] {
   const before = (call: Call, value: Value, is: boolean): Call[] =>
@@ -128,7 +134,7 @@ function doubledValues(name: string, { looks }: Field): string[] {
   return [...new Set(back.map(({ value }) => `${name}: ${value}`))];
 }
 
-/** Undefined when the action leaves the field as it is. */
+/** Returns the value that the action writes to the field, or undefined if it leaves the field unchanged. */
 function valueWritten(field: "uri" | "zone", action: Action): Value | undefined {
   switch (action.type) {
     case "register_node":
@@ -147,7 +153,7 @@ function valueWritten(field: "uri" | "zone", action: Action): Value | undefined 
   }
 }
 
-/** What a linearizable read showed; undefined when it is none. */
+/** Returns the field's value in a linearizable read, or undefined for any other call. */
 function valueSeen(field: "uri" | "zone", { read, outcome }: Call): Value | undefined {
   if (read?.consistency !== "linearizable" || outcome.type !== "answered") return undefined;
   const { result } = outcome;

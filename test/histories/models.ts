@@ -3,22 +3,21 @@ import { isDeepStrictEqual } from "node:util";
 import type { Action, Result } from "./history.ts";
 import type { Model } from "./linearize.ts";
 
-// What the registry promises, told once more in a few lines and without the code under test. Each model sees some of the
-// actions only: the narrower, the cheaper to judge and the clearer when it fails.
+// Sequential models of the registry, independent of the code under test. Each covers only some actions, because a
+// narrow model is cheaper to check and its failures are clearer.
 
 type RegistryModel<State extends object | string | number> = Model<State, Action, Result>;
 
-/** What may happen now: an answer and what follows from it. An action with an unknown outcome has the first one. */
+/** The allowed results of an action, each with the next state. An unknown outcome takes the first. */
 type Possible<State> = readonly (readonly [result: Result, next: State])[];
 
 interface Zones {
-  /** The id of the next zone: dense from 1, never given twice. */
+  /** Id of the next zone. Ids are consecutive from 1 and never reused. */
   readonly next: number;
-  /** Names by id, in the order of ids. */
+  /** Zone names by id, in ascending id order. */
   readonly names: ReadonlyMap<number, string>;
 }
 
-/** A node's record. */
 type Node = { readonly zone: number; readonly uri: string } | "unregistered";
 
 interface Placement {
@@ -29,7 +28,7 @@ interface Placement {
 
 const DONE: Result = { type: "done" };
 
-/** Zone ids as a counter: each create takes the next one, so a create that began after another was answered has a larger id. */
+/** Models zone ids as a counter: a creation that starts after another has completed gets a larger id. */
 export const counterModel: RegistryModel<number> = {
   init: 0,
   step: (last, action, result) => {
@@ -42,7 +41,7 @@ export const counterModel: RegistryModel<number> = {
   describe,
 };
 
-/** Zones by themselves: names are unique, lists are exact. Whether a zone is in use is not judged here. */
+/** Models zones alone: names are unique and listings exact. Does not check whether a zone is in use. */
 export const zonesModel: RegistryModel<Zones> = {
   init: { next: 1, names: new Map() },
   step: (zones, action, result) => {
@@ -57,7 +56,7 @@ export const zonesModel: RegistryModel<Zones> = {
   describe,
 };
 
-/** One node's record: a register that holds nothing while the node is not registered. Whether zones exist is not judged here. */
+/** Models a node's record as a register, empty while unregistered. Does not check that zones exist. */
 export const nodeModel: RegistryModel<Node> = {
   init: "unregistered",
   step: (node, action, result) => choose(nodeAfter(node, action), result),
@@ -66,7 +65,7 @@ export const nodeModel: RegistryModel<Node> = {
   describe,
 };
 
-/** Zones and the nodes in them: no zone with a node is ever deleted, no node gets into a zone that is not there. */
+/** Models zones with their nodes: a zone in use is never deleted, and no node enters a missing zone. */
 export const placementModel: RegistryModel<Placement> = {
   init: { zones: zonesModel.init, nodes: new Map() },
   step: (placement, action, result) => choose(placementAfter(placement, action), result),
@@ -79,7 +78,7 @@ export const placementModel: RegistryModel<Placement> = {
   describe,
 };
 
-/** A refusal changes nothing either. */
+/** Returns true for reads and for rejected writes, since neither changes the state. */
 function isRead({ type }: Action, result: Result): boolean {
   return type === "read_zones" || type === "read_node" || result.type === "error";
 }
@@ -180,14 +179,14 @@ function refusal(error: string): Result {
   return { type: "error", error };
 }
 
-/** Most comparisons are of one list with many states that it does not fit. */
+/** Compares results, with a fast path for the most common case: zone lists that differ. */
 function sameResult(a: Result, b: Result): boolean {
   if (a.type !== "zones" || b.type !== "zones") return isDeepStrictEqual(a, b);
   if (a.zones.length !== b.zones.length) return false;
   return a.zones.every(({ id, name }, place) => b.zones[place]?.id === id && b.zones[place].name === name);
 }
 
-/** One list for each state: lists are asked for far more often than zones change. */
+/** Caches the zone list per state, because lists are read far more often than zones change. */
 const lists = new WeakMap<Zones, { id: number; name: string }[]>();
 
 function listOf(zones: Zones): { id: number; name: string }[] {

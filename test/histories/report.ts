@@ -1,25 +1,25 @@
 import { appendFile, mkdir } from "node:fs/promises";
 import { dirname } from "node:path";
 
-/** What one run of real agents under faults came to. One JSON line each; tools read it, so fields are only ever added. */
+/** Result of one fault-injection run, stored as a JSON line. Tools read it, so fields may only be added. */
 export interface RunResult {
-  /** What was done to the agents, in a few words. */
+  /** Short description of the injected faults. */
   readonly scenario: string;
-  /** Seed of the clients' choices; null where nothing was drawn. */
+  /** Seed of the clients' random choices, or null if the run uses no randomness. */
   readonly seed: number | null;
-  /** Writes that were answered with success. */
+  /** Number of writes that succeeded. */
   readonly acknowledged: number;
-  /** Writes that certainly had no effect for want of a majority. */
+  /** Number of writes rejected without effect for lack of a quorum. */
   readonly refused: number;
-  /** Writes of which the client does not know whether they took effect. */
+  /** Number of writes whose outcome is unknown to the client. */
   readonly unknown: number;
   /** Acknowledged writes that are missing afterwards. */
   readonly lost: number;
   /** Writes that took effect more than once. */
   readonly doubled: number;
-  /** Longest time in which no write was acknowledged although clients tried. Milliseconds. */
+  /** Longest period in which clients attempted writes but none was acknowledged. */
   readonly unavailable_ms: number;
-  /** Anything else worth telling: how many agents, how many operations, what a judge found. */
+  /** Free-form details, such as the number of agents and operations, or the checker's findings. */
   readonly notes: string;
 }
 
@@ -28,6 +28,6 @@ export async function appendResult(result: RunResult): Promise<void> {
   const path = process.env["MUSTER_RESULTS"];
   if (path === undefined || path === "") return;
   await mkdir(dirname(path), { recursive: true });
-  // One call for the whole line: lines of test files that run side by side do not mix.
+  // Append the line in one call so that output from parallel test files does not interleave.
   await appendFile(path, `${JSON.stringify(result)}\n`);
 }

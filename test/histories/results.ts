@@ -5,8 +5,8 @@ import { parseArgs } from "node:util";
 
 import type { RunResult } from "#test/histories/report.ts";
 
-// `npm run results`: real agents under real faults, all scenarios, and what came of them: docs/results/faults.jsonl for tools,
-// faults.md for people. `npm run results -- --short` takes the short set. Ends with an error when a scenario failed.
+// `npm run results`: runs all fault-injection scenarios on real agents and writes docs/results/faults.jsonl and
+// faults.md. `npm run results -- --short` runs the short set. Exits with an error if a scenario fails.
 
 const { values } = parseArgs({ options: { short: { type: "boolean" }, help: { type: "boolean" } } });
 if (values.help === true) {

@@ -1,16 +1,16 @@
 import type { Call } from "./history.ts";
 
-/** A call that was answered, with the index of its answer. */
+/** A completed call with the log index of its response. */
 interface Indexed {
   readonly call: Call;
   readonly index: number;
 }
 
 /**
- * What X-Muster-Index promises, checked on every answer:
- * - an agent never goes back, as long as it lives: calls one after the other, from whomever, see indexes that do not fall;
- * - a read with min_index shows that index at least;
- * - a linearizable read is no older than anything that anybody was shown before it began, by whichever agent.
+ * Checks the `X-Muster-Index` guarantees on every response:
+ * - within one process lifetime, an agent's indexes never decrease, across all clients;
+ * - a read with `min_index` returns at least that index;
+ * - a linearizable read is no older than any response, from any agent, that preceded it.
  */
 export function brokenIndexes(calls: readonly Call[]): string[] {
   const answered = calls.flatMap((call): Indexed[] => {
@@ -33,7 +33,7 @@ export function brokenIndexes(calls: readonly Call[]): string[] {
   ];
 }
 
-/** The newest answer that had come before this call began, if the call's own is older. */
+/** Returns the highest-index response received before the call started, if the call's own index is lower. */
 function fallsBehind({ call, index }: Indexed, others: readonly Indexed[]): Indexed[] {
   let newest: Indexed | null = null;
   for (const other of others) {

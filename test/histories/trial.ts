@@ -6,27 +6,27 @@ import type { Wish } from "./attempt.ts";
 import { HOME, type Clients } from "./clients.ts";
 import type { Action, Call } from "./history.ts";
 
-/** Reads of each kind asked of an agent just before it wakes up. */
+/** Number of reads of each kind sent to a paused agent just before it resumes. */
 const PROBES = 4;
-/** Until they are in its sockets. Milliseconds. */
+/** Time for the probe requests to reach the paused agent's sockets. */
 const PROBES_MS = 100;
-/** Longer than an agent waits for another (2 s): what a stopped one had under way is sent again when it wakes up. */
+/** Minimum pause. It exceeds the 2 s timeout between agents, so a resumed agent resends its pending requests. */
 const STOPPED_MS_MIN = 2500;
-/** Writes under way at the moment of a fault, beside those of the clients. */
+/** Number of extra writes in flight when a fault is injected, in addition to the regular clients'. */
 const CONTESTED = 8;
-/** How long clients wait for a leader that nobody follows. Milliseconds: shorter than it takes to step down. */
+/** Client timeout at an isolated leader. It is shorter than the time the leader takes to step down. */
 const IMPATIENT_MS = 400;
-/** Writes that clients give up, or are told of, at a leader that nobody follows. */
+/** Number of write attempts that must finish or time out at an isolated leader. */
 const ALONE_WRITES = 12;
-/** Acknowledged writes between two changes of leader on purpose. */
+/** Acknowledged writes between two leadership transfers. */
 const HAND_OVER_WRITES = 5;
 
-/** Writes that meet. `over` begins no more of them, and resolves with the last answer. */
+/** A running stream of conflicting writes. `stop` starts no more and resolves after the last response. */
 interface Contest {
   over(): Promise<void>;
 }
 
-/** What a test does to the agents while clients go on. */
+/** Injects faults into agents while the clients keep running. */
 export class Trial {
   readonly #agents: readonly AgentProcess[];
   readonly #clients: Clients;
@@ -43,13 +43,13 @@ export class Trial {
     this.#nodes = nodes;
   }
 
-  /** Waits for that many more acknowledged writes. */
+  /** Waits until `writes` more writes are acknowledged. */
   async progress(writes: number): Promise<void> {
     const goal = this.#clients.acknowledged + writes;
     await this.#until(`${writes} more writes are acknowledged`, () => this.#clients.acknowledged >= goal);
   }
 
-  /** The one whom all name that run: a view may be old. */
+  /** Waits until all available agents name the same leader, because a single agent's view may be stale. */
   async leader(): Promise<AgentProcess> {
     let named: AgentProcess[] = [];
     await this.#up().until("all name the same leader", async () => {
@@ -64,7 +64,7 @@ export class Trial {
     return this.#agents.find((agent) => agent !== leader) as AgentProcess;
   }
 
-  /** Kill -9 with writes under way; writes go on without it; then it comes back. */
+  /** Kills the agent with writes in flight, waits for more writes to succeed, then restarts it. */
   async kill(agent: AgentProcess, writes: number): Promise<void> {
     const contest = await this.#contest();
     this.#clients.away(agent);
@@ -76,8 +76,8 @@ export class Trial {
   }
 
   /**
-   * Stops them with writes under way while others write on. The first that they do when they wake up is to answer reads: an old
-   * leader knows least in that moment, and a follower knows least of what became of its writes.
+   * Pauses the agents with writes in flight while the others continue. On resuming they immediately serve reads, when a
+   * former leader's state is most stale and a follower has not yet received the outcome of its writes.
    */
   async stop(agents: readonly AgentProcess[], writes: number): Promise<void> {
     const contest = await this.#contest();
@@ -85,9 +85,9 @@ export class Trial {
   }
 
   /**
-   * The leader is stopped; the others die, come back and elect another. Nothing that it finds in its sockets when it wakes up
-   * tells it so: it leads on, as far as it knows, until it has met the others anew. Nothing is under way when it is stopped:
-   * in the middle of a write to its disk it would find, when it wakes up, that its disk is too slow for a leader.
+   * Pauses the leader while the other agents restart and elect a new one. Its sockets hold no sign of the election, so
+   * it resumes as a stale leader until it reconnects. Requests are drained first: paused during a disk write, it would
+   * consider its disk too slow to lead.
    */
   async depose(leader: AgentProcess, writes: number): Promise<void> {
     for (const agent of this.#agents) this.#clients.away(agent);
@@ -101,8 +101,8 @@ export class Trial {
   }
 
   /**
-   * Nobody hears the leader any more, and clients write at it; then all die, and the others come back before it does. Agents
-   * that were only stopped would still find its messages in their sockets.
+   * Pauses the followers while clients write to the leader, then kills all agents and restarts the followers first.
+   * Followers that were only paused would still read the leader's messages from their sockets.
    */
   async outvote(leader: AgentProcess, writes: number): Promise<void> {
     const others = this.#agents.filter((agent) => agent !== leader);
@@ -121,7 +121,7 @@ export class Trial {
     await this.#restart(leader);
   }
 
-  /** Leadership goes from hand to hand: writes under way are sent again to the next leader, though the last one took them. */
+  /** Transfers leadership repeatedly, so writes that one leader already accepted are resent to the next. */
   async handOver(times: number): Promise<void> {
     const contest = await this.#contest();
     for (let time = 0; time < times; time += 1) {
@@ -132,7 +132,7 @@ export class Trial {
     await contest.over();
   }
 
-  /** Everything that clients were told must now be there, whoever is asked. */
+  /** Stops the clients and records final linearizable reads at every agent, which must show all acknowledged writes. */
   async finish(): Promise<void> {
     await this.#clients.stop();
     for (const agent of this.#agents) {
@@ -176,8 +176,9 @@ export class Trial {
   }
 
   /**
-   * Many register and unregister the same node at once, at all agents and without keys. One that took effect twice would show:
-   * between two registrations there is always an unregistration. Resolves once they are at it; they go on until it is over.
+   * Starts writers on all agents that register and unregister the same node without idempotency keys. Successful
+   * registrations and unregistrations must alternate, so a duplicated write is detectable. Resolves once the writers
+   * are running.
    */
   async #contest(): Promise<Contest> {
     const present = this.#present();
@@ -211,7 +212,10 @@ export class Trial {
     return { action, read: null, key: null };
   }
 
-  /** Not earlier than it wakes up: it would spend that moment on whoever has gone away meanwhile. */
+  /**
+   * Sends reads to a paused agent. Call it just before resuming, or the agent would spend its first moments on requests
+   * that have timed out.
+   */
   #probes(agent: AgentProcess): Promise<Call>[] {
     const known: Wish = {
       ...readNode(this.#nodes[0]),

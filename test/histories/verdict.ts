@@ -7,18 +7,18 @@ import type { RunResult } from "./report.ts";
 import { brokenIndexes } from "./sessions.ts";
 import { brokenViews } from "./visible.ts";
 
-/** Of each kind of broken promise so many are told. */
+/** Maximum number of violations reported per kind. */
 const TOLD_MAX = 5;
 
 interface Judgement {
-  /** Each promise that was broken, for people; empty when all held. A search that gave up counts as a problem. */
+  /** Descriptions of the violated guarantees, empty if all held. An inconclusive search also counts. */
   readonly problems: readonly string[];
   readonly result: RunResult;
 }
 
 /**
- * Judges what clients saw: writes and linearizable reads by models of the registry, all reads by what indexes promise and
- * what may be visible, and what is there at the end by what was acknowledged.
+ * Checks a client history: writes and linearizable reads against the registry models, all reads against the index and
+ * visibility guarantees, and the final state against the acknowledged writes.
  */
 export function judge({ scenario, seed, calls }: History): Judgement {
   const lost = lostWrites(calls);
@@ -87,7 +87,7 @@ function broken<State>(
   }
 }
 
-/** What certainly had no effect is left out, and so is a read without an answer. */
+/** Converts a call for the checker, omitting calls without effect and reads without a response. */
 function toOperation(call: Call): Operation<Action, Result>[] {
   const { client, agent, action, read, invoked_ms, ended_ms, outcome } = call;
   const operation = { who: `client ${client} at ${agent}`, input: action, invokedMs: invoked_ms };
@@ -97,12 +97,12 @@ function toOperation(call: Call): Operation<Action, Result>[] {
   return outcome.type === "unknown" && read === null ? [{ ...operation, completed: null }] : [];
 }
 
-/** A create that was refused by its name takes no id. */
+/** A zone creation that is rejected for a duplicate name consumes no id. */
 function isCount({ completed }: Operation<Action, Result>): boolean {
   return completed === null || completed.output.type === "id";
 }
 
-/** Uris are judged with their node; here they would only cost time. */
+/** Clears the URI, which the per-node model checks and which would only slow down the placement check. */
 function withoutUri(operation: Operation<Action, Result>): Operation<Action, Result> {
   const { completed } = operation;
   if (completed?.output.type !== "node" || completed.output.node === null) return operation;
@@ -110,12 +110,12 @@ function withoutUri(operation: Operation<Action, Result>): Operation<Action, Res
   return { ...operation, completed: { ...completed, output: { type: "node", node } } };
 }
 
-/** An agent answered 500, or what no client should be answered. */
+/** Returns whether the agent sent a 500 or another response that no client should receive. */
 function isDefect({ outcome }: Call): boolean {
   return outcome.type === "unknown" && outcome.reason.startsWith("unexpected");
 }
 
-/** Longest time between two acknowledged writes, one after the other. Milliseconds. */
+/** Returns the longest interval between two consecutive acknowledged writes. */
 function longestGapMs(acknowledged: readonly Call[]): number {
   const moments = acknowledged.map(({ ended_ms }) => ended_ms).toSorted((a, b) => a - b);
   return Math.round(Math.max(0, ...moments.map((moment, place) => moment - (moments[place - 1] ?? moment))));

@@ -1,15 +1,15 @@
 import type { Call } from "./history.ts";
 
-/** A write of a value that no other write has. */
+/** A write of a unique value. */
 interface Write {
   readonly invokedMs: number;
-  /** Infinity when no answer came. */
+  /** Completion time of the write, or Infinity if it was not acknowledged. */
   readonly endedMs: number;
-  /** From this index on it can be read; Infinity when unknown. */
+  /** Log index from which the write is visible, or Infinity if unknown. */
   readonly index: number;
 }
 
-/** A read that was answered. */
+/** A completed read and the value it returned. */
 interface Look<T> {
   readonly agent: string;
   readonly invokedMs: number;
@@ -20,11 +20,11 @@ interface Look<T> {
 }
 
 /**
- * What reads of any consistency may show, checked on every answer. Values (uris, names of zones) are written once, so each
- * tells which write it came from.
- * - Nothing that nobody wrote, or that was written only afterwards.
- * - At or after the index that a write was answered with, nothing that the write replaced.
- * - At one agent, as long as it lives, never an older value after a newer one; and a zone that was gone stays gone.
+ * Checks the guarantees of reads at any consistency level. Each value (URI or zone name) is written once and so
+ * identifies its write.
+ * - A read never returns a value that has not been written yet.
+ * - A read at or after a write's index never returns the value that the write replaced.
+ * - Within one process lifetime, an agent never reverts to an older value or a deleted zone.
  */
 export function brokenViews(calls: readonly Call[]): string[] {
   return [...brokenUris(calls), ...brokenLists(calls)];
@@ -111,7 +111,7 @@ function brokenLists(calls: readonly Call[]): string[] {
   return out;
 }
 
-/** Zones that were missing below the highest id in one list of an agent, and are in a later one. */
+/** Finds zones that an agent lists after an earlier listing omitted them but included a higher id. */
 function returning(looks: readonly Look<ReadonlyMap<number, string>>[]): string[] {
   const highest = new Map(looks.map((look) => [look, Math.max(0, ...look.saw.keys())]));
   return looks.flatMap((look) => {

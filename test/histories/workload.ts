@@ -3,20 +3,20 @@ import type { Prng } from "#shared/lib/prng.ts";
 import type { Wish } from "./attempt.ts";
 import type { Action } from "./history.ts";
 
-/** What a client knows when it decides what to do next. */
+/** The state from which a client chooses its next request. */
 interface Knowledge {
   readonly client: number;
-  /** How many things it has done: makes names and values that nobody else uses. */
+  /** The client's request counter, used to generate unique names and values. */
   readonly count: number;
-  /** Newest index it was shown. */
+  /** Highest log index that the client has seen. */
   readonly index: number;
-  /** Zones that clients play with; never empty. */
+  /** Ids of the zones that clients operate on. Never empty. */
   readonly zones: readonly number[];
-  /** Nodes that clients play with. The first one is registered and stays so: a register that is always there. */
+  /** The nodes that clients operate on. The first always stays registered. */
   readonly nodes: readonly [string, ...string[]];
 }
 
-/** Of a hundred choices. */
+/** Probability of each action, in percent. */
 const CHANCES: readonly (readonly [number, Action["type"], "write" | "linearizable" | "any"])[] = [
   [12, "create_zone", "write"],
   [12, "delete_zone", "write"],
@@ -31,7 +31,10 @@ const CHANCES: readonly (readonly [number, Action["type"], "write" | "linearizab
 ];
 const ALL = CHANCES.reduce((sum, [weight]) => sum + weight, 0);
 
-/** The next thing a client does. Half the writes carry a key; a third of the plain reads ask for what the client has seen. */
+/**
+ * Picks a client's next request. Half the writes have an idempotency key, and about a third of the non-linearizable
+ * reads set `min_index` to the client's latest index.
+ */
 export function draw(prng: Prng, known: Knowledge): Wish {
   const [type, how] = drawType(prng);
   const action = drawAction(prng, type, known);

@@ -4,13 +4,13 @@ import { expect, test, vi } from "vitest";
 
 import { Bed } from "./bed.ts";
 
-/** An interface of a host, as Node tells it. */
+/** Builds a network interface entry in the format of `os.networkInterfaces()`. */
 function on(address: string): os.NetworkInterfaceInfo {
   const common = { address, netmask: "", mac: "00:00:00:00:00:00", internal: false, cidr: null };
   return address.includes(":") ? { ...common, family: "IPv6", scopeid: 0 } : { ...common, family: "IPv4" };
 }
 
-test("a host tells its public addresses to others, of both families", async () => {
+test("advertises IPv4 and IPv6 addresses except loopback and link-local ones", async () => {
   const interfaces = vi.spyOn(os, "networkInterfaces");
   try {
     await using bed = new Bed();
@@ -32,7 +32,7 @@ test("a host tells its public addresses to others, of both families", async () =
   }
 });
 
-test("an IPv6 address that the host does not have is refused, also beside one on IPv4 that works", async () => {
+test("fails to start on an unassigned IPv6 address even if the IPv4 listener works", async () => {
   await using bed = new Bed();
   const elsewhere = { address: "2001:db8::dead", port: 0 };
   const listen = [{ address: "127.0.0.1", port: 0 }, elsewhere];

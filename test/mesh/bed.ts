@@ -13,7 +13,7 @@ import { RecordingLog } from "#test/support/recording-log.ts";
 
 export const CLUSTER = { clusterId: "test-cluster", incarnation: 1 } as const;
 
-/** Its waits are a hundred times shorter than asked for; all else is as it is. */
+/** System clock whose sleeps are 100 times shorter than requested. */
 export class HastyClock extends SystemClock {
   override sleep(ms: number, signal?: AbortSignal): Promise<void> {
     return super.sleep(ms / 100, signal);
@@ -25,20 +25,20 @@ export async function newIdentity(): Promise<MeshIdentity> {
   return { peerId: peerIdFromPrivateKey(privateKey).toString(), privateKey };
 }
 
-/** Two identities of which the first has the smaller peer id: it judges the pair. */
+/** Returns two identities sorted by peer id. The smaller id arbitrates between duplicate connections. */
 export async function orderedIdentities(): Promise<readonly [MeshIdentity, MeshIdentity]> {
   const [one, two] = [await newIdentity(), await newIdentity()];
   return one.peerId < two.peerId ? [one, two] : [two, one];
 }
 
-/** A mesh on loopback with what it said and what it saw. */
+/** A mesh on loopback with its recorded log and peer events. */
 export interface Node {
   readonly mesh: Mesh;
   readonly log: RecordingLog;
   readonly events: PeerEvent[];
 }
 
-/** Real meshes on 127.0.0.x in this process; all are closed with the bed. */
+/** Runs real meshes on 127.0.0.x in this process and closes them on disposal. */
 export class Bed implements AsyncDisposable {
   readonly nodes: Node[] = [];
 
@@ -77,14 +77,14 @@ export function addressOf(mesh: Mesh): PeerAddresses {
   return { peer: mesh.self, meshAddrs: mesh.listenAddrs() };
 }
 
-/** Makes them all members of one cluster, in one turn: everyone dials everyone at once. */
+/** Adds all nodes to one cluster in a single tick, so that they dial each other simultaneously. */
 export function unite(nodes: readonly Node[]): void {
   const members = nodes.map(({ mesh }) => addressOf(mesh));
   for (const { mesh } of nodes) mesh.setCluster(CLUSTER);
   for (const { mesh } of nodes) mesh.setMembers(members);
 }
 
-/** Waits until something holds. For what has no event to wait for; the test's own deadline ends it. */
+/** Polls a condition that has no event to await. Only the test timeout limits the wait. */
 export async function until(holds: () => boolean | Promise<boolean>): Promise<void> {
   while (!(await holds())) await sleep(5);
 }
@@ -93,7 +93,7 @@ export async function untilMeshed(nodes: readonly Node[]): Promise<void> {
   await until(() => nodes.every(({ mesh }) => mesh.connected().length === nodes.length - 1));
 }
 
-/** TCP connections that the kernel knows as accepted by these meshes. */
+/** Counts the established TCP connections that these meshes accepted, according to the kernel. */
 export async function acceptedConnections(nodes: readonly Node[]): Promise<number> {
   const ports = new Set(
     nodes.flatMap(({ mesh }) => mesh.listenAddrs().map((address) => Number(address.split("/")[4]))),

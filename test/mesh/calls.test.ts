@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 
 import { acceptedConnections, Bed, unite, until, untilMeshed } from "./bed.ts";
 
-/** Counts the connections that servers of this process accept, by Node's own word. */
+/** Counts the connections accepted by servers in this process, using Node's diagnostics channel. */
 function countAccepted(): Disposable & { readonly count: number } {
   let count = 0;
   const add = (): void => void (count += 1);
@@ -16,8 +16,8 @@ function countAccepted(): Disposable & { readonly count: number } {
   };
 }
 
-// Would both sides of each pair call at once, there were two for each link.
-test("agents that all come at once open hardly more connections than they keep, and so they do after a cut", async () => {
+// If both peers of each pair dialed simultaneously, there would be two connections per link.
+test("agents that connect or reconnect simultaneously open few redundant connections", async () => {
   const AGENTS = 10;
   const LINKS = (AGENTS * (AGENTS - 1)) / 2;
   await using bed = new Bed();

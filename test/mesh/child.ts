@@ -5,7 +5,8 @@ import type { PeerAddresses } from "#agent/ports/transport.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { CLUSTER } from "./bed.ts";
 
-// One mesh in a process of its own, to be killed: node child.ts DIR ADDRESS PORT. Prints its address; is told of its members.
+// Runs one mesh in a child process that tests can kill. Sends its address and receives the member list over IPC.
+// Usage: node child.ts DIR ADDRESS PORT
 const [, , dir = "", address = "", port] = process.argv;
 const identity = await loadIdentity(dir);
 const mesh = new Mesh(

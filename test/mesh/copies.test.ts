@@ -16,7 +16,7 @@ import { RecordingLog } from "#test/support/recording-log.ts";
 import { scram } from "#test/unit/agent/bootstrap/fake-host.ts";
 import { history, PASSWORD } from "#test/unit/agent/bootstrap/lost-cluster.ts";
 
-test("a member fetches another member's copy over the real mesh, piece by piece, and their link stays", async () => {
+test("a member fetches another's registry copy in chunks without dropping their link", async () => {
   await using bed = new Bed();
   const asker = await bed.add();
   const holder = await bed.add();
@@ -84,7 +84,7 @@ test("a member fetches another member's copy over the real mesh, piece by piece,
   expect(fetched.zones).toEqual(state.zones);
   expect(fetched.fingerprint.sum).toBe(state.fingerprint.sum);
   expect(conversations).toBe(1);
-  expect(frames).toBeGreaterThan(5); // Reply, challenge, head, and several full pieces.
+  expect(frames).toBeGreaterThan(5); // The frames are a reply, a challenge, a header and several full chunks.
   expect(asker.mesh.connected()).toEqual([holder.mesh.self]);
   expect(asker.events.map(({ type }) => type)).toEqual(["up"]);
   expect(holder.events.map(({ type }) => type)).toEqual(["up"]);

@@ -41,7 +41,7 @@ class Child implements AsyncDisposable {
   }
 }
 
-test("a killed agent is missed at once, and found again when it is back, here or elsewhere", async () => {
+test("detects a killed agent immediately and reconnects at its old or a new address", async () => {
   const dir = await mkdtemp(join(tmpdir(), "muster-mesh-"));
   await using bed = new Bed();
   const { mesh, events } = await bed.add();
@@ -58,7 +58,7 @@ test("a killed agent is missed at once, and found again when it is back, here or
     await connected(0);
     await failed;
     expect(events[1]).toMatchObject({ type: "down", peer: first.address.peer });
-    // Back at its old place: we find it, it knows nobody's address.
+    // The peer restarts at its old address without any member addresses, so this mesh must dial it.
     const [, , host, , port] = first.address.meshAddrs[0]?.split("/") ?? [];
     await using second = await Child.start(dir, host, port);
     expect(second.address.peer).toBe(first.address.peer);
@@ -66,12 +66,12 @@ test("a killed agent is missed at once, and found again when it is back, here or
     await connected(1);
     await second.kill();
     await connected(0);
-    // Back elsewhere: it finds us.
+    // The peer restarts at a new address and dials this mesh.
     await using third = await Child.start(dir, "127.0.0.3");
     third.know([addressOf(mesh)]);
     await connected(1);
   }
-  // A second connection may have been on its way when the first one died: then there is one more up and down.
+  // A second connection may have been opening when the first died, which adds an up and a down event.
   expect(events.length).toBeGreaterThanOrEqual(5);
   for (const [i, { type }] of events.entries()) expect(type).toBe(i % 2 === 0 ? "up" : "down");
   await rm(dir, { recursive: true });

@@ -6,9 +6,9 @@ import { RecordingLog } from "#test/support/recording-log.ts";
 import { createSocket } from "node:dgram";
 import { Bed, CLUSTER, until, untilMeshed, type Node } from "./bed.ts";
 
-// Members that nobody finds where they used to be.
+// Tests discovery of members that are no longer at their last known address.
 
-/** All of one cluster; nobody knows where anybody is. */
+/** Adds all nodes to one cluster without giving them each other's addresses. */
 function uniteBlind(nodes: readonly Node[]): void {
   const members = nodes.map(({ mesh }) => ({ peer: mesh.self, meshAddrs: [] }));
   for (const { mesh } of nodes) {
@@ -21,7 +21,7 @@ function portOf({ mesh }: Node): number {
   return Number(mesh.listenAddrs()[0]?.split("/")[4]);
 }
 
-test("a seed leads to the member that is there, by address and by name", async () => {
+test("discovers a member through a seed IP address or host name", async () => {
   await using bed = new Bed();
   const b = await bed.add({ listen: { address: "127.0.0.1", port: 0 } });
   const byAddress = await bed.add({ seeds: [{ host: "127.0.0.1", port: portOf(b) }] });
@@ -36,7 +36,7 @@ test("a seed leads to the member that is there, by address and by name", async (
   expect(byName.mesh.connected()).toHaveLength(2);
 });
 
-test("a stranger at a seed, an agent's own address and a place where nobody is lead nowhere and harm nobody", async () => {
+test("ignores seeds that are unreachable or point to a non-member or the agent itself", async () => {
   await using bed = new Bed();
   const stranger = await bed.add();
   const b = await bed.add();
@@ -57,7 +57,7 @@ test("a stranger at a seed, an agent's own address and a place where nobody is l
   expect(looking.mesh.connected()).toEqual([b.mesh.self]);
 });
 
-/** A beacon on loopback, and what it heard. */
+/** Creates a multicast beacon on loopback and records the peers that it discovers. */
 function beaconAt(self: string, port: number): { beacon: Beacon; heard: string[]; log: RecordingLog } {
   const heard: string[] = [];
   const log = new RecordingLog();
@@ -70,7 +70,7 @@ function beaconAt(self: string, port: number): { beacon: Beacon; heard: string[]
   return { beacon, heard, log };
 }
 
-test("beacons on one wire hear of each other, not of themselves, and only while they look", async () => {
+test("beacons discover each other but not themselves, and only while active", async () => {
   const [a, b] = [beaconAt("peer-a", 1111), beaconAt("peer-b", 2222)];
   try {
     await until(async () => {
@@ -93,7 +93,7 @@ test("beacons on one wire hear of each other, not of themselves, and only while 
   }
 });
 
-test("what is no beacon's word is not listened to", async () => {
+test("a beacon ignores malformed announcements", async () => {
   const a = beaconAt("peer-a", 1111);
   const mouth = createSocket("udp4");
   mouth.bind({ address: "127.0.0.1", port: 0 });
@@ -125,10 +125,10 @@ test("what is no beacon's word is not listened to", async () => {
   }
 });
 
-test("a host without multicast looks in vain, and nothing breaks", async () => {
+test("a beacon logs the failure and continues when multicast is unavailable", async () => {
   const heard: string[] = [];
   const log = new RecordingLog();
-  // An address that this host does not have: neither joining nor calling out can work.
+  // This host does not have the address, so joining the multicast group and sending both fail.
   const beacon = new Beacon({
     log,
     self: "peer-a",
@@ -139,5 +139,5 @@ test("a host without multicast looks in vain, and nothing breaks", async () => {
   await beacon.look();
   beacon.rest();
   expect(log.matching("no multicast on this interface")).toHaveLength(1);
-  expect(log.matching("the beacon could not call out")).toHaveLength(2);
+  expect(log.matching("failed to send a multicast announcement")).toHaveLength(2);
 });

@@ -18,7 +18,7 @@ async function meshWithRawMember(bed: Bed) {
   return { ...node, raw: await RawPeer.start(identity) };
 }
 
-test("a frame that comes byte by byte is as good as any", async () => {
+test("decodes a frame that arrives byte by byte", async () => {
   await using bed = new Bed();
   const { mesh, raw } = await meshWithRawMember(bed);
   await using _raw = raw;
@@ -37,7 +37,7 @@ test.each([
   ["a frame that is no JSON", frameOf("{nonsense")],
   ["a frame of no known kind", frameOf(JSON.stringify({ surprise: 1 }))],
   ["a second hello", frameOf(JSON.stringify({ hello: { cluster_id: "x" } }))],
-])("%s ends the link, and the log says so", async (_name, frame) => {
+])("%s closes the link and is logged", async (_name, frame) => {
   await using bed = new Bed();
   const { mesh, raw, events, log } = await meshWithRawMember(bed);
   await using _raw = raw;
@@ -48,7 +48,7 @@ test.each([
   expect(log.matching("broke the protocol")).toHaveLength(1);
 });
 
-test("nothing but the handshake is taken from a link that is not up", async () => {
+test("accepts only handshake frames before the link is up", async () => {
   await using bed = new Bed();
   const { mesh, raw, log } = await meshWithRawMember(bed);
   await using _raw = raw;
@@ -63,7 +63,7 @@ test("nothing but the handshake is taken from a link that is not up", async () =
   expect(log.matching("broke the protocol")).toHaveLength(1);
 });
 
-test("what a member sends right behind its last word of the handshake waits for the other stream", async () => {
+test("buffers messages sent right after the handshake until the bulk stream opens", async () => {
   await using bed = new Bed();
   const { mesh, raw, events } = await meshWithRawMember(bed);
   await using _raw = raw;
@@ -103,17 +103,17 @@ test.each([
   expect(events).toEqual([]);
 });
 
-test("the control stream beats when it has said nothing else, the bulk stream need not, and a peer that says nothing for several beats is given up", async () => {
+test("sends heartbeats only on an idle control stream and drops a peer that misses several", async () => {
   await using bed = new Bed();
   const clock = new FakeClock();
   const [small, large] = await orderedIdentities();
-  const { mesh, events } = await bed.add({ clock, identity: large }); // No judge: up with the peer's last word.
+  const { mesh, events } = await bed.add({ clock, identity: large }); // With the larger peer id, the mesh marks the link up on the peer's last handshake frame.
   mesh.setCluster(CLUSTER);
   mesh.setMembers([{ peer: small.peerId, meshAddrs: [] }]);
   await using raw = await RawPeer.start(small);
   const { control, bulk } = await raw.link(mesh);
   const before = [control.bytes, bulk.bytes] as const;
-  await clock.advance(30_000); // The hello was said before.
+  await clock.advance(30_000); // No heartbeat yet: the hello frame counts as traffic.
   await clock.advance(30_000);
   await until(() => control.bytes === before[0] + 4);
   mesh.send(raw.id, "control", "any", null);
@@ -121,7 +121,7 @@ test("the control stream beats when it has said nothing else, the bulk stream ne
   const said = control.bytes;
   await clock.advance(30_000);
   mesh.send(raw.id, "control", "any", null);
-  // No beat between the two.
+  // No heartbeat is sent between the two messages.
   await until(() => control.bytes >= said + (said - before[0] - 4));
   expect(control.bytes).toBe(said + (said - before[0] - 4));
   expect(bulk.bytes).toBe(before[1]);
@@ -130,29 +130,29 @@ test("the control stream beats when it has said nothing else, the bulk stream ne
   expect(events[1]).toEqual({ type: "down", peer: raw.id, reason: "silent" });
 });
 
-test("a link to a member that was found dead is given up unless it answers", async () => {
+test("closes the link to a member reported dead unless it responds to a ping", async () => {
   await using bed = new Bed();
   const { mesh, raw, events } = await meshWithRawMember(bed);
   await using _raw = raw;
   const { control } = await raw.link(mesh);
   const asked = (): number[] => control.received.flatMap((frame) => (frame as { ping?: number }).ping ?? []);
   mesh.doubt(raw.id);
-  mesh.doubt(raw.id); // Asked once at a time.
+  mesh.doubt(raw.id); // Only one ping is outstanding at a time.
   await until(() => asked().length > 0);
   control.sendJson({ pong: asked()[0] });
   mesh.send(raw.id, "control", "after", null);
   await until(() => control.received.some((frame) => (frame as { t?: string }).t === "after"));
   expect([asked().length, events.length]).toEqual([1, 1]);
   await until(() => {
-    mesh.doubt(raw.id); // Until the answer has come in.
+    mesh.doubt(raw.id); // No new ping is sent until the pong has arrived.
     return asked().length > 1;
   });
   await until(() => events.length > 1);
   expect(events[1]).toEqual({ type: "down", peer: raw.id, reason: "silent" });
 });
 
-// Goal: a member that does not read costs a bounded buffer, and requests that were never sent are known as such.
-test("a peer that does not read fills its buffer and no more", async () => {
+// A member that does not read must cost only a bounded buffer, and unsent requests must be reported as unsent.
+test("bounds the send buffer for a peer that does not read", async () => {
   await using bed = new Bed();
   const { mesh, raw } = await meshWithRawMember(bed);
   await using _raw = raw;
@@ -166,14 +166,14 @@ test("a peer that does not read fills its buffer and no more", async () => {
   }
   const ownBuffer = MESH_SEND_BUFFER_BYTES_MAX / body.length;
   expect(accepted).toBeGreaterThanOrEqual(ownBuffer - 1);
-  expect(accepted).toBeLessThan(ownBuffer + 16); // What fits the muxer's and the kernel's windows.
+  expect(accepted).toBeLessThan(ownBuffer + 16); // Allows for data in the muxer's and the kernel's windows.
   await expect(mesh.request(raw.id, "bulk", "any", body, SOON)).rejects.toMatchObject({
     kind: "peer_unreachable",
   });
   connection.abort(new Error("enough"));
 });
 
-test("a request that is still queued at its deadline, or when the link dies, was certainly not sent", async () => {
+test("a request still queued at its timeout or at link failure fails with `peer_unreachable`", async () => {
   await using bed = new Bed();
   const { mesh, raw } = await meshWithRawMember(bed);
   await using _raw = raw;
@@ -187,15 +187,15 @@ test("a request that is still queued at its deadline, or when the link dies, was
   await pending;
 });
 
-// Goal: a connection that only one side believes in does not keep the other side out, whoever judges the pair.
-test.each([0, 1])("a link that does not answer gives way to a new call (judge %i)", async (judge) => {
+// A half-open connection must not block reconnection, regardless of which peer has the smaller id.
+test.each([0, 1])("a new connection replaces an unresponsive link (identity %i)", async (judge) => {
   await using bed = new Bed();
   const pair = await orderedIdentities();
   const { mesh, events } = await bed.add({ identity: pair[judge] });
   await using raw = await RawPeer.start(pair[1 - judge]);
   mesh.setCluster(CLUSTER);
   mesh.setMembers([{ peer: raw.id, meshAddrs: [] }]);
-  const old = await raw.link(mesh); // It answers no ping.
+  const old = await raw.link(mesh); // The old link never responds to pings.
   const young = await raw.link(mesh);
   await until(() => old.control.ended);
   expect(old.control.received.at(-1)).toEqual({ bye: "replaced" });
@@ -203,7 +203,7 @@ test.each([0, 1])("a link that does not answer gives way to a new call (judge %i
   expect(events.map(({ type }) => type)).toEqual(["up"]);
 });
 
-test("a link that answers does not", async () => {
+test("a new connection is rejected as a duplicate while the link is responsive", async () => {
   await using bed = new Bed();
   const [small, large] = await orderedIdentities();
   const { mesh, events } = await bed.add({ identity: small });
@@ -223,7 +223,7 @@ test("a link that answers does not", async () => {
   expect(events.map(({ type }) => type)).toEqual(["up"]);
 });
 
-test("a stranger reaches the join protocol only, and only for one conversation", async () => {
+test("a non-member can use only the join protocol, for one exchange", async () => {
   await using bed = new Bed();
   const [server, client] = [await bed.add(), await bed.add()];
   server.mesh.setCluster(CLUSTER);
@@ -252,7 +252,7 @@ test("a stranger reaches the join protocol only, and only for one conversation",
   expect(server.mesh.connected()).toEqual([]);
 });
 
-test("join calls to the wrong peer, to nobody and to a busy handler's failure are unreachable", async () => {
+test("a join fails with `peer_unreachable` on a wrong peer id, a closed port or a handler error", async () => {
   await using bed = new Bed();
   const [server, client] = [await bed.add(), await bed.add()];
   server.mesh.onJoin(() => Promise.reject(new Error("out of order")));
@@ -271,7 +271,7 @@ test("join calls to the wrong peer, to nobody and to a busy handler's failure ar
   await expect(channel.receive(SOON)).rejects.toMatchObject(unreachable);
 });
 
-test("a stranger's large frame ends the conversation", async () => {
+test("an oversized frame from a non-member closes the join channel", async () => {
   await using bed = new Bed();
   const { mesh } = await bed.add();
   const ended = Promise.withResolvers<unknown>();
@@ -285,7 +285,7 @@ test("a stranger's large frame ends the conversation", async () => {
   await until(() => stream.status !== "open");
 });
 
-test("strangers that open streams by the thousand, or say nothing, are shown out and disturb nobody", async () => {
+test("disconnects non-members that flood streams or stay idle, without affecting members", async () => {
   await using bed = new Bed();
   const [a, b] = [await bed.add(), await bed.add()];
   unite(bed.nodes);
@@ -310,7 +310,7 @@ test("strangers that open streams by the thousand, or say nothing, are shown out
 test.each([
   ["large pieces to their end", 32_000, true],
   ["tiny replies only until its budget is used up", 1, false],
-])("a stranger may fetch %s", async (_what, chars, finishes) => {
+])("a non-member may fetch %s", async (_what, chars, finishes) => {
   await using bed = new Bed();
   const { mesh } = await bed.add();
   mesh.onJoin(async (channel) => {

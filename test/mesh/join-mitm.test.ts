@@ -16,12 +16,12 @@ import type { BootstrapRequest } from "#shared/bootstrap/config.ts";
 import type { BootstrapState } from "#shared/bootstrap/machine.ts";
 import { addressOf, Bed } from "./bed.ts";
 
-// Somebody in the middle of a join, on real connections: what he hears, what he can change, what he gets.
+// Tests what a man in the middle of a cluster join can read, alter and gain, on real connections.
 
 const PASSWORD = "correct horse";
 const WAITING = { timeoutMs: 10_000 };
 
-/** Where the joiner was told that the cluster is. */
+/** Cluster address given to the joining host. */
 const ADDRESS = "10.0.0.1";
 
 let dir: string;
@@ -30,7 +30,7 @@ let founder: FakeHost;
 let sponsor: Mesh;
 let joiner: FakeHost;
 let evil: Mesh;
-/** All that the one in the middle was ever told. */
+/** All messages that the attacker received. */
 let heard: Wire[];
 
 beforeEach(async () => {
@@ -43,7 +43,7 @@ beforeEach(async () => {
   await founder.driver.start("create_cluster", request({ clusterName: "my.cluster" }));
   expect(await founder.settled()).toMatchObject({ name: "completed" });
   joiner = await hostOn((await bed.add()).mesh);
-  // The log and its agents tell one time.
+  // Align the agents' clocks with the registry log's timestamp.
   const { at } = founder.runtime.registry.state;
   for (const { clock } of [founder, joiner]) clock.jumpWall(at - clock.now());
   joiner.runtime.follows = founder.runtime.registry;
@@ -53,7 +53,7 @@ afterEach(async () => {
   await rm(dir, { recursive: true, force: true });
 });
 
-/** A host whose conversations go over this mesh. */
+/** Creates a fake host that uses the given mesh as its transport. */
 async function hostOn(mesh: Mesh): Promise<FakeHost> {
   const host = new FakeHost({ peer: mesh.self, strangers: new FakeStrangers(), dir });
   host.listening = [...mesh.listenAddrs()];
@@ -62,7 +62,7 @@ async function hostOn(mesh: Mesh): Promise<FakeHost> {
   return host;
 }
 
-/** The joiner asks its address for the cluster, and this is what it is told. */
+/** Attempts a join in which looking up the cluster address returns the `advertised` peer. */
 async function attempt(body: BootstrapRequest, told: PeerAddresses): Promise<BootstrapState> {
   joiner.agents.set(ADDRESS, told);
   await joiner.driver.start("join_cluster", body);
@@ -79,7 +79,7 @@ async function token(): Promise<string> {
   return made.token;
 }
 
-/** Passes everything on between whoever calls him and the real sponsor, in his own name where it is checked. */
+/** Makes the attacker relay a join to the real cluster member, substituting its own peer id where that is checked. */
 function relay(): void {
   evil.onJoin(async (victim) => {
     await using real = await evil.openJoin(addressOf(sponsor), AbortSignal.timeout(10_000));
@@ -98,7 +98,7 @@ async function hear(channel: StrangerChannel): Promise<Wire> {
   return said;
 }
 
-/** Nobody was let in, and the joiner believed nobody. */
+/** Asserts that the cluster admitted no host and that the joining host joined no cluster. */
 function expectNothingHappened(): void {
   expect([...founder.runtime.registry.state.members.keys()]).toEqual([sponsor.self]);
   expect(joiner.runtime.steps).not.toContain("follow");
@@ -107,7 +107,7 @@ function expectNothingHappened(): void {
 
 const BY_PASSWORD = request({ nodes: [ADDRESS] });
 
-test("with a password, passing it all on under his own key gets him nothing but something to guess by", async () => {
+test("password join: a relaying attacker is denied and sees neither password nor keys", async () => {
   relay();
   expect(await attempt(BY_PASSWORD, addressOf(evil))).toMatchObject(failure("access_denied"));
   expectNothingHappened();
@@ -119,7 +119,7 @@ test("with a password, passing it all on under his own key gets him nothing but 
   }
 });
 
-test("with a password, playing the cluster himself gets him no member", async () => {
+test("password join: the joiner rejects an attacker that impersonates the cluster", async () => {
   const own = await passwords.derive("a password of his own");
   evil.onJoin(async (victim) => {
     await hear(victim);
@@ -135,10 +135,10 @@ test("with a password, playing the cluster himself gets him no member", async ()
   expectNothingHappened();
 });
 
-test("with a token, an address that tells his key is not even called", async () => {
+test("token join: does not dial a peer whose key is not in the token", async () => {
   relay();
   const text = await token();
-  // The real agent is gone from where the token says; the address is all there is.
+  // The agent's address in the token is stale, so only the address in the join request remains.
   const gone = decodeToken(text).peers.map(({ peer }) => ({ peer, meshAddrs: ["/ip4/127.0.0.1/tcp/1"] }));
   const stale = encodeToken({ ...decodeToken(text), peers: gone });
   const end = await attempt(joinWith({ token: stale }, { nodes: [ADDRESS] }), addressOf(evil));
@@ -148,7 +148,7 @@ test("with a token, an address that tells his key is not even called", async () 
   expectNothingHappened();
 });
 
-test("with a token, sitting at the real agent's address gets him not one word", async () => {
+test("token join: sends nothing to an attacker at the real agent's address", async () => {
   relay();
   const text = await token();
   const [pinned] = decodeToken(text).peers;
@@ -163,7 +163,7 @@ test("with a token, sitting at the real agent's address gets him not one word", 
   expectNothingHappened();
 });
 
-test("with a token, the real agent's key told with his addresses gets him nothing either", async () => {
+test("token join: sends nothing to an attacker that advertises the real agent's key", async () => {
   relay();
   const text = await token();
   const gone = decodeToken(text).peers.map(({ peer }) => ({ peer, meshAddrs: ["/ip4/127.0.0.1/tcp/1"] }));
@@ -177,7 +177,7 @@ test("with a token, the real agent's key told with his addresses gets him nothin
   expectNothingHappened();
 });
 
-test("with a token, sitting on the wire he carries the host into the cluster and reads nothing", async () => {
+test("token join: succeeds through a wiretap without exposing plaintext", async () => {
   await using wire = await Tap.to(sponsor);
   const text = await token();
   const tapped = decodeToken(text).peers.map(({ peer }) => ({ peer, meshAddrs: [wire.multiaddr] }));
@@ -190,9 +190,9 @@ test("with a token, sitting on the wire he carries the host into the cluster and
   }
 });
 
-test("what he took down of a join with a token, said again under his own key, lets nobody in", async () => {
+test("token join: a proof replayed under the attacker's key is denied", async () => {
   const text = await token();
-  // He can hear a conversation only as the joiner himself: the worst case.
+  // Worst case: record the exchange inside the joining host, since it is encrypted on the wire.
   const openJoin = joiner.transport.openJoin.bind(joiner.transport);
   joiner.transport.openJoin = async (...args) => {
     const channel = await openJoin(...args);
@@ -221,7 +221,7 @@ test("what he took down of a join with a token, said again under his own key, le
   expectNothingHappened();
 });
 
-/** A wire with somebody on it: passes all bytes on and keeps a copy. */
+/** TCP proxy that forwards and records all bytes. */
 class Tap implements AsyncDisposable {
   readonly #chunks: Buffer[] = [];
   readonly #sockets: Socket[] = [];

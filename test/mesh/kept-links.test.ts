@@ -11,9 +11,9 @@ import {
   untilMeshed,
 } from "./bed.ts";
 
-// Goal: members to whom no link is kept can be asked all the same, and cost nothing afterwards.
+// Members without a persistent link must still be reachable for requests, and hold no connection afterwards.
 
-/** Here all time passes a hundred times faster. */
+/** Clock whose sleeps and monotonic time both run 100 times faster. */
 class FastClock extends HastyClock {
   override monotonicMs(): number {
     return 100 * super.monotonicMs();
@@ -23,7 +23,7 @@ class FastClock extends HastyClock {
 const SOON = { timeoutMs: 1_000_000 } as const;
 const NOBODY: ReadonlySet<string> = new Set();
 
-test("one to whom no link is kept is called when it is asked something, and let go of when that is over", async () => {
+test("dials a member without a persistent link for a request and disconnects when idle", async () => {
   await using bed = new Bed();
   const [a, b] = [await bed.add({ clock: new FastClock() }), await bed.add()];
   for (const { mesh } of [a, b]) mesh.setLinks(NOBODY);
@@ -41,7 +41,7 @@ test("one to whom no link is kept is called when it is asked something, and let 
   await expect(a.mesh.answers(b.mesh.self)).resolves.toBe(true);
 });
 
-test("one that cannot be reached is told as such, in time", async () => {
+test("a request to an unreachable member fails with `peer_unreachable`", async () => {
   await using bed = new Bed();
   const { mesh } = await bed.add();
   mesh.setLinks(NOBODY);
@@ -59,12 +59,12 @@ test("one that cannot be reached is told as such, in time", async () => {
   await expect(mesh.request(self, "control", "echo", 1, given)).rejects.toBe(reason);
 });
 
-test("a link that only one of the two keeps stays: when the other one lets go, that one calls", async () => {
+test("the peer that needs a persistent link redials when the other peer closes it", async () => {
   await using bed = new Bed();
   const [a, b] = [await bed.add(), await bed.add({ clock: new FastClock() })];
   b.mesh.setLinks(NOBODY);
   for (const { mesh } of [a, b]) mesh.setCluster(CLUSTER);
-  a.mesh.setMembers([{ peer: b.mesh.self, meshAddrs: [] }]); // It cannot call first.
+  a.mesh.setMembers([{ peer: b.mesh.self, meshAddrs: [] }]); // Without an address, `a` cannot dial first.
   b.mesh.setMembers([addressOf(a.mesh)]);
   await expect(b.mesh.answers(a.mesh.self)).resolves.toBe(true);
   await until(() => a.events.length === 3);
@@ -75,7 +75,7 @@ test("a link that only one of the two keeps stays: when the other one lets go, t
   ]);
 });
 
-test("a link that is to be kept from now on is made at once", async () => {
+test("dials immediately when a link becomes persistent", async () => {
   await using bed = new Bed();
   const [a, b] = [await bed.add(), await bed.add()];
   for (const { mesh } of [a, b]) mesh.setLinks(NOBODY);
@@ -84,11 +84,11 @@ test("a link that is to be kept from now on is made at once", async () => {
   await untilMeshed(bed.nodes);
 });
 
-test("one that lets no link come up is told from one that is not there", async () => {
+test("distinguishes a member that rejects links from one that is down", async () => {
   await using bed = new Bed();
   const [a, b, gone] = [await bed.add(), await bed.add(), await bed.add()];
   for (const { mesh } of [a, b]) mesh.setCluster(CLUSTER);
-  a.mesh.setMembers([addressOf(b.mesh), addressOf(gone.mesh)]); // The other one does not count it in.
+  a.mesh.setMembers([addressOf(b.mesh), addressOf(gone.mesh)]); // `b` does not list `a` as a member.
   await gone.mesh.close();
   await until(() => a.mesh.refusing().length > 0);
   expect(a.mesh.refusing()).toEqual([b.mesh.self]);
@@ -97,7 +97,7 @@ test("one that lets no link come up is told from one that is not there", async (
   expect(a.mesh.refusing()).toEqual([]);
 });
 
-test("calls that wait for their turn are not made once nobody wants them", async () => {
+test("drops queued dials that are no longer needed", async () => {
   await using bed = new Bed();
   const caller = await bed.add();
   const others = [];
@@ -108,6 +108,6 @@ test("calls that wait for their turn are not made once nobody wants them", async
   const last = others.at(-1)!.mesh.self;
   caller.mesh.setLinks(new Set([last]));
   await until(() => caller.mesh.connected().includes(last));
-  // Four are called at a time.
+  // The mesh dials four peers at a time.
   expect(caller.mesh.connected().length).toBeLessThanOrEqual(5);
 });

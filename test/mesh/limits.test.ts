@@ -7,11 +7,11 @@ import { JOIN_STRANGERS_MAX, MESH_REQUESTS_MAX } from "#shared/lib/limits.ts";
 import { addressOf, Bed, CLUSTER, newIdentity, until } from "./bed.ts";
 import { frameOf, RawPeer } from "./raw-peer.ts";
 
-// Goal: each limit is there, and whoever is done makes room: a count that only grows would shut everybody out in the end.
+// Each mesh limit must be enforced and its slots released: a leaking counter would eventually lock out all peers.
 
 const SOON = { timeoutMs: 10_000 } as const;
 
-/** A mesh with a member that answers nothing by itself. */
+/** Creates a mesh with one member that sends no automatic responses. */
 async function meshWithRawMember(bed: Bed) {
   const identity = await newIdentity();
   const { mesh } = await bed.add();
@@ -20,7 +20,7 @@ async function meshWithRawMember(bed: Bed) {
   return { mesh, raw: await RawPeer.start(identity) };
 }
 
-test("strangers: after as many as one address may send at once, one after the other, a join still works", async () => {
+test("closed non-member connections do not count toward the per-address limit", async () => {
   await using bed = new Bed();
   const [server, client] = [await bed.add(), await bed.add()];
   server.mesh.onJoin(async (channel) => channel.send(await channel.receive(SOON)));
@@ -31,7 +31,7 @@ test("strangers: after as many as one address may send at once, one after the ot
   expect(await channel.receive(SOON)).toBe("may I?");
 });
 
-test("callers that never say who they are: one address takes its share, and hosts at another one join", async () => {
+test("limits stalled handshakes per address, so hosts at other addresses can join", async () => {
   await using bed = new Bed();
   const [server, client] = [await bed.add({ handshakesMax: 6 }), await bed.add()];
   const over = Promise.withResolvers<void>();
@@ -57,7 +57,7 @@ test("callers that never say who they are: one address takes its share, and host
   for (const socket of waiting) socket.destroy();
 });
 
-test("a hundred hosts behind one address talk at once", async () => {
+test("accepts 100 concurrent join channels from one address", async () => {
   await using bed = new Bed();
   const { mesh } = await bed.add();
   const all = Promise.withResolvers<void>();
@@ -70,14 +70,14 @@ test("a hundred hosts behind one address talk at once", async () => {
   });
   await using raw = await RawPeer.start();
   for (let n = 0; n < 100; n += 1) {
-    // One by one: libp2p gives those who dial at the same moment one connection.
+    // Dial sequentially: libp2p merges concurrent dials into one connection.
     const stream = await (await raw.call(mesh)).newStream("/muster/join/1");
     stream.send(frameOf('"may I?"'));
   }
   await all.promise;
 });
 
-test("what a stranger says before anybody reads it: sixteen messages, then it is cut off", async () => {
+test("disconnects a non-member that exceeds 16 unread messages", async () => {
   await using bed = new Bed();
   const { mesh } = await bed.add();
   const ended = Promise.withResolvers<void>();
@@ -101,7 +101,7 @@ test("what a stranger says before anybody reads it: sixteen messages, then it is
   expect(await read.promise).toEqual(words.slice(0, 16));
 });
 
-test("requests to a member that does not answer", async () => {
+test("limits pending outgoing requests and frees their slots on abort", async () => {
   await using bed = new Bed();
   const { mesh, raw } = await meshWithRawMember(bed);
   await using _raw = raw;
@@ -115,13 +115,13 @@ test("requests to a member that does not answer", async () => {
   for (const { status } of await Promise.allSettled(waiting)) expect(status).toBe("rejected");
 
   const answered = ask();
-  const id = MESH_REQUESTS_MAX + 1; // The one that was refused had none.
+  const id = MESH_REQUESTS_MAX + 1; // The rejected request used no id.
   await until(() => control.received.some((frame) => (frame as { q?: number }).q === id));
   control.sendJson({ a: id, b: "at last" });
   expect(await answered).toBe("at last");
 });
 
-test("requests of a member that are being answered", async () => {
+test("limits concurrent incoming requests and frees their slots on completion", async () => {
   await using bed = new Bed();
   const { mesh, raw } = await meshWithRawMember(bed);
   await using _raw = raw;

@@ -23,7 +23,8 @@ const swapped = async (): Promise<readonly [MeshIdentity, MeshIdentity]> => {
 
 const SOON = { timeoutMs: 10_000 } as const;
 
-// Goal: however the dials cross, each pair ends with one connection, is up from the first one on, and never flaps.
+// However the dials interleave, each pair of peers ends with one connection. The link is up from the first connection
+// on and never flaps.
 test("five agents that dial each other at once end with one connection per pair", async () => {
   await using bed = new Bed();
   for (let i = 0; i < 5; i += 1) await bed.add();
@@ -35,7 +36,7 @@ test("five agents that dial each other at once end with one connection per pair"
 });
 
 test.each([0, 1])(
-  "a late second call to a pair that is connected changes nothing (caller %i)",
+  "a new address for a connected peer leaves the link unchanged (caller %i)",
   async (caller) => {
     await using bed = new Bed();
     const [small, large] = await orderedIdentities();
@@ -44,7 +45,7 @@ test.each([0, 1])(
     await untilMeshed(nodes);
     const [from, to] = caller === 0 ? [nodes[0]!, nodes[1]!] : [nodes[1]!, nodes[0]!];
     to.mesh.onRequest("echo", async (_from, body) => body);
-    // Another address of the same peer makes the caller try again only if it has no link.
+    // A new address for a peer triggers a redial only if there is no link.
     from.mesh.setMembers([
       { peer: to.mesh.self, meshAddrs: [...to.mesh.listenAddrs(), "/ip4/127.0.0.99/tcp/1"] },
     ]);
@@ -54,7 +55,7 @@ test.each([0, 1])(
   },
 );
 
-test("the hello tells cluster, software, clock and addresses", async () => {
+test("the hello carries cluster, software, clock and addresses", async () => {
   await using bed = new Bed();
   const [a, b] = [await bed.add(), await bed.add()];
   const before = Date.now();
@@ -71,21 +72,21 @@ test("the hello tells cluster, software, clock and addresses", async () => {
   expect(event.hello.heardAtMs).toBeGreaterThanOrEqual(event.hello.clockMs - 1);
 });
 
-test("an agent whose address nobody knows is reached because it calls, and again where it said it is", async () => {
+test("an agent with an unknown address dials in and is later redialed at its advertised address", async () => {
   await using bed = new Bed();
   const [a, b] = [await bed.add(), await bed.add()];
   for (const { mesh } of [a, b]) mesh.setCluster(CLUSTER);
   a.mesh.setMembers([{ peer: b.mesh.self, meshAddrs: [] }]);
   b.mesh.setMembers([addressOf(a.mesh)]);
   await untilMeshed(bed.nodes);
-  b.mesh.setMembers([{ peer: a.mesh.self, meshAddrs: [] }]); // It can no longer call first: it learnt, too, though.
+  b.mesh.setMembers([{ peer: a.mesh.self, meshAddrs: [] }]); // Now both peers have only the addresses learned in the handshake.
   b.mesh.setCluster({ ...CLUSTER, incarnation: 2 });
   await until(() => a.mesh.connected().length === 0);
   b.mesh.setCluster(CLUSTER);
   await untilMeshed(bed.nodes);
 });
 
-test("a removed member is cut off at once and does not get back in", async () => {
+test("a removed member is disconnected immediately and cannot reconnect", async () => {
   await using bed = new Bed();
   const [a, b] = [await bed.add(), await bed.add()];
   unite(bed.nodes);
@@ -95,7 +96,7 @@ test("a removed member is cut off at once and does not get back in", async () =>
   expect(a.mesh.connected()).toEqual([]);
   await until(() => b.mesh.connected().length === 0);
   expect(b.events.at(-1)).toEqual({ type: "down", peer: a.mesh.self, reason: "not_a_member" });
-  // It goes on dialling; each call ends in nothing.
+  // The removed member keeps dialing, and every attempt fails.
   await until(() => b.log.matching("did not come through").length >= 3);
   expect(a.events.map(({ type }) => type)).toEqual(["up", "down"]);
 });
@@ -103,7 +104,7 @@ test("a removed member is cut off at once and does not get back in", async () =>
 test.each([
   ["another cluster", { clusterId: "other", incarnation: 1 }, "other_cluster", []],
   ["a recovery that was made apart", { ...CLUSTER, lineage: "x" }, "other_lineage", ["apart", "apart"]],
-])("members of %s are refused on hello, and both sides say why", async (_name, other, reason, events) => {
+])("members of %s are rejected on hello, and the reason is logged", async (_name, other, reason, events) => {
   await using bed = new Bed();
   const [a, b] = [await bed.add(), await bed.add()];
   a.mesh.setCluster(CLUSTER);
@@ -114,10 +115,10 @@ test.each([
     bed.nodes.flatMap(({ log }) => log.lines.filter(({ level }) => level === "warn"));
   await until(() => said().length >= 2);
   expect(said()).toContainEqual(expect.objectContaining({ fields: expect.objectContaining({ reason }) }));
-  // Both may have called: each call says so.
+  // Both peers may have dialed, and each attempt emits an event.
   const told = [a, b].flatMap((node) => [...new Set(node.events.map(({ type }) => type))]);
   expect(told).toEqual(events);
-  b.mesh.setCluster(CLUSTER); // Mended: not waited for until the slow redial.
+  b.mesh.setCluster(CLUSTER); // Fixing the cluster identity reconnects without waiting for the backoff.
   await untilMeshed(bed.nodes);
 });
 
@@ -126,31 +127,34 @@ test.each([
   ["calls it, and judges the pair", 0, 1],
   ["is called by it", 1, 0],
   ["is called by it, and judges the pair", 1, 1],
-])("a member that missed a recovery hears of it when it %s", async (_name, caller, judge) => {
-  await using bed = new Bed();
-  const [small, large] = await orderedIdentities();
-  const left = await bed.add({ identity: judge === 0 ? large : small });
-  const saved = await bed.add({ identity: judge === 0 ? small : large });
-  left.mesh.setCluster(CLUSTER);
-  saved.mesh.setCluster({ ...CLUSTER, incarnation: 2, lineage: "x" });
-  const [from, to] = caller === 0 ? [left, saved] : [saved, left];
-  to.mesh.setMembers([{ peer: from.mesh.self, meshAddrs: [] }]);
-  from.mesh.setMembers([addressOf(to.mesh)]);
-  const outlived = { type: "outlived", peer: saved.mesh.self, incarnation: 2 };
-  await until(() => left.events.length === 1 && saved.log.matching("an earlier incarnation").length === 1);
-  // Each call tells it again, and nobody's log.
-  from.mesh.setMembers([
-    { peer: to.mesh.self, meshAddrs: [...to.mesh.listenAddrs(), "/ip4/127.0.0.99/tcp/1"] },
-  ]);
-  await until(() => left.events.length === 2 && from.log.matching("did not come through").length === 2);
-  expect(left.events).toEqual([outlived, outlived]);
-  expect(saved.events).toEqual([]);
-  expect(left.log.lines.filter(({ level }) => level === "warn")).toHaveLength(1);
-  expect(saved.log.lines.filter(({ level }) => level === "warn")).toEqual([]);
-  expect(saved.log.matching("an earlier incarnation")).toHaveLength(1);
-});
+])(
+  "a member that missed a recovery is notified by a recovered peer when it %s",
+  async (_name, caller, judge) => {
+    await using bed = new Bed();
+    const [small, large] = await orderedIdentities();
+    const left = await bed.add({ identity: judge === 0 ? large : small });
+    const saved = await bed.add({ identity: judge === 0 ? small : large });
+    left.mesh.setCluster(CLUSTER);
+    saved.mesh.setCluster({ ...CLUSTER, incarnation: 2, lineage: "x" });
+    const [from, to] = caller === 0 ? [left, saved] : [saved, left];
+    to.mesh.setMembers([{ peer: from.mesh.self, meshAddrs: [] }]);
+    from.mesh.setMembers([addressOf(to.mesh)]);
+    const outlived = { type: "outlived", peer: saved.mesh.self, incarnation: 2 };
+    await until(() => left.events.length === 1 && saved.log.matching("an earlier incarnation").length === 1);
+    // Each dial emits the `outlived` event again, but neither peer logs it again.
+    from.mesh.setMembers([
+      { peer: to.mesh.self, meshAddrs: [...to.mesh.listenAddrs(), "/ip4/127.0.0.99/tcp/1"] },
+    ]);
+    await until(() => left.events.length === 2 && from.log.matching("did not come through").length === 2);
+    expect(left.events).toEqual([outlived, outlived]);
+    expect(saved.events).toEqual([]);
+    expect(left.log.lines.filter(({ level }) => level === "warn")).toHaveLength(1);
+    expect(saved.log.lines.filter(({ level }) => level === "warn")).toEqual([]);
+    expect(saved.log.matching("an earlier incarnation")).toHaveLength(1);
+  },
+);
 
-test("an agent of a version that knows no lineage hears of a later incarnation, too", async () => {
+test("an older agent without lineage support also receives the later incarnation", async () => {
   await using bed = new Bed();
   const { mesh } = await bed.add();
   const identity = await newIdentity();
@@ -167,7 +171,7 @@ test("an agent of a version that knows no lineage hears of a later incarnation, 
   ]);
 });
 
-test("two live hosts with one key are both refused and both named", async () => {
+test("two live hosts with the same key are both rejected and notified", async () => {
   await using bed = new Bed();
   for (const [one, two] of [await orderedIdentities(), await swapped()]) {
     const witness = await bed.add({ identity: one });
@@ -187,7 +191,7 @@ test("two live hosts with one key are both refused and both named", async () => 
 });
 
 test.each([0, 1])(
-  "the host whose key a copy had is let in again once that is gone, whoever judges the pair (%i)",
+  "readmits a host once the duplicate with its key is gone (identity order %i)",
   async (judge) => {
     await using bed = new Bed();
     const identities = await orderedIdentities();
@@ -200,18 +204,19 @@ test.each([0, 1])(
     const copy = await bed.add({ identity: identities[1 - judge]!, clock: new HastyClock() });
     copy.mesh.setCluster(CLUSTER);
     copy.mesh.setMembers([addressOf(witness.mesh)]);
-    // Refused more than once, before the copy is gone.
+    // Wait for several rejected dials before stopping the duplicate.
     await until(() => witness.log.matching("did not come through").length > 2);
     expect(witness.mesh.connected()).toEqual([]);
     await copy.mesh.close();
     await untilMeshed([witness, first]);
-    // Not with each call; but more than once if the hasty clock gave up looking for the other one.
+    // The duplicate key is not logged on every dial, but may be logged again if the fast clock times out the check for
+    // the duplicate.
     const calls = witness.log.matching("did not come through").length;
     expect(witness.log.matching("the same key").length).toBeLessThan(calls);
   },
 );
 
-test("an agent that stops says so; the others dial it again when it is back", async () => {
+test("a stopping agent notifies its peers, which redial it after its restart", async () => {
   await using bed = new Bed();
   const identity = (await orderedIdentities())[1];
   const [a, b] = [await bed.add(), await bed.add({ identity })];
@@ -221,7 +226,7 @@ test("an agent that stops says so; the others dial it again when it is back", as
   await b.mesh.close();
   await until(() => a.mesh.connected().length === 0);
   expect(a.events.at(-1)).toMatchObject({ type: "down", reason: "stopping" });
-  await sleep(300); // Some dials in vain.
+  await sleep(300); // Let a few dials fail.
   const again = await bed.add({ identity, listen: { address, port: Number(port) } });
   again.mesh.setCluster(CLUSTER);
   again.mesh.setMembers([{ peer: a.mesh.self, meshAddrs: [] }]);

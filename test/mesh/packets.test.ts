@@ -5,8 +5,9 @@ import { Bed, unite, untilMeshed } from "./bed.ts";
 
 const SOON = { timeoutMs: 20_000 } as const;
 
-// Goal: what a message costs is its packets, so there is one of them; and streams whose window is seldom told never stall.
-test("a small message is one packet, and nothing comes back for it", async () => {
+// Packets dominate the cost of a message, so a small one must take only one. Infrequent flow-control window updates
+// must never stall a stream.
+test("a small message takes one packet and triggers no acknowledgement packet", async () => {
   await using bed = new Bed();
   const [a, b] = [await bed.add(), await bed.add()];
   unite(bed.nodes);
@@ -16,7 +17,7 @@ test("a small message is one packet, and nothing comes back for it", async () =>
   const write = vi.spyOn(Socket.prototype, "write");
   try {
     for (let i = 0; i < 100; i += 1) await a.mesh.request(b.mesh.self, "control", "echo", i, SOON);
-    // By socket: a second link that both had dialled at once may still say goodbye on its own.
+    // Count per socket: a duplicate connection from simultaneous dials may still be closing.
     const packets = new Map<unknown, number>();
     for (const socket of write.mock.contexts) packets.set(socket, (packets.get(socket) ?? 0) + 1);
     const ofTheLink = [...packets.values()].sort((one, other) => other - one).slice(0, 2);

@@ -10,7 +10,7 @@ import type { MeshIdentity } from "#agent/mesh/identity.ts";
 import type { Mesh } from "#agent/mesh/mesh.ts";
 import { CLUSTER, newIdentity, until } from "./bed.ts";
 
-/** An agent that speaks libp2p but keeps to no rule of ours: for bytes that a Mesh would never send. */
+/** A libp2p peer that ignores the mesh protocol, for sending bytes that a `Mesh` never would. */
 export class RawPeer implements AsyncDisposable {
   readonly id: string;
   readonly #node: Libp2p;
@@ -37,7 +37,7 @@ export class RawPeer implements AsyncDisposable {
     return this.#node.dial(multiaddr(`${mesh.listenAddrs()[0]}/p2p/${mesh.self}`), { force: true });
   }
 
-  /** Calls as a member and goes through the whole handshake. */
+  /** Dials the mesh as a member and completes the handshake. */
   async link(mesh: Mesh): Promise<{ connection: Connection; control: RawStream; bulk: RawStream }> {
     const connection = await this.call(mesh);
     const control = new RawStream(await connection.newStream("/muster/control/1"));
@@ -66,11 +66,11 @@ export class RawPeer implements AsyncDisposable {
   }
 }
 
-/** A stream with frames written by hand. */
+/** A libp2p stream whose frames the test writes directly. */
 export class RawStream {
   readonly stream: Stream;
   readonly received: unknown[] = [];
-  /** All bytes that came, heartbeats included. */
+  /** Total bytes received, including heartbeats. */
   bytes = 0;
   ended = false;
 

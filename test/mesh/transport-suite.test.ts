@@ -6,7 +6,7 @@ transportSuite("Mesh on libp2p", async () => {
   const [a, b, c] = [await bed.add(), await bed.add(), await bed.add()];
   unite(bed.nodes);
   await untilMeshed(bed.nodes);
-  await until(async () => (await acceptedConnections(bed.nodes)) === 3); // No second connection is on its way.
+  await until(async () => (await acceptedConnections(bed.nodes)) === 3); // Wait until no duplicate connection is pending.
   return {
     nodes: [a.mesh, b.mesh, c.mesh],
     kill: () => c.mesh.close(),

@@ -5,7 +5,7 @@ import { expect, test } from "vitest";
 
 import { Bed, CLUSTER, until } from "./bed.ts";
 
-/** A long way to a port on loopback: what comes back can be held up. */
+/** Starts a TCP proxy to a loopback port that can hold back return traffic, simulating high latency. */
 async function longWay(port: number) {
   const ways: { caller: Socket; agent: Socket }[] = [];
   const server = createServer((caller) => {
@@ -29,7 +29,7 @@ async function longWay(port: number) {
   };
 }
 
-test("more than a megabyte goes out before anything has come back", async () => {
+test("sends more than a megabyte without waiting for a window update", async () => {
   await using bed = new Bed();
   const [near, far] = [await bed.add(), await bed.add()];
   const way = await longWay(Number(far.mesh.listenAddrs()[0]?.split("/")[4]));
@@ -40,7 +40,7 @@ test("more than a megabyte goes out before anything has come back", async () => 
     far.mesh.setMembers([{ peer: near.mesh.self, meshAddrs: [] }]);
     near.mesh.setMembers([{ peer: far.mesh.self, meshAddrs: [way.address] }]);
     await until(() => near.mesh.connected().length === 1 && far.mesh.connected().length === 1);
-    // The word of more room comes with the first exchange.
+    // The first exchange enlarges the flow-control window.
     far.mesh.onRequest("there?", async () => "yes");
     expect(await near.mesh.request(far.mesh.self, "bulk", "there?", null, { timeoutMs: 30_000 })).toBe("yes");
     way.holdAnswers();

@@ -12,10 +12,10 @@ import { Network } from "./network.ts";
 
 const API_PORT = 9443;
 const MESH_PORT = 9500;
-/** A start costs a second of a core; many at once would all be late. */
+/** Starting an agent takes one CPU second, so many concurrent starts would all time out. */
 const STARTS_AT_ONCE = 4;
 
-/** Hosts on a network of their own, an agent on each, and clients that write through all of them. */
+/** Hosts on an isolated network, each with an agent, and clients that write through all agents. */
 export class Bed implements AsyncDisposable {
   readonly agents: AgentProcess[] = [];
   readonly network: Network;
@@ -37,7 +37,7 @@ export class Bed implements AsyncDisposable {
     return new Bed({ root, network, random });
   }
 
-  /** A new host with an agent that does not run yet; on a disk of its own if that is to be small. */
+  /** Adds a host without starting its agent. With `diskMiB`, the host gets its own tmpfs of that size. */
   async add({ diskMiB }: { diskMiB?: number } = {}): Promise<AgentProcess> {
     const host = this.agents.length + 1;
     await this.network.addHost(host);
@@ -59,7 +59,7 @@ export class Bed implements AsyncDisposable {
     return agent;
   }
 
-  /** That many hosts with running agents, not bootstrapped. */
+  /** Adds `size` hosts and starts their agents without bootstrapping them. */
   async running(size: number, disk: { diskMiB?: number } = {}): Promise<AgentProcess[]> {
     const added: AgentProcess[] = [];
     for (let i = 0; i < size; i += 1) added.push(await this.add(disk));
@@ -69,14 +69,14 @@ export class Bed implements AsyncDisposable {
     return added;
   }
 
-  /** That many hosts in one cluster. */
+  /** Starts `size` hosts and forms a cluster from them. */
   async formed(size: number, disk: { diskMiB?: number } = {}): Promise<AgentProcess[]> {
     const agents = await this.running(size, disk);
     await formCluster(agents);
     return agents;
   }
 
-  /** Clients at work on every agent that is there now; once per bed. Resolves when the first writes are acknowledged. */
+  /** Starts client load on all current agents, once per harness. Resolves when the first writes are acknowledged. */
   async startLoad(options: LoadOptions = {}): Promise<Load> {
     if (this.#load !== null) throw new Error("one load is enough");
     this.#load = new Load([...this.agents], options);
@@ -97,12 +97,12 @@ export class Bed implements AsyncDisposable {
     return this.random.pick(agents);
   }
 
-  /** Their hosts' numbers, as the network counts them. */
+  /** Returns the agents' host numbers in the test network. */
   hosts(...agents: readonly AgentProcess[]): number[] {
     return agents.map((agent) => this.agents.indexOf(agent) + 1);
   }
 
-  /** Gives the host of an agent that does not run the address 10.77.0.`last`. */
+  /** Changes the address of a stopped agent's host to 10.77.0.`last`. */
   async move(agent: AgentProcess, last: number): Promise<void> {
     const [host = 0] = this.hosts(agent);
     await this.network.move(host, last);

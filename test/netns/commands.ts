@@ -3,12 +3,12 @@ import { promisify } from "node:util";
 
 const execute = promisify(execFile);
 
-/** Runs a program of the system and answers with what it printed. Rejects with its complaint. */
+/** Runs a system program and returns its stdout. Rejects with its error output on failure. */
 export async function run(program: string, ...args: string[]): Promise<string> {
   return (await execute(program, args)).stdout;
 }
 
-/** The same for the moment at which a process ends and nothing can be awaited; a failure is left to the next run's sweep. */
+/** Runs a program synchronously, for cleanup at process exit. Ignores failures: the next test run removes leftovers. */
 export function runNow(program: string, ...args: string[]): string {
   try {
     return execFileSync(program, args, { encoding: "utf8", stdio: ["ignore", "pipe", "ignore"] });

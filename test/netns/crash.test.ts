@@ -2,14 +2,14 @@ import { leaderOf } from "#test/support/agents.ts";
 
 import { scenario } from "./scenario.ts";
 
-// An acknowledged write is there after any crash of a minority, at any instant.
+// An acknowledged write must survive a crash of any minority of agents at any moment.
 
-scenario("kill -9 at random moments under load", "short", async (bed) => {
+scenario("acknowledged writes survive kill -9 at random moments under load", "short", async (bed) => {
   await bed.formed(3);
   const load = await bed.startLoad();
   for (let round = 0; round < 4; round += 1) {
     await new Promise((resolve) => setTimeout(resolve, bed.random.between(50, 1500)));
-    // The leader every other time: it has the most to lose.
+    // Kill the leader in every other iteration, since its crash puts the most data at risk.
     const victim = round % 2 === 0 ? await leaderOf(bed.agents) : bed.anyOf(bed.agents);
     await victim.stop("SIGKILL");
     await load.untilMore(10);

@@ -9,13 +9,16 @@ import type { SetPromise } from "./databases/world.ts";
 import { guardEnd, sweep } from "./leftovers.ts";
 import { whyNot } from "./requirements.ts";
 
-// Replica sets in use while hosts, processes, links and disks fail. `npm run test:databases -- --seeds 100` draws other faults.
+// Tests replica sets under load while hosts, processes, links and disks fail. `npm run test:databases -- --seeds 100`
+// injects random faults.
 //
-// Three hosts have a Redis and a Tarantool each. An application on each writes to whoever takes writes, and notes what was acknowledged and
-// where it was read. Once all is healed, writes must go on, all copies must be equal, no master may have written after its successor, and
-// nothing may be gone that a replica had, but for what no disk had the time to sync. With `-- --promise safe` nothing acknowledged may be
-// gone at all. The Redis is the first one in PATH, which may be a Valkey. A failure names its seed, and a folder with the story and all
-// logs.
+// Each of three hosts runs Redis, Tarantool and a client that writes to the primary and records which writes were
+// acknowledged and where they were read. After all faults are healed, writes must resume, all replicas must be equal,
+// no primary may have written after its successor, and no replicated write may be lost unless no disk had time to sync
+// it. With `-- --promise safe`, no acknowledged write may be lost.
+//
+// Uses the first Redis in PATH, which may be Valkey. A failure reports its seed and a directory with the timeline and
+// all logs.
 
 const reason = whyNot();
 if (reason === null) {
@@ -27,12 +30,12 @@ const PROMISES: readonly SetPromise[] = ["fast", "safe"];
 const chosen = process.env["DATABASES_PROMISE"] as SetPromise | undefined;
 const engine = process.env["DATABASES_ENGINE"] as Kind | undefined;
 const kinds = engine === undefined ? KINDS : [engine];
-/** Each takes minutes, so they run only where they are asked for. */
+/** Each seed takes minutes, so seeded runs are opt-in. */
 const asked = process.env["DATABASES_SEEDS"];
 const seeds = (asked ?? "1").split(",").map(Number);
 
 test.skipIf(reason !== null || asked === undefined).each(seeds)(
-  "whatever happens to replica sets, they have one master and all data (seed %i)",
+  "replica sets keep one primary and their data under random faults (seed %i)",
   (seed) => {
     const random = new Prng(seed);
     const promise = chosen ?? random.pick(PROMISES);
@@ -42,7 +45,7 @@ test.skipIf(reason !== null || asked === undefined).each(seeds)(
 
 const LASTS_MS = 2500;
 
-/** What an operator has to expect of any host, one after the other, each time at the one with the masters. */
+/** Common host faults, injected one after another on the primary's host. */
 const EXPECTED = [
   "stop of the agent",
   "frozen host",
@@ -53,13 +56,13 @@ const EXPECTED = [
 ] as const;
 
 test.skipIf(reason !== null || asked !== undefined).each(PROMISES)(
-  "replica sets that promise %s survive each common fault at the host of their masters",
+  "replica sets in %s mode survive each common fault on the primary's host",
   (promise) => {
     const steps = EXPECTED.map((fault, i): Step => ({
       fault,
       kind: KINDS[i % KINDS.length] as Kind,
       waits: true,
-      afterMs: LASTS_MS, // One after the other.
+      afterMs: LASTS_MS, // Keeps the faults from overlapping.
       role: 0,
       lastsMs: LASTS_MS,
     }));

@@ -7,13 +7,13 @@ import { scenario } from "./scenario.ts";
 
 const DISK_MIB = 32;
 
-/** Its own copy is served whatever its disk does. */
+/** Asserts that the agent serves local registry reads regardless of its disk's state. */
 async function expectReads(agent: AgentProcess): Promise<void> {
   expect((await agent.get("/api/v1/zone")).status).toBe(200);
 }
 
 scenario(
-  "the disk of every agent is full: writes are refused, reads go on, and all recovers with the space",
+  "with all disks full, writes are rejected and reads continue until space is freed",
   "long",
   async (bed) => {
     const agents = await bed.formed(3, { diskMiB: DISK_MIB });
@@ -27,7 +27,7 @@ scenario(
 );
 
 scenario(
-  "the disk of one agent is full, a follower's and then the leader's: the others work on",
+  "the other agents keep accepting writes when a follower's or the leader's disk is full",
   "long",
   async (bed) => {
     const agents = await bed.formed(3, { diskMiB: DISK_MIB });

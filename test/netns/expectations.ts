@@ -5,7 +5,7 @@ import type { AgentProcess } from "#test/support/agents.ts";
 import { LeaderWatch } from "./leader-watch.ts";
 import { pause, type Load } from "./load.ts";
 
-/** Everybody sees everybody alive, without any help. */
+/** Waits until every agent reports all members as alive. */
 export async function untilAllAlive(agents: readonly AgentProcess[]): Promise<void> {
   for (const agent of agents) {
     await agent.until("sees all members alive", async () => {
@@ -16,12 +16,12 @@ export async function untilAllAlive(agents: readonly AgentProcess[]): Promise<vo
   }
 }
 
-/** So long may a fault last for the price of one change of leader. Milliseconds. */
+/** During a fault, one leader change is tolerated per interval of this length. */
 const CALM_MS = 30_000;
 
 /**
- * For that long these agents go on acknowledging writes, and leadership changes no more than once per 30 s (a chain of
- * elections is as bad as none). Answers with who led.
+ * Asserts that for `forMs` the agents keep acknowledging writes and the leader changes at most once per 30 s (constant
+ * elections are as bad as no leader). Returns the leader history.
  */
 export async function expectCalm(
   load: Load,

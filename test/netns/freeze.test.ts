@@ -4,10 +4,10 @@ import type { Bed } from "./bed.ts";
 import { ask, pause, type Load } from "./load.ts";
 import { scenario } from "./scenario.ts";
 
-// A stopped process does not notice: when it goes on, it still believes what it believed before. A leader of yesterday must
-// not answer reads from its old copy (etcd#20418), and what it had not yet committed is void.
+// A suspended process resumes with stale state. A deposed leader must not serve reads from that state (etcd#20418), and
+// its uncommitted entries are void.
 
-/** Stops the leader for that long while others work; the moment it goes on, it is asked for what was written meanwhile. */
+/** Suspends the leader for `forMs` under load, then reads the latest write from it the moment it resumes. */
 async function freezeLeader(bed: Bed, load: Load, forMs: number): Promise<void> {
   const leader = await leaderOf(bed.agents);
   const frozen = pause(forMs);
@@ -16,7 +16,7 @@ async function freezeLeader(bed: Bed, load: Load, forMs: number): Promise<void> 
   if (forMs >= 5000) await load.untilMore(20, successors);
   await frozen;
 
-  // These wait in its socket and are the first that it sees.
+  // These requests queue in the suspended leader's socket, so it handles them first on resuming.
   const newest = load.newest(successors);
   const path = `/api/v1/zone/${newest.id}?consistency=linearizable`;
   const reads = Array.from({ length: 10 }, () => ask(leader, path));
@@ -28,7 +28,7 @@ async function freezeLeader(bed: Bed, load: Load, forMs: number): Promise<void> 
 }
 
 scenario(
-  "SIGSTOP of the leader for 6 s: no stale linearizable read, nothing of its late work counts",
+  "SIGSTOP of the leader for 6 s causes no stale linearizable read or stale commit",
   "short",
   async (bed) => {
     await bed.formed(3);

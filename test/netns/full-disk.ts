@@ -3,10 +3,10 @@ import { join } from "node:path";
 
 const PIECE = Buffer.alloc(64 * 1024);
 
-/** Takes all the space that is left on the disk of a folder. Answers with what gives it back. */
+/** Fills the disk that holds a directory. Returns a function that frees the space. */
 export async function fill(folder: string): Promise<() => Promise<void>> {
   const path = join(folder, "filler");
-  // Ever smaller pieces, to the last page.
+  // Halve the chunk size on ENOSPC to fill the disk to the last page.
   for (let bytes = PIECE.length; bytes >= 512;) {
     try {
       await writeFile(path, PIECE.subarray(0, bytes), { flag: "a" });

@@ -1,6 +1,7 @@
 import { removeOf } from "./leftovers.ts";
 
-// Waits until the process whose id it is given has ended, and removes what that left. See guardEnd in leftovers.ts.
+// Waits for the process with the given pid to exit, then removes its network namespaces and temporary directories. See
+// `cleanUpOnExit` in leftovers.ts.
 
 process.stdin.resume();
 process.stdin.once("close", () => removeOf(Number(process.argv[2])));

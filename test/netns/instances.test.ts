@@ -11,9 +11,10 @@ import type { Bed } from "./bed.ts";
 import { untilAllAlive } from "./expectations.ts";
 import { scenario } from "./scenario.ts";
 
-// All hosts see one disk. The program of the instance takes a lock there, which ends with it: whoever finds it taken runs beside another one.
+// All hosts share one disk, on which the instance holds a file lock while it runs. A failure to acquire the lock means
+// that the instance is running twice.
 
-/** Hosts that can run the program, and the instance on one of them. Disposing of it removes what the program has written. */
+/** A three-host cluster running one instance. Disposal removes the instance and its files. */
 class Farm implements AsyncDisposable {
   readonly agents: readonly AgentProcess[];
   readonly #folder: string;
@@ -58,7 +59,7 @@ class Farm implements AsyncDisposable {
     return farm;
   }
 
-  /** Where it runs, as this agent knows; null: nowhere. */
+  /** Returns the instance's host according to the given agent, or null if the instance is not running. */
   async hostOf(asked: AgentProcess): Promise<AgentProcess | null> {
     const { json } = await asked.get("/2/instances/one");
     return json?.status === "running" ? (this.agents.find(({ name }) => name === json.pnode) ?? null) : null;
@@ -84,28 +85,24 @@ class Farm implements AsyncDisposable {
   }
 }
 
-scenario(
-  "a host with an instance is cut off: it starts elsewhere, and never runs twice",
-  "long",
-  async (bed) => {
-    await using farm = await Farm.begin(bed);
-    const load = await bed.startLoad({ writers: 1, pauseMs: 150 });
-    const lonely = await farm.found(farm.agents[0] as AgentProcess);
-    const majority = bed.others(lonely);
-    await bed.network.cut(bed.hosts(lonely), bed.hosts(...majority));
-    const [asked] = majority as [AgentProcess];
-    await asked.until("it runs elsewhere", async () => ![null, lonely].includes(await farm.hostOf(asked)));
-    await farm.expectOnce(2);
-    await bed.network.heal();
-    await untilAllAlive(farm.agents);
-    await load.untilMore(10, [lonely]);
-    expect(await farm.found(lonely)).toBe(await farm.found(asked));
-    await farm.expectOnce(2);
-  },
-);
+scenario("an instance on a partitioned host restarts elsewhere and never runs twice", "long", async (bed) => {
+  await using farm = await Farm.begin(bed);
+  const load = await bed.startLoad({ writers: 1, pauseMs: 150 });
+  const lonely = await farm.found(farm.agents[0] as AgentProcess);
+  const majority = bed.others(lonely);
+  await bed.network.cut(bed.hosts(lonely), bed.hosts(...majority));
+  const [asked] = majority as [AgentProcess];
+  await asked.until("it runs elsewhere", async () => ![null, lonely].includes(await farm.hostOf(asked)));
+  await farm.expectOnce(2);
+  await bed.network.heal();
+  await untilAllAlive(farm.agents);
+  await load.untilMore(10, [lonely]);
+  expect(await farm.found(lonely)).toBe(await farm.found(asked));
+  await farm.expectOnce(2);
+});
 
 scenario(
-  "SIGSTOP of an agent with an instance: it starts elsewhere, and never runs twice",
+  "an instance whose agent is suspended restarts elsewhere and never runs twice",
   "long",
   async (bed) => {
     await using farm = await Farm.begin(bed);

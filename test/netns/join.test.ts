@@ -6,10 +6,10 @@ import { untilAllAlive } from "./expectations.ts";
 import { pause } from "./load.ts";
 import { scenario } from "./scenario.ts";
 
-/** As many as two cores carry; a hundred is what a cluster is meant to take. */
+/** Number of concurrent joins that two cores can handle. A cluster is designed for 100. */
 const STORM = 20;
 
-/** Every member's uid as one agent knows them. */
+/** Returns the sorted uids of all members according to one agent. */
 async function uidsOf(agent: AgentProcess): Promise<number[]> {
   const { json } = await agent.get("/muster/v1/members");
   return (json.members as { uid: number }[]).map(({ uid }) => uid).toSorted((a, b) => a - b);
@@ -19,7 +19,7 @@ function upTo(count: number): number[] {
   return Array.from({ length: count }, (_, i) => i + 1);
 }
 
-/** Asks to join until it is done, as an operator would: after a failure, once more. */
+/** Retries the cluster join after each failure until it completes. */
 async function joinAtLast(joiner: AgentProcess, sponsors: readonly AgentProcess[]): Promise<void> {
   await joiner.until("has joined", async () => {
     const state = await joiner.bootstrapState();

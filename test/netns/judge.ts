@@ -7,17 +7,17 @@ interface Zone {
   readonly name: string;
 }
 
-/** What is wrong after all, by name; empty lists when all is well. */
+/** Consistency violations, by zone or agent name. All lists are empty on success. */
 export interface Verdict {
   readonly lost: readonly string[];
   readonly doubled: readonly string[];
-  /** Refused as certainly not done, and there all the same. */
+  /** Writes that were reported as rejected but were applied. */
   readonly untrue: readonly string[];
-  /** Agents that hold something else than the first. */
+  /** Agents whose data differs from the first agent's. */
   readonly different: readonly string[];
 }
 
-/** Compares what the clients were told with what every agent holds in the end. All agents must run and reach each other. */
+/** Compares the clients' history with each agent's final state. All agents must be running and connected. */
 export async function judge(load: Load, agents: readonly AgentProcess[]): Promise<Verdict> {
   const copies = await Promise.all(agents.map(zonesOf));
   const [first = []] = copies;

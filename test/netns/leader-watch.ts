@@ -4,7 +4,7 @@ import { ask, pause } from "./load.ts";
 
 const LOOK_MS = 100;
 
-/** Watches, through all agents, who leads in which term. */
+/** Polls all agents and records the leader of each Raft term. */
 export class LeaderWatch implements AsyncDisposable {
   readonly #leaders = new Map<number, string>();
   readonly #stop = new AbortController();
@@ -14,12 +14,12 @@ export class LeaderWatch implements AsyncDisposable {
     this.#work = Promise.all(agents.map((agent) => this.#look(agent)));
   }
 
-  /** How often the leadership was won since the watch began, the first not counted. */
+  /** Number of elections won since monitoring started, excluding the initial leader's. */
   get changes(): number {
     return Math.max(0, this.#leaders.size - 1);
   }
 
-  /** Who led, in the order of the terms. */
+  /** The observed leaders in term order. */
   get story(): string {
     return [...this.#leaders]
       .toSorted(([a], [b]) => a - b)

@@ -6,24 +6,24 @@ import { join } from "node:path";
 
 import { runNow } from "./commands.ts";
 
-/** Namespaces and folders carry the id of the process that made them, so that it is known whose they are. */
+/** Prefix of test namespaces and directories. The creating process's pid follows it to identify the owner. */
 export const PREFIX = "muster-netns-";
 
 const OWNER = new RegExp(`^${PREFIX}(\\d+)-`);
 
-/** Removes what dead runs left behind: killed with -9, or the machine's out-of-memory killer. */
+/** Removes resources left by test runs that died from SIGKILL or the OOM killer. */
 export function sweep(): void {
   remove((owner) => !existsSync(`/proc/${owner}`));
 }
 
-/** Removes what the process with this id made. */
+/** Removes the namespaces and directories created by the given process. */
 export function removeOf(pid: number): void {
   remove((owner) => owner === pid);
 }
 
 /**
- * Has everything that this process makes removed when it ends, however it ends: Ctrl-C reaches the test runner first, which
- * kills its workers. A process in a session of its own waits for the end of a pipe from this one.
+ * Spawns a detached process that cleans up when its pipe from this process closes. This covers every kind of exit,
+ * including Ctrl-C, on which the test runner kills its workers.
  */
 export function guardEnd(): void {
   const guard = new URL("guard.ts", import.meta.url).pathname;
@@ -52,7 +52,7 @@ function remove(isMeant: (owner: number) => boolean): void {
   }
 }
 
-/** With all that runs there. */
+/** Deletes a network namespace and kills all processes in it. */
 export function removeNamespace(namespace: string): void {
   for (const pid of runNow("ip", "netns", "pids", namespace).split("\n").filter(Boolean)) {
     runNow("kill", "-KILL", pid);

@@ -1,59 +1,59 @@
 import type { AgentProcess } from "#test/support/agents.ts";
 import { call, type Answer } from "#test/support/http.ts";
 
-/** A zone's name that is taken though nobody but its one writer ever uses it: the write took effect twice. */
+/** Error code for a duplicate zone name. Each name is written once, so it means a write was applied twice. */
 const ZONE_EXISTS = 101;
-/** A cluster holds some more zones than this. */
+/** Slightly below the maximum number of zones in a cluster. */
 const WRITES_MAX = 4000;
-/** From half of that on, pauses are so many times as long: a slow machine takes long for a scenario. */
+/** Multiplies the pauses after half of `WRITES_MAX`, so that long runs on slow machines stay below the limit. */
 const THINNED = 10;
-/** Longest a client waits for an answer; longer than any pause that a scenario makes. Milliseconds. */
+/** Client request timeout, longer than any pause in a scenario. */
 const CLIENT_MS_MAX = 90_000;
-/** How long a client leaves an agent alone that does not run. Milliseconds. */
+/** Delay before a client retries an agent that is not running. */
 const AWAY_MS = 100;
-/** How long the load waits for what must come. Milliseconds. */
+/** Timeout for expected writes to be acknowledged. */
 const AWAIT_MS = 60_000;
 
 export interface LoadOptions {
-  /** Clients per agent that write one thing after the other. */
+  /** Number of sequentially writing clients per agent. */
   readonly writers?: number;
-  /** Pause of a client between two writes. Milliseconds. */
+  /** A client's pause between writes. */
   readonly pauseMs?: number;
 }
 
 interface Acknowledged {
-  /** The agent that acknowledged it. */
+  /** The agent that acknowledged the write. */
   readonly by: string;
   readonly id: number;
   readonly name: string;
   readonly atMs: number;
 }
 
-/** A write that was not acknowledged, and how long its client waited to hear so. */
+/** An unacknowledged write and how long it took to fail. */
 interface Vain {
   readonly by: string;
   readonly name: string;
-  /** What the client was told, or how its connection broke. */
+  /** The error response or connection error. */
   readonly told: string;
   readonly tookMs: number;
 }
 
 /**
- * Clients of every agent, each writing zones of its own and remembering what became of each; and one reader per agent that
- * asks linearizably for what was acknowledged last by anybody, and looks at the index of plain reads.
+ * Load generator. Writers on every agent create unique zones and record each outcome. One reader per agent reads the
+ * latest acknowledged write linearizably and checks that the index of local reads never decreases.
  */
 export class Load {
   readonly agents: readonly AgentProcess[];
   readonly acknowledged: Acknowledged[] = [];
   readonly refused: Vain[] = [];
   readonly unknown: Vain[] = [];
-  /** Answers that no write or read may get, in words. */
+  /** Descriptions of responses that no write or read should ever get. */
   readonly surprises: string[] = [];
-  /** Writes that met their own effect. */
+  /** Writes that were applied twice. */
   readonly doubled: string[] = [];
-  /** Reads of an agent's own copy, which it answers as long as it runs. */
+  /** Reads of an agent's local registry, which must succeed whenever the agent is running. */
   readonly plainReads = new Reads();
-  /** Reads that need a majority. */
+  /** Reads that need a quorum. */
   readonly linearizableReads = new Reads();
   readonly #options: Required<LoadOptions>;
   readonly #stop = new AbortController();
@@ -85,7 +85,7 @@ export class Load {
     await this.#clients;
   }
 
-  /** Waits until that many more writes are acknowledged, by anybody or by one of these agents. */
+  /** Waits until the given agents (default: all) have acknowledged `count` more writes. */
   async untilMore(count: number, by: readonly AgentProcess[] = this.agents): Promise<void> {
     const names = by.map(({ name }) => name);
     const known = this.acknowledged.length;
@@ -99,7 +99,7 @@ export class Load {
     }
   }
 
-  /** Waits until each of these agents refuses a write: not done, and said so. */
+  /** Waits until each of the given agents explicitly rejects a write. */
   async untilRefused(by: readonly AgentProcess[]): Promise<void> {
     for (const agent of by) {
       await agent.until("refuses a write", async () => {
@@ -110,7 +110,7 @@ export class Load {
     }
   }
 
-  /** The write that was acknowledged last, by anybody or by one of these agents; there must be one. */
+  /** Returns the latest write acknowledged by the given agents (default: all). Throws if there is none. */
   newest(by: readonly AgentProcess[] = this.agents): Acknowledged {
     const names = by.map(({ name }) => name);
     const newest = this.acknowledged.findLast((one) => names.includes(one.by));
@@ -118,7 +118,7 @@ export class Load {
     return newest;
   }
 
-  /** Longest time without an acknowledged write. Milliseconds. */
+  /** Longest interval without an acknowledged write. */
   get unavailableMs(): number {
     const times = [this.#startedMs, ...this.acknowledged.map(({ atMs }) => atMs), this.#stoppedMs];
     return Math.max(...times.map((time, i) => (i === 0 ? 0 : time - (times[i - 1] ?? time))));
@@ -136,7 +136,7 @@ export class Load {
     }
   }
 
-  /** One write under a name that nobody else uses, remembered with its outcome. */
+  /** Creates one zone, whose name must be unique, and records the outcome. */
   async writeOnce(agent: AgentProcess, name: string): Promise<void> {
     const startedMs = performance.now();
     const answer = await ask(agent, "/api/v1/zone", { name });
@@ -172,7 +172,7 @@ export class Load {
     }
   }
 
-  /** A linearizable read shows what was acknowledged before it began, whoever acknowledged it. */
+  /** Checks that a linearizable read sees the latest write that any agent acknowledged before it started. */
   async #readNewest(agent: AgentProcess): Promise<void> {
     if (this.acknowledged.length === 0) return;
     const newest = this.newest();
@@ -191,12 +191,12 @@ export class Load {
   }
 }
 
-/** How reads ended. */
+/** Outcomes of read requests. */
 class Reads {
   answered = 0;
-  /** What those were told that were answered with nothing. */
+  /** Status and body of each error response. */
   readonly refused: string[] = [];
-  /** How connections broke before an answer came. */
+  /** Connection errors that occurred before a response arrived. */
   readonly broken: string[] = [];
 
   count(answer: Told): void {
@@ -207,10 +207,13 @@ class Reads {
   }
 }
 
-/** What a client gets. `away`: nobody listens, so nothing was sent. An error: sent perhaps, and no answer came. */
+/** Outcome of a request. `away`: no listener, so nothing was sent. An error: possibly sent, but no response. */
 type Told = Answer | "away" | Error;
 
-/** Asks on the agent's unix socket, on a connection of its own: one that is kept may be closed by the agent at the moment of its next use. */
+/**
+ * Sends a request over the agent's Unix socket. Uses a new connection because the agent may close a keep-alive
+ * connection just as it is reused.
+ */
 export async function ask(agent: AgentProcess, path: string, body?: unknown): Promise<Told> {
   const headers = { connection: "close" };
   try {

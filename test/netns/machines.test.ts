@@ -13,7 +13,7 @@ import { run } from "./commands.ts";
 import { untilAllAlive } from "./expectations.ts";
 import { scenario } from "./scenario.ts";
 
-// A real guest on hosts with a bridge each, and what their network does to it.
+// Tests how network faults affect a real VM on hosts that each have a bridge.
 
 const ADDRESS = "10.77.0.200";
 
@@ -22,7 +22,7 @@ function runOn({ network }: Bed, host: number, command: string): Promise<string>
   return run(program, ...args, ...command.split(" "));
 }
 
-/** Three hosts; the guest is on the first, and is asked about at the last. */
+/** Starts three hosts with a VM on the first. API requests go to the third. */
 async function begin(bed: Bed, template: "file" | "sharedfile" | "drbd", ofSecond: object = {}) {
   const folder = await mkdtemp(join(tmpdir(), "muster-guests-"));
   await mkdir(join(folder, "shared"));
@@ -45,7 +45,7 @@ async function begin(bed: Bed, template: "file" | "sharedfile" | "drbd", ofSecon
     guest,
     from,
     to,
-    /** The guest answers at its address, and all hosts take writes. */
+    /** Waits until the VM responds to ping and the hosts accept writes. */
     isReached: async (): Promise<void> => {
       await untilAllAlive(bed.agents);
       const ping = () => runOn(bed, 3, `busybox ping -c 1 -W 1 ${ADDRESS}`);
@@ -62,7 +62,7 @@ async function begin(bed: Bed, template: "file" | "sharedfile" | "drbd", ofSecon
 
 describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", () => {
   scenario(
-    "the cable is cut during a migration: the guest goes on, and moves with its address later",
+    "a VM survives a partition during migration and later migrates with its address",
     "short",
     async (bed) => {
       await using cast = await begin(bed, "file");
@@ -78,7 +78,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
       };
       await guest.throughout(async () => {
         await cutOff(await guest.beginMigration(to, "its memory"));
-        // With so much time it stands still for nearly all of its memory, and QEMU answers nobody.
+        // With this downtime limit, the VM is paused for nearly the whole memory transfer and QEMU is unresponsive.
         await guest.does("modify", { hvparams: { migration_downtime: 900_000 } });
         await bed.network.throttle(1, 40);
         const id = await guest.beginMigration(to, "its memory");
@@ -107,7 +107,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
   );
 
   scenario(
-    "the cable to its replica is cut: the guest goes on alone, and the replica catches up",
+    "a VM keeps running while its disk replica is partitioned, and the replica catches up",
     "long",
     async (bed) => {
       await using cast = await begin(bed, "drbd");
@@ -127,7 +127,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
     },
   );
 
-  scenario("the disk of its replica hangs: the guest goes on alone", "long", async (bed) => {
+  scenario("a VM keeps running while its replica's disk hangs", "long", async (bed) => {
     await using undo = new AsyncDisposableStack();
     const disk = await mkdtemp(join(tmpdir(), "muster-disk-"));
     undo.defer(async () => {
@@ -156,7 +156,7 @@ describe.skipIf(WITHOUT_GUESTS !== null)(WITHOUT_GUESTS ?? "virtual machines", (
     ["drbd", "has an agent that hangs"],
   ] as const)
     scenario(
-      `the host of a guest with ${template} ${fault}: it begins elsewhere, and never runs twice`,
+      `a ${template} VM whose host ${fault} restarts elsewhere and never runs twice`,
       "long",
       async (bed) => {
         await using cast = await begin(bed, template);

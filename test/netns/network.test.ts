@@ -7,12 +7,12 @@ import { run } from "./commands.ts";
 import { Network } from "./network.ts";
 import { whyNot } from "./requirements.ts";
 
-// Do the faults happen at all? A scenario that passes because nothing was broken proves nothing.
+// Verifies that network fault injection works. Otherwise scenarios could pass without any fault.
 
-/** As many as a receiver that gets no processor for a while finds in its buffer. */
+/** Few enough datagrams to fit in the socket buffer of a CPU-starved receiver. */
 const PACKETS = 200;
 
-/** Says when it listens; told that the sender is done, prints how many came. */
+/** Script that reports when it is listening and prints the number of received datagrams when stdin closes. */
 const RECEIVER = `
   const socket = require("node:dgram").createSocket("udp4");
   let count = 0;
@@ -21,7 +21,7 @@ const RECEIVER = `
   process.stdin.resume().on("end", () => setTimeout(() => { console.log(count); socket.close(); }, 200));
 `;
 
-/** Spread over time, so that no buffer overflows. */
+/** Script that sends datagrams slowly enough not to overflow a buffer. */
 const SENDER = `
   const socket = require("node:dgram").createSocket("udp4");
   (async () => {
@@ -33,7 +33,7 @@ const SENDER = `
   })();
 `;
 
-/** Of so many datagrams from one host to another, so many came. */
+/** Sends `PACKETS` datagrams from one host to another and returns how many arrived. */
 async function passed(network: Network, from: number, to: number): Promise<number> {
   const onHost = (host: number, ...args: string[]): [string, ...string[]] => [
     ...(network.onHost(host) as [string]),
@@ -49,7 +49,7 @@ async function passed(network: Network, from: number, to: number): Promise<numbe
   return Number((await lines.next()).value);
 }
 
-test("the network passes, loses, cuts and moves as it is told", async (context) => {
+test("the test network applies partitions, packet loss and address changes", async (context) => {
   const reason = whyNot();
   if (reason !== null) context.skip(reason);
   await using network = new Network();
@@ -70,6 +70,6 @@ test("the network passes, loses, cuts and moves as it is told", async (context) 
 
   await network.lose(0.5);
   const half = await passed(network, 1, 2);
-  // Six standard deviations.
+  // The tolerance is six standard deviations.
   expect(Math.abs(half - PACKETS / 2)).toBeLessThan(43);
 });

@@ -2,25 +2,24 @@ import { run } from "./commands.ts";
 import { PREFIX, removeNamespace } from "./leftovers.ts";
 import { dropping } from "./packet-filter.ts";
 
-// A classic BPF program on a host's port drops packets to given addresses in silence; for an unplugged host the bridge's end of the cable
-// goes down. guard.ts removes all of it, also after Ctrl-C or kill -9. MUSTER_RESULTS=FILE gets one line of JSON for each scenario, and
-// MUSTER_NETNS=short takes the short set.
+// Network fault injection. A classic BPF program on each host's bridge port silently drops packets to given addresses.
+// Unplugging a host takes its bridge port down. guard.ts cleans up, even after Ctrl-C or kill -9. MUSTER_RESULTS=FILE
+// records one JSON line per scenario, and MUSTER_NETNS=short runs only the short set.
 
 const SUBNET = "10.77.0";
 
-/** One host's place in the network. */
 interface Place {
   readonly namespace: string;
   address: string;
-  /** Hosts that no packet of this one reaches. */
+  /** Hosts to which all packets from this host are dropped. */
   readonly cutFrom: Set<number>;
 }
 
 let networks = 0;
 
 /**
- * Hosts as network namespaces around one bridge, which lives in a namespace of its own: nothing of it is seen by, or
- * reaches, the machine itself. Host 7 has the address 10.77.0.7 until it is moved.
+ * Simulates hosts as network namespaces attached to one bridge. The bridge has its own namespace, which isolates it
+ * from the real machine. Host N starts with the address 10.77.0.N.
  */
 export class Network implements AsyncDisposable {
   readonly #name = `${PREFIX}${process.pid}-${(networks += 1)}`;
@@ -37,7 +36,7 @@ export class Network implements AsyncDisposable {
     await this.#ip(this.#bridge, "link set bridge0 up");
   }
 
-  /** Plugs a new host in. */
+  /** Creates a host's namespace and attaches it to the bridge. */
   async addHost(host: number): Promise<void> {
     const place = {
       namespace: `${this.#name}-${host}`,
@@ -59,18 +58,18 @@ export class Network implements AsyncDisposable {
     return this.#at(host).address;
   }
 
-  /** What makes a command run on that host. */
+  /** Returns the command prefix that runs a program in the host's namespace. */
   onHost(host: number): string[] {
     return ["ip", "netns", "exec", this.#at(host).namespace];
   }
 
-  /** All processes there. */
+  /** Returns the pids of all processes in the host's namespace. */
   async pidsOn(host: number): Promise<readonly number[]> {
     const pids = await run("ip", "netns", "pids", this.#at(host).namespace);
     return pids.split("\n").filter(Boolean).map(Number);
   }
 
-  /** Pulls the cable: both ends lose their carrier. */
+  /** Takes the host's link down, so that both ends lose carrier. */
   async unplug(host: number): Promise<void> {
     await this.#ip(this.#bridge, `link set ${port(host)} down`);
   }
@@ -79,7 +78,7 @@ export class Network implements AsyncDisposable {
     await this.#ip(this.#bridge, `link set ${port(host)} up`);
   }
 
-  /** Nothing that any of `from` sends reaches any of `to`; the other direction works on. */
+  /** Drops all packets from the `from` hosts to the `to` hosts. The reverse direction is unaffected. */
   async cutOneWay(from: readonly number[], to: readonly number[]): Promise<void> {
     for (const host of from) {
       for (const other of to) this.#at(host).cutFrom.add(other);
@@ -87,26 +86,26 @@ export class Network implements AsyncDisposable {
     await Promise.all(from.map((host) => this.#filter(host)));
   }
 
-  /** Nothing passes between the two sides. */
+  /** Partitions two groups of hosts in both directions. */
   async cut(one: readonly number[], other: readonly number[]): Promise<void> {
     await this.cutOneWay(one, other);
     await this.cutOneWay(other, one);
   }
 
-  /** Exactly these paths are cut, each from one host to another one; all others work again, unplugged hosts aside. */
+  /** Blocks exactly these one-way paths and restores all others. Unplugged hosts stay unplugged. */
   async setCuts(paths: readonly (readonly [from: number, to: number])[]): Promise<void> {
     for (const { cutFrom } of this.#places.values()) cutFrom.clear();
     for (const [from, to] of paths) this.#at(from).cutFrom.add(to);
     await Promise.all([...this.#places.keys()].map((host) => this.#filter(host)));
   }
 
-  /** This share (0 to 1) of all packets is lost, on every path, each direction by itself. */
+  /** Drops this fraction (0 to 1) of packets on every path, independently in each direction. */
   async lose(share: number): Promise<void> {
     this.#loss = share;
     await Promise.all([...this.#places.keys()].map((host) => this.#filter(host)));
   }
 
-  /** What this host sends takes its time: so many megabits a second; null: as fast as it goes again. */
+  /** Limits the host's outgoing bandwidth in Mbit/s. Null removes the limit. */
   async throttle(host: number, megabits: number | null): Promise<void> {
     const slow = [
       "replace",
@@ -130,7 +129,7 @@ export class Network implements AsyncDisposable {
     );
   }
 
-  /** Gives a host a bridge of that name, which has its cable and its address. */
+  /** Creates a bridge on the host, attaches eth0 and moves the host's address to the bridge. */
   async bridge(host: number, name: string): Promise<void> {
     const { namespace, address } = this.#at(host);
     await this.#ip(namespace, `link add ${name} up type bridge`);
@@ -139,14 +138,14 @@ export class Network implements AsyncDisposable {
     await this.#ip(namespace, `address add ${address}/24 dev ${name}`);
   }
 
-  /** All paths work again. */
+  /** Removes all partitions and packet loss, and plugs in all hosts. */
   async heal(): Promise<void> {
     for (const { cutFrom } of this.#places.values()) cutFrom.clear();
     await this.lose(0);
     await Promise.all([...this.#places.keys()].map((host) => this.plug(host)));
   }
 
-  /** Gives the host another address in place of the one that it has. */
+  /** Changes the last octet of the host's address. */
   async move(host: number, last: number): Promise<void> {
     const place = this.#at(host);
     await this.#ip(place.namespace, `address del ${place.address}/24 dev eth0`);
@@ -155,7 +154,7 @@ export class Network implements AsyncDisposable {
     await Promise.all([...this.#places.keys()].map((other) => this.#filter(other)));
   }
 
-  /** Pairs of interfaces go with their namespaces. */
+  /** Deletes the namespaces, which also deletes their veth pairs. */
   async [Symbol.asyncDispose](): Promise<void> {
     for (const { namespace } of this.#places.values()) removeNamespace(namespace);
     removeNamespace(this.#bridge);
@@ -178,7 +177,7 @@ export class Network implements AsyncDisposable {
   }
 }
 
-/** The bridge's end of a host's cable. */
+/** Returns the name of the bridge-side interface of a host's veth pair. */
 function port(host: number): string {
   return `port${host}`;
 }

@@ -4,11 +4,11 @@ import { expectCalm, untilAllAlive } from "./expectations.ts";
 import { pause } from "./load.ts";
 import { scenario } from "./scenario.ts";
 
-// Networks that work in one direction, for some, or now and then. What a plain Raft makes of them is a chain of elections, or
-// a dead-lock (openraft#1796); pre-vote and check-quorum are there to prevent both.
+// Tests one-way, partial and intermittent network faults. In plain Raft they cause repeated elections or a deadlock
+// (openraft#1796), which pre-vote and check-quorum must prevent.
 
 scenario(
-  "one-way loss: a follower that hears nothing, then a leader that nobody hears",
+  "leadership is stable when a follower cannot receive or the leader cannot send",
   "short",
   async (bed) => {
     const agents = await bed.formed(3);
@@ -30,13 +30,13 @@ scenario(
   },
 );
 
-scenario("a leader that only half of the others can reach", "long", async (bed) => {
+scenario("leadership is stable when only half of the followers reach the leader", "long", async (bed) => {
   const agents = await bed.formed(5);
   const load = await bed.startLoad({ writers: 1, pauseMs: 150 });
   const leader = await leaderOf(agents);
   const [one, two, ...reached] = bed.others(leader) as [AgentProcess, AgentProcess, ...AgentProcess[]];
   await bed.network.cut(bed.hosts(leader), bed.hosts(one, two));
-  // Everybody but the leader still reaches everybody.
+  // All followers can still reach each other.
   const story = await expectCalm(load, [leader, ...reached], 30_000);
   await bed.network.heal();
   await load.untilMore(5, [one]);
@@ -45,7 +45,7 @@ scenario("a leader that only half of the others can reach", "long", async (bed) 
   return story;
 });
 
-scenario("three voters in a chain: the ends cannot see each other", "long", async (bed) => {
+scenario("leadership is stable when two of three voters cannot reach each other", "long", async (bed) => {
   const agents = await bed.formed(3);
   const load = await bed.startLoad();
   const leader = await leaderOf(agents);
@@ -59,7 +59,7 @@ scenario("three voters in a chain: the ends cannot see each other", "long", asyn
 });
 
 scenario(
-  "a link that comes and goes every second, of a follower and then of the leader",
+  "leadership is stable when a follower's or the leader's link flaps every second",
   "long",
   async (bed) => {
     const agents = await bed.formed(3);

@@ -5,7 +5,7 @@ const JUMP_IF_EQUAL = 0x15;
 const JUMP_IF_AT_LEAST = 0x35;
 const RETURN = 0x06;
 
-/** Where a frame has its ether type, and an IPv4 packet in it its destination. Bytes. */
+/** Byte offsets of the EtherType and the IPv4 destination address in an Ethernet frame. */
 const ETHER_TYPE_AT = 12;
 const DESTINATION_AT = 30;
 const IPV4 = 0x0800;
@@ -17,12 +17,12 @@ const PASS = 0;
 const DROP = 2;
 
 /**
- * A program for `tc filter … bpf direct-action bytecode`: drops IPv4 packets to some addresses, and a share of all other IPv4
- * packets. Silently, as a broken path does: the sender learns nothing. ARP passes, else senders would be told.
+ * Builds a program for `tc filter … bpf direct-action bytecode` that silently drops IPv4 packets to `destinations` and
+ * a fraction of all other IPv4 packets. ARP passes, since senders would otherwise get errors.
  */
 export function dropping(destinations: readonly string[], loss: number): string {
   const checks = destinations.length;
-  // Jumps count the instructions that are left out; the last two are `pass` and `drop`.
+  // BPF jump offsets count skipped instructions. The last two instructions are `pass` and `drop`.
   const length = 2 + (checks > 0 ? checks + 1 : 0) + (loss > 0 ? 2 : 0) + 2;
   const program: string[] = [];
   const over = (target: "pass" | "drop"): number =>

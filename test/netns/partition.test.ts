@@ -7,14 +7,17 @@ import { untilAllAlive } from "./expectations.ts";
 import { pause } from "./load.ts";
 import { scenario } from "./scenario.ts";
 
-/** One plain read: what it says of its own age. Milliseconds. */
+/** Performs a local read and returns the staleness that it reports, in milliseconds. */
 async function ageOf(agent: AgentProcess): Promise<number> {
   const answer = await agent.get("/api/v1/zone");
   expect(answer.status).toBe(200);
   return Number(answer.headers["x-muster-age-ms"]);
 }
 
-/** On the side that cannot win: writes are refused in the dialect's form, plain reads go on and tell that they age. */
+/**
+ * Asserts that an agent without quorum rejects writes in the dialect's error format, and serves local reads that report
+ * growing staleness.
+ */
 async function expectMinority(agent: AgentProcess): Promise<void> {
   await agent.until("refuses writes", async () => {
     const answer = await agent.post("/api/v1/zone", { name: `minority ${performance.now()}` });
@@ -31,12 +34,15 @@ async function expectMinority(agent: AgentProcess): Promise<void> {
   const [before, beganMs] = [await ageOf(agent), performance.now()];
   await pause(1000);
   const passedMs = performance.now() - beganMs;
-  // The age was taken somewhere within the first call and the last.
+  // Allow some slack: each age was sampled at an unknown point during its request.
   expect(await ageOf(agent)).toBeGreaterThanOrEqual(before + passedMs - 100);
   expect((await agent.get("/api/v1/zone?consistency=linearizable")).status).toBe(503);
 }
 
-/** By Ganeti's API, whose own former master takes a tag after a partition, calls the job a success, and tells no other node of it. */
+/**
+ * Asserts that a tag set through the former leader's Ganeti API reaches all agents. In real Ganeti, a former master
+ * reports success after a partition without replicating the tag.
+ */
 async function expectNoLostTag(agents: readonly AgentProcess[], former: AgentProcess): Promise<void> {
   await former.until("its job is a success", async () => {
     const { status, json: id } = await tag(former, "after");
@@ -51,7 +57,7 @@ const tag = (agent: AgentProcess, name: string) =>
   agent.call(`/2/tags?tag=${name}`, { method: "PUT", auth: AUTH });
 
 scenario(
-  "a full partition: the minority refuses and says so, the majority works, both are one after it",
+  "in a full partition only the majority accepts writes, and both sides converge afterwards",
   "short",
   async (bed) => {
     const agents = await bed.formed(3);
@@ -72,7 +78,7 @@ scenario(
   },
 );
 
-scenario("two of five are cut off for a minute: all alive again without operator", "long", async (bed) => {
+scenario("two of five hosts rejoin automatically after a one-minute partition", "long", async (bed) => {
   const agents = await bed.formed(5);
   const load = await bed.startLoad({ writers: 1, pauseMs: 150 });
   const [one, two, ...majority] = bed.random.shuffle(agents) as [

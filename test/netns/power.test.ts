@@ -5,12 +5,12 @@ import { untilAllAlive } from "./expectations.ts";
 import { pause, type Load } from "./load.ts";
 import { scenario } from "./scenario.ts";
 
-// Whole clusters are switched off, and come back with the addresses that a new lease or a new rack gives them. Nobody is there to help.
+// A cluster must recover unattended from a full power outage, even if a new DHCP lease or rack changes addresses.
 
-/** First of the addresses that hosts are moved to. */
+/** Last octet of the first reassigned host address. */
 const NEW_ADDRESSES = 101;
 
-/** Cuts the power of all, gives some of them new addresses, and starts them in any order. */
+/** Kills all agents, gives the `moved` hosts new addresses, and restarts the agents in random order. */
 async function powerCut(bed: Bed, moved: readonly AgentProcess[]): Promise<void> {
   await Promise.all(bed.agents.map((agent) => agent.stop("SIGKILL")));
   for (const [i, agent] of moved.entries()) await bed.move(agent, NEW_ADDRESSES + i);
@@ -20,7 +20,7 @@ async function powerCut(bed: Bed, moved: readonly AgentProcess[]): Promise<void>
   }
 }
 
-/** Writes through everybody, and everybody knows where everybody is. */
+/** Waits until every agent accepts writes and has every member's current address. */
 async function untilBack(bed: Bed, load: Load): Promise<void> {
   await load.untilMore(10);
   for (const agent of bed.agents) await load.untilMore(3, [agent]);
@@ -38,16 +38,20 @@ async function untilBack(bed: Bed, load: Load): Promise<void> {
   }
 }
 
-scenario("power cut of all, back in random order, a third with new addresses", "long", async (bed) => {
-  const agents = await bed.formed(6);
-  const load = await bed.startLoad({ writers: 1, pauseMs: 150 });
-  const moved = bed.random.shuffle(agents).slice(0, 2);
-  await powerCut(bed, moved);
-  await untilBack(bed, load);
-  return `moved: ${moved.map(({ name }) => name).join(", ")}`;
-});
+scenario(
+  "recovers from a full power outage with a third of the hosts at new addresses",
+  "long",
+  async (bed) => {
+    const agents = await bed.formed(6);
+    const load = await bed.startLoad({ writers: 1, pauseMs: 150 });
+    const moved = bed.random.shuffle(agents).slice(0, 2);
+    await powerCut(bed, moved);
+    await untilBack(bed, load);
+    return `moved: ${moved.map(({ name }) => name).join(", ")}`;
+  },
+);
 
-scenario("power cut of all, back with new addresses everywhere", "long", async (bed) => {
+scenario("recovers from a full power outage with all hosts at new addresses", "long", async (bed) => {
   const agents = await bed.formed(3);
   const load = await bed.startLoad();
   await powerCut(bed, agents);

@@ -3,8 +3,8 @@ import { dropping } from "./packet-filter.ts";
 import { PREFIX } from "./leftovers.ts";
 
 /**
- * Why hosts cannot be built of network namespaces here, in one sentence for the operator; null when they can. What is asked
- * for is tried out, once, since no list of versions says what a kernel was built with.
+ * Returns why network namespace tests cannot run here, or null if they can. Probes the features because a kernel's
+ * version does not reveal its build options.
  */
 export function whyNot(): string | null {
   if (process.getuid?.() !== 0) return "needs root: run it as root, or with sudo";

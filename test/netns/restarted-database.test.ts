@@ -21,7 +21,7 @@ const WRITTEN = {
 } as const;
 
 test.skipIf(whyNot() !== null).each(["redis", "tarantool"] as const)(
-  "what a %s that was killed had left to the system is on the disk before the next one begins with it",
+  "syncs the journal of a killed %s to disk before restarting it",
   async (engine) => {
     await using stack = new AsyncDisposableStack();
     const root = await mkdtemp(join(tmpdir(), `${PREFIX}${process.pid}-`));
@@ -45,7 +45,7 @@ test.skipIf(whyNot() !== null).each(["redis", "tarantool"] as const)(
     await disk.losePower();
     await disk.comeBack();
     expect(await readFile(join(workDir, name))).toEqual(content);
-    // Nobody has cared for this one.
+    // Control: a file that was never synced is lost.
     expect(await readFile(join(workDir, "other"), "latin1").catch(() => "")).toBe("");
   },
 );

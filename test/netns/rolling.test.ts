@@ -3,11 +3,11 @@ import { expect } from "vitest";
 import { scenario } from "./scenario.ts";
 
 const ROUNDS = 3;
-/** Longest that a client may wait to hear that its write was refused. Milliseconds. */
+/** Maximum time for a client to receive the rejection of a write. */
 const REFUSAL_MS_MAX = 2000;
 
 scenario(
-  `every agent is restarted in turn, ${ROUNDS} times: no read fails, writes are at most refused`,
+  `${ROUNDS} rolling restarts fail no read and leave no write outcome unknown`,
   "long",
   async (bed) => {
     const agents = await bed.formed(3);

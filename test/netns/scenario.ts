@@ -23,9 +23,10 @@ if (reason === null) {
 const short = process.env["MUSTER_NETNS"] === "short";
 
 /**
- * One fault on real processes and a real network. The body breaks things and mends them again, under a load that it started;
- * then every agent must hold every acknowledged write exactly once. `short`: part of the set for every change, which takes
- * 90 seconds; `long` runs when nobody asked for the short set. The body answers with what else the report should say.
+ * Defines a fault test on real processes and a real network. The body starts a load, injects and heals faults, and may
+ * return notes for the report. Every agent must then hold every acknowledged write exactly once.
+ *
+ * @param set `short` tests form the 90-second set run on every change. `long` tests are skipped in that set.
  */
 export function scenario(
   name: string,

@@ -23,13 +23,13 @@ import { scenario } from "./scenario.ts";
 const LONG = { timeout: 60_000, interval: 100 };
 const PORTS = { tarantool: 3301, redis: 6379 };
 
-/** A database with an application on the same host, which nobody cuts off from it. */
+/** A database with a client on the same host, so that no partition separates them. */
 interface Used extends Database {
   readonly write: (key: string) => Promise<void>;
   readonly reads: (key: string) => Promise<boolean>;
 }
 
-/** A host with a Tarantool, a Redis and a web server, and an application that uses them. */
+/** Adds a host with Tarantool, Redis, a web server and local clients. */
 async function addHost(bed: Bed, stack: AsyncDisposableStack): Promise<readonly Used[]> {
   const host = await bed.add();
   const [number = 0] = bed.hosts(host);
@@ -59,7 +59,7 @@ async function addHost(bed: Bed, stack: AsyncDisposableStack): Promise<readonly 
 }
 
 scenario(
-  "a host with the masters of databases is cut off: others take the writes, and never both; its services are down for the others",
+  "partitioning the primaries' host fails over without split brain and marks its services down",
   "short",
   async (bed) => {
     await using stack = new AsyncDisposableStack();

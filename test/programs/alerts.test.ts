@@ -7,18 +7,19 @@ import { afterAll, expect, test } from "vitest";
 import { alertQueries, ALERTS, dashboardQueries, promtool } from "#test/support/monitoring.ts";
 import { ROOT } from "#test/tidy/files.ts";
 
-// The alert rules and the dashboard of the package, by Prometheus's own checker. That an agent serves what they name: test/e2e/metrics.test.ts.
+// Checks the packaged alert rules and dashboard with promtool. test/e2e/metrics.test.ts checks that the agent exports
+// the metrics that they use.
 
 const folder = mkdtempSync(join(tmpdir(), "muster-alerts-"));
 afterAll(() => rmSync(folder, { recursive: true }));
 
-/** JSON is YAML. */
+/** Writes a file as JSON, which is valid YAML, and returns its path. */
 function written(name: string, content: unknown): string {
   writeFileSync(join(folder, name), JSON.stringify(content));
   return join(folder, name);
 }
 
-/** Values by series, one for each of 30 minutes: `5+2x30` begins at 5 and grows by 2. */
+/** Samples by series, one per minute for 30 minutes: `5+2x30` starts at 5 and increases by 2. */
 type Series = Readonly<Record<string, string>>;
 const [NO, YES, GROWS] = ["0x30", "1x30", "0+60x30"];
 const DAY_S = 86_400;
@@ -59,7 +60,7 @@ const WELL: Series = {
   'muster_issues{kind="b",severity="warning"}': NO,
 };
 
-/** What differs from a host that is well, and the one alert that fires then. */
+/** Each case lists the one alert that must fire and the series that differ from a healthy host's. */
 const CASES: readonly (readonly [name: string, alert: string | null, Series])[] = [
   ["all is well", null, {}],
   ["an election", null, { "muster_registry_writable{}": "1x29 0" }],
@@ -126,7 +127,7 @@ test("each alert fires for its fault and for no other", () => {
   expect(tested).toEqual(new Set(alertQueries().keys()));
 });
 
-test("the rules and the dashboard's queries can be read", () => {
+test("promtool accepts the alert rules and dashboard queries", () => {
   const rules = dashboardQueries().map((expr, place) => ({ record: `panel:${place}`, expr }));
   expect(rules.length).toBeGreaterThan(20);
   const panels = written("panels.yml", { groups: [{ name: "panels", rules }] });

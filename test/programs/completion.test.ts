@@ -15,36 +15,33 @@ const completion = (shell: string) => `source <('${process.execPath}' '${MUSTER}
 
 test.for([
   ["bash", "by muster completion", completion("bash")],
-  // As bash-completion loads it: inside a function.
+  // Source the file inside a function, as bash-completion does.
   ["bash", "by the file of the package", "load() { . ./muster.bash; }; load"],
   ["zsh", "by muster completion", `${COMPINIT}; ${completion("zsh")}`],
   ["zsh", "by the file of the package", `fpath=($PWD $fpath); ${COMPINIT}`],
-] as const)(
-  "%s completes commands, flags and files at the tab key, %s",
-  async ([shell, , setUp], { skip }) => {
-    skip(!existsSync(`/bin/${shell}`), `there is no ${shell}: .ci/setup installs it`);
-    await using dir = await mkdtempDisposable(join(tmpdir(), "muster-completion-"));
-    await writeFile(join(dir.path, "_muster"), zshCompletion(musterCommand()));
-    await writeFile(join(dir.path, "muster.bash"), bashCompletion(musterCommand()));
-    await writeFile(join(dir.path, "my.cluster.backup"), "");
-    const env = { PATH: "/usr/bin:/bin", HOME: dir.path, TERM: "dumb", PS1: "ready> " };
-    await using terminal = new Terminal(`exec ${shell} ${shell === "zsh" ? "-f" : "--norc"}`, {
-      env,
-      cwd: dir.path,
-    });
-    await terminal.shows(/ready> /);
-    terminal.type(`${setUp}; muster() { echo "got:$*:"; }\n`);
-    const lines = [
-      ["inst\tres\tweb1", "instances restart web1"],
-      ["instances create web1 --disk-t\tfile", "instances create web1 --disk-template file"],
-      ["backup insp\tmy.c\t", "backup inspect my.cluster.backup"],
-    ];
-    for (const [keys, words] of lines) {
-      await terminal.shows(/\n.*ready> $/);
-      terminal.type(`muster ${keys}\n`);
-      await terminal.shows(new RegExp(`got:${words}:`));
-    }
-    terminal.type("exit\n");
-    expect(await terminal.ended).toBe(0);
-  },
-);
+] as const)("%s completes commands, flags and files when set up %s", async ([shell, , setUp], { skip }) => {
+  skip(!existsSync(`/bin/${shell}`), `there is no ${shell}: .ci/setup installs it`);
+  await using dir = await mkdtempDisposable(join(tmpdir(), "muster-completion-"));
+  await writeFile(join(dir.path, "_muster"), zshCompletion(musterCommand()));
+  await writeFile(join(dir.path, "muster.bash"), bashCompletion(musterCommand()));
+  await writeFile(join(dir.path, "my.cluster.backup"), "");
+  const env = { PATH: "/usr/bin:/bin", HOME: dir.path, TERM: "dumb", PS1: "ready> " };
+  await using terminal = new Terminal(`exec ${shell} ${shell === "zsh" ? "-f" : "--norc"}`, {
+    env,
+    cwd: dir.path,
+  });
+  await terminal.shows(/ready> /);
+  terminal.type(`${setUp}; muster() { echo "got:$*:"; }\n`);
+  const lines = [
+    ["inst\tres\tweb1", "instances restart web1"],
+    ["instances create web1 --disk-t\tfile", "instances create web1 --disk-template file"],
+    ["backup insp\tmy.c\t", "backup inspect my.cluster.backup"],
+  ];
+  for (const [keys, words] of lines) {
+    await terminal.shows(/\n.*ready> $/);
+    terminal.type(`muster ${keys}\n`);
+    await terminal.shows(new RegExp(`got:${words}:`));
+  }
+  terminal.type("exit\n");
+  expect(await terminal.ended).toBe(0);
+});

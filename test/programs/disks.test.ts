@@ -38,7 +38,7 @@ describe.skipIf(WITHOUT_QEMU !== null)(WITHOUT_QEMU ?? "qcow2", () => {
   });
 
   test.each(["backing_fmt=raw,backing_file", "data_file"])(
-    "a disk with a %s is neither used nor sent",
+    "refuses to use or export a disk with a %s",
     async (option) => {
       const local = await mkdtemp(join(tmpdir(), "muster-disks-"));
       onTestFinished(() => rm(local, { recursive: true }));
@@ -82,7 +82,7 @@ describe.skipIf(WITHOUT_LVM !== null)(WITHOUT_LVM ?? "volumes of LVM", () => {
     env.LVM_SYSTEM_DIR = folder;
     await writeFile(join(folder, "disk"), Buffer.alloc(32 * 1024 * 1024, "former"));
     loop = run("losetup", "--find", "--show", join(folder, "disk"));
-    // LVM sees no other device.
+    // Restrict LVM to the test's loop device.
     await writeFile(
       join(folder, "lvm.conf"),
       `devices { use_devicesfile = 0 global_filter = ["a|^${loop}$|", "r|.*|"] }\n`,

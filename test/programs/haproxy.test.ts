@@ -8,7 +8,7 @@ import { afterAll, expect, test } from "vitest";
 import { haproxyConfig } from "#shared/elastic/haproxy.ts";
 import { cookie, readBalancing } from "#test/support/balancing.ts";
 
-// What a policy says of how requests are spread, and a real HAProxy takes it.
+// Checks that real HAProxy accepts the configuration generated from load-balancing policies.
 
 const folder = mkdtempSync(join(tmpdir(), "muster-haproxy-"));
 afterAll(() => rmSync(folder, { recursive: true }));
@@ -33,7 +33,7 @@ test.each([
     { pool: tcp, vip: tcp, health_monitor: { type: "HTTPS", delay: 3 } },
     "check inter 3s fastinter 1s downinter 1s fall 3 rise 1 check-ssl",
   ],
-])("%s", (_name, properties, line) => {
+])("generates a valid HAProxy configuration: %s", (_name, properties, line) => {
   const { fault, balancing } = readBalancing(properties);
   expect(fault).toBeNull();
   if (balancing === null) throw new Error("nothing to balance");

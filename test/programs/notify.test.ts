@@ -5,7 +5,7 @@ import { Notifier } from "#agent/systemd/notify.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { ServiceManager } from "#test/support/service-manager.ts";
 
-// The real systemd-notify sends to a real datagram socket: only systemd is missing.
+// Uses the real systemd-notify and a real datagram socket. Only systemd itself is faked.
 
 const quiet = await createLog({ level: "error", format: "json", host: "test" }, { write: () => undefined });
 
@@ -21,7 +21,7 @@ afterEach(async () => {
   await manager[Symbol.asyncDispose]();
 });
 
-test("READY with a status, then STOPPING", async () => {
+test("sends READY with a status, then STOPPING", async () => {
   const notifier = new Notifier({ log: quiet, clock: new FakeClock() }, { socket, watchdogMs: null });
   await notifier.ready(
     () => "in no cluster",
@@ -32,7 +32,7 @@ test("READY with a status, then STOPPING", async () => {
   expect(await manager.next()).toEqual(["STOPPING=1"]);
 });
 
-test("the watchdog is fed at half its time, only while healthy, and not while stopping", async () => {
+test("pings the watchdog at half its timeout, only while healthy and not stopping", async () => {
   const clock = new FakeClock();
   let healthy = true;
   let status = "up";

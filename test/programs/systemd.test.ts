@@ -13,7 +13,7 @@ afterAll(() => rmSync(dir, { recursive: true }));
 const unit = read("systemd/muster.service");
 const EXEC_START = /^ExecStart=.*$/m;
 
-/** What systemd-analyze says of a unit; the product is not installed here, so another program stands for it. */
+/** Returns the errors that systemd-analyze finds in a unit. Substitutes /bin/true, since muster is not installed. */
 function complaints(text: string): string {
   const path = join(dir, "muster.service");
   writeFileSync(path, text.replace(EXEC_START, "ExecStart=/bin/true agent"));
@@ -21,30 +21,30 @@ function complaints(text: string): string {
     encoding: "utf8",
   });
   if (error !== undefined) throw error;
-  // Of other units of this machine it may complain as well.
+  // Ignore warnings about other units on this machine.
   const own = `${stdout}${stderr}`.split("\n").filter((line) => line.includes("muster"));
   return [...own, ...(status === 0 ? [] : [`exit code ${String(status)}`])].join("\n");
 }
 
-test("systemd finds nothing wrong with the unit", () => {
+test("systemd-analyze accepts the unit", () => {
   expect(complaints(unit)).toBe("");
 });
 
-test("systemd would find something wrong", () => {
+test("systemd-analyze reports a misspelled directive", () => {
   expect(complaints(unit.replace("WatchdogSec=", "WatchdogSeconds="))).toContain("WatchdogSeconds");
 });
 
-test("the unit gives the agent few privileges", () => {
+test("the unit's security exposure score is at most 2.0", () => {
   const { stdout, status } = spawnSync(
     "systemd-analyze",
     ["security", "--offline=true", "--threshold=20", "--no-pager", join(ROOT, "systemd/muster.service")],
     { encoding: "utf8" },
   );
-  // Tenths: at most 2.0 of 10.
+  // The threshold is in tenths, so the exposure score must be at most 2.0 out of 10.
   expect(status, stdout).toBe(0);
 });
 
-test("the unit starts the agent, is notified by its children, and leaves it time to stop in order", () => {
+test("the unit starts the agent, accepts notifications from children and allows a graceful stop", () => {
   expect(unit).toMatch(/^ExecStart=\/usr\/bin\/muster agent$/m);
   expect(unit).toMatch(/^Type=notify$/m);
   expect(unit).toMatch(/^NotifyAccess=all$/m);
@@ -52,7 +52,7 @@ test("the unit starts the agent, is notified by its children, and leaves it time
   expect(Number(/^TimeoutStopSec=(\d+)$/m.exec(unit)?.[1]) * 1000).toBeGreaterThan(stopMs);
 });
 
-test("systemd-sysusers understands the user file", () => {
+test("systemd-sysusers accepts the user file", () => {
   const { stdout, stderr, status } = spawnSync(
     "systemd-sysusers",
     ["--dry-run", join(ROOT, "systemd/muster.sysusers")],

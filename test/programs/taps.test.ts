@@ -8,7 +8,7 @@ const BRIDGE = "ip link add br0 type bridge vlan_filtering 1";
 const hasVlans = spawnSync("unshare", ["--net", "sh", "-c", BRIDGE]).status === 0;
 
 test.skipIf(!hasVlans)(
-  `a guest's card is in its VLAN, and in no other${hasVlans ? "" : "; not here: that needs root, and a kernel whose bridges know VLANs"}`,
+  `a VM's NIC is only in its own VLAN${hasVlans ? "" : "; not here: that needs root, and a kernel whose bridges know VLANs"}`,
   () => {
     const name = "muster012345678";
     const commands = tapCommands({ name, to: { bridge: "br0", vlan: 7 } }, 0).map((words) => words.join(" "));

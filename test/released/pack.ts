@@ -5,8 +5,8 @@ import { join } from "node:path";
 import { parseArgs, promisify } from "node:util";
 import { brotliCompressSync, constants } from "node:zlib";
 
-// `npm run released -- COMMIT`: the agent of that commit, bundled as its own sources say, as one small file beside this one. Tests of
-// upgrades start agents of it (test/support/released.ts). The LevelDB addon is for one kind of machine, so it is not in there.
+// `npm run released -- COMMIT`: builds the agent of a commit with that commit's bundler and saves it as one compressed
+// file in this directory, for upgrade tests (test/support/released.ts). The platform-specific LevelDB addon is omitted.
 
 const ROOT = join(import.meta.dirname, "../..");
 const run = promisify(execFile);

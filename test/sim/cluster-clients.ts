@@ -9,37 +9,37 @@ import type { Command } from "#shared/registry/commands.ts";
 
 const WRITE_MS = 2500;
 const READ_MS = 2000;
-/** When a client that has heard nothing asks somebody else. Milliseconds. */
+/** Time without a response after which a client retries on another agent. */
 const IMPATIENT_MS = 4000;
 
-/** What clients need of their world. */
+/** The parts of the simulation that clients depend on. */
 interface ClientWorld {
   readonly schedule: Schedule;
   readonly prng: Prng;
-  /** Of the cluster's newest life, and of the one that an agent is in. */
+  /** Oracle for the cluster's newest incarnation. */
   readonly oracle: ClusterOracle;
   oracleOf(identity: ClusterIdentity | null): ClusterOracle;
-  /** A write is tried (again): nobody knows how it goes, in whatever life of the cluster. */
+  /** Marks a write's outcome as unknown in all cluster incarnations when an attempt starts. */
   begun(operation: string): void;
-  /** Hosts of the cluster on which an agent runs. */
+  /** Returns the cluster members whose agent is running. */
   members(): readonly SimHost[];
   readonly count: (what: string) => void;
   readonly note: (line: string) => void;
   readonly defect: (error: unknown) => void;
 }
 
-/** One write, tried at one host after the other until somebody knows how it went. */
+/** One write, retried across hosts until its outcome is known. */
 interface Operation {
   readonly name: string;
   readonly command: Command;
   readonly key: string | undefined;
   tries: number;
-  /** Some try of it may have been done. */
+  /** Whether some attempt of the write may have been applied. */
   exposed: boolean;
   over: boolean;
 }
 
-/** Callers at all agents. They remember what they were told, and ask again where they were told nothing. */
+/** Simulated clients of all agents. They record responses and retry writes that get none. */
 export class Clients {
   readonly #world: ClientWorld;
   #operations = 0;
@@ -48,13 +48,13 @@ export class Clients {
     this.#world = world;
   }
 
-  /** Some write at some agent. */
+  /** Submits a random write to a random agent. */
   write(): void {
     const host = this.#someone();
     if (host !== null) this.order(host, this.#command());
   }
 
-  /** This write at this agent; elsewhere, too, when it has a key and nothing is heard of it. Tells whether it was done. */
+  /** Submits a write to the host, retrying elsewhere if it has an idempotency key. `done()` reports completion. */
   order(host: SimHost, command: Command): { readonly done: () => boolean } {
     const { prng } = this.#world;
     this.#operations += 1;
@@ -79,7 +79,7 @@ export class Clients {
     try {
       if (linearizable) await replica.readBarrier({ timeoutMs: READ_MS });
       else await replica.waitForIndex(before, { timeoutMs: READ_MS });
-      // It stops, or was removed: it answers nobody any more.
+      // An agent that is stopping or was removed no longer responds to clients.
       if (host.process !== process || process.cluster.identity !== identity) return;
       const { index } = replica.state;
       count(linearizable ? "linearizable reads" : "reads from an index on");
@@ -91,7 +91,7 @@ export class Clients {
     }
   }
 
-  /** What a default read would show now. */
+  /** Checks that the index served by a member's default reads never decreases. */
   glance({ peer, process }: SimHost): void {
     if (process === null) return;
     const { index } = process.replica.state;
@@ -115,11 +115,11 @@ export class Clients {
     });
   }
 
-  /** Never rejects. Never settles either, when the agent dies. */
+  /** Attempts the write once. Never rejects, and never settles if the agent dies. */
   async #attempt(process: Process, operation: Operation): Promise<void> {
     const { count, defect } = this.#world;
     const { name, command, key } = operation;
-    // What it is told holds in the life of the cluster in which it asked.
+    // Check the response against the cluster incarnation in which the request was sent.
     const oracle = this.#world.oracleOf(process.cluster.identity);
     const options = { by: name, timeoutMs: WRITE_MS, ...(key === undefined ? {} : { key }) };
     try {
@@ -147,7 +147,7 @@ export class Clients {
     }
   }
 
-  /** With a key a repetition is harmless, wherever. */
+  /** Retries a write on a random member, which is safe only with an idempotency key. */
   #again(operation: Operation): void {
     const { schedule, prng } = this.#world;
     if (operation.key === undefined || operation.over || operation.tries >= 4) return;

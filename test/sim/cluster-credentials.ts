@@ -14,7 +14,10 @@ import type { PasswordVerifier } from "#shared/registry/records/user.ts";
 
 const SALT = toBase64("salt");
 
-/** Password work that costs nothing and draws nothing: a proof binds the password and all that was said, and hides nothing. */
+/**
+ * Fast, deterministic fake of password hashing and SCRAM. A proof binds the password and the transcript but provides no
+ * secrecy.
+ */
 export class SimCredentials implements Passwords, Scram {
   derive(password: string): Promise<PasswordVerifier> {
     const stored_key = keyOf(password);

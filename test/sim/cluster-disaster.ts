@@ -4,9 +4,9 @@ import type { BootstrapState } from "#shared/bootstrap/machine.ts";
 import type { Prng } from "#shared/lib/prng.ts";
 import { request } from "#test/unit/agent/bootstrap/fake-host.ts";
 
-/** How long until it is tried again, where nobody could be left alone. Milliseconds. */
+/** Delay before retrying the disaster when every possible set of survivors would still have a quorum. */
 const AGAIN_MS = 500;
-/** How often, at each look, the operator asks for the recovery. */
+/** Probability per poll that the simulated operator requests a cluster recovery. */
 const ASKS = 0.3;
 
 interface DisasterWorld {
@@ -18,20 +18,19 @@ interface DisasterWorld {
   readonly note: (line: string) => void;
 }
 
-/** What an operator does about it. */
 interface Deeds {
-  /** Its disk is lost for good; another host comes in its place. */
+  /** Destroys the host's disk and schedules a replacement host. */
   lose(host: SimHost): void;
-  /** Goes down, with its disk, and comes back at that time. */
+  /** Takes the host down until `untilMs`, preserving its disk. */
   sendAway(host: SimHost, untilMs: number): void;
   refused(error: unknown): void;
-  /** Out of the cluster by its own log. */
+  /** Returns whether the registry log records the host as removed. */
   isRemoved(host: SimHost): boolean;
 }
 
 /**
- * The disks of a majority are lost for good, once in a run. The operator recovers the cluster on a host that has a copy left, from
- * that or from the best that others have; some of those come back later, and live in the past.
+ * Destroys the disks of a majority of voters, once per run. The operator then recovers the cluster on a survivor, from
+ * its own registry copy or the best of the others. Some survivors return later with the old incarnation.
  */
 export class Disaster {
   readonly #world: DisasterWorld;
@@ -45,12 +44,12 @@ export class Disaster {
     this.#deeds = deeds;
   }
 
-  /** Whether it has happened and the cluster is not back yet. */
+  /** Whether the disks were destroyed and the cluster has not recovered yet. */
   get lasts(): boolean {
     return this.#chosen !== null && !this.#over;
   }
 
-  /** Strikes at that time, or as soon as somebody can be left alone. `calm`: from then on never. */
+  /** Triggers the disaster after `atMs`, retrying until survivors without a quorum exist or `calm` returns true. */
   await(atMs: number, calm: () => boolean): void {
     const { schedule } = this.#world;
     schedule.after(atMs, () => {
@@ -58,7 +57,7 @@ export class Disaster {
     });
   }
 
-  /** What the operator does with a member meanwhile. */
+  /** Requests a cluster recovery on the chosen survivor until it succeeds. */
   tend(host: SimHost, process: Process): void {
     if (host !== this.#chosen || this.#over) return;
     const { prng, count, note } = this.#world;
@@ -78,8 +77,8 @@ export class Disaster {
   }
 
   /**
-   * Whether a host lives in the past for good: nobody who could tell it is a member by its own registry, which ended before they
-   * came (docs/OUTAGE.md, "Recovering a lost cluster"). Its operator has to clear it.
+   * Returns whether a host can never learn of the recovery, because its stale registry lists no member of the recovered
+   * cluster. The operator must clear it (docs/OUTAGE.md, "Recovering a lost cluster").
    */
   cannotBeTold(process: Process): boolean {
     const incarnationOf = (of: Process | null): number => of?.cluster.identity?.incarnation ?? 1;
@@ -111,7 +110,7 @@ export class Disaster {
   }
 }
 
-/** Somebody always, and as many more as can never be a majority again; nobody when nobody can be left alone. */
+/** Picks random survivors that can never form a quorum. Returns an empty list if there are none. */
 function drawSurvivors(members: readonly SimHost[], prng: Prng): readonly SimHost[] {
   const left: SimHost[] = [];
   for (const host of prng.shuffle(members)) {
@@ -121,7 +120,7 @@ function drawSurvivors(members: readonly SimHost[], prng: Prng): readonly SimHos
   return left;
 }
 
-/** Of each configuration that one of them could still act on, some set of voters has no majority among them. */
+/** Returns whether the survivors lack a quorum in every Raft configuration that one of them holds. */
 function canNeverCommit(survivors: readonly SimHost[]): boolean {
   const peers = new Set(survivors.map(({ peer }) => peer));
   return survivors.every(({ process }) => {
@@ -134,7 +133,7 @@ function canNeverCommit(survivors: readonly SimHost[]): boolean {
   });
 }
 
-/** It is not in the cluster yet: what happens to that does not concern it. */
+/** Returns whether the agent has not joined the cluster yet, which exempts it from the disaster. */
 function isOutside(process: Process | null): boolean {
   return process !== null && process.bootstrap.state.name !== "completed";
 }

@@ -11,13 +11,12 @@ import {
   type Content,
 } from "#test/support/store-content.ts";
 
-/** How the disk is now. */
 export interface DiskWeather {
-  /** Longest time of a write. Milliseconds. */
+  /** Maximum write latency. */
   readonly delayMsMax: number;
-  /** How likely a write fails; what reached the disk is then unknown. */
+  /** Probability that a write fails. A failed write may still have reached the disk. */
   readonly failure: number;
-  /** No room: every write fails. */
+  /** Whether the disk is full, which fails every write. */
   readonly full: boolean;
 }
 
@@ -26,9 +25,9 @@ export const GOOD_DISK: DiskWeather = { delayMsMax: 2, failure: 0, full: false }
 const SIZE_BYTES = 1e9;
 
 /**
- * A disk that outlives its processes. Batches are atomic and take effect in order; a synced one makes itself and all before
- * it durable. A crash of the process keeps some prefix of what was under way; a power cut also loses what was never
- * synced, but for some prefix.
+ * Simulated disk that persists across restarts. Batches are atomic and ordered, and a synced batch makes itself and all
+ * earlier ones durable. A process crash keeps a random prefix of the in-flight batches. A power failure keeps only a
+ * random prefix of all unsynced batches.
  */
 export class SimDisk {
   weather: DiskWeather = GOOD_DISK;
@@ -37,9 +36,8 @@ export class SimDisk {
   readonly #uuid: string;
   #durable = emptyContent();
   #seen = emptyContent();
-  /** Visible, not synced. */
+  /** Writes that are visible to readers but not yet synced. */
   #unsynced: Change[] = [];
-  /** On their way. */
   #underWay: Change[] = [];
   #busyUntilMs = 0;
 
@@ -52,12 +50,12 @@ export class SimDisk {
     this.#uuid = options.uuid;
   }
 
-  /** What a reader would find now. */
+  /** The disk content currently visible to readers. */
   get content(): Readonly<Content> {
     return this.#seen;
   }
 
-  /** Nothing is written before this much time has passed. */
+  /** Delays new writes until `ms` has passed. */
   stall(ms: number): void {
     this.#busyUntilMs = Math.max(this.#busyUntilMs, this.#schedule.nowMs + ms);
   }
@@ -73,10 +71,10 @@ export class SimDisk {
     this.#busyUntilMs = 0;
   }
 
-  /** The disk as one process opens it. */
+  /** Opens the disk's stores for one process. */
   open(life: Life): Stores & { readonly disk: StoreDisk } {
     let host: Promise<{ uuid: string; starts: number }> | null = null;
-    /** As with the real one, nobody knows what is there after a failed write, so that no other is taken. */
+    /** As in the real store, a failed write leaves the content unknown, so further writes are rejected. */
     let failure: WriteFailed | null = null;
     const read = <T>(get: (content: Content) => T): Promise<T> =>
       new Promise((resolve) => {
@@ -142,7 +140,7 @@ export class SimDisk {
     return new Promise((resolve, reject) => {
       if (life.dies("disk")) return;
       const fails = full || this.#prng.chance(failure);
-      // A write that fails may have reached the disk all the same.
+      // A failed write may still have reached the disk.
       const effect = fails && this.#prng.chance(0.5) ? (): void => undefined : change;
       this.#underWay.push(effect);
       const { nowMs } = this.#schedule;

@@ -1,28 +1,30 @@
 import type { NetWeather } from "./cluster-net.ts";
 import type { Prng } from "#shared/lib/prng.ts";
 
-/** What goes wrong in one seed, and how often: each draws its own mix, so that no fault hides another for ever. */
+/** Fault types and rates for one seed. Each seed gets its own mix, so that no fault always masks another. */
 export interface Faults {
   readonly hosts: number;
-  /** Hosts that are there from the beginning; the others come later. */
+  /** Number of hosts present at the start. The rest are added later. */
   readonly first: number;
   readonly net: NetWeather;
   readonly diskMsMax: number;
   readonly diskFailure: number;
-  /** Probability that a process dies where it waits for the disk, sends something, or talks with a stranger. */
+  /** Probability that a process crashes at each disk operation, network send or join protocol step. */
   readonly dies: { readonly disk: number; readonly network: number; readonly join: number };
-  /** Of the crashes, how many are power cuts. */
+  /** Fraction of crashes that are power failures. */
   readonly powerCuts: number;
   readonly downMsMax: number;
-  /** Clocks differ by at most this ratio. */
+  /** Maximum clock drift, as a ratio. */
   readonly drift: number;
   readonly snapshotEntries: number;
-  /** When a majority's disks are lost for good; null: never. Milliseconds. */
+  /** Time at which a majority of the disks is destroyed, or null for never. */
   readonly disasterMs: number | null;
-  /** Grace before a dead member counts as failed, and whether plain joins are let in then. */
+  /**
+   * Grace period before a dead member counts as failed. `repairPolicy` then decides whether plain joins are allowed.
+   */
   readonly failedAfterMs: number;
   readonly repairPolicy: "replace" | "open";
-  /** Mean milliseconds between … */
+  /** Mean interval between events of each kind, in milliseconds. */
   readonly between: {
     readonly crashes: number;
     readonly partitions: number;
@@ -42,7 +44,6 @@ export interface Faults {
 
 const NEVER = Number.POSITIVE_INFINITY;
 
-/** One seed's mix. */
 export function drawFaults(prng: Prng): Faults {
   const hosts = prng.pick([3, 3, 4, 4, 5, 5, 6, 7]);
   return {

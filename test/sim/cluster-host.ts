@@ -29,15 +29,15 @@ import { FakeInventory } from "#test/support/fake-inventory.ts";
 import { FakeBackups, factsOf, hostAddress } from "#test/unit/agent/bootstrap/fake-host.ts";
 import { SilentLog } from "./cluster-log.ts";
 
-/** A program of this version knows the first level of the registry's rules only. */
+/** A software version that supports only the first registry rules level. */
 export const OLD_VERSION = "0.1.0";
 
-/** Longest a graceful stop may take before it is ended by force. Milliseconds. */
+/** Time allowed for a graceful stop before the agent is killed. */
 const STOP_MS_MAX = 5000;
-/** Longest a leader may take to hand over on stopping, as in agent/agent.ts. */
+/** Time allowed for a stopping leader to transfer leadership, as in agent/agent.ts. */
 const HAND_OVER_MS_MAX = 1500;
 
-/** What a host needs of its world. */
+/** The parts of the simulation that a host depends on. */
 export interface HostWorld {
   readonly schedule: Schedule;
   readonly prng: Prng;
@@ -45,14 +45,14 @@ export interface HostWorld {
   readonly strangers: Strangers;
   readonly raft: Partial<ReplicaOptions>;
   readonly joiningMs: number;
-  /** Of this life of a cluster. */
+  /** Returns the oracle for the given cluster incarnation. */
   oracleOf(identity: ClusterIdentity | null): ClusterOracle;
-  /** A host is about to write down that it carries the cluster on from a copy. */
+  /** Called just before a host persists its recovery of the cluster from a registry copy. */
   recovers(host: SimHost, recovered: Parameters<Stores["recover"]>[0]): void;
   newClusterId(): string;
-  /** Whether the process dies at this point; the world has ended it then. */
+  /** Randomly crashes the process at this I/O point. Returns whether it crashed. */
   mayDie(host: SimHost, at: Boundary): boolean;
-  /** Who answers at an API address. */
+  /** Returns the host that has the given API address, or null. */
   hostAt(address: string): SimHost | null;
   readonly count: (what: string) => void;
   readonly note: (line: string) => void;
@@ -66,31 +66,31 @@ export interface Process extends Group {
   readonly bootstrap: BootstrapDriver;
   readonly departure: Departure;
   readonly starts: number;
-  /** Highest index that a default read of this process has shown. */
+  /** Highest log index that this process has served in a default read. */
   shown: number;
-  /** Since when it says that it stands still. */
+  /** When the agent was first seen halted, or null if it is not halted. */
   haltedSinceMs: number | null;
 }
 
-/** A host with a disk, a clock and an address, and the real agent on it, or nothing. */
+/** A simulated host with a disk, clock and address, on which the real agent code can run. */
 export class SimHost {
   readonly peer: string;
   readonly uuid: string;
   readonly name: string;
   readonly address: string;
   readonly disk: SimDisk;
-  /** What it has saved beside its store. */
+  /** Backups that the host has saved outside its store. */
   readonly backups = new FakeBackups();
   readonly time: HostTime;
-  /** The life that runs or boots now; null while the host is down. */
+  /** Lifetime of the running or starting process, or null while the host is down. */
   life: Life | null = null;
-  /** The agent, once it is up. */
+  /** The running agent, or null until it has started. */
   process: Process | null = null;
-  /** Since when nothing runs here. */
+  /** When the host went down, or null while it is up. */
   downSinceMs: number | null = 0;
-  /** Of the program that is installed; what runs was installed when it started. */
+  /** Installed software version. A running agent keeps the version that it started with. */
   version: string;
-  /** Out of the cluster for good: removed, and taken away. */
+  /** Whether the host is permanently decommissioned. */
   retired = false;
   readonly #world: HostWorld;
   #stopping: (() => Promise<void>) | null = null;
@@ -106,7 +106,7 @@ export class SimHost {
     this.time = { rate: 1 + (world.prng.next() * 2 - 1) * drift, wallOffsetMs: 0 };
   }
 
-  /** Starts the agent. What it agreed to in a former life goes on. */
+  /** Starts the agent, which resumes from its persisted state. */
   boot(): void {
     const { schedule } = this.#world;
     const life = new Life({ schedule, mayDie: (at) => this.#world.mayDie(this, at) });
@@ -131,7 +131,7 @@ export class SimHost {
         try {
           world.recovers(this, recovered);
         } catch (error) {
-          world.defect(error); // To the agent it would be a recovery that failed, to be tried again.
+          world.defect(error); // Fail the test directly: the agent would treat a thrown error as a failed recovery and retry.
         }
         return opened.recover(recovered);
       },
@@ -195,7 +195,8 @@ export class SimHost {
     const bootstrap = stack.use(buildBootstrap(deps, group, { resolvePeer: this.#resolvePeer(life) }));
     bootstrap.onChange(({ name }) => {
       const { members, tombstones } = group.replica.state;
-      // Whoever says that it has joined holds the registry up to there. A member that starts reads it after this.
+      // An agent that reports a completed join must hold the registry up to its join entry. A restarting member is
+      // exempt because it loads the registry later.
       const started = this.process?.life === life;
       if (started && life.alive && name === "completed" && !members.has(peer) && !tombstones.has(peer)) {
         world.defect(new Error(`broken: ${peer} calls itself a member and does not hold the registry`));
@@ -210,7 +211,7 @@ export class SimHost {
     world.note(`${peer} is up, start ${starts}, ${bootstrap.state.name}`);
   }
 
-  /** The process is gone at once, here and now. */
+  /** Kills the agent process immediately. */
   crash(powerCut: boolean): void {
     if (this.life === null) return;
     this.#world.note(`${this.peer} ${powerCut ? "loses power" : "is killed"}`);
@@ -222,7 +223,7 @@ export class SimHost {
     this.downSinceMs = this.#world.schedule.nowMs;
   }
 
-  /** Stops as systemd would ask it to: hands over, finishes, and is ended by force when it takes too long. */
+  /** Stops the agent as systemd would: gracefully with a leadership transfer, then by force after a timeout. */
   stop(): void {
     const { life } = this;
     const stopping = this.#stopping;
@@ -237,7 +238,7 @@ export class SimHost {
     stopping().then(end, (error: unknown) => this.#world.defect(error));
   }
 
-  /** Asks the agent at an API address for its peer id, over the simulated network. */
+  /** Returns a function that queries an API address for its peer id over the simulated network. */
   #resolvePeer(life: Life): ResolvePeer {
     return (address) =>
       new Promise((resolve, reject) => {

@@ -2,12 +2,12 @@ import type { Schedule } from "./cluster-schedule.ts";
 import type { Beat, Clock } from "#agent/ports/clock.ts";
 import { epochMs, type EpochMs } from "#shared/lib/time.ts";
 
-/** Where a process hands something to the world and waits, and may die. */
+/** Kinds of I/O at which a simulated process may crash. */
 export type Boundary = "disk" | "network" | "join";
 
 /**
- * One process from its start to its end. Whatever the world gives it comes through here: after the end nothing does, so
- * that its promises never settle; while it is frozen (SIGSTOP) everything waits, and then comes in order.
+ * Delivers all simulated events to one process. After the process exits, events are dropped and its promises never
+ * settle. While it is frozen (SIGSTOP), events are queued in order.
  */
 export class Life {
   readonly #schedule: Schedule;
@@ -55,13 +55,13 @@ export class Life {
     this.#schedule.after(ms, () => this.enter(run));
   }
 
-  /** True when the process has died at this point, or before. */
+  /** Returns true if the process is already dead or randomly crashes at this point. */
   dies(at: Boundary): boolean {
     return !this.#alive || this.#mayDie(at);
   }
 }
 
-/** The clocks of a host: they may run at another speed than the world's, and the wall clock may be set. */
+/** A host's clock rate relative to simulation time, and its wall clock offset. */
 export interface HostTime {
   readonly rate: number;
   wallOffsetMs: number;
@@ -69,7 +69,7 @@ export interface HostTime {
 
 const EPOCH_MS = Date.UTC(2026, 0, 1);
 
-/** A host's clocks as one process of it sees them. */
+/** A simulated host's clock, with timers bound to one process's lifetime. */
 export class LifeClock implements Clock {
   readonly #schedule: Schedule;
   readonly #life: Life;
@@ -105,7 +105,7 @@ export class LifeClock implements Clock {
     });
   }
 
-  /** As an interval of Node: what was missed is not made up for. */
+  /** Calls `callback` periodically. Like `setInterval`, it skips missed ticks. */
   every(ms: number, callback: (lateMs: number) => void): Beat {
     let [setMs, dueMs, turn, stopped] = [this.monotonicMs(), 0, 0, false];
     const at = (due: number): void => {
@@ -120,7 +120,7 @@ export class LifeClock implements Clock {
         callback(lateMs);
       });
     };
-    /** The first of its moments that is not before this one, and to come. */
+    /** Returns the time of the first future tick at or after `momentMs`. */
     const firstFrom = (momentMs: number): number => {
       const from = Math.max(momentMs, this.monotonicMs() + 1);
       return setMs + Math.max(1, Math.ceil((from - setMs) / ms)) * ms;

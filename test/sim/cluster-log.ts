@@ -1,6 +1,5 @@
 import type { Log } from "#agent/ports/log.ts";
 
-/** A log that nobody reads. */
 export class SilentLog implements Log {
   trace(): void {}
   debug(): void {}

@@ -8,7 +8,7 @@ interface NemesisWorld {
   readonly schedule: Schedule;
   readonly prng: Prng;
   readonly net: SimNet;
-  /** Hosts that something runs on. */
+  /** Returns the hosts with a running or starting agent. */
   running(): readonly SimHost[];
   remove(): void;
   readonly count: (what: string) => void;
@@ -17,7 +17,7 @@ interface NemesisWorld {
 
 const HOUR_MS = 3_600_000;
 
-/** Whatever can go wrong with machines and networks, at times that the seed decides. */
+/** Injects host and network faults at times determined by the seed. */
 export class Nemesis {
   readonly #world: NemesisWorld;
   readonly #faults: Faults;
@@ -45,7 +45,7 @@ export class Nemesis {
     this.#every(between.removals, "removals", () => this.#world.remove());
   }
 
-  /** Nothing more goes wrong. */
+  /** Stops injecting faults. */
   end(): void {
     this.#over = true;
   }
@@ -71,7 +71,7 @@ export class Nemesis {
     return this.#world.running().find(leads) ?? null;
   }
 
-  /** Whom misfortune hits: often a leader, for most is at stake there. */
+  /** Picks a fault's target, biased toward the leader because its failure is the riskiest. */
   #victim(): SimHost | null {
     const { prng } = this.#world;
     const running = this.#world.running();
@@ -103,7 +103,7 @@ export class Nemesis {
     if (host !== null) host.time.wallOffsetMs = prng.pick([-HOUR_MS, HOUR_MS, -3000, 3000, 0]);
   }
 
-  /** Cuts links both ways, one way, or at random, or heals. */
+  /** Replaces the network partition with a symmetric, one-way or random one, or heals it. */
   #partition(): void {
     const { net, prng } = this.#world;
     net.heal();
@@ -121,7 +121,7 @@ export class Nemesis {
     }
   }
 
-  /** A link that comes and goes for some seconds. */
+  /** Flaps a random link for a few seconds. */
   #flap(): void {
     const { net, prng, schedule } = this.#world;
     const [a, b] = prng.shuffle(this.#world.running());

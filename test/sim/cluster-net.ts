@@ -5,16 +5,15 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { Prng } from "#shared/lib/prng.ts";
 import { ALL_MAX } from "#shared/membership/neighbourhood.ts";
 
-/** How the network is now. */
 export interface NetWeather {
   readonly loss: number;
   readonly duplication: number;
   readonly delayMsMax: number;
-  /** How likely a message takes up to a second longer. */
+  /** Probability that a message is delayed by up to one extra second. */
   readonly straggle: number;
-  /** Whether messages of one stream may overtake each other. */
+  /** Whether messages on one stream may be reordered. */
   readonly reorders: boolean;
-  /** How likely the others see at once that a process has ended, by its closed connections. */
+  /** Probability that peers promptly detect a process exit from its closed connections. */
   readonly notice: number;
 }
 
@@ -27,22 +26,22 @@ export const CALM_NET: NetWeather = {
   notice: 1,
 };
 
-/** How often links are looked after. Milliseconds. */
+/** Interval between checks for links to open or close. */
 const LOOK_MS = 50;
-/** How likely, at each look, a link that ought to be there comes up. */
+/** Probability per poll that a missing link is established. */
 const DIAL = 0.25;
-/** How likely, at each look, a link through which nothing passes is given up: some five seconds. */
+/** Probability per poll that a blocked link times out, giving a mean of five seconds. */
 const GIVE_UP = 0.01;
 
-/** One connection; another one between the same two is another link. */
+/** One connection between two peers. A reconnection creates a new `Link`. */
 export interface Link {
   readonly ends: readonly [SimTransport, SimTransport];
 }
 
-/** Connections between processes, and all that may happen to what they carry. */
+/** Simulated network that can drop, delay, duplicate and reorder messages between processes. */
 export class SimNet {
   weather: NetWeather = CALM_NET;
-  /** How many have come up. */
+  /** Total number of connections established. */
   connections = 0;
   /** Called for every message that arrives, for the trace. */
   onArrival: (from: MemberId, to: MemberId, name: string, text: string) => void = () => undefined;
@@ -51,7 +50,7 @@ export class SimNet {
   readonly #cut = new Set<string>();
   readonly #nodes = new Map<MemberId, SimTransport>();
   readonly #links = new Map<string, Link>();
-  /** When the last message of each stream arrives: the next one comes after it. */
+  /** Arrival time of each stream's latest message, used to preserve ordering. */
   readonly #lastMs = new Map<string, number>();
 
   constructor(deps: { readonly schedule: Schedule; readonly prng: Prng }) {
@@ -88,13 +87,13 @@ export class SimNet {
     return !this.#cut.has(`${from}>${to}`);
   }
 
-  /** Some connection is closed, for no reason that anybody knows. */
+  /** Resets a random connection. */
   closeOne(): void {
     const keys = [...this.#links.keys()];
     if (keys.length > 0) this.#close(this.#prng.pick(keys), "reset");
   }
 
-  /** A copy of the body, or several, or none, reaches the process that answers to that name then. */
+  /** Delivers zero or more copies of a message to the process that has the recipient's id at arrival time. */
   carry(
     from: MemberId,
     to: MemberId,
@@ -104,7 +103,7 @@ export class SimNet {
     deliver: (node: SimTransport, body: Wire) => void,
   ): void {
     const { loss, duplication } = this.weather;
-    const text = JSON.stringify(body); // What arrives shares nothing with what was sent.
+    const text = JSON.stringify(body); // Serialize so that sender and receiver share no objects.
     if (!this.passes(from, to) || this.#prng.chance(loss)) return;
     const copies = this.#prng.chance(duplication) ? 2 : 1;
     for (let i = 0; i < copies; i += 1) {
@@ -119,13 +118,13 @@ export class SimNet {
     }
   }
 
-  /** How long something takes from here to there, after all before it; null when it does not arrive. */
+  /** Returns the in-order delivery delay of a join message, or null if it is lost. */
   travel(from: MemberId, to: MemberId): number | null {
     if (!this.passes(from, to) || this.#prng.chance(this.weather.loss / 4)) return null;
     return this.#delay(from, to, "join", false);
   }
 
-  /** Whether the others see that a process has ended. */
+  /** Randomly decides whether a peer detects a process exit. */
   notices(): boolean {
     return this.#prng.chance(this.weather.notice);
   }
@@ -159,7 +158,7 @@ export class SimNet {
     }
   }
 
-  /** Who may be calling whom: in a small cluster anybody, in a large one each its few. */
+  /** Yields the peer pairs that may dial: all pairs in a small cluster, only the missing links in a large one. */
   *#dialling(): Iterable<readonly [SimTransport, SimTransport]> {
     const nodes = [...this.#nodes.values()].filter(({ life }) => life.alive);
     for (const [i, a] of nodes.entries()) {
@@ -168,7 +167,7 @@ export class SimNet {
     }
   }
 
-  /** One that was left behind dials one of those who went on. */
+  /** Simulates a peer with an old cluster incarnation dialing a peer with a newer one. */
   #introduce(behind: SimTransport, ahead: SimTransport): void {
     const passes = this.passes(behind.self, ahead.self) && this.passes(ahead.self, behind.self);
     if (passes && this.#prng.chance(DIAL)) behind.life.after(1, () => behind.refusedBy(ahead));

@@ -10,20 +10,20 @@ import { LEVEL_KNOWN } from "#shared/registry/level.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { request } from "#test/unit/agent/bootstrap/fake-host.ts";
 
-/** How often the operator looks at the hosts. Milliseconds. */
+/** Interval at which the simulated operator checks the hosts. */
 const LOOK_MS = 250;
-/** How long an agent may stand still before it is started anew. Milliseconds. */
+/** How long an agent may stay halted before it is restarted. */
 const HALTED_MS = 6000;
-/** How likely the operator gives a host up whose joining broke off. */
+/** Probability that the operator abandons a host after a failed join. */
 const GIVES_UP = 0.1;
-/** How likely it gives the place of a failed host away that may come back. */
+/** Probability that the operator replaces a failed host that might still return. */
 const HASTY = 0.05;
-/** How likely it does, at each look, what can wait: settings, and taking out who will not come back. */
+/** Probability per poll that the operator updates settings or removes a permanently lost host. */
 const SOMETIME = 0.1;
-/** How likely a host gets the newer program when it starts anew, and how likely the older one again. */
+/** Probability that a host is upgraded when it restarts. */
 const UPGRADED = 0.4;
 const PUT_BACK = 0.05;
-/** Grace once nothing goes wrong any more. Milliseconds. */
+/** Grace period before a dead member counts as failed, once all faults are healed. */
 const CALM_GRACE_MS = 2000;
 
 interface OperatorWorld extends HostWorld {
@@ -35,16 +35,14 @@ interface OperatorWorld extends HostWorld {
 }
 
 /**
- * Who runs the cluster: asks the first host to create it and the others to join, again and again until they have; starts what
- * has crashed, restarts what says that it stands still; removes a host now and then, and brings new ones in its place. Where a
- * cluster wants to be repaired first, newcomers take the places of those who will not come back.
+ * Simulated human operator. Creates the cluster, retries joins, restarts crashed or halted agents, and occasionally
+ * replaces a host. If the cluster requires repair, new hosts take the uids of lost ones.
  */
 export class Operator {
   readonly #world: OperatorWorld;
   readonly #restartAtMs = new Map<SimHost, number>();
   readonly #disaster: Disaster;
   #numbers = 0;
-  /** Whether the first host has its cluster. */
   #founded = false;
   #calm = false;
 
@@ -76,14 +74,14 @@ export class Operator {
     schedule.after(1, look);
   }
 
-  /** Everybody starts again soon, with a good disk. */
+  /** Repairs all disks and schedules all stopped hosts to restart soon. */
   heal(): void {
     this.#calm = true;
     this.#restartAtMs.clear();
     for (const { disk } of this.#world.hosts) disk.weather = GOOD_DISK;
   }
 
-  /** Some member leaves, or is taken out by another one, as long as enough are left for the cluster to go on. */
+  /** Makes a random member leave or be removed by another, if enough members remain. */
   async remove(): Promise<void> {
     const { prng, oracle, count, defect } = this.#world;
     const members = this.#world.members();
@@ -100,7 +98,7 @@ export class Operator {
     }
   }
 
-  /** What is not yet as it must be once nothing goes wrong any more; null when all is well. */
+  /** Returns the first reason why the healed cluster has not converged, or null if it is healthy. */
   // oxlint-disable-next-line complexity -- one line for each thing that must hold
   whatIsWrong(): string | null {
     const { hosts, oracle } = this.#world;
@@ -169,7 +167,7 @@ export class Operator {
     this.#tend(host, host.process);
   }
 
-  /** A cluster of mixed versions: hosts are upgraded in any order, some are put back. */
+  /** Randomly upgrades or downgrades a host to produce a mixed-version cluster. */
   #install(host: SimHost): void {
     const { prng, count } = this.#world;
     const before = host.version;
@@ -178,7 +176,7 @@ export class Operator {
     if (host.version !== before) count(before === OLD_VERSION ? "upgrades" : "put back to the old program");
   }
 
-  /** Where the old program would say that it is too old: its host gets the new one. */
+  /** Upgrades and kills an old agent once the rules level requires it or faults end. Returns whether it did. */
   #mustBeUpgraded(host: SimHost, { replica }: Process): boolean {
     const { count, oracle } = this.#world;
     if (host.version !== OLD_VERSION) return false;
@@ -191,7 +189,7 @@ export class Operator {
     return true;
   }
 
-  /** When a host that is down is started again. */
+  /** Returns the time at which a stopped host restarts. */
   #restartMs(host: SimHost): number {
     const { prng, faults, schedule } = this.#world;
     const known = this.#restartAtMs.get(host);
@@ -218,7 +216,7 @@ export class Operator {
       return;
     }
     if (name === "idle" && bootstrap.state.retired !== undefined) {
-      // It was left behind by a recovery, or removed: it comes back as another peer.
+      // The host missed a recovery or was removed, so it rejoins with a new peer id.
       count("hosts left behind or removed");
       this.#replace(host);
       return;
@@ -249,8 +247,8 @@ export class Operator {
   }
 
   /**
-   * A clock that was wrong may make what was left of a lost cluster look as if it had outlived the recovery. It waits for a person then, who
-   * decides for the recovered one.
+   * Resolves a cluster split in favor of the recovered cluster. A wrong clock can make remnants of the lost cluster
+   * appear to have outlived the recovery, and they then wait for an operator.
    */
   #endSplit({ split, cluster, departure }: Process): void {
     const other = split.current?.incarnation ?? 0;
@@ -259,7 +257,10 @@ export class Operator {
     departure.giveWay().catch((error: unknown) => this.#refused(error));
   }
 
-  /** Whose place a host asks for that was told to repair the cluster first: of one that will not come back, or, hastily, of any. */
+  /**
+   * Returns the uid that a joiner should take over after `repair_required`: that of a permanently lost member, or
+   * occasionally of any failed one.
+   */
   #placeFor(state: BootstrapState): number | undefined {
     if (state.name !== "error" || state.failure.code !== "repair_required") return undefined;
     const { prng } = this.#world;
@@ -270,7 +271,7 @@ export class Operator {
     return !this.#calm && prng.chance(HASTY) ? details.replace_candidate : undefined;
   }
 
-  /** Members by the cluster's own log that have failed and will not come back. */
+  /** Returns the members that the registry marks as failed and that will never return. */
   #lostForGood(): readonly { readonly peer: string; readonly uid: number }[] {
     const { hosts, oracle } = this.#world;
     return oracle.rules.hosts.filter(
@@ -278,7 +279,7 @@ export class Operator {
     );
   }
 
-  /** What can wait until somebody leads: the settings, and taking out those for whom no newcomer is left. */
+  /** Performs non-urgent work that needs a leader: updates settings and removes lost hosts with no replacement. */
   #steer(): void {
     const { prng, faults, count } = this.#world;
     const leads = ({ process }: SimHost): boolean => process?.replica.status().role === "leader";
@@ -304,7 +305,7 @@ export class Operator {
       .catch((error: unknown) => this.#refused(error));
   }
 
-  /** Most that stand still go on by themselves; one that does not is started anew. */
+  /** Restarts an agent that stays halted for too long. Most halted agents resume on their own. */
   #restartHalted(host: SimHost, process: Process): void {
     const { schedule, count } = this.#world;
     if (process.replica.status().halted === null) {
@@ -318,7 +319,7 @@ export class Operator {
     host.crash(false);
   }
 
-  /** A host whose joining broke off is left alone for ever; what the cluster has noted of it must go. */
+  /** Permanently abandons a host after a failed join. The cluster must clean up its member record. */
   #abandon(host: SimHost): void {
     this.#world.count("hosts abandoned");
     host.retired = true;
@@ -330,7 +331,7 @@ export class Operator {
     if (!(error instanceof AppError) && !(error instanceof WriteFailed)) this.#world.defect(error);
   }
 
-  /** Its disk is gone; a new host is bought. */
+  /** Destroys the host's disk and schedules a replacement host. */
   #lose(host: SimHost): void {
     const { schedule, prng } = this.#world;
     host.retired = true;
@@ -338,7 +339,7 @@ export class Operator {
     schedule.after(prng.between(500, 5000), () => this.#bring());
   }
 
-  /** A peer id that was removed never comes back; its host does, with a new disk. What is left of it runs on for a while. */
+  /** Replaces a host with a fresh one, since a removed peer id cannot rejoin. The old agent runs for a while longer. */
   #replace(host: SimHost): void {
     const { schedule, prng, count } = this.#world;
     count("hosts replaced");

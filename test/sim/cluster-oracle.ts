@@ -9,9 +9,9 @@ export interface Entry {
   readonly data: string;
 }
 
-/** What one entry did, by the rules as they are written down in registry-oracle.ts. */
+/** The effect of one log entry according to the reference model in registry-oracle.ts. */
 interface Effect {
-  /** Null: nothing, because it was no command, a repetition, or too late. */
+  /** Issuer of the command, or null if the entry had no effect (not a command, a duplicate, or stale). */
   readonly by: string | null;
   readonly outcome: Expected | null;
 }
@@ -33,7 +33,7 @@ interface Envelope {
   readonly command: Command;
 }
 
-/** What a client was told of one of its writes; `unknown` stays so for ever when the agent dies. */
+/** The outcome of a write as reported to its client. Stays `unknown` if the agent dies. */
 export type Told = "unknown" | "refused" | { readonly index: number; readonly outcome: Expected };
 
 interface Deps {
@@ -42,17 +42,17 @@ interface Deps {
 }
 
 /**
- * Knows what must hold of a cluster in one incarnation, and uses nothing of the code under test: one log that all apply, what
- * each entry of it does by rules written down a second time, and what clients were told.
+ * Checks the invariants of one cluster incarnation without using the code under test: all agents apply the same log,
+ * and client responses match a reference model of each entry's effect.
  */
 export class ClusterOracle {
   readonly rules = new RegistryOracle();
-  /** Index before the first of `#log`: a recovered cluster goes on far behind the copy that it was made of. */
+  /** Index preceding the first entry of `#log`. A recovered cluster resumes far beyond its source copy's index. */
   readonly #base: number;
   readonly #log: { readonly text: string; readonly entry: Entry }[] = [];
   readonly #effects = new Map<number, Effect>();
   readonly #applied = new Map<string, number>();
-  /** Indexes of snapshots that anybody has installed. */
+  /** Indexes of the snapshots that any agent has installed. */
   readonly #snapshots = new Set<number>();
   readonly #leaders = new Map<number, string>();
   readonly #sessions = new Map<string, Session>();
@@ -63,7 +63,7 @@ export class ClusterOracle {
   /** Indexes at which each client operation took effect. */
   readonly #took = new Map<string, number[]>();
   readonly #told = new Map<string, Told>();
-  /** Highest index that any client was told of. */
+  /** Highest log index acknowledged to any client. */
   acknowledged = 0;
   readonly #deps: Deps;
 
@@ -73,14 +73,14 @@ export class ClusterOracle {
     this.acknowledged = base;
   }
 
-  /** Highest index that anybody has applied. */
+  /** Highest log index that any agent has applied. */
   get lastApplied(): number {
     return this.#base + this.#log.length;
   }
 
   /**
-   * The next incarnation, carried on by `self` from a copy that ends with the entry at this index, which holds `tail` beyond what
-   * it had compacted. What was acknowledged and is in it must stay. Tells also how many acknowledged writes are not.
+   * Returns the oracle for the incarnation that `self` recovers from a registry copy, and the number of acknowledged
+   * writes that the copy lacks. Those it contains must survive. `copy.tail` holds its uncompacted entries.
    */
   recovered(
     copy: { readonly index: number; readonly term: number; readonly tail: readonly Entry[] },
@@ -109,7 +109,7 @@ export class ClusterOracle {
     return { oracle, lost };
   }
 
-  // ---- the log
+  // ---- Raft log invariants
 
   begins(who: string, applied: number): void {
     demand(applied <= this.lastApplied, `${who} begins at ${applied}, which nobody has reached`);
@@ -122,12 +122,12 @@ export class ClusterOracle {
     this.#applied.set(who, index);
   }
 
-  /** Somebody is about to install a snapshot. */
+  /** Records that an agent is about to install a snapshot. */
   takesSnapshot(index: number): void {
     this.#snapshots.add(index);
   }
 
-  /** All apply the same entries in the same order. */
+  /** Asserts that all agents apply the same entries in the same order. */
   applies(who: string, entry: Entry): void {
     const { index, term, kind, data } = entry;
     demand(index === this.#at(who) + 1, `${who} applies ${index} after ${this.#at(who)}`);
@@ -142,7 +142,7 @@ export class ClusterOracle {
     } else demand(known === text, `${who} applies ${text} at ${index}, others ${known}`);
   }
 
-  /** At most one leader in a term, and a restart ends its leadership. True when it is news. */
+  /** Asserts at most one leader per term, counting a restarted agent as a new one. Returns true for a new term. */
   leads(who: string, term: number): boolean {
     const before = this.#leaders.get(term);
     demand(before === undefined || before === who, `term ${term} has two leaders: ${before} and ${who}`);
@@ -150,7 +150,7 @@ export class ClusterOracle {
     return before === undefined;
   }
 
-  /** A leader may not choose voters of which no majority is there. */
+  /** Asserts that a majority of the leader's new voters has been up recently. */
   changesVoters(who: string, voters: readonly string[]): void {
     const up = voters.filter((peer) => this.#deps.isUp(peer)).length;
     demand(
@@ -159,18 +159,18 @@ export class ClusterOracle {
     );
   }
 
-  // ---- clients
+  // ---- Client-visible invariants
 
   begun(operation: string): void {
     this.#told.set(operation, "unknown");
   }
 
-  /** A client is told how its write went. `refused`: certainly not done, whatever happened to other tries of it. */
+  /** Records and checks a write's reported outcome. `refused` means that no attempt of it was applied. */
   told(operation: string, told: Told): void {
     if (typeof told === "object") {
       const { index, outcome } = told;
       const [took = 0] = this.#took.get(operation) ?? [];
-      // Who learns of its write by a snapshot knows no better index than that of the snapshot.
+      // An agent that learns of its write from a snapshot can report only the snapshot's index.
       const known = took === index || (took < index && this.#snapshots.has(index));
       demand(known, `${operation} took effect at ${took}, and its caller was told ${index}`);
       const effect = this.#effects.get(took);
@@ -184,7 +184,7 @@ export class ClusterOracle {
     this.#told.set(operation, told);
   }
 
-  /** A linearizable read sees all that any client had been told of before it began. */
+  /** Asserts that a linearizable read sees every write acknowledged before it started. */
   linearizable(who: string, index: number, before: number): void {
     demand(index >= before, `${who} reads at ${index} what was at ${before} before it asked`);
   }
@@ -193,7 +193,7 @@ export class ClusterOracle {
     demand(index >= wanted, `${who} answers at ${index} a read that wants ${wanted}`);
   }
 
-  /** Each write took effect once at most, acknowledged ones did, refused ones did not. */
+  /** Asserts that each write was applied at most once: exactly once if acknowledged, never if rejected. */
   settles(): void {
     for (const [operation, told] of this.#told) {
       const took = this.#took.get(operation) ?? [];
@@ -216,7 +216,7 @@ export class ClusterOracle {
     return this.#applied.get(who) ?? 0;
   }
 
-  // ---- what an entry does
+  // ---- Reference model for applying log entries
 
   #judge(index: number, data: string): Effect {
     const envelope = JSON.parse(data) as Envelope;
@@ -229,7 +229,7 @@ export class ClusterOracle {
     return effect;
   }
 
-  /** Null: of a life that is over. */
+  /** Updates and returns the sender's session. Returns null if a newer session has superseded it. */
   #renew({ origin, session, ack }: Envelope): Session | null {
     const known = this.#sessions.get(origin);
     if (known !== undefined && known.session > session) return null;
@@ -257,7 +257,6 @@ export class ClusterOracle {
 
 const NOTHING: Effect = { by: null, outcome: null };
 
-/** Throws when a property is broken. */
 export function demand(holds: boolean, otherwise: string): void {
   if (!holds) throw new Error(`broken: ${otherwise}`);
 }

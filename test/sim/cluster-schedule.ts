@@ -1,9 +1,9 @@
 const realImmediate = globalThis.setImmediate;
 
 /**
- * Virtual time for a whole world, in whole milliseconds. Between two moments everything runs that can run without time
- * passing: a turn of the real event loop empties the queue of promise jobs, and immediates are this schedule's own, so that it
- * knows when none is left. With no real I/O in the world, the world is then at rest, and the order of all is fixed.
+ * Virtual-time scheduler with millisecond resolution. Before time advances, it drains microtasks with a turn of the
+ * real event loop and runs all immediates, which it tracks by replacing `setImmediate`. Without real I/O, this makes
+ * the execution order deterministic.
  */
 export class Schedule implements Disposable {
   readonly #due = new Map<number, (() => void)[]>();
@@ -24,7 +24,7 @@ export class Schedule implements Disposable {
     return this.#nowMs;
   }
 
-  /** At least one millisecond from now. */
+  /** Schedules a callback at least one millisecond from now. */
   after(ms: number, run: () => void): void {
     const at = this.#nowMs + Math.max(1, Math.round(ms));
     const others = this.#due.get(at);
@@ -32,7 +32,7 @@ export class Schedule implements Disposable {
     else others.push(run);
   }
 
-  /** Lets that much time pass, or less when `done` says so; it is asked at every moment at which something happened. */
+  /** Advances virtual time by `ms`, or until `done` returns true after a batch of events. */
   async run(ms: number, done: () => boolean = () => false): Promise<void> {
     await this.#rest();
     for (const endMs = this.#nowMs + ms; this.#nowMs < endMs;) {

@@ -5,21 +5,23 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { JOIN_CONVERSATION_MS_MAX } from "#shared/lib/limits.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** How often each side looks whether the other is still there. Milliseconds. */
+/** Interval at which each end of a join channel checks whether its peer is alive. */
 const WATCH_MS = 250;
 
 type Handler = (channel: StrangerChannel) => Promise<void>;
 
-/** One side of a conversation. */
+/** One end of a join channel. */
 interface End {
   readonly transport: SimTransport;
   readonly unread: Wire[];
-  /** Whether this side knows that nothing more comes. */
+  /** Whether this end has seen the channel close. */
   over: boolean;
   wake: () => void;
 }
 
-/** The join protocol between processes that are not of one cluster: in order, whole or cut. */
+/**
+ * Simulated join channels between processes not yet in the same cluster. Delivery is ordered until a channel breaks.
+ */
 export class Strangers {
   readonly #net: SimNet;
   readonly #handlers = new Map<SimTransport, Handler>();
@@ -75,11 +77,11 @@ class Conversation {
     const { life } = this.#ends[1].transport;
     life.after(JOIN_CONVERSATION_MS_MAX, () => this.#close(1));
     void handler(this.channel(1))
-      .catch(() => undefined) // A handler's defect is its own side's business.
+      .catch(() => undefined) // A handler error only closes the channel and is not passed to the peer.
       .finally(() => this.#close(1));
   }
 
-  /** A process that ends closes its connections; often the other side sees it. */
+  /** Polls for the exit of either process, which its peer detects with some probability. */
   watch(): void {
     for (const [side, own] of this.#ends.entries()) {
       const other = this.#ends[1 - side] as End;
@@ -149,7 +151,7 @@ class Conversation {
     });
   }
 
-  /** What one side does to the other, some time later; a message that gets lost takes the rest of the stream with it. */
+  /** Applies `act` to the other end after a network delay. Once a message is lost, all later ones are lost too. */
   #pass(side: 0 | 1, act: (there: End) => void): void {
     const here = this.#ends[side];
     const there = this.#ends[1 - side] as End;

@@ -16,10 +16,10 @@ import { AppError } from "#shared/errors/app-error.ts";
 import type { Refusal } from "#shared/errors/kinds.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** How long a link to one who was called for a moment is kept, as by the mesh; and how often the caller looks whether it is there. Milliseconds. */
+/** How long a temporary link stays open, as in the real mesh. */
 const IDLE_MS = 30_000;
 const CALL_MS = 50;
-/** How long `answers` waits for a link. Milliseconds. */
+/** How long a reachability probe waits for a link. */
 const ANSWER_MS = 1000;
 
 interface Asked {
@@ -39,7 +39,7 @@ interface Deps {
   readonly clock: Clock;
 }
 
-/** One process's end of the simulated network; as the mesh, it lets in members of the same cluster and incarnation only. */
+/** One process's simulated transport. Like the mesh, it admits only members of the same cluster and incarnation. */
 export class SimTransport implements Transport, StrangerTransport {
   readonly self: MemberId;
   readonly life: Life;
@@ -54,7 +54,7 @@ export class SimTransport implements Transport, StrangerTransport {
   readonly #serving = new Map<AbortController, MemberId>();
   #members: ReadonlySet<MemberId> = new Set();
   #kept: ReadonlySet<MemberId> | null = null;
-  /** Until when a link is wanted to those to whom none is kept. */
+  /** Expiry times of temporary links to peers without a persistent link. */
   readonly #calledUntilMs = new Map<MemberId, number>();
   #cluster: ClusterLife | null = null;
   #requests = 0;
@@ -136,7 +136,7 @@ export class SimTransport implements Transport, StrangerTransport {
   }
 
   doubt(): void {
-    // A link of this world needs no back-off once it is whole again.
+    // No-op: a simulated link has no backoff to wait out after a partition heals.
   }
 
   heardMsAgo(peer: MemberId): number {
@@ -173,13 +173,13 @@ export class SimTransport implements Transport, StrangerTransport {
     return [`/ip4/${this.#address}/tcp/9444`];
   }
 
-  // ---- what the network asks
+  // ---- Methods called by the simulated network
 
   wants(peer: MemberId): boolean {
     return this.#keeps(peer) || (this.#calledUntilMs.get(peer) ?? 0) > this.#deps.clock.monotonicMs();
   }
 
-  /** Members to whom it wants a link, and has none. */
+  /** Returns the members to which a link is needed but not established. */
   lacking(): readonly MemberId[] {
     const some = this.#kept === null ? this.#members : [...this.#kept, ...this.#calledUntilMs.keys()];
     return [...some].filter(
@@ -187,7 +187,7 @@ export class SimTransport implements Transport, StrangerTransport {
     );
   }
 
-  /** Whether frames of that peer are let in. */
+  /** Returns whether frames from the peer are accepted. */
   admits(peer: MemberId): boolean {
     const other = this.#deps.net.node(peer);
     if (other === null || this.#cluster === null || other.#cluster === null) return false;
@@ -199,13 +199,13 @@ export class SimTransport implements Transport, StrangerTransport {
     return same && this.#members.has(peer);
   }
 
-  /** Whether that one lives in a later incarnation of the cluster that this one believes to share with it. */
+  /** Returns whether `other` is a known member with a later incarnation of the same cluster. */
   outlivedBy(other: SimTransport): boolean {
     if (other.#cluster === null || this.#cluster?.clusterId !== other.#cluster.clusterId) return false;
     return other.#cluster.incarnation > this.#cluster.incarnation && this.#members.has(other.self);
   }
 
-  /** It dials that one, hears its hello, and is refused. */
+  /** Simulates dialing a peer with a later incarnation, receiving its hello and being rejected. */
   refusedBy(other: SimTransport): void {
     if (!this.outlivedBy(other)) return;
     const { incarnation } = other.hello();
@@ -227,7 +227,7 @@ export class SimTransport implements Transport, StrangerTransport {
     };
   }
 
-  /** A connection is there; it takes the place of an older one that nobody has missed yet. */
+  /** Registers a new connection, replacing an older one whose failure has not been detected yet. */
   up(other: SimTransport, link: Link): void {
     const peer = other.self;
     const before = this.#up.get(peer);
@@ -250,7 +250,7 @@ export class SimTransport implements Transport, StrangerTransport {
     return this.#kept?.has(peer) ?? true;
   }
 
-  /** Resolves once there is a link, or that time is over. */
+  /** Requests a temporary link. Resolves when it is up or the timeout expires. */
   async #call(peer: MemberId, timeoutMs: number): Promise<void> {
     const { clock } = this.#deps;
     const fromMs = clock.monotonicMs();
@@ -287,7 +287,7 @@ export class SimTransport implements Transport, StrangerTransport {
     }
     if (this.life.dies("network")) return;
     this.#deps.net.carry(this.self, from, stream, `${method} answer`, answer as Wire, (node, received) => {
-      // Answers end with the connection: one to an earlier process of that host reaches nobody.
+      // Drop the response if the requester has restarted, as a closed connection would.
       if (node === asker) node.#answered(received as unknown as Answer);
     });
   }

@@ -1,13 +1,13 @@
 import type { ClusterOracle } from "./cluster-oracle.ts";
 import type { Consensus, CoreStart, CoreStatus, Ready } from "#shared/consensus/ready.ts";
 
-/** The real core, with the oracle looking on: what it hands out to be applied, what it installs, whether it leads. */
+/** Wraps the real Raft core to report committed entries, installed snapshots and leadership to the oracle. */
 export function watchCore(
   core: Consensus,
   start: CoreStart,
   deps: {
     readonly oracle: ClusterOracle;
-    /** `host/start`, different for each participation of each process. */
+    /** Unique label of this Raft core, built from the host, process start and core counter. */
     readonly who: string;
     readonly alive: () => boolean;
     readonly count: (what: string) => void;
@@ -51,7 +51,7 @@ export function watchCore(
     appliedConfig: () => core.appliedConfig(),
     hasReady: () => core.hasReady(),
     ready: () => {
-      // What is handed out is committed; callers may hear of it before the whole of it is done with.
+      // Record committed entries now: clients may get a response before the whole `Ready` batch is processed.
       const ready = core.ready();
       if (!alive()) return ready;
       if (ready.snapshot !== null) oracle.jumps(who, ready.snapshot.index);

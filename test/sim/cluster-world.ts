@@ -14,17 +14,17 @@ import { RECOVERY_INDEX_GAP } from "#shared/lib/limits.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { encodeState } from "#shared/registry/snapshot.ts";
 
-/** How long faults rage, and how long the healed cluster may take until all is well. Milliseconds. */
+/** Duration of the fault injection phase. */
 const CHAOS_MS = 16_000;
 const RECOVERY_MS = 90_000;
-/** How often a default read is looked at. Milliseconds. */
+/** Interval between checks of each agent's default reads. */
 const GLANCE_MS = 250;
-/** A host that was up this lately may be taken for a living one by whom it has not told otherwise. */
+/** How long after a host goes down its peers may still consider it alive. */
 const LATELY_MS = 20_000;
 
 /**
- * A cluster from its first host on, in one process: the agent's own parts on hosts whose network, disks and clocks a seed
- * decides on. The same seed gives the same run, to the last message.
+ * Simulates a cluster from its creation in one process, using real agent components on seeded networks, disks and
+ * clocks. The same seed reproduces every message.
  */
 export class ClusterWorld implements HostWorld, Disposable {
   readonly schedule = new Schedule();
@@ -38,7 +38,7 @@ export class ClusterWorld implements HostWorld, Disposable {
   readonly counts: Map<string, number>;
   readonly clients: Clients;
   readonly #oracles = new Map<string, ClusterOracle>();
-  /** The recovered cluster that somebody has begun to live in; null in the first life. */
+  /** Identity of the newest recovered incarnation in use, or null before any recovery. */
   #newest: ClusterIdentity | null = null;
   readonly #operator: Operator;
   readonly #nemesis: Nemesis;
@@ -80,7 +80,7 @@ export class ClusterWorld implements HostWorld, Disposable {
     this.schedule[Symbol.dispose]();
   }
 
-  /** Lets faults rage from before the first host has a cluster, heals all, and demands that all is well and nothing lost. */
+  /** Injects faults from before cluster creation, heals them, and asserts recovery without data loss. */
   async run(): Promise<void> {
     this.net.start();
     this.#operator.start();
@@ -107,9 +107,9 @@ export class ClusterWorld implements HostWorld, Disposable {
     demand(new Set(texts).size === 1, `members hold different registries:\n${texts.join("\n")}`);
   }
 
-  // ---- what hosts, clients and faults ask of the world
+  // ---- Interface used by hosts, clients and the fault injector
 
-  /** Of the cluster that the hosts are in. */
+  /** Oracle for the current cluster incarnation. */
   get oracle(): ClusterOracle {
     return this.#newest === null
       ? this.#oracleOf(`cluster-${this.#clusters}/1/`)
@@ -201,12 +201,10 @@ export class ClusterWorld implements HostWorld, Disposable {
     this.#trace(`${this.schedule.nowMs} ${line}`);
   };
 
-  /** Something is not as it must be: the run ends here. */
+  /** Records an invariant violation, which ends the run. */
   readonly defect = (error: unknown): void => {
     this.#broken ??= error;
   };
-
-  // ----
 
   #upLately(peer: string): boolean {
     const host = this.hosts.find((one) => one.peer === peer);
@@ -241,7 +239,7 @@ export class ClusterWorld implements HostWorld, Disposable {
 
   async #writesEverywhere(): Promise<void> {
     let waiting = this.members();
-    // A try may still meet what is left of the faults, like a disk that has not come back from its stall.
+    // Retry, since a write may hit a lingering fault such as a disk that is still stalled.
     for (let round = 1; round <= 4 && waiting.length > 0; round += 1) {
       const orders = waiting.map((host, i) => ({
         host,
@@ -264,7 +262,7 @@ export class ClusterWorld implements HostWorld, Disposable {
         .map(({ peer }) => peer)
         .join()} do not catch up`,
     );
-    // Whatever comes last must be everywhere when registries are compared.
+    // Wait until all members reach the same index before comparing their registries.
     await this.#pass(3000, () => {
       const indexes = new Set(this.members().map(({ process }) => process?.replica.state.index));
       return indexes.size === 1;
@@ -272,7 +270,7 @@ export class ClusterWorld implements HostWorld, Disposable {
   }
 }
 
-/** Two recoveries made apart are two lives, though both count alike. */
+/** Returns a key for the incarnation. The lineage distinguishes independent recoveries with the same number. */
 function lifeOf(identity: ClusterIdentity | null): string {
   const { clusterId = "", incarnation = 1, lineage = "" } = identity ?? {};
   return `${clusterId}/${incarnation}/${lineage}`;

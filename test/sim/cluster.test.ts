@@ -4,15 +4,19 @@ import { expect, test } from "vitest";
 
 import { ClusterWorld } from "./cluster-world.ts";
 
-// Goal: whatever happens to hosts, disks, clocks and the network, a cluster loses nothing that it acknowledged, and once they
-// behave it comes back by itself.
-// Method: the agent's own parts, wired as in the agent, over simulated ports; the seed decides everything, so a failure
-// replays: SIM_SEED=k runs only that one, SIM_SEEDS=n so many. SIM_TRACE=1 prints what happened.
+// Goal: a cluster loses no acknowledged write under host, disk, clock and network faults, and recovers on its own.
+// Method: real agent components run on simulated ports, deterministically for each seed. SIM_SEED=k replays one seed,
+// SIM_SEEDS=n runs n seeds, and SIM_TRACE=1 prints a trace.
 //
-// The oracles of the simulations hold, among other things: one leader and one vote in a term, restarts included; what is committed is on
-// the disks of a majority, and nothing acknowledged is lost or done twice; a linearizable read misses nothing, and a copy never goes back;
-// no message leaves before what it promises is on disk; no entry of one incarnation is applied in another; once the faults end, all elect,
-// write and agree. The last test of each file demands that the faults it is about have really happened.
+// The simulations' invariants include:
+// - Each term has one leader and one vote per voter, across restarts.
+// - Committed entries are on a majority of disks, and no acknowledged write is lost or applied twice.
+// - Linearizable reads are never stale, and local state never goes backwards.
+// - No message is sent before the state that it depends on is durable.
+// - No entry from one incarnation is applied in another.
+// - Once faults end, the agents elect a leader, accept writes and converge.
+//
+// The last test in each file asserts that its faults actually occurred.
 
 const one = process.env["SIM_SEED"];
 const many = Number(process.env["SIM_SEEDS"] ?? 300);
@@ -25,11 +29,11 @@ async function run(seed: number, trace?: (line: string) => void): Promise<void> 
   await world.run();
 }
 
-test.each(seeds)("nothing is lost and all comes back (SIM_SEED=%i)", async (seed) => {
+test.each(seeds)("the cluster recovers without losing acknowledged writes (SIM_SEED=%i)", async (seed) => {
   await run(seed, process.env["SIM_TRACE"] === undefined ? undefined : print);
 });
 
-test.each([1, 2, 3])("the same seed gives the same run, to the last message (seed %i)", async (seed) => {
+test.each([1, 2, 3])("the same seed produces an identical trace (seed %i)", async (seed) => {
   const hashes: string[] = [];
   for (let i = 0; i < 2; i += 1) {
     const hash = createHash("sha256");
@@ -39,8 +43,8 @@ test.each([1, 2, 3])("the same seed gives the same run, to the last message (see
   expect(hashes[1]).toBe(hashes[0]);
 });
 
-// Seeds that failed once, each because of a mistake in the agent, which a unit test holds, too. They may have other histories by now, for every
-// change of the agent or of this world changes what a seed does.
+// Seeds that exposed agent bugs, each also covered by a unit test. They may no longer reproduce the scenario, since any
+// change to the agent or the simulation alters a seed's run.
 test.each([
   [23, "an uncommitted tail meets the end of what the leader has compacted"],
   [35, "a fenced agent shows what it holds until it has left"],
@@ -55,12 +59,12 @@ test.each([
   [579, "a clock is set ahead and back during a join"],
   [715, "a clock is set ahead and back during a join"],
   [761, "a clock is set ahead and back during a join"],
-])("a seed that failed once (SIM_SEED=%i): %s", async (seed) => {
+])("regression (SIM_SEED=%i): %s", async (seed) => {
   await run(seed);
 });
 
 test.skipIf(seeds.length < 300)(
-  "what is to be survived has really happened (skipped with fewer than 300 seeds)",
+  "the seeds cover every fault and outcome (skipped with fewer than 300 seeds)",
   () => {
     const often: Readonly<Record<string, number>> = {
       "dies at disk": 20,

@@ -2,7 +2,7 @@ import type { Entry, SnapshotMeta } from "#shared/consensus/messages.ts";
 import type { CoreStart, HardState } from "#shared/consensus/ready.ts";
 import type { Prng } from "#shared/lib/prng.ts";
 
-/** The applied state: how far it goes, and a hash chained over everything applied. */
+/** State machine state: the last applied index and a hash chain over all applied entries. */
 export interface Machine {
   readonly index: number;
   readonly chain: number;
@@ -18,8 +18,8 @@ interface Stored {
 export type Write = (stored: Stored) => void;
 
 /**
- * A disk that forgets: writes take effect in order, a synced write makes itself and all before it durable, and a crash keeps
- * some prefix of the rest. A single write is atomic, as one batch of the log store is.
+ * Simulated disk. Writes are ordered, a synced write makes itself and all earlier ones durable, and a crash keeps a
+ * random prefix of the rest. Each write is atomic, like a log store batch.
  */
 export class SimDisk {
   #stored: Stored;
@@ -29,7 +29,7 @@ export class SimDisk {
     this.#stored = stored;
   }
 
-  /** What would survive a crash for certain. */
+  /** The content guaranteed to survive a crash. */
   get durable(): Readonly<Stored> {
     return this.#stored;
   }
@@ -39,7 +39,7 @@ export class SimDisk {
     if (sync) this.#flush(this.#unsynced.length);
   }
 
-  /** Loses what was not synced, but for a prefix that happened to be written out. */
+  /** Discards all but a random prefix of the unsynced writes. */
   crash(prng: Prng): void {
     this.#flush(prng.below(this.#unsynced.length + 1));
   }
@@ -49,7 +49,7 @@ export class SimDisk {
     this.#unsynced = [];
   }
 
-  /** What a restarted process reads. */
+  /** Returns the durable state that a restarted process reads. */
   load(): CoreStart & { readonly machine: Machine } {
     const { hardState, entries, snapshot } = this.#stored;
     const machine = snapshot?.machine ?? { index: 0, chain: 0 };

@@ -1,21 +1,21 @@
 import type { Prng } from "#shared/lib/prng.ts";
 
-/** What goes wrong, and how often. Each seed draws its own mix, so that no fault hides another for ever. */
+/** Fault types and rates. Each seed gets its own mix, so that no fault always masks another. */
 export interface Faults {
   readonly loss: number;
   readonly duplication: number;
   readonly delayMax: number;
-  /** Probability, when a message is sent, that it takes very long. */
+  /** Probability that a message has a very long delay. */
   readonly straggle: number;
   readonly crashAtStep: number;
   readonly slowDisk: number;
-  /** Longest time a member stays down, in units. */
+  /** Maximum downtime of a member, in simulation time units. */
   readonly downMax: number;
-  /** Units between two ticks, at least and at most: clocks differ. */
+  /** Minimum and maximum time units between ticks, which models clock drift. */
   readonly tick: readonly [number, number];
-  /** How much of the random part of election timeouts is left: little makes members campaign at once. */
+  /** Scales election timeout jitter. A small value makes members campaign simultaneously. */
   readonly jitter: number;
-  /** Mean units between … */
+  /** The `between*` fields are mean intervals between events, in simulation time units. */
   readonly betweenPartitions: number;
   readonly betweenCrashes: number;
   readonly betweenFreezes: number;
@@ -23,13 +23,13 @@ export interface Faults {
   readonly betweenTransfers: number;
   readonly betweenCompactions: number;
   readonly betweenPulls: number;
-  /** Bytes of entries in one answer to a pull. */
+  /** Maximum bytes of log entries in one pull response. */
   readonly pullBytes: number;
 }
 
 const NEVER = Number.POSITIVE_INFINITY;
 
-/** Nothing goes wrong: the world after it was healed. */
+/** Settings used after all faults are healed. */
 export const CALM: Faults = {
   loss: 0,
   duplication: 0,
@@ -50,7 +50,6 @@ export const CALM: Faults = {
   pullBytes: 4000,
 };
 
-/** One seed's mix. */
 export function drawFaults(prng: Prng): Faults {
   return {
     loss: prng.pick([0, 0, 0.02, 0.1, 0.3]),

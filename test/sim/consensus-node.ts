@@ -13,25 +13,25 @@ import {
 } from "./consensus-disk.ts";
 import { type ConsensusOracle, demand } from "./consensus-oracle.ts";
 
-/** How long an election timeout is at least, in ticks; heartbeats come with every tick. */
+/** Minimum election timeout in ticks. */
 const ELECTION_TICKS = 6;
 const HEARTBEAT_TICKS = 1;
 
-/** What a node needs from the world around it. */
+/** The parts of the simulation that a Raft node depends on. */
 export interface NodeWorld {
   readonly prng: Prng;
   readonly oracle: ConsensusOracle;
   readonly first: VoterConfig;
-  /** About how many bytes one append carries. */
+  /** Approximate size limit of one append message. */
   readonly appendBytesMax: number;
   now(): number;
-  /** Units until the next tick. */
+  /** Returns the simulation time units until the next tick. */
   tickDelay(): number;
   /** The random part of an election timeout, in [0, 1). */
   timeoutJitter(): number;
-  /** How slow the disk is at this moment, in units of time. */
+  /** Returns the current disk write latency in simulation time units. */
   saveDelay(): number;
-  /** Probability of a crash at each step of handling a Ready. */
+  /** Probability of a crash at each step of processing a Raft `Ready` batch. */
   crashChance(): number;
   after(delay: number, run: () => void): void;
   send(message: Message): void;
@@ -52,16 +52,16 @@ interface Begun {
 }
 
 /**
- * One member: the real core, a disk that forgets, and a driver that follows the order `Ready` prescribes, with room for a
- * crash and for other events between any two of its steps.
+ * A simulated member: the real Raft core, a simulated disk, and a driver that follows the order required by `Ready`.
+ * Crashes and other events can occur between any two driver steps.
  */
 export class SimNode {
   readonly id: string;
   readonly disk: SimDisk;
-  /** Null while it is down. */
+  /** Null while the node is down. */
   core: Consensus | null = null;
   machine: Machine = { index: 0, chain: 0 };
-  /** How often it has started. */
+  /** Number of times the node has started. */
   starts = 0;
   readonly #world: NodeWorld;
   #busy = false;
@@ -110,7 +110,7 @@ export class SimNode {
     this.#world.crashed(this);
   }
 
-  /** Its clock runs at its own pace. */
+  /** Schedules the next tick with this node's own clock drift. */
   #tickLater(start: number): void {
     this.#whenAwake(this.#world.tickDelay(), start, () => {
       this.#tick();
@@ -119,7 +119,7 @@ export class SimNode {
     });
   }
 
-  /** A driver does not wake up for a tick of which the core says that it brings nothing: then it must not. */
+  /** Ticks the core and asserts that a tick declared idle has no effect, since the real driver skips such ticks. */
   #tick(): void {
     const { core } = this;
     if (core === null) return;
@@ -131,13 +131,13 @@ export class SimNode {
     }
   }
 
-  /** Stops its process for a while, as a long pause or SIGSTOP does: it wakes up without knowing that time has passed. */
+  /** Suspends the node until the given time, like SIGSTOP. The missed ticks are not replayed. */
   freeze(until: number): void {
     this.#frozenUntil = until;
     this.#world.count("freezes");
   }
 
-  /** Runs something later, and not while frozen, unless this start of the process has ended by then. */
+  /** Runs a callback after `delay`, deferring it while the node is frozen and dropping it after a crash. */
   #whenAwake(delay: number, start: number, run: () => void): void {
     this.#world.after(delay, () => {
       if (this.core === null || this.starts !== start) return;
@@ -147,7 +147,7 @@ export class SimNode {
     });
   }
 
-  /** Hands an event from outside to the running core, as soon as it is awake. Nothing happens while it is down. */
+  /** Delivers an external event to the Raft core once the node is not frozen. Drops it if the node is down. */
   #arrives(act: (core: Consensus) => void): void {
     const { core } = this;
     if (core === null) return;
@@ -206,7 +206,7 @@ export class SimNode {
     });
   }
 
-  /** Takes a snapshot of what is applied and forgets most of the log. */
+  /** Snapshots the applied state and compacts the log, keeping `tail` applied entries. */
   compact(tail: number): void {
     const { core, machine } = this;
     if (core === null || machine.index !== core.status().applied) return;
@@ -223,7 +223,7 @@ export class SimNode {
     this.#world.count("snapshots taken");
   }
 
-  /** Begins to handle a Ready if there is one and none is under way. */
+  /** Starts processing the next `Ready` batch unless one is already in progress. */
   wake(): void {
     const { core } = this;
     if (core === null) return;
@@ -242,7 +242,7 @@ export class SimNode {
     else this.#whenAwake(delay, start, run);
   }
 
-  /** Perhaps crashes here; what was under way may have reached the disk or not. */
+  /** Randomly crashes the node and returns whether it did. An in-flight write may or may not reach the disk. */
   #crashes(underWay: (() => void) | null): boolean {
     const { prng } = this.#world;
     if (!prng.chance(this.#world.crashChance())) return false;
@@ -323,7 +323,7 @@ export class SimNode {
     this.#world.send(message);
   }
 
-  /** Looks at the core from outside after each event. `told`: somebody else's commit index was just taken over. */
+  /** Checks the core's invariants after an event. `adoptedCommit`: the commit index came from another member. */
   #watch(core: Consensus, told: boolean): void {
     const { oracle } = this.#world;
     const { role, term, commit, lastIndex, applied, firstIndex, config } = core.status();
@@ -341,7 +341,7 @@ export class SimNode {
     if (oracle.leads(this.id, this.starts, term)) {
       this.#world.count("leaders");
       oracle.leaderHolds(this.id, term, firstIndex, (index) => core.termAt(index));
-      // A voter that is alone sends no request that could be counted.
+      // A sole voter sends no vote request for the oracle to count.
       if (config.voters.length + config.outgoing.length > 1) oracle.elected(this.id, term, config);
     } else if (committed && !told) {
       demand(core.termAt(commit) === term, `${this.id} counts copies of an entry of an older term`);

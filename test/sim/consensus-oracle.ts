@@ -3,7 +3,7 @@ import type { HardState } from "#shared/consensus/ready.ts";
 
 import type { Machine } from "./consensus-disk.ts";
 
-/** What a disk holds for certain, as far as promises depend on it. */
+/** The durable Raft state that votes and acknowledgements depend on. */
 interface Durable {
   readonly hardState: HardState;
   readonly entries: readonly Entry[];
@@ -12,21 +12,21 @@ interface Durable {
 
 interface Applied {
   readonly entry: Entry;
-  /** Term of the member that handed it out first: it was committed in this term or before. */
+  /** Term of the member that first applied the entry. The entry was committed in this term or earlier. */
   readonly term: number;
   readonly chain: number;
 }
 
 /**
- * Knows what must hold, not how it is achieved: nothing here calls the code under test. The properties are those of the
- * dissertation's figure 3.2, watched through what members send, write and apply.
+ * Checks the safety properties in figure 3.2 of the Raft dissertation by observing what members send, write and apply.
+ * Never calls the code under test.
  */
 export class ConsensusOracle {
   readonly #leaders = new Map<number, string>();
   readonly #written = new Map<string, string>();
   readonly #applied: Applied[] = [];
   readonly #acknowledged = new Map<number, Entry>();
-  /** Who voted for whom: `voter/term`. A candidate's request is its vote for itself. */
+  /** Maps `voter/term` to the chosen candidate. A vote request counts as the candidate's vote for itself. */
   readonly #votes = new Map<string, string>();
   #lastIndex: number;
 
@@ -39,7 +39,7 @@ export class ConsensusOracle {
   readonly #firstChain: number;
   readonly #firstIndex: number;
 
-  /** Highest index that anybody has applied. */
+  /** Highest log index that any member has applied. */
   get lastApplied(): number {
     return this.#lastIndex;
   }
@@ -58,7 +58,7 @@ export class ConsensusOracle {
     return before === undefined;
   }
 
-  /** A majority of each set of voters has, on its disk, what the leader counts as committed (§3.5, §4.3). */
+  /** Asserts that an entry committed by the leader is on disk at a majority of each voter set (§3.5, §4.3). */
   commits(
     leader: string,
     entry: Pick<Entry, "index" | "term">,
@@ -73,7 +73,7 @@ export class ConsensusOracle {
     demand(hasMajorities(config, holds), `${leader} commits ${at(entry)}, which no majority has on disk`);
   }
 
-  /** A majority of each set of voters voted for the leader in its term. */
+  /** Asserts that a majority of each voter set voted for the leader in its term. */
   elected(leader: string, term: number, config: VoterConfig): void {
     const voted = (voter: string): boolean => this.#votes.get(`${voter}/${term}`) === leader;
     demand(hasMajorities(config, voted), `${leader} leads term ${term} without a majority of votes`);
@@ -114,7 +114,7 @@ export class ConsensusOracle {
     }
   }
 
-  /** State-machine safety: every member applies the same entries in the same order. Gives the machine after the entry. */
+  /** State machine safety: every member applies the same entries in the same order. Returns the new state. */
   applied(member: string, machine: Machine, entry: Entry, term: number): Machine {
     demand(entry.index === machine.index + 1, `${member} applied ${entry.index} after ${machine.index}`);
     const chain = chained(machine.chain, entry);
@@ -128,7 +128,7 @@ export class ConsensusOracle {
     return { index: entry.index, chain };
   }
 
-  /** A snapshot holds exactly what others applied, and the configuration of that moment. */
+  /** Asserts that a snapshot matches the applied log and the voter configuration at its index. */
   snapshot(member: string, machine: Machine, term: number, config: VoterConfig, first: VoterConfig): void {
     const known = this.#applied[machine.index - this.#firstIndex - 1];
     const chain = machine.index === this.#firstIndex ? this.#firstChain : known?.chain;
@@ -143,12 +143,12 @@ export class ConsensusOracle {
     );
   }
 
-  /** A client was told that its command is committed. */
+  /** Records that an entry was acknowledged to a client as committed. */
   acknowledged(entry: Entry): void {
     this.#acknowledged.set(entry.index, entry);
   }
 
-  /** No acknowledged command is lost or replaced. */
+  /** Asserts that no acknowledged command was lost or replaced. */
   acknowledgedAreKept(): void {
     for (const entry of this.#acknowledged.values()) {
       const kept = this.#applied[entry.index - this.#firstIndex - 1]?.entry;
@@ -156,7 +156,7 @@ export class ConsensusOracle {
     }
   }
 
-  /** ReadIndex (§6.4): a read sees everything anybody had applied before it began. */
+  /** ReadIndex (§6.4): a read sees every entry that any member applied before the read started. */
   read(member: string, index: number, appliedBefore: number): void {
     demand(
       index >= appliedBefore,
@@ -164,7 +164,7 @@ export class ConsensusOracle {
     );
   }
 
-  /** §3.4: one vote in a term, restarts or not. */
+  /** Asserts that a voter votes at most once per term, even across restarts (§3.4). */
   #votesFor(voter: string, term: number, candidate: string): void {
     const before = this.#votes.get(`${voter}/${term}`);
     demand(
@@ -174,7 +174,10 @@ export class ConsensusOracle {
     this.#votes.set(`${voter}/${term}`, candidate);
   }
 
-  /** What a message promises must be on its sender's disk before it leaves (figure 3.1, "persistent state"). */
+  /**
+   * Asserts that a message's term, vote or acknowledged entries are durable before it is sent (figure 3.1, "persistent
+   * state").
+   */
   sends(message: Message, durable: Durable): void {
     const { hardState } = durable;
     const { from, to, term } = message;
@@ -198,7 +201,7 @@ export class ConsensusOracle {
   }
 }
 
-/** Whether a majority of the voters, and of the outgoing ones if there are any, has a property. */
+/** Returns whether `has` holds for a majority of the voters and, in a joint configuration, of the outgoing voters. */
 function hasMajorities({ voters, outgoing }: VoterConfig, has: (voter: string) => boolean): boolean {
   const majority = (set: readonly string[]): boolean => set.filter(has).length * 2 > set.length;
   return majority(voters) && (outgoing.length === 0 || majority(outgoing));
@@ -219,7 +222,6 @@ function show(entry: Entry): string {
   return `${entry.kind} ${entry.data} at ${at(entry)}`;
 }
 
-/** Throws when a property is broken. */
 export function demand(holds: boolean, otherwise: string): void {
   if (!holds) throw new Error(`broken: ${otherwise}`);
 }

@@ -6,18 +6,16 @@ import { CALM, type Faults, drawFaults } from "./consensus-faults.ts";
 import { type NodeWorld, SimNode } from "./consensus-node.ts";
 import { ConsensusOracle, demand } from "./consensus-oracle.ts";
 
-/** How long faults rage and how long the healed cluster may take to recover, in units; a tick is about five. */
+/** Duration of fault injection in simulation time units. A Raft tick is about five units. */
 const CHAOS_UNITS = 3500;
 const RECOVERY_UNITS = 4000;
 
-/**
- * A cluster of 3–7 members in one process, driven by a seed: the same seed gives the same run, to the last message.
- */
+/** Simulates a Raft cluster of 3–7 members in one process. The same seed reproduces every message. */
 export class ConsensusWorld implements NodeWorld {
   readonly prng: Prng;
   readonly oracle: ConsensusOracle;
   readonly first: VoterConfig;
-  /** How often things happened, to see that the simulation reaches what it should. */
+  /** Event counts, used to check the simulation's coverage. */
   readonly counts: Map<string, number>;
   readonly #nodes: SimNode[];
   readonly appendBytesMax: number;
@@ -53,7 +51,7 @@ export class ConsensusWorld implements NodeWorld {
     });
   }
 
-  /** Lets faults rage, heals everything, and demands that the cluster works again and has lost nothing. */
+  /** Injects faults, heals them, and asserts that the cluster recovers without data loss. */
   run(): void {
     for (const node of this.#nodes) node.start();
     this.#nemesis();
@@ -64,7 +62,7 @@ export class ConsensusWorld implements NodeWorld {
     this.oracle.acknowledgedAreKept();
   }
 
-  // ---- the world as a node sees it
+  // ---- Interface used by the simulated nodes
 
   after(delay: number, run: () => void): void {
     const due = this.#now + Math.max(1, delay);
@@ -115,7 +113,7 @@ export class ConsensusWorld implements NodeWorld {
     });
   }
 
-  // ---- network
+  // ---- Simulated network
 
   #carry(from: string, to: string, deliver: () => void): void {
     const { loss, duplication, delayMax, straggle } = this.#faults;
@@ -133,7 +131,7 @@ export class ConsensusWorld implements NodeWorld {
     return node;
   }
 
-  /** The body of a snapshot travels beside the messages, as the contract says. */
+  /** Transfers a snapshot's body separately from Raft messages, as the consensus interface specifies. */
   #fetchSnapshot(to: SimNode, from: SimNode): void {
     this.#carry(to.id, from.id, () => {
       const snapshot = from.core === null ? null : from.disk.durable.snapshot;
@@ -142,13 +140,13 @@ export class ConsensusWorld implements NodeWorld {
     });
   }
 
-  /** Asks a peer for committed entries, as agents that nobody replicates to do. */
+  /** Pulls committed entries from a random peer, as agents do when the leader does not replicate to them. */
   #pull(to: SimNode): void {
     const from = this.prng.pick(this.#nodes);
     const status = to.core?.status();
     if (status === undefined || from === to) return;
     const known = status.commit;
-    // Mostly what the contract asks for; now and then too early, or where nothing proves that the logs agree.
+    // Usually pull from the next uncommitted index. Sometimes use an earlier one, or one where the logs may diverge.
     const want = this.prng.pick([
       known + 1,
       known + 1,
@@ -165,7 +163,7 @@ export class ConsensusWorld implements NodeWorld {
     });
   }
 
-  // ---- what happens to the cluster
+  // ---- Faults and client load
 
   #every(mean: () => number, act: () => void): void {
     const pause = mean();
@@ -208,20 +206,20 @@ export class ConsensusWorld implements NodeWorld {
       );
   }
 
-  /** Whom misfortune hits: often a leader, for most is at stake there. */
+  /** Picks a fault's target, biased toward leaders because their failure is the riskiest. */
   #victim(): SimNode {
     const leaders = this.#nodes.filter(({ core }) => core?.status().role === "leader");
     return this.prng.pick(leaders.length > 0 && this.prng.chance(0.5) ? leaders : this.#nodes);
   }
 
-  /** Cuts links one way or both ways, or heals. */
+  /** Replaces the network partition with a one-way or symmetric one, or heals it. */
   #partition(): void {
     this.#blocked.clear();
     const kind = this.prng.below(4);
     if (kind === 0) return;
     const victim = this.#victim();
     const { voters = [], outgoing = [] } = victim.core?.status().config ?? {};
-    // Along a change that is under way, or somewhere.
+    // Partition between old and new voters during a configuration change, or else at random.
     const cut = new Set(
       outgoing.length > 0 && this.prng.chance(0.5)
         ? this.#nodes.filter(({ id }) => voters.includes(id))
@@ -241,7 +239,7 @@ export class ConsensusWorld implements NodeWorld {
     const ids = this.prng.shuffle(this.#nodes.map(({ id }) => id));
     const voters = ids.slice(0, this.prng.between(1, Math.min(5, ids.length)));
     const learners = ids.slice(voters.length, voters.length + this.prng.below(3));
-    // Half of the changes touch one voter only, the other half may be anything.
+    // Half of the configuration changes affect one voter, and the rest are arbitrary.
     const small = this.prng.chance(0.5);
     for (const node of this.#nodes) {
       node.changeConfig((current) => (small ? oneVoterChanged(current, ids[0] ?? "") : { voters, learners }));
@@ -274,7 +272,7 @@ export class ConsensusWorld implements NodeWorld {
     node.propose(Array.from({ length: this.prng.between(1, 4) }, () => `c${(this.#commands += 1)}`));
   }
 
-  // ---- time
+  // ---- Virtual time
 
   #advance(units: number, done: () => boolean): void {
     for (const end = this.#now + units; this.#now < end && !done();) {
@@ -290,7 +288,7 @@ export class ConsensusWorld implements NodeWorld {
     for (const node of this.#nodes) if (node.core === null) node.start();
   }
 
-  /** Liveness: a leader is elected, a write of it commits, a change under way ends, and everybody catches up. */
+  /** Asserts liveness: a leader is elected, a write commits, any joint configuration ends, and all members catch up. */
   #recover(): void {
     const before = this.oracle.lastApplied;
     const caughtUp = (): boolean => {

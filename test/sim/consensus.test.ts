@@ -2,17 +2,16 @@ import { expect, test } from "vitest";
 
 import { ConsensusWorld } from "./consensus-world.ts";
 
-// Goal: whatever is lost, delayed, reordered, torn or restarted, the consensus core keeps the properties of the
-// dissertation's figure 3.2, loses nothing that was acknowledged, answers no stale read, and works again once healed.
-// Method: the real core in a simulated world; the seed decides everything, so a failure replays.
-// SIM_SEEDS=n runs that many seeds, SIM_SEED=k only that one.
+// Goal: under message loss, delay, reordering, partial writes and restarts, the Raft core keeps the properties in
+// figure 3.2 of the dissertation, loses no acknowledged write, serves no stale read, and recovers once healed.
+// Method: the real core runs in a deterministic simulation. SIM_SEEDS=n runs n seeds, and SIM_SEED=k replays one.
 
 const one = process.env["SIM_SEED"];
 const many = Number(process.env["SIM_SEEDS"] ?? 500);
 const seeds = one === undefined ? Array.from({ length: many }, (_, i) => i + 1) : [Number(one)];
 const counts = new Map<string, number>();
 
-test.each(seeds)("the cluster stays one and comes back (SIM_SEED=%i)", (seed) => {
+test.each(seeds)("Raft stays safe under faults and recovers (SIM_SEED=%i)", (seed) => {
   try {
     new ConsensusWorld(seed, counts).run();
   } catch (error) {
@@ -21,7 +20,7 @@ test.each(seeds)("the cluster stays one and comes back (SIM_SEED=%i)", (seed) =>
 });
 
 test.skipIf(one !== undefined || many < 100)(
-  "the simulation reaches what it is there for (skipped with fewer than 100 seeds)",
+  "the seeds cover every event type (skipped with fewer than 100 seeds)",
   () => {
     const rare = [
       "leaders",

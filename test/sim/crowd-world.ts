@@ -7,24 +7,23 @@ import { Prng } from "#shared/lib/prng.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 import { request } from "#test/unit/agent/bootstrap/fake-host.ts";
 
-/** So many join at a time. */
 const FORKS = 20;
-/** How often it is looked whether all is well, and for how long at most. Milliseconds. */
+/** Interval between checks for cluster convergence. */
 const LOOK_MS = 250;
 const SETTLE_MS_MAX = 600_000;
-/** Hosts that get their power back at once start their agents within this time. Milliseconds. */
+/** After a power outage, all agents start within this time. */
 const BOOT_MS = 2000;
 
-/** What a part of a cluster's life has taken. */
+/** Time and network usage of one simulation phase. */
 export interface Cost {
-  /** Virtual. */
+  /** Elapsed virtual time. */
   readonly seconds: number;
   readonly connections: number;
-  /** Of all hosts, by the names of the messages. */
+  /** Bytes received by all hosts, by message name. */
   readonly bytes: ReadonlyMap<string, number>;
 }
 
-/** A large cluster of whole members in one process, on a good network and with good disks: what grows with its size shows here. */
+/** Simulates a large cluster without network or disk faults in one process, to measure how costs scale. */
 export class CrowdWorld implements HostWorld, Disposable {
   readonly schedule = new Schedule();
   readonly prng: Prng;
@@ -33,7 +32,7 @@ export class CrowdWorld implements HostWorld, Disposable {
   readonly raft = {};
   readonly joiningMs = 60_000;
   readonly hosts: SimHost[] = [];
-  /** Attempts to join that have failed, by their codes. */
+  /** Error codes of failed join attempts. */
   readonly failures: string[] = [];
   readonly #oracle = new ClusterOracle({ isUp: () => true, note: () => undefined });
   #bytes = new Map<string, number>();
@@ -53,7 +52,7 @@ export class CrowdWorld implements HostWorld, Disposable {
     this.schedule[Symbol.dispose]();
   }
 
-  /** One creates the cluster and the others join it, until all know all. */
+  /** Forms a cluster of `size` hosts and waits until membership converges. */
   form(size: number): Promise<Cost> {
     return this.#measure(async () => {
       const first = this.#bring();
@@ -80,7 +79,7 @@ export class CrowdWorld implements HostWorld, Disposable {
     });
   }
 
-  /** All lose their power and get it back, until all know all again. */
+  /** Power-cycles all hosts and waits until membership converges again. */
   losePower(): Promise<Cost> {
     return this.#measure(async () => {
       for (const host of this.hosts) host.crash(true);
@@ -89,7 +88,7 @@ export class CrowdWorld implements HostWorld, Disposable {
     });
   }
 
-  /** Through the host that came last, until all have it. */
+  /** Writes through the newest host and waits until all hosts have applied the write. */
   write(name: string): Promise<Cost> {
     return this.#measure(async () => {
       const submitted = this.hosts
@@ -102,7 +101,7 @@ export class CrowdWorld implements HostWorld, Disposable {
     });
   }
 
-  // ---- what hosts ask of the world
+  // ---- Interface used by the simulated hosts
 
   oracleOf(): ClusterOracle {
     return this.#oracle;
@@ -130,8 +129,6 @@ export class CrowdWorld implements HostWorld, Disposable {
     this.#broken ??= error;
   };
 
-  // ----
-
   #bring(): SimHost {
     const host = new SimHost(this, this.hosts.length + 1, 0);
     host.version = SOFTWARE_VERSION;
@@ -140,7 +137,7 @@ export class CrowdWorld implements HostWorld, Disposable {
     return host;
   }
 
-  /** Whether it is a member by now. */
+  /** Starts or retries the host's bootstrap and returns whether it has completed. */
   #enters(
     { process }: SimHost,
     asked: () => Readonly<Parameters<NonNullable<SimHost["process"]>["bootstrap"]["start"]>>,

@@ -2,12 +2,12 @@ import { expect, test } from "vitest";
 
 import { CrowdWorld } from "./crowd-world.ts";
 
-// Whole members, too many for links among all. `npm run sim:crowd` does the same with any number.
+// Simulates a cluster too large for a full mesh. `npm run sim:crowd` runs the scenario at any size.
 
 const SIZE = 40;
 
 test.each([1, 2])(
-  "they form a cluster and come back after a power cut, with links to a few (seed %i)",
+  "a large cluster forms and recovers from a power outage without a full mesh (seed %i)",
   async (seed) => {
     using world = new CrowdWorld(seed);
     await world.form(SIZE);

@@ -2,7 +2,8 @@ import { parseArgs } from "node:util";
 
 import { CrowdWorld, type Cost } from "./crowd-world.ts";
 
-// `npm run sim:crowd -- --hosts 1000` lets so many whole members form a cluster, idle, lose their power and come back, in virtual time and in one process.
+// `npm run sim:crowd -- --hosts 1000` measures cluster formation, idling and recovery from a power outage for that many
+// hosts, in virtual time and in one process.
 
 const { values } = parseArgs({
   options: { hosts: { type: "string", default: "100" }, seed: { type: "string", default: "1" } },

@@ -25,10 +25,10 @@ import { applyEntry } from "#shared/registry/reduce.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
 import { offers, sceneOf, withHosts } from "#test/support/instances.ts";
 
-// Goal: whatever callers ask of elastic clusters at the same time, from plans that may be outdated, each cluster stays within its limits, no node
-// has two owners, none is lost, each message is acted on once, and all agents hold the same state, wherever they took a snapshot.
-// Method: the production plans and reducers; hosts carry out what they are asked to, or fail, in random order. SIM_SEEDS=n runs that many seeds,
-// SIM_SEED=k only that one.
+// Goal: under concurrent requests and stale plans, each elastic cluster stays within its limits, no node is lost or has
+// two owners, each message is processed once, and all agents agree regardless of snapshot timing.
+// Method: runs the production planner and reducers while hosts complete or fail tasks in random order. SIM_SEEDS=n runs
+// n seeds, and SIM_SEED=k replays one.
 
 const one = process.env["SIM_SEED"];
 const many = Number(process.env["SIM_SEEDS"] ?? 60);
@@ -42,7 +42,7 @@ const HOOK = {
 };
 const ENDED: ReadonlySet<string> = new Set(["success", "error", "canceled"]);
 
-test.each(seeds)("clusters keep their limits and their nodes (SIM_SEED=%i)", (seed) => {
+test.each(seeds)("concurrent requests preserve size limits and node ownership (SIM_SEED=%i)", (seed) => {
   const prng = new Prng(seed);
   const log = withHosts(3, { level: 3 });
   const { state } = log;
@@ -103,9 +103,9 @@ test.each(seeds)("clusters keep their limits and their nodes (SIM_SEED=%i)", (se
     apply(jobCommand(submitted(planning(), { ...wish, ...line }), { name: "a" }));
   };
 
-  /** Plans that were made and have not come to the log yet. */
+  /** Plans that were computed but have not reached the log yet. */
   const made: Plans[] = [];
-  /** The leader plans what was ordered; another one, which does not know of it, does the same, perhaps late. */
+  /** Plans the pending job steps. Sometimes a second leader plans the same steps and submits them late. */
   const plan = (): void => {
     for (let leaders = 1 + prng.below(2); leaders > 0; leaders -= 1) {
       const found = plansFor(planning());
@@ -120,7 +120,7 @@ test.each(seeds)("clusters keep their limits and their nodes (SIM_SEED=%i)", (se
     }
   };
 
-  /** Somebody lets nodes go, or the time of a step is up. */
+  /** Randomly completes node deletion hooks and expires waiting job steps. */
   const let_go = (): void => {
     for (const { id: only, cluster: id, action, waits } of state.departures.values())
       if (waits && prng.chance(0.3)) log.must({ type: "elasticcluster.let_go", id, action, only });
@@ -131,7 +131,7 @@ test.each(seeds)("clusters keep their limits and their nodes (SIM_SEED=%i)", (se
     }
   };
 
-  /** What hosts and leader do once in a while. */
+  /** Advances time and runs the periodic work of the hosts and the leader. */
   const live = (): void => {
     nowMs += 1000 + prng.below(4000);
     plan();
@@ -149,7 +149,7 @@ test.each(seeds)("clusters keep their limits and their nodes (SIM_SEED=%i)", (se
 
   const random = (cluster: ElasticCluster): ElasticOrder => {
     const own = nodesOfCluster(state, cluster.id).map(({ id }) => id);
-    // Some callers ask for nodes that others have.
+    // Some requests try to add nodes that already belong to a cluster.
     const isFair = prng.chance(0.7);
     const free = [...state.elasticNodes.values()]
       .filter(({ cluster: owner }) => owner === null || !isFair)
@@ -223,7 +223,7 @@ test.each(seeds)("clusters keep their limits and their nodes (SIM_SEED=%i)", (se
   const strays = [...state.instances.values()].filter(({ uuid, deleting }) => !used.has(uuid) && !deleting);
   expect(strays, "every instance belongs to a node").toEqual([]);
 
-  // Another agent that joined half way holds the same.
+  // An agent restored from a snapshot taken halfway through must reach the same state.
   const half = Math.floor(log.entries.length / 2);
   let other = emptyState();
   for (const [i, entry] of log.entries.entries()) {

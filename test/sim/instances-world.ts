@@ -25,7 +25,7 @@ const DUTY_EVERY_MS = 200;
 const HOSTS = 4;
 const UUID = "i-1";
 
-/** Some programs do not end when they are asked to. */
+/** Fake driver whose instances ignore half of all graceful stop requests. */
 class StubbornDriver extends FakeDriver {
   readonly #prng: Prng;
 
@@ -43,15 +43,17 @@ class StubbornDriver extends FakeDriver {
   }
 }
 
-/** One host: what runs on it, a fence that knows nothing but the file of leases, and an agent of the real parts, which may stand still or die. */
+/**
+ * A simulated host: its instances, a fencing watchdog that reads only the lease file, and an agent built from real
+ * components that can freeze or crash.
+ */
 class Host {
   readonly peer: string;
   readonly runs: FakeRuns = new Map();
   state: RegistryState;
   isUp = true;
-  /** Its agent stands still until then. */
   heldUntilMs = 0;
-  /** The lives of its agent so far: what was on its way to one does not reach the next. */
+  /** Incremented when the agent exits, so that responses to an earlier process are dropped. */
   life = 0;
   led = { term: 0, sinceMs: 0, askedMs: new Map<string, number>() };
   duty: InstanceHosts;
@@ -74,7 +76,7 @@ class Host {
     this.#begin();
   }
 
-  /** Of the host; a little faster or slower than others. */
+  /** Returns the host's local time, which drifts slightly from that of other hosts. */
   nowMs(): number {
     return this.#world.nowMs * this.#rate;
   }
@@ -91,7 +93,7 @@ class Host {
     return this.isUp && this.runs.get(UUID)?.state === "up";
   }
 
-  /** The machine loses its power; its disk stays. */
+  /** Powers off the host, preserving its disk. */
   stop(): void {
     this.isUp = false;
     for (const [uuid, seen] of this.runs)
@@ -106,14 +108,14 @@ class Host {
     this.#begin();
   }
 
-  /** Its agent is killed and starts again; instances go on. */
+  /** Kills and restarts the agent. Instances keep running. */
   restart(): void {
     if (!this.isUp) return;
     this.#end();
     this.#begin();
   }
 
-  /** What the registry says may be new to it. */
+  /** Wakes or starts the instance reconciler after a possible registry change. */
   look(): void {
     if (!this.acts()) return;
     const { host, former } = this.state.instances.get(UUID) ?? {};
@@ -123,13 +125,13 @@ class Host {
 
   async pass(): Promise<void> {
     this.#fence();
-    // Somebody sets its clock, by an hour either way.
+    // Occasionally step the wall clock an hour forward or back.
     if (Math.floor(this.nowMs()) % 97 === 0)
       this.#clock.jumpWall(this.nowMs() % 2 < 1 ? 3_600_000 : -3_600_000);
     if (this.acts()) await this.#clock.advance(this.nowMs() - this.#clockFromMs - this.#clock.monotonicMs());
   }
 
-  /** As fence.sh does. */
+  /** Kills instances whose lease has expired, as fence.sh does. */
   #fence(): void {
     if (!this.isUp) return;
     let text = "";
@@ -149,7 +151,7 @@ class Host {
 
   #end(): void {
     this.life += 1;
-    // Killed: nothing of it goes on, for its clock stands still.
+    // The killed agent's components need no disposal, because their fake clock never advances again.
     this.#keeper = null;
     this.#leases = null;
     this.duty.reset();
@@ -223,8 +225,8 @@ class Host {
 }
 
 /**
- * A replicated log with leaders and four hosts, of which one is to run an instance, on a network that is cut in two at times. Consensus itself is taken for right: an
- * entry is committed by a leader that a majority can hear, and by nobody else.
+ * Simulates four hosts, one instance and a replicated log on a network that sometimes partitions. Consensus is assumed
+ * correct: only a leader with a quorum commits entries.
  */
 export class InstancesWorld implements Disposable {
   readonly prng: Prng;
@@ -294,12 +296,12 @@ export class InstancesWorld implements Disposable {
     }
   }
 
-  /** An administrator's order: committed now, if there is a majority. */
+  /** Commits an administrator's command immediately if the leader has a quorum. */
   operate(command: Command): void {
     if (this.#hasMajority(this.leader)) this.#append(command);
   }
 
-  /** As SWIM sees it: some seconds late. */
+  /** Returns a peer's liveness as SWIM would report it, with failures detected a few seconds late. */
   seen(peer: string): { readonly liveness: "alive" | "dead" } {
     const host = this.hosts.find((one) => one.peer === peer) as Host;
     return { liveness: this.nowMs >= (this.#deadFromMs.get(host) ?? Infinity) ? "dead" : "alive" };
@@ -345,7 +347,7 @@ export class InstancesWorld implements Disposable {
     rmSync(this.root, { recursive: true });
   }
 
-  /** An agent that stands still hears of it when it goes on, and one that has died never. */
+  /** Runs a callback on an agent after `ms`. Defers it while the agent is frozen and drops it after a crash. */
   #tell(host: Host, life: number, ms: number, run: () => void): void {
     this.later(ms, () => {
       if (host.life !== life) return;
@@ -389,7 +391,7 @@ export class InstancesWorld implements Disposable {
     return host.acts() && this.hosts.filter((one) => one.acts() && this.#hear(host, one)).length > HOSTS / 2;
   }
 
-  /** A leader that has lost its majority is followed by another one; it goes on for a while as if nothing had happened. */
+  /** Replaces a leader that has lost its quorum. The deposed leader keeps acting as leader for a while. */
   #elect(): void {
     if (this.#hasMajority(this.leader) && !this.prng.chance(0.001)) return;
     const able = this.hosts.filter((host) => host !== this.leader && this.#hasMajority(host));

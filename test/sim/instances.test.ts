@@ -2,9 +2,9 @@ import { expect, test } from "vitest";
 
 import { InstancesWorld, TICK_MS } from "./instances-world.ts";
 
-// Goal: an instance never runs on two hosts at the same moment; and once all is well again it runs on one, as it is wanted.
-// Method: the real duty, keepers, leases, decisions and reducers; hosts, their fences and the network are written apart. The seed decides everything.
-// SIM_SEEDS=n runs that many seeds, SIM_SEED=k only that one.
+// Goal: an instance never runs on two hosts at once, and runs on its assigned host after faults are healed.
+// Method: runs the real controller, reconcilers, leases, decisions and reducers on deterministic models of hosts,
+// fencing and the network. SIM_SEEDS=n runs n seeds, and SIM_SEED=k replays one.
 
 const one = process.env["SIM_SEED"];
 const many = Number(process.env["SIM_SEEDS"] ?? 20);
@@ -70,7 +70,7 @@ test.each(seeds)("an instance runs on one host at a time (SIM_SEED=%i)", async (
   for (const [what, times] of world.counts) counts.set(what, (counts.get(what) ?? 0) + times);
 });
 
-test.skipIf(one !== undefined || many < 20)("the simulation reaches what it is there for", () => {
+test.skipIf(one !== undefined || many < 20)("the seeds cover fencing, elections and instance moves", () => {
   const reached = ["fenced", "elected", "instance.released", "instance.place", "instance.release"];
   expect(
     reached.filter((what) => (counts.get(what) ?? 0) < many / 2),

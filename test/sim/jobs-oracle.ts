@@ -4,21 +4,21 @@ import type { RegistryState } from "#shared/registry/state.ts";
 
 const ENDS = ["success", "error", "canceled"];
 const AT_WORK = ["running", "canceling"];
-/** Jobs for hosts or conditions that run at once. */
+/** Maximum number of concurrently running jobs that wait on hosts or conditions. */
 const SLOTS = 64;
 
 const isOver = ({ status }: Job): boolean => ENDS.includes(status);
 
-/** The zone that an operation of a job makes. */
+/** Returns the name of the zone that a job operation creates. */
 export const zoneOf = (id: number, op: number): string => `job ${id} operation ${op}`;
 
 /**
- * What must hold of all jobs after each entry, whatever it was: written from the outside, by the records that callers see, and with nothing of the queue's
- * own. Each breach is a sentence.
+ * Checks job invariants after each log entry, using only caller-visible records and none of the queue's code. Reports
+ * each violation as a sentence.
  */
 export class JobsOracle {
   #before = new Map<number, Job>();
-  /** Zones that jobs were to make, and what became of them. */
+  /** The submit command of each job, by job id. */
   readonly #asked = new Map<number, CommandOf<"job.submit">>();
 
   submitted(id: number, command: CommandOf<"job.submit">): void {
@@ -72,7 +72,7 @@ export class JobsOracle {
     return earlier.some((other) => clash(job, other));
   }
 
-  /** A zone is there when its operation has succeeded, and only then. */
+  /** Checks that a successful operation created its zone exactly once and that no unexpected zone exists. */
   #effects(job: Job, { zones }: Readonly<RegistryState>): string[] {
     const asked = this.#asked.get(job.id);
     if (asked === undefined) return [];
@@ -87,7 +87,7 @@ export class JobsOracle {
   }
 }
 
-/** All of its time is accounted for, from its receipt to its end or to what it waits for now. */
+/** Checks that a job's timing spans have no gaps between its receipt and its end or current wait. */
 function gapsIn({ id, times, receivedAt, endedAt }: Job, { level }: Readonly<RegistryState>): string[] {
   if (times === undefined) return level < 3 ? [] : [`${id} does not keep its times`];
   let at = 0;
@@ -106,7 +106,7 @@ function clash(one: Job, other: Job): boolean {
   );
 }
 
-/** What ends every job that is at work, as the hosts and the leader would. */
+/** Returns the commands that hosts and the leader would send to end each running job's current step. */
 export function endings({ jobs }: Readonly<RegistryState>): readonly Command[] {
   return [...jobs.values()].flatMap((job): Command[] => {
     const step = AT_WORK.includes(job.status)

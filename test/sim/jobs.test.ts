@@ -13,9 +13,10 @@ import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log
 
 import { endings, JobsOracle, zoneOf } from "./jobs-oracle.ts";
 
-// Goal: whatever is submitted, canceled, reported and lost, each job ends once, waits only for what it must wait for, and does what its record says.
-// Method: the production reducers under random commands; an oracle that looks at the records alone; a second agent that restarts from snapshots.
-// SIM_SEEDS=n runs that many seeds, SIM_SEED=k only that one.
+// Goal: under any sequence of submissions, cancellations, reports and host losses, each job ends once, waits only when
+// necessary, and has the effects that its record shows.
+// Method: runs the production reducers on random commands, checked by an oracle that reads only job records and by a
+// second agent that restarts from snapshots. SIM_SEEDS=n runs n seeds, and SIM_SEED=k replays one.
 
 const one = process.env["SIM_SEED"];
 const many = Number(process.env["SIM_SEEDS"] ?? 300);
@@ -37,7 +38,7 @@ function randomSubmit(prng: Prng, id: number): Submit {
   };
   const ops = Array.from({ length: 1 + prng.below(3) }, (_, op) => {
     const makes: Command[] = [{ type: "zone.create", name: zoneOf(id, op) }];
-    // None of them takes effect when one is refused.
+    // A step is atomic: if one command is rejected, none takes effect.
     if (prng.chance(0.2)) makes.push({ type: "zone.delete", id: 999 });
     const steps: Step[] = [{ do: "commands", commands: makes }];
     if (prng.chance(0.4)) steps.unshift(waits());
@@ -85,7 +86,7 @@ function randomCommand(prng: Prng, state: Readonly<RegistryState>): Command {
   ])();
 }
 
-test.each(seeds)("each job ends once, in its turn (SIM_SEED=%i)", (seed) => {
+test.each(seeds)("each job ends once and respects locks and dependencies (SIM_SEED=%i)", (seed) => {
   const prng = new Prng(seed);
   const log = new RegistryLog();
   const oracle = new JobsOracle();

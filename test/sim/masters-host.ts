@@ -9,43 +9,43 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { SET } from "#test/support/replica-set.ts";
 
-/** How long a database may need to reach the position before its agent gives up. Milliseconds. */
+/** Time allowed for a database to reach the promotion position before its agent gives up. */
 const PROMOTION_MS = 10_000;
 const RENEW_EVERY_MS = 500;
 
-/** What a host needs of the world around it. */
+/** The parts of the simulation that a host depends on. */
 interface World {
   readonly prng: Prng;
   readonly nowMs: number;
   submit<C extends Command>(from: MastersHost, command: C, options: SubmitOptions): Promise<Submitted<C>>;
-  /** Calls back once everything is applied here that was committed before the leader was asked. */
+  /** Read barrier: calls `done` once the host has applied everything committed before it queried the leader. */
   barrier(from: MastersHost, done: () => void): void;
   ask(from: MastersHost, peer: string): Promise<readonly EngineStatus[]>;
   promoted(host: MastersHost, master: Master): void;
-  /** What the backup has that is restored. */
+  /** Contents of the backup being restored. */
   readonly backup: Vclock;
-  /** The database of that node, if it takes writes and can be reached. */
+  /** Returns the node's database if it accepts writes and is reachable, else null. */
   masterFor(host: MastersHost, node: string): FakeDatabase | null;
   sourcesOf(host: MastersHost): readonly FakeDatabase[];
 }
 
-/** How many writes of each database are here: in the order in which they were made, so the number says which. */
+/** Vector clock: the number of writes held from each database. Writes are ordered, so the count identifies them. */
 export type Vclock = Map<string, number>;
 
 export function covers(has: Vclock, wanted: Vclock): boolean {
   return [...wanted].every(([node, writes]) => (has.get(node) ?? 0) >= writes);
 }
 
-/** A database that replicates and takes writes while its lease lasts, whatever its agent does. */
+/** Fake database that replicates and accepts writes until its lease expires, independently of its agent. */
 export class FakeDatabase {
   readonly node: string;
   readonly data: Vclock = new Map();
-  /** To which restore of the set its data goes back; 0: to none. */
+  /** Log index of the restore that this database's data descends from, or 0 if there is none. */
   generation = 0;
   isRunning = true;
-  /** The mastership in which it was promoted; null: it is sealed. */
+  /** Primary term in which the database was promoted, or null while it is read-only. */
   promoted: number | null = null;
-  /** By its host's clock. */
+  /** Lease expiry on the host's clock. */
   leaseMs = -1;
 
   constructor(node: string) {
@@ -72,22 +72,25 @@ export class FakeDatabase {
   }
 }
 
-/** One host: a copy of the registry, maybe a database, and an agent that keeps to the protocol, written apart from the real one. */
+/**
+ * A simulated host with a registry copy, an optional database, and an independent implementation of the agent's
+ * failover protocol.
+ */
 export class MastersHost {
   readonly peer: string;
   readonly database: FakeDatabase | null;
   readonly duty: Masters;
   state: RegistryState;
   isUp = true;
-  /** Its agent stands still until then; the database goes on. */
+  /** The agent is frozen until this time. Its database keeps running. */
   heldUntilMs = 0;
-  /** The term in which it leads, or did so last, since when, and who has asked it what is committed. By its own clock. */
+  /** The host's latest term as leader, its start time, and each peer's last read barrier, on the host's clock. */
   led = { term: 0, sinceMs: 0, askedMs: new Map<string, number>() };
   readonly #world: World;
   readonly #clockRate: number;
   #lastBarrierMs = -RENEW_EVERY_MS;
   #isSaying = false;
-  /** The mastership that it has not taken up yet, and since when. */
+  /** A granted primary role for which the database is not yet promoted, and when the wait started. */
   #waiting: { readonly master: Master; readonly sinceMs: number } | null = null;
   #served: number | null = null;
 
@@ -108,7 +111,7 @@ export class MastersHost {
     });
   }
 
-  /** Of the host, monotonic; a little faster or slower than others. */
+  /** Returns the host's monotonic time, which drifts slightly from that of other hosts. */
   nowMs(): number {
     return this.#world.nowMs * this.#clockRate;
   }
@@ -129,7 +132,7 @@ export class MastersHost {
     return [{ uuid, applied: 1, error: null, report: report as EngineStatus["report"] }];
   }
 
-  /** See DutyView.askedMs. */
+  /** Returns when the peer last requested a read barrier. See `DutyView.askedMs`. */
   askedMs(peer: string): number {
     return peer === this.peer ? this.nowMs() : Math.max(this.led.sinceMs, this.led.askedMs.get(peer) ?? 0);
   }
@@ -146,7 +149,7 @@ export class MastersHost {
     if (this.database !== null) this.database.isRunning = true;
   }
 
-  /** One look of the agent at its database. */
+  /** Runs one reconcile iteration of the agent for its database. */
   turn(): void {
     const { database } = this;
     if (database === null || !this.acts()) return;
@@ -154,7 +157,7 @@ export class MastersHost {
     if (master?.node === database.node) return this.#hold(master, database);
     database.promoted = null;
     if (master?.node === null && master.former === database.node && !master.released) {
-      // Whoever comes next needs what this one was waiting for.
+      // The next primary must reach the position that this node was still waiting for.
       const waited = this.#waiting?.master.position ?? null;
       this.#say(master, waited ?? (database.isRunning ? database.position() : null));
     } else {
@@ -163,7 +166,7 @@ export class MastersHost {
     }
   }
 
-  /** Gives up data from before a restore: for the backup, or for what the one has that got it. */
+  /** Replaces pre-restore data with the backup, or with the data of the restored primary. */
   #restore(master: Master | undefined, database: FakeDatabase): void {
     if (master?.restore === undefined) return;
     const { restore, node } = master;
@@ -185,7 +188,7 @@ export class MastersHost {
     if (startMs - this.#lastBarrierMs >= RENEW_EVERY_MS) {
       this.#lastBarrierMs = startMs;
       this.#world.barrier(this, () => {
-        // The lease is for whom the registry names now, not when the barrier began.
+        // Renew the lease only if the registry still names this node as primary after the barrier.
         const now = this.state.masters.get(SET);
         if (now?.node !== database.node) return;
         database.leaseMs = Math.max(database.leaseMs, startMs + ENGINE_LEASE_MS);

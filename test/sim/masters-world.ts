@@ -16,8 +16,8 @@ const NODES = ["a", "b", "c"];
 const HOSTS = 5;
 
 /**
- * A replicated log with leaders, five hosts of which three have a database, a network that is cut in two at times, and clients that write
- * wherever they can. Consensus itself is taken for right: an entry is committed by a leader that a majority can hear, and by nobody else.
+ * Simulates a replicated log, five hosts (three with a database), occasional partitions, and clients that write to any
+ * writable database. Consensus is assumed correct: only a leader with a quorum commits entries.
  */
 export class MastersWorld {
   readonly prng: Prng;
@@ -25,9 +25,9 @@ export class MastersWorld {
   readonly hosts: readonly MastersHost[];
   readonly counts = new Map<string, number>();
   readonly faults: string[] = [];
-  /** What was committed, and what became of the master: for whoever looks into a failure. */
+  /** Committed commands and the resulting primary records, for debugging failures. */
   readonly story: string[] = [];
-  /** Every write that a client was told is done, unless a master was lost since: then replication may not have had it. */
+  /** Acknowledged writes that must survive. Reset when a primary is lost, since they may not have replicated. */
   acknowledged: Vclock = new Map();
   isLagging = false;
   nowMs = 0;
@@ -36,20 +36,20 @@ export class MastersWorld {
   readonly #log: LogEntry[] = [];
   readonly #first: number;
   #term = 1;
-  /** When the duties want to run again. */
+  /** Time of the next run requested by the controllers. */
   #againMs = Infinity;
   #events: { readonly atMs: number; readonly run: () => void }[] = [];
-  /** Leaders of before that do not know it yet, and until when. */
+  /** Deposed leaders that still act as leader, and until when. */
   #deposed = new Map<MastersHost, number>();
   #side = new Map<MastersHost, number>();
   #dead = new Map<MastersHost, number>();
   #suspected = new Map<MastersHost, number>();
 
-  /** Of some moment before, as a replica had it. */
+  /** The latest backup: one database's data at an earlier time. */
   backup: Vclock = new Map();
   #restores = 0;
 
-  /** @param level of the registry's rules: from the third on, backups can be restored */
+  /** @param level Registry rules level. Restoring backups requires level 3. */
   constructor(seed: number, level = 2) {
     this.prng = new Prng(seed);
     this.hasBackups = level > 2;
@@ -86,7 +86,7 @@ export class MastersWorld {
     if (this.nowMs % DUTY_EVERY_MS === 0 || this.nowMs >= this.#againMs) this.#lead();
     if (!this.isLagging) this.#replicate();
     for (const host of this.hosts) if (this.prng.chance(0.5)) host.turn();
-    // Whatever was answered goes on before time does.
+    // Drain pending promise callbacks before time advances.
     for (let i = 0; i < 10; i += 1) await Promise.resolve();
     this.#write();
   }
@@ -95,7 +95,7 @@ export class MastersWorld {
     for (const host of this.hosts) this.#side.set(host, this.prng.below(2));
   }
 
-  /** Replication stands still for a while. */
+  /** Pauses database replication for `ms`. */
   lag(ms: number): void {
     this.isLagging = true;
     this.later(ms, () => {
@@ -103,19 +103,19 @@ export class MastersWorld {
     });
   }
 
-  /** Its agent stands still, and the leader takes the host for dead at once. Its database goes on as long as it may. */
+  /** Freezes the agent and makes the leader consider its host dead at once. The database keeps running on its lease. */
   hold(host: MastersHost, ms: number): void {
     host.heldUntilMs = this.nowMs + ms;
     this.#suspected.set(host, this.nowMs + ms);
   }
 
-  /** One database writes down what it has. */
+  /** Backs up a random database. */
   backUp(): void {
     const { database } = this.prng.pick(this.hosts);
     if (database?.isRunning === true && this.#isCurrent(database)) this.backup = new Map(database.data);
   }
 
-  /** An operator gives the set what it had then. Whatever was written since is gone. */
+  /** Restores the replica set from the backup, discarding all later writes. */
   restore(): void {
     const [node = ""] = this.prng.shuffle([...NODES]);
     this.#restores += 1;
@@ -149,13 +149,13 @@ export class MastersWorld {
     }
   }
 
-  /** A client's own: committed now, if there is a majority. */
+  /** Commits an operator's command immediately if there is a quorum. Returns whether it succeeded. */
   operate(command: Command): boolean {
     return this.#hasMajority(this.leader) && this.#append(command, {}).result?.ok === true;
   }
 
   submit<C extends Command>(from: MastersHost, command: C, options: SubmitOptions): Promise<Submitted<C>> {
-    // A message may be on its way for so long that nobody waits for it any more.
+    // Occasionally delay a command beyond its sender's timeout.
     const onWayMs = this.prng.chance(0.05) ? this.prng.below(6000) : this.prng.below(100);
     return new Promise((resolve, reject) => {
       const lost = (): void => reject(new AppError("quorum_lost", { leader: null, missing: [] }));
@@ -200,13 +200,13 @@ export class MastersWorld {
     if (former !== null && former !== database.node && position !== null) this.count("switched");
     if (database.generation < (restore?.index ?? 0))
       this.faults.push(`${this.nowMs}: ${database.node} begins with former data`);
-    // Another backup may be restored by now, of which this host has not heard yet.
+    // The host may not have applied a newer restore yet.
     if (!this.#isCurrent(database)) return;
     if (covers(database.data, this.acknowledged)) return;
     this.faults.push(`${this.nowMs}: ${database.node} begins without acknowledged writes`);
   }
 
-  /** A master may have taken writes that nobody else has got. */
+  /** Clears the acknowledged writes, since a lost primary may hold writes that never replicated. */
   lose(): void {
     this.acknowledged = new Map();
   }
@@ -245,7 +245,7 @@ export class MastersWorld {
     );
   }
 
-  /** A leader that has lost its majority is followed by another one; it goes on for a while as if nothing had happened. */
+  /** Replaces a leader that has lost its quorum. The deposed leader keeps acting as leader for a while. */
   #elect(): void {
     if (this.#hasMajority(this.leader) && !this.prng.chance(0.0005)) return;
     const able = this.hosts.filter((host) => host !== this.leader && this.#hasMajority(host));
@@ -266,7 +266,7 @@ export class MastersWorld {
         : host.acts() && this.#hear(host, this.leader) && this.prng.chance(0.5);
     if (!hears) return;
     this.#catchUp(host);
-    // Whoever leads says so, also when there is nothing new.
+    // Heartbeats from the new leader make a deposed leader step down, even without new entries.
     if (host !== this.leader && this.#deposed.delete(host)) host.duty.reset();
   }
 
@@ -299,7 +299,7 @@ export class MastersWorld {
     }
   }
 
-  /** As SWIM sees it: mostly some seconds late. */
+  /** Returns the hosts that SWIM would report alive, with failures usually detected a few seconds late. */
   #aliveFor(leader: MastersHost): Set<string> {
     for (const host of this.hosts) {
       const answers = host === leader || (this.#hear(leader, host) && host.acts());
@@ -312,7 +312,7 @@ export class MastersWorld {
     return new Set(this.hosts.filter((host) => !isDead(host)).map(({ peer }) => peer));
   }
 
-  /** The databases whose writes that of this host gets now. */
+  /** Returns the databases that the host's database currently replicates from. */
   sourcesOf(to: MastersHost): readonly FakeDatabase[] {
     return this.hosts.flatMap((from) => {
       const [own, other] = [to.database, from.database];
@@ -321,7 +321,7 @@ export class MastersWorld {
     });
   }
 
-  /** Everybody gets from everybody what they have made, in order. */
+  /** Randomly replicates writes, in order, between all connected databases. */
   #replicate(): void {
     for (const to of this.hosts) {
       for (const from of this.sourcesOf(to)) {

@@ -4,10 +4,10 @@ import type { Command } from "#shared/registry/commands.ts";
 import { SET } from "#test/support/replica-set.ts";
 import { MastersWorld, TICK_MS } from "./masters-world.ts";
 
-// Goal: never do two databases of a replica set take writes at the same moment; a switch that somebody asked for loses nothing that a client was
-// told is done; and once all is well again there is one master, which stays.
-// Method: the real duty, decisions and reducers; hosts, databases and the network are written apart. The seed decides everything.
-// SIM_SEEDS=n runs that many seeds, SIM_SEED=k only that one.
+// Goal: two databases of a replica set never accept writes at once, a switchover loses no acknowledged write, and one
+// stable primary exists after faults are healed.
+// Method: runs the real controller, decisions and reducers on deterministic models of hosts, databases and the network.
+// SIM_SEEDS=n runs n seeds, and SIM_SEED=k replays one.
 
 const one = process.env["SIM_SEED"];
 const many = Number(process.env["SIM_SEEDS"] ?? 60);
@@ -15,16 +15,16 @@ const seeds = one === undefined ? Array.from({ length: many }, (_, i) => i + 1) 
 const counts = new Map<string, number>();
 
 const FAULTS_MS = 120_000;
-/** A new leader waits for hosts that it never heard of, and a set for one master after the other to fail. */
+/** Long enough for a new leader to wait for unseen hosts and for several promotions to fail in turn. */
 const HEALING_MS = 90_000;
 const STEADY_MS = 10_000;
 
-/** What operators do: name another master, take a node out of the set or put it in, delete the set and make it anew. */
+/** Performs a random operator action: changes the primary, adds or removes a node, or recreates the replica set. */
 function operate(world: MastersWorld): void {
   const { prng } = world;
   const nodes = prng.shuffle(["a", "b", "c"]);
   const [master = "a"] = nodes;
-  // After a restore, who is taken out may be the only one that has the data.
+  // Remove no node when restores are enabled, since it may be the only one with the restored data.
   const kept = world.hasBackups || prng.chance(0.8) ? nodes : nodes.slice(0, 2);
   const set: Command = {
     type: !world.hasBackups && prng.chance(0.2) ? "replicaset.create" : "replicaset.update",
@@ -34,7 +34,7 @@ function operate(world: MastersWorld): void {
   if (set.type === "replicaset.create") {
     if (!world.operate({ type: "replicaset.delete", uuid: SET })) return;
     world.operate({ type: "config.apply" });
-    // What another one had beyond it is given up with the set.
+    // Deleting the replica set forfeits any writes that the new primary lacks.
     world.lose();
   }
   world.operate(set);
@@ -67,7 +67,7 @@ function disturb(world: MastersWorld): void {
 }
 
 async function live(world: MastersWorld, seed: number): Promise<void> {
-  // In a third of the worlds nothing fails: there are only operators, slow agents and slow replication.
+  // A third of the seeds have no failures, only operator actions, slow agents and replication lag.
   const isCalm = seed % 3 === 0;
   const until = async (endMs: number, each: () => void): Promise<void> => {
     while (world.nowMs < endMs && world.faults.length === 0) {
@@ -98,15 +98,20 @@ async function live(world: MastersWorld, seed: number): Promise<void> {
   for (const [what, times] of world.counts) counts.set(what, (counts.get(what) ?? 0) + times);
 }
 
-test.each(seeds)("one master at a time (SIM_SEED=%i)", (seed) => live(new MastersWorld(seed), seed));
+test.each(seeds)("a replica set has at most one primary at a time (SIM_SEED=%i)", (seed) =>
+  live(new MastersWorld(seed), seed),
+);
 
 test.each(seeds.filter((seed) => seeds.length === 1 || seed % 2 === 1))(
-  "… and none with data from before a backup was restored (SIM_SEED=%i)",
+  "no database is promoted with data from before a restore (SIM_SEED=%i)",
   (seed) => live(new MastersWorld(seed, 3), seed),
 );
 
-test.skipIf(one !== undefined || many < 60)("the simulation reaches what it is there for", () => {
-  const reached = ["promoted", "switched", "after a lease", "elected", "applied", "master.released"];
-  expect(counts.get("master.restore") ?? 0).toBeGreaterThan(many);
-  expect(reached.filter((what) => (counts.get(what) ?? 0) < many)).toEqual([]);
-});
+test.skipIf(one !== undefined || many < 60)(
+  "the seeds cover promotions, switchovers, lease expiry and restores",
+  () => {
+    const reached = ["promoted", "switched", "after a lease", "elected", "applied", "master.released"];
+    expect(counts.get("master.restore") ?? 0).toBeGreaterThan(many);
+    expect(reached.filter((what) => (counts.get(what) ?? 0) < many)).toEqual([]);
+  },
+);

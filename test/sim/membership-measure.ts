@@ -2,13 +2,13 @@ import type { SwimMessage } from "#shared/membership/messages.ts";
 
 import { World, type Faults, type Host } from "./membership-world.ts";
 
-/** Delay of a message: a LAN of some racks, with an event loop at the other end. Milliseconds, at most. */
+/** Maximum message delay, modeling a multi-rack LAN plus the receiver's event loop. */
 const DELAY_MS_MAX = 10;
 const IDLE_MS = 30_000;
-/** More than any crash may take to be known. */
+/** Timeout for all members to detect a crash. */
 const CRASH_MS_MAX = 90_000;
 
-/** What one crash was like. All in milliseconds since the crash. */
+/** Detection times for one crash, in milliseconds since the crash. */
 export interface Crash {
   readonly suspectedMs: number;
   readonly firstDeadMs: number;
@@ -18,20 +18,20 @@ export interface Crash {
 }
 
 export interface Measured {
-  /** By one agent in a second without events, as JSON in frames. */
+  /** Bytes of framed JSON that one idle agent sends per second. */
   readonly idleBytes: number;
   readonly idleMessages: number;
-  /** A host that falls silent and keeps its connections: SIGSTOP, a cable pulled out. */
+  /** Detection times for a host that hangs with its connections open (SIGSTOP, unplugged cable). */
   readonly silent: Crash;
-  /** A host whose connections close: kill -9. */
+  /** Detection times for a host whose connections close (kill -9). */
   readonly closed: Crash;
-  /** Beliefs that a healthy host is dead, over all hosts. */
+  /** Number of times any host marked a healthy host dead. */
   readonly falseDeaths: number;
-  /** Times that a healthy host was suspected by anybody. */
+  /** Number of distinct suspicions of healthy hosts. */
   readonly falseSuspicions: number;
 }
 
-/** A network that delays its messages and loses this part of them, and does nothing else. */
+/** Returns fault settings with only message delay and the given loss ratio. */
 export function lossy(lossRatio: number, delayMsMax = DELAY_MS_MAX): Faults {
   return {
     lossRatio,
@@ -46,12 +46,12 @@ export function lossy(lossRatio: number, delayMsMax = DELAY_MS_MAX): Faults {
   };
 }
 
-/** An id as long as a real one. */
+/** Returns a fake peer id of realistic length. */
 function idOf(i: number): string {
   return `12D3KooW${String(i).padStart(44, "x")}`;
 }
 
-/** A cluster at rest, then two hosts that crash one after the other. Everything follows from the seed. */
+/** Measures an idle cluster and then two consecutive host crashes, deterministically for the seed. */
 export function measure(options: {
   readonly seed: number;
   readonly size: number;
@@ -97,9 +97,9 @@ function watchWrongs(world: World): Wrongs {
   return wrongs;
 }
 
-/** Crashes the host and lets time pass until everybody knows. */
+/** Crashes the host and advances time until all other hosts have marked it dead. */
 function watchCrash(world: World, victim: Host, wrongs: Wrongs): Crash {
-  const startMs = world.nowMs + world.prng.below(1000); // At any moment between two probes.
+  const startMs = world.nowMs + world.prng.below(1000); // Crash at a random time between two probes.
   const others = world.hosts.filter(({ truth }) => truth === "up").length - 1;
   const knownMs: number[] = [];
   let suspectedMs = Number.NaN;
@@ -125,7 +125,7 @@ function watchCrash(world: World, victim: Host, wrongs: Wrongs): Crash {
   };
 }
 
-/** Length of a message on the wire, before encryption: as the driver frames it, with the mesh's envelope and header. */
+/** Returns a message's wire size before encryption, including the mesh envelope and frame header. */
 function frameBytes(message: SwimMessage): number {
   const riding =
     message.type === "ping"

@@ -15,8 +15,8 @@ const RUMOURS = 16;
 const SUSPICION_FACTOR = 4;
 
 /**
- * SWIM as in the paper of 2002, without anything that came after it: what Lifeguard is measured against. A probe fails at the
- * end of its period, a suspect is dead after a fixed time, and whatever an agent does not hear is the others' fault.
+ * The original SWIM protocol (2002), as a baseline for Lifeguard. Probes fail at the end of their period, suspects die
+ * after a fixed timeout, and an agent never accounts for its own slowness.
  */
 export class PlainSwim implements Machine {
   readonly #self: string;
@@ -79,7 +79,7 @@ export class PlainSwim implements Machine {
     }
     if (this.#nowMs >= this.#nextProbeMs) {
       this.#nextProbeMs = this.#nowMs + PERIOD_MS;
-      // The paper draws a new order every round; with one chance per turn the difference is small.
+      // The SWIM paper reshuffles the probe order each round. Picking a random target differs little.
       const [target] = this.#members.pick(1, null);
       if (target !== undefined) this.#probe(target);
     }

@@ -4,20 +4,20 @@ import { measure, lossy, type Crash } from "./membership-measure.ts";
 import { PlainSwim } from "./membership-plain-swim.ts";
 import { World, type Machine } from "./membership-world.ts";
 
-// Bounds in virtual time: how soon a death is known, and that nobody is buried alive, in clusters of a size that no test
-// could start as processes. `node test/sim/membership-scale.ts` measures the same and more.
+// Checks bounds on failure detection time and false positives in virtual time, for clusters too large to run as
+// processes. `node test/sim/membership-scale.ts` reports fuller measurements.
 
 const SEEDS = [1, 2, 3, 4];
 
-describe("a true death in a cluster of 100", () => {
-  test.each(SEEDS)("is known to all within 10 s, closed connections or none (SIM_SEED=%i)", (seed) => {
+describe("a host failure in a cluster of 100", () => {
+  test.each(SEEDS)("is detected by all within 10 s, or 3 s if connections close (SIM_SEED=%i)", (seed) => {
     const { silent, closed } = measure({ seed, size: 100, lossRatio: 0 });
     expect(silent.allMs).toBeLessThanOrEqual(10_000);
     expect(closed.allMs).toBeLessThanOrEqual(3000);
   });
 
   test.each(SEEDS)(
-    "is known to 99 % within 3 s of the first who knows, when a tenth of all messages are lost (SIM_SEED=%i)",
+    "reaches 99 % of members within 3 s of first detection when a tenth of messages are lost (SIM_SEED=%i)",
     (seed) => {
       const measured = measure({ seed, size: 100, lossRatio: 0.1 });
       const spread = ({ mostMs, firstDeadMs }: Crash): number => mostMs - firstDeadMs;
@@ -28,7 +28,7 @@ describe("a true death in a cluster of 100", () => {
   );
 });
 
-test("what an idle agent sends does not grow with its cluster, and is nothing but probes and their answers", () => {
+test("an idle agent sends only probes and acks, regardless of cluster size", () => {
   const idle = [10, 40, 160].map((size) => measure({ seed: 1, size, lossRatio: 0 }));
   for (const { idleMessages, idleBytes } of idle) {
     expect(Math.abs(idleMessages - 2)).toBeLessThan(0.05);
@@ -37,7 +37,7 @@ test("what an idle agent sends does not grow with its cluster, and is nothing bu
 });
 
 test.each([1, 2, 3])(
-  "20 agents that share a burnt core for ten minutes, each standing still for up to 1.5 s again and again: nobody dies (SIM_SEED=%i)",
+  "none of 20 agents is marked dead in ten minutes of stalls up to 1.5 s (SIM_SEED=%i)",
   (seed) => {
     const world = new World(seed, 20, { ...lossy(0), delayMsMax: 200 });
     world.acquaint();
@@ -64,7 +64,7 @@ describe("slow members (Lifeguard, section V)", () => {
   const SIZE = 100;
   const RUN_MS = 50_000;
 
-  /** Beliefs of healthy hosts that another healthy one is dead, while `slow` of 100 are blocked most of the time. */
+  /** Counts how often a healthy host marks another healthy host dead while `slow` of 100 hosts are mostly blocked. */
   function falseDeaths(seed: number, slow: number, create?: (options: Options) => Machine): number {
     const world = new World(seed, SIZE, lossy(0), create === undefined ? {} : { create });
     if (create === undefined) world.acquaint();
@@ -85,14 +85,11 @@ describe("slow members (Lifeguard, section V)", () => {
     return count;
   }
 
-  test.each([5, 20])(
-    "%i slow ones of 100 bury at most a fiftieth of the healthy that plain SWIM buries",
-    (slow) => {
-      const plain = falseDeaths(slow, slow, (options) => new PlainSwim(options));
-      expect(plain).toBeGreaterThan(100);
-      expect(falseDeaths(slow, slow)).toBeLessThanOrEqual(plain / 50);
-    },
-  );
+  test.each([5, 20])("%i slow members of 100 cause at most 1/50 of plain SWIM's false positives", (slow) => {
+    const plain = falseDeaths(slow, slow, (options) => new PlainSwim(options));
+    expect(plain).toBeGreaterThan(100);
+    expect(falseDeaths(slow, slow)).toBeLessThanOrEqual(plain / 50);
+  });
 });
 
 type Options = ConstructorParameters<typeof PlainSwim>[0];

@@ -4,15 +4,15 @@ import { parseArgs } from "node:util";
 
 import { measure, type Crash, type Measured } from "./membership-measure.ts";
 
-// `npm run sim:scale` lets up to 1,000 agents run the membership protocol in virtual time, and writes what it cost and how
-// soon crashes were known to docs/results/membership-scale.md. The seeds decide everything, so the table is always the same.
-// Options: --print (write no file), --agents N (that size only).
+// `npm run sim:scale` simulates the membership protocol with up to 1,000 agents in virtual time, and writes its traffic
+// and crash detection times to docs/results/membership-scale.md. The results are deterministic.
+// Options: --print (write no file), --agents N (run only that size).
 
 const FILE = new URL("../../docs/results/membership-scale.md", import.meta.url).pathname;
 const BEGIN = "<!-- begin: written by npm run sim:scale, not by hand -->";
 const END = "<!-- end -->";
 
-/** Few seeds where each takes long: ten seconds of one core for 1,000 agents. */
+/** Larger clusters use fewer seeds: one run with 1,000 agents takes ten CPU seconds. */
 const SIZES = [
   { size: 10, seeds: 21 },
   { size: 32, seeds: 21 },
@@ -104,7 +104,7 @@ for (const { size, seeds } of SIZES.filter(
 }
 if (values.print !== true && values.agents === undefined) await save(lines.join("\n"));
 
-/** Puts the table between the markers; what else stands in the file stays. */
+/** Replaces the table between the markers in the results file, preserving the rest. */
 async function save(table: string): Promise<void> {
   const fresh = `${INTRODUCTION}\n${BEGIN}\n\n${END}\n`;
   const before = await readFile(FILE, "utf8").catch(() => fresh);

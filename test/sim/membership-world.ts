@@ -3,16 +3,16 @@ import type { Status } from "#shared/membership/merge.ts";
 import type { SwimBody, SwimMessage } from "#shared/membership/messages.ts";
 import { Swim, TICK_MS, type SwimEffect } from "#shared/membership/swim.ts";
 
-/** Room between two lives, as the driver leaves it. */
+/** Range of incarnation numbers reserved for each process start, as in the real driver. */
 const PER_START = 2 ** 20;
 const EPOCH_MS = 1_800_000_000_000;
-/** Clocks that are far apart raise an alarm at 250 ms. */
+/** Keeps the clock difference between hosts below the 250 ms alarm threshold. */
 const SKEW_MS_MAX = 100;
 const VOTERS = 5;
-/** Hosts do not start in step. */
+/** Maximum random offset of a host's first tick, so that hosts do not run in lockstep. */
 const PHASE_MS = 1000;
 
-/** What a seed does to the network and the hosts. */
+/** Network and host faults enabled for one seed. */
 export interface Faults {
   readonly lossRatio: number;
   readonly delayMsMax: number;
@@ -22,7 +22,7 @@ export interface Faults {
   readonly restarts: boolean;
   readonly stalls: boolean;
   readonly leaves: boolean;
-  /** How likely others notice a crash by a closed connection. */
+  /** Probability that a peer detects a crash from a closed connection. */
   readonly noticeRatio: number;
 }
 
@@ -30,22 +30,22 @@ export interface Host {
   readonly id: string;
   starts: number;
   swim: Machine;
-  /** What is so, whatever anybody believes. */
+  /** The host's actual state, regardless of what its peers report. */
   truth: "up" | "down";
-  /** Whether it has said goodbye in its present or last life. */
+  /** Whether the host announced that it is leaving during its current or last run. */
   leaving: boolean;
-  /** How far its wall clock is ahead. */
+  /** Offset of the host's wall clock from simulation time. */
   readonly skewMs: number;
   stalledUntilMs: number;
-  /** Until then it needs no tick, unless something else happens to it. */
+  /** The host needs no tick until this time, unless another event occurs. */
   restUntilMs: number;
-  /** Until then no message gets in or out, though its timers run: it is too slow to read and write. All then come at once. */
+  /** Until this time, the host's messages queue in both directions while its timers keep running. */
   blockedUntilMs: number;
-  /** Grows with each crash, so that what was under way to an earlier life is lost. */
+  /** Incremented on each crash, so that messages in flight to an earlier process are dropped. */
   life: number;
 }
 
-/** A membership protocol as one host runs it. */
+/** One host's instance of a membership protocol. */
 export type Machine = Pick<Swim, "step" | "view" | "incarnation" | "health" | "restMs"> &
   Partial<Pick<Swim, "neighbourhood">>;
 
@@ -61,26 +61,26 @@ interface Due {
   readonly run: () => void;
 }
 
-/** Hosts that run SWIM in virtual time over a network that a seed makes bad. */
+/** Simulates hosts running SWIM in virtual time over a network with seeded faults. */
 export class World {
   readonly prng: Prng;
   readonly hosts: Host[] = [];
   nowMs = 0;
   onStep: (host: Host) => void = () => undefined;
-  /** A host changed its mind about another one. */
+  /** Called when a host's view of another member changes. */
   onChanged: (host: Host, about: Host) => void = () => undefined;
-  /** A host sent that message, whether it arrives or not. */
+  /** Called for every message sent, even if it is lost. */
   onSent: (message: SwimMessage) => void = () => undefined;
   readonly #create: (options: MachineOptions) => Machine;
   readonly #byId = new Map<string, Host>();
   #ids: readonly string[] | null = null;
   #faults: Faults;
   #order = 0;
-  /** Directed pairs between which nothing passes. */
+  /** Blocked one-way paths between hosts, as `from>to`. */
   readonly #cut = new Set<string>();
   #heap: Due[] = [];
 
-  /** `create`: the protocol that all hosts run, if not the product's own. `idOf`: their ids, by number. */
+  /** `create` overrides the membership protocol that hosts run. `idOf` maps a host's index to its id. */
   constructor(
     seed: number,
     size: number,
@@ -152,7 +152,7 @@ export class World {
     host.leaving = true;
     this.#perform(host, host.swim.step({ type: "leave" }));
     const { life } = host;
-    // It goes on spreading its goodbye for a moment, then stops.
+    // The host gossips its departure for a moment before stopping.
     this.#at(2000, () => {
       if (host.life !== life) return;
       host.truth = "down";
@@ -160,7 +160,7 @@ export class World {
     });
   }
 
-  /** Cuts a group off the rest; one way only when `asymmetric`. */
+  /** Partitions a group from the other hosts. With `asymmetric`, only its outgoing traffic is blocked. */
   partition(group: ReadonlySet<Host>, asymmetric: boolean): void {
     for (const a of this.hosts) {
       for (const b of this.hosts) {
@@ -170,7 +170,7 @@ export class World {
     }
   }
 
-  /** All links work again; some hosts see connections come back. */
+  /** Removes all partitions and sends reconnect events to a random subset of hosts. */
   heal(): void {
     this.#cut.clear();
     for (const a of this.hosts) {
@@ -178,7 +178,7 @@ export class World {
     }
   }
 
-  /** Whether one of them wants a link to the other, which then is there. */
+  /** Returns whether two hosts are linked, which is the case if either needs the link. */
   linked(a: Host, b: Host): boolean {
     const wants = (host: Host, other: Host): boolean => host.swim.neighbourhood?.links?.has(other.id) ?? true;
     return wants(a, b) || wants(b, a);
@@ -188,7 +188,7 @@ export class World {
     return host.swim.view(of.id)?.status;
   }
 
-  /** Everybody knows everybody, as after some time of peace, and has nothing left to tell. Costs no virtual time. */
+  /** Gives every host the full member list and drains pending gossip, without advancing virtual time. */
   acquaint(): void {
     const everybody = this.hosts.map(({ id, swim }) => ({
       peer: id,
@@ -224,7 +224,7 @@ export class World {
       const waitMs = Math.max(0, host.stalledUntilMs - this.nowMs);
       const { nowMs } = this;
       const lateMs = nowMs - Math.max(dueMs, host.restUntilMs);
-      // As the driver does it: ticks of which the agent says that they bring nothing do not come.
+      // Like the real driver, skip ticks that the protocol has declared idle.
       if (waitMs === 0 && lateMs >= 0) this.#event(host, { type: "tick", lateMs });
       if (waitMs > 0) this.#at(waitMs, () => tick(dueMs));
       else this.#at(TICK_MS, () => tick(nowMs + TICK_MS));
@@ -252,13 +252,13 @@ export class World {
   ): void {
     if (host.truth !== "up") return;
     if (host.stalledUntilMs > this.nowMs) {
-      // Just after the late tick: timers come before what waits in sockets.
+      // Deliver just after the delayed tick, since Node runs timers before pending socket I/O.
       const { life } = host;
       const again = (): void => (host.life === life ? this.#event(host, event) : undefined);
       this.#at(host.stalledUntilMs - this.nowMs + 1, again);
       return;
     }
-    // Clocks that are set, but not to the same moment.
+    // Wall clocks are synchronized only to within a small skew.
     const wallMs = EPOCH_MS + this.nowMs + host.skewMs;
     const { nowMs } = this;
     this.#perform(

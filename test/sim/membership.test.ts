@@ -5,10 +5,9 @@ import { ALL_MAX } from "#shared/membership/neighbourhood.ts";
 import { lossy } from "./membership-measure.ts";
 import { World, type Faults, type Host } from "./membership-world.ts";
 
-// Goal: whatever the network and the hosts do, nothing untrue is ever invented, and once they behave, everybody knows
-// the truth.
-// Method: the production machine over a simulated network in virtual time; the seed decides everything, so a failure replays
-// with SIM_SEED. The oracle knows what really happened to each host, and ranks statuses by a table of its own.
+// Goal: under any network or host fault, no member fabricates membership state, and all views converge once faults end.
+// Method: runs the production state machine on a simulated network in virtual time. SIM_SEED replays a failure. The
+// oracle tracks each host's real state and ranks statuses with its own table.
 const given = process.env["SIM_SEED"];
 const count = Number(process.env["SIM_SEEDS"] ?? 200);
 const seeds = given === undefined ? Array.from({ length: count }, (_, i) => i + 1) : [Number(given)];
@@ -16,16 +15,18 @@ const seeds = given === undefined ? Array.from({ length: count }, (_, i) => i + 
 const NO_FAULTS = lossy(0, 20);
 
 const FAULTS_MS = 40_000;
-/** Dead hosts are met again, suspicions run out at their ceiling, rumours and a full exchange pass. */
+/**
+ * Fault-free time for hosts marked dead to be rediscovered, suspicions to expire, and gossip and a full sync to finish.
+ */
 const QUIET_MS = 120_000;
-/** No wait before a death is shorter than this: half of the pause that two members allow each other. */
+/** Minimum time from suspicion to death: half of the pause that two members tolerate from each other. */
 const SUSPICION_MS_MIN = 1650;
 
 const WEIGHT = { alive: 0, suspect: 1, dead: 2, left: 3 } as const;
 
-/** What must hold at every moment, judged without the code under test. */
+/** Checks membership invariants after every step, independently of the code under test. */
 class Oracle {
-  /** The highest incarnation that each member ever gave itself. */
+  /** The highest incarnation that each member has assigned itself. */
   readonly #own = new Map<string, number>();
   readonly #held = new Map<string, { life: number; incarnation: number; weight: number }>();
   readonly #suspectedMs = new Map<string, number>();
@@ -118,43 +119,40 @@ function doHarm(world: World, prng: Prng, faults: Faults): void {
   }
 }
 
-test.each(seeds)(
-  "everybody ends with the truth, and nothing is invented on the way (SIM_SEED=%i)",
-  (seed) => {
-    const prng = new Prng(seed ^ 0x5bd1e995);
-    const faults = drawFaults(prng);
-    // Every tenth cluster is one of neighbours.
-    const size = seed % 10 === 0 ? prng.between(ALL_MAX + 1, ALL_MAX + 8) : prng.between(2, 7);
-    const world = new World(seed, size, faults);
-    watch(world);
-    for (let atMs = 0; atMs < FAULTS_MS; atMs += prng.between(200, 4000)) {
-      world.runUntil(atMs);
-      doHarm(world, prng, faults);
-    }
-    world.runUntil(FAULTS_MS);
-    world.faults = { ...NO_FAULTS };
-    world.heal();
-    world.runUntil(FAULTS_MS + QUIET_MS);
+test.each(seeds)("views stay valid under faults and converge to the real state (SIM_SEED=%i)", (seed) => {
+  const prng = new Prng(seed ^ 0x5bd1e995);
+  const faults = drawFaults(prng);
+  // Every tenth cluster is too large for a full mesh, so members link only to neighbours.
+  const size = seed % 10 === 0 ? prng.between(ALL_MAX + 1, ALL_MAX + 8) : prng.between(2, 7);
+  const world = new World(seed, size, faults);
+  watch(world);
+  for (let atMs = 0; atMs < FAULTS_MS; atMs += prng.between(200, 4000)) {
+    world.runUntil(atMs);
+    doHarm(world, prng, faults);
+  }
+  world.runUntil(FAULTS_MS);
+  world.faults = { ...NO_FAULTS };
+  world.heal();
+  world.runUntil(FAULTS_MS + QUIET_MS);
 
-    const upright = world.hosts.filter(({ truth }) => truth === "up");
-    for (const of of world.hosts) {
-      const beliefs = upright.map((host) => host.swim.view(of.id));
-      // A goodbye into a broken network may reach nobody; but if it reached one, it reached all.
-      const heard = of.leaving && beliefs.some((view) => view?.status === "left");
-      const status = of.truth === "up" && !of.leaving ? "alive" : heard ? "left" : "dead";
-      expect(
-        beliefs.map((view) => view?.status),
-        `${of.id} as others see it`,
-      ).toEqual(upright.map(() => status));
-      if (of.truth !== "up") continue;
-      const incarnations = beliefs.map((view) => view?.incarnation);
-      expect(incarnations, `incarnation of ${of.id}`).toEqual(upright.map(() => of.swim.incarnation));
-    }
-  },
-);
+  const upright = world.hosts.filter(({ truth }) => truth === "up");
+  for (const of of world.hosts) {
+    const beliefs = upright.map((host) => host.swim.view(of.id));
+    // A leave announcement may be lost entirely, but if it reaches one member, it must reach all.
+    const heard = of.leaving && beliefs.some((view) => view?.status === "left");
+    const status = of.truth === "up" && !of.leaving ? "alive" : heard ? "left" : "dead";
+    expect(
+      beliefs.map((view) => view?.status),
+      `${of.id} as others see it`,
+    ).toEqual(upright.map(() => status));
+    if (of.truth !== "up") continue;
+    const incarnations = beliefs.map((view) => view?.incarnation);
+    expect(incarnations, `incarnation of ${of.id}`).toEqual(upright.map(() => of.swim.incarnation));
+  }
+});
 
-describe("a network that works", () => {
-  test.each([2, 3, 8, 30])("of %i hosts: nobody is ever suspected", (size) => {
+describe("a healthy network", () => {
+  test.each([2, 3, 8, 30])("none of %i hosts is ever suspected", (size) => {
     const world = new World(size, size, { ...NO_FAULTS, delayMsMax: 150 });
     let suspicions = 0;
     world.onStep = (host) => {
@@ -165,9 +163,9 @@ describe("a network that works", () => {
     expect(world.hosts.map(({ swim }) => swim.health)).toEqual(world.hosts.map(() => 0));
   });
 
-  // Many moments to stop at: only while a probe is in flight is there a verdict to be wrong about.
+  // Try many stall times: a false suspicion is possible only while a probe is in flight.
   test.each(Array.from({ length: 30 }, (_, i) => i + 1))(
-    "one that stood still for 10 s accuses nobody (%i)",
+    "a host that stalled for 10 s suspects no other host (%i)",
     (seed) => {
       const world = new World(seed, seed % 2 === 0 ? 3 : 8, { ...NO_FAULTS, delayMsMax: 150 });
       const [stalled] = world.hosts as [Host];
@@ -183,14 +181,14 @@ describe("a network that works", () => {
     },
   );
 
-  // Bounds, not measurements: a probe is due within a round, a suspicion runs its course, a rumour spreads.
+  // These are upper bounds, not measurements: one probe round, the suspicion timeout and gossip propagation.
   test.each([
     { size: 3, noticeRatio: 1, boundMs: 3000 },
     { size: 3, noticeRatio: 0, boundMs: 7000 },
     { size: 20, noticeRatio: 1, boundMs: 3000 },
     { size: 20, noticeRatio: 0, boundMs: 12_000 },
   ])(
-    "a crash of one of $size, closed connections seen by $noticeRatio, is known to all",
+    "all hosts detect a crash in time (size $size, disconnect detection ratio $noticeRatio)",
     ({ size, noticeRatio, boundMs }) => {
       const world = new World(7, size, { ...NO_FAULTS, noticeRatio });
       world.runUntil(20_000);

@@ -8,20 +8,20 @@ import { makeCluster, makeMember, VERIFIER } from "#test/support/registry-log.ts
 
 import { unsealed } from "./registry-oracle.ts";
 
-/** Any command, out of pools so small that names meet, zones fill, and refusals are as frequent as successes. */
+/** Generates a random registry command. Small value pools cause collisions, so about half are rejected. */
 export function randomCommand(prng: Prng, state?: Readonly<RegistryState>): Command {
   const n = (): number => 1 + prng.below(5);
   const zone = (): number => prng.below(7);
   const name = `zone ${n()}`;
   const uuid = `uuid-${n()}`;
   const peer = `peer-${n()}`;
-  // Mostly a host's own name and uuid; at times another's, as on a copied disk.
+  // Usually use the host's own name and UUID, but sometimes another host's, as with a cloned disk.
   const own = n();
   const facts = randomFacts(prng);
   const member = prng.chance(0.8)
     ? makeMember(own, facts)
     : makeMember(own, { ...facts, uuid, name: `tnt${n()}.public.i` });
-  // Places are taken by hosts that were never there before: what is left of them is a peer id that never comes back.
+  // Replacement hosts need a fresh peer id, because a removed peer id can never rejoin.
   const fresh = { ...member, peer: `peer-${prng.below(500)}` };
   const want = { want_uid: 1 + prng.below(6), override_rack_id: prng.chance(0.3) };
   const id = `token ${prng.below(2)}`;
@@ -119,7 +119,7 @@ export function randomCommand(prng: Prng, state?: Readonly<RegistryState>): Comm
   return command();
 }
 
-/** Users who let each other in, and what is taken back of that. */
+/** Generates a command that grants or revokes user access. */
 export function randomRights(prng: Prng): Command {
   const name = prng.pick(["admin@example.com", "user 0", "user 1", "user 2"]);
   const id = `token ${prng.below(4)}`;
@@ -146,11 +146,11 @@ export function randomRights(prng: Prng): Command {
   ])();
 }
 
-/** What may stand in a job, and is well-formed whatever is drawn. */
+/** Command types that are allowed in jobs and whose random instances are always well-formed. */
 const IN_JOBS =
   /^(?:instance\.(?:create|start|stop|delete|release)$|(?:zone|group|network|router|config)\.|replicaset\.(?!reserve)|member\.(?:activate|set_failed|remove)$)/;
 
-/** A few commands that take effect together. */
+/** Generates a job that applies a few commands atomically. */
 function randomJob(prng: Prng): Command {
   const drawn = Array.from({ length: 12 }, () => randomCommand(prng));
   const commands = drawn.filter(({ type }) => IN_JOBS.test(type)).slice(0, 1 + prng.below(3));
@@ -158,7 +158,7 @@ function randomJob(prng: Prng): Command {
   return { type: "job.submit", by: "a", uid: null, ops: [{ name: "TEST", params: {}, steps }] };
 }
 
-/** A cluster in which five nodes are registered, so that there is something to configure. */
+/** Returns the commands that create a cluster with five registered database nodes. */
 export function established(): readonly Command[] {
   const hosts = [1, 2, 3, 4, 5];
   return [
@@ -178,7 +178,7 @@ export function established(): readonly Command[] {
   ];
 }
 
-/** Replica sets, routers, and versions of the configuration. */
+/** Generates a command for replica sets, routers or configuration versions. */
 export function randomConfiguring(prng: Prng): Command {
   const node = `uuid-${1 + prng.below(5)}`;
   const n = 1 + prng.below(5);
@@ -235,7 +235,7 @@ export function randomConfiguring(prng: Prng): Command {
   ])();
 }
 
-/** Who takes writes in a replica set; mostly said of one that serves, its present term and its own nodes. */
+/** Generates a command about a replica set's primary, usually with an applied set, its current term and its nodes. */
 export function randomMastering(prng: Prng, state: Readonly<RegistryState>): Command {
   const sets = appliedConfiguration(state)?.replicaSets ?? [];
   const set = sets.length > 0 && prng.chance(0.9) ? prng.pick(sets) : null;
@@ -267,7 +267,7 @@ export function randomMastering(prng: Prng, state: Readonly<RegistryState>): Com
   return { type: "master.serve", ...of, lease_ms: version === 1 ? null : version };
 }
 
-/** Clusters of services: who has them, and what an operator sets. */
+/** Generates a service cluster report or an operator's change to a service cluster. */
 function randomServices(prng: Prng): Command {
   const id = 1 + prng.below(6);
   const clusters = ["a", "b", "a"]
@@ -292,7 +292,7 @@ function randomServices(prng: Prng): Command {
   ])();
 }
 
-/** What hosts run for others, and the networks of that. */
+/** Generates an instance, network or member activation command. */
 export function randomHosting(prng: Prng, state: Readonly<RegistryState>): Command {
   const peer = `peer-${1 + prng.below(5)}`;
   return prng.pick<() => Command>([
@@ -303,7 +303,7 @@ export function randomHosting(prng: Prng, state: Readonly<RegistryState>): Comma
   ])();
 }
 
-/** Instances without disks, of which a host has room for a few. What hosts say of one is mostly about its present term. */
+/** Generates a command for a diskless instance, of which a host fits a few. Usually uses the current term. */
 function randomInstance(prng: Prng, peer: string, state?: Readonly<RegistryState>): Command {
   const uuid = `i-${prng.below(4)}`;
   const name = prng.pick(["web", "WEB", "db", "mail", "dns"]);
@@ -331,7 +331,7 @@ function randomInstance(prng: Prng, peer: string, state?: Readonly<RegistryState
     ...(prng.chance(0.5) && { memory_room: 9 }),
   });
   if (known === undefined && prng.chance(0.8)) return create();
-  // What is on its way mostly arrives.
+  // Usually complete a pending deletion, move or migration.
   if (known?.deleting && prng.chance(0.6)) return { type: "instance.deleted", uuid, term };
   if (known?.host === null && prng.chance(0.6))
     return known.released
@@ -360,7 +360,7 @@ function randomInstance(prng: Prng, peer: string, state?: Readonly<RegistryState
   ])();
 }
 
-/** Networks, and rules about jobs that no job meets. */
+/** Generates a command for a network, or for a job filter that matches no job. */
 function randomNetwork(prng: Prng, group: string): Command {
   const uuid = `net-${prng.below(2)}`;
   const name = `net${prng.below(2)}`;
@@ -390,7 +390,7 @@ function randomNetwork(prng: Prng, group: string): Command {
   ])();
 }
 
-/** What the leader does with logins that are stored in another form than new ones. Mostly it has read the newest version of each node. */
+/** Generates the leader's command to re-encrypt stored logins, usually based on each node's latest version. */
 export function randomSealing(prng: Prng, state: Readonly<RegistryState>): Command {
   const version = prng.chance(0.5) ? undefined : prng.pick([0, ...state.configVersions.keys()]);
   const nodes = version === undefined ? [...state.nodes.values()] : state.configVersions.get(version)?.nodes;
@@ -447,7 +447,7 @@ const KEYS = { stored_key: "c3Q=", server_key: "c2s=" };
 
 const rack = (prng: Prng): string => prng.pick(["a", "A", "b", "B", "c"]);
 
-/** Mostly nothing but a rack, so that most hosts fit. */
+/** Generates host facts, rarely with settings that would prevent a join. */
 function randomFacts(prng: Prng): Partial<NewMember> {
   return {
     ...(prng.chance(0.5) ? { rack_id: rack(prng) } : {}),

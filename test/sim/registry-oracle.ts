@@ -6,7 +6,7 @@ import type { RegisteredNode, SealedLogin } from "#shared/registry/records/node.
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** What a command must be answered: the value, or the kind of the refusal. */
+/** The expected result of a command: its value or the kind of rejection. */
 export type Expected = { readonly value: object } | { readonly refused: string };
 
 interface Host {
@@ -16,7 +16,7 @@ interface Host {
   readonly uid: number;
   readonly status: string;
   readonly failed: boolean;
-  /** It keeps its place when it is lost while it joins. */
+  /** Whether the host keeps its uid if it is lost while joining. */
   readonly settled: boolean;
   readonly rack: string | null;
   readonly ipv6: boolean;
@@ -24,13 +24,13 @@ interface Host {
   readonly memory: number | null;
   readonly flash: number;
   readonly listeners: number | null;
-  /** The highest level that its program knows. */
+  /** Highest rules level that the host's software supports. */
   readonly knows: number;
-  /** Uuid of its node group. */
+  /** UUID of the host's node group. */
   readonly group: string | null;
-  /** Uuids of the databases on it. */
+  /** UUIDs of the host's databases. */
   readonly engines: readonly string[];
-  /** Drained or offline. */
+  /** `drained` or `offline`, or null if the host is in service. */
   readonly out: string | null;
   readonly candidacy: string | null;
   readonly tags: readonly string[];
@@ -38,28 +38,28 @@ interface Host {
   readonly trail: Trail;
 }
 
-/** What a host says of itself; the rest is the cluster's. */
+/** The fields that a host reports about itself. The cluster assigns the rest. */
 type Comes = Omit<
   Host,
   "uid" | "status" | "settled" | "group" | "engines" | "out" | "candidacy" | "tags" | "spindles" | "trail"
 >;
 
-/** What the oracle asks of a host that comes; the rest is nothing to it. */
+/** The fields that the oracle needs from a joining host. */
 type Comer = Pick<NewMember, "peer" | "uuid" | "name"> & Partial<NewMember>;
 
 interface Account {
   readonly uid: number;
   readonly name: string;
   readonly admin: boolean;
-  /** May only look. Who is neither this nor an administrator is an operator. */
+  /** Whether the user is a viewer. A user who is neither viewer nor administrator is an operator. */
   readonly looks: boolean;
   readonly born: number;
-  /** Has no password that anybody knows. */
+  /** Whether the account is locked, with no usable password. */
   readonly shut: boolean;
   readonly trail: Trail;
 }
 
-/** Who let somebody in at what time, who that one at what time, and so on. */
+/** Chain of access grants: who granted access and when, then who granted that user's access, and so on. */
 type Trail = readonly (readonly [by: string, at: number])[];
 
 interface Permit {
@@ -70,7 +70,7 @@ interface Permit {
   readonly user: string | null;
 }
 
-/** What administrators say of a host; whoever takes its place gets all but the first two. */
+/** Defaults for administrator-set host fields. A replacement host inherits all but `engines` and `out`. */
 const NOTHING_SAID = {
   engines: [],
   out: null,
@@ -90,10 +90,10 @@ interface ReplicaGroup {
   readonly number: number | null;
 }
 
-/** Who may take writes in a replica set, or who did and who comes next. */
+/** A replica set's current primary, or its former and next primary during a change. */
 interface Chair {
   readonly set: string;
-  /** The last backup that was brought back: when, by whom, for which job, and whether that one has yet to sit down. */
+  /** The last restore: its log index, node and job, and whether that node still awaits promotion. */
   readonly brought: {
     readonly at: number;
     readonly by: string;
@@ -103,25 +103,25 @@ interface Chair {
   readonly term: number;
   readonly sits: string | null;
   readonly sat: string | null;
-  /** The host of whoever sits there, or sat there last. */
+  /** Host of the current or most recent primary. */
   readonly where: string | null;
   readonly comes: string | null;
   readonly empty: boolean;
   readonly position: string | null;
   readonly version: number;
-  /** Whether anybody has ever sat there in earnest, and for how long the present one may be away. */
+  /** Whether any primary has ever served. `away` is the current primary's lease duration. */
   readonly used: boolean;
   readonly away: number | null;
-  /** Who else could sit there at once; null: nobody has said. */
+  /** In-sync replicas that can be promoted immediately, or null if not reported. */
   readonly heirs: readonly string[] | null;
   readonly around: readonly string[] | null;
-  /** What was applied when the last one got up; null while somebody sits there. */
+  /** Configuration version in effect when the last primary stepped down, or null while there is a primary. */
   readonly over: number | null;
-  /** Who has written last, and since when; null: nobody has said. */
+  /** Node and term of the last primary that wrote, or null if not reported. */
   readonly pen: string | null;
 }
 
-/** Services that stand in for each other. */
+/** A cluster of redundant services. */
 interface Team {
   readonly id: number;
   readonly name: string;
@@ -131,7 +131,6 @@ interface Team {
   readonly extras: string;
 }
 
-/** An instance. */
 interface Guest {
   readonly uuid: string;
   readonly name: string;
@@ -145,23 +144,23 @@ interface Guest {
   readonly term: number;
   readonly leaves: boolean;
   readonly isMachine: boolean;
-  /** Where it goes while it runs, and since when. */
+  /** Target host and starting log index of a live migration. */
   readonly flight: { readonly to: string; readonly since: number } | null;
 }
 
-/** Addresses for instances. */
+/** A network that provides addresses to instances. */
 interface Net {
   readonly uuid: string;
   readonly name: string;
   readonly subnet: string;
   readonly gateway: string | null;
-  /** Last bytes of addresses. */
+  /** Last octets of the reserved addresses. */
   readonly kept: readonly number[];
   readonly groups: readonly string[];
   readonly tags: readonly string[];
 }
 
-/** What configuration versions freeze. */
+/** The state captured in a configuration version. */
 type Frozen = Pick<RegistryOracle, "zones" | "distances" | "rows" | "nodes" | "sets" | "routers" | "buckets">;
 
 type GuestCommand = Exclude<
@@ -172,15 +171,15 @@ type GuestCommand = Exclude<
 const HOUR_MS = 3_600_000;
 const VERSIONS_KEPT = 16;
 
-/** Replication of services as it is when nobody has set anything. */
+/** Default replication settings of a service cluster. */
 const FRESH = '["not-capable",false,null]';
 
 const say = (value: object = {}): Expected => ({ value });
 const no = (refused: string): Expected => ({ refused });
 
 /**
- * The rules of the Orchestrator API reference and of membership, written down a second time and in another way: plain lists, nothing shared with the
- * reducers. It is asked first and then shown what the reducers made of the same command.
+ * Reference model of the Orchestrator API and membership rules, built on plain lists and sharing no code with the
+ * reducers. Tests compare its result for each command with the reducers' result.
  */
 export class RegistryOracle {
   created = false;
@@ -188,21 +187,21 @@ export class RegistryOracle {
   removed: string[] = [];
   zones: { readonly id: number; readonly name: string }[] = [];
   distances: { readonly from: string; readonly to: string; readonly distance: number }[] = [];
-  /** The left-hand sides that were given, with or without distances. */
+  /** Source zone ids in the weights table, including those without distances. */
   rows: string[] = [];
   nodes: {
     readonly uuid: string;
     readonly zone: number;
     readonly uri: string;
-    /** Its host, and its own name there. */
+    /** The node's name as `host:name`. */
     readonly called: string;
-    /** However it is stored. */
+    /** The plaintext login, even if it is stored encrypted. */
     readonly login: string | null;
   }[] = [];
-  /** With which logins are encrypted. */
+  /** Id of the key that encrypts logins. */
   loginKey: string | null = null;
   issuer: string | null = null;
-  /** Null: no cluster. */
+  /** Candidate pool size, or null before the cluster is created. */
   pool: number | null = null;
   lets: "replace" | "open" = "replace";
   racks = false;
@@ -218,29 +217,29 @@ export class RegistryOracle {
   sets: readonly ReplicaGroup[] = [];
   routers: readonly string[] = [];
   buckets: number | null = null;
-  /** The number of buckets that the data of storages is in. */
+  /** Bucket count that the existing data is sharded into. */
   filled: number | null = null;
-  /** The one whose data was deleted for another number. */
+  /** Former bucket count whose data was deleted to allow a new count. */
   emptied: number | null = null;
   applied: readonly { readonly version: number; readonly frozen: Frozen }[] = [];
   chairs: readonly Chair[] = [];
   teams: readonly Team[] = [];
   guests: readonly Guest[] = [];
   nets: readonly Net[] = [];
-  /** Rules about jobs, by their uuids. None of those that are drawn meets any job. */
+  /** Job filters. None of the generated filters matches any job. */
   rules: readonly { readonly uuid: string; readonly action: string }[] = [];
-  /** Each with what it was refused for. */
+  /** Submitted jobs, each with its rejection kind if it failed. */
   jobs: readonly { readonly id: number; readonly error: string | null }[] = [];
   accounts: Account[] = [];
   permits: Permit[] = [];
-  /** Tokens of logins. */
+  /** Login tokens. */
   tickets: {
-    /** Of one for a script: the number of its account. */
+    /** For a token issued for scripts, the uid of its account. */
     readonly script?: number;
     readonly id: string;
     readonly of: string;
     readonly until: number;
-    /** The one that it was made from, and ends with. */
+    /** The parent token. A token expires or is revoked with its parent. */
     readonly from: string | null;
   }[] = [];
   uids = 0;
@@ -251,13 +250,13 @@ export class RegistryOracle {
   teamIds = 0;
   jobIds = 0;
   now = 0;
-  /** Of the entry that is applied, and who asks for it. */
+  /** Index of the log entry being applied. `by` is the user who submitted it. */
   index = 0;
   by = "a";
-  /** Since when those who have failed have. */
+  /** Time at which each failed member was marked as failed. */
   readonly #since = new Map<string, number>();
 
-  /** The log's time never goes back. */
+  /** Advances the log's time, which never goes backwards. */
   passes(at: number): void {
     if (at > this.now) this.now = at;
   }
@@ -727,13 +726,15 @@ export class RegistryOracle {
         };
         if (term !== (known?.term ?? 0)) return no("change_refused");
         const used = known?.used ?? false;
-        /** Who gets up stays an heir; who sits down is none. */
+        /** Updates a replica list for a promotion: adds the former primary and removes the new one. */
         const after = (before: readonly string[] | null, node: string | null): readonly string[] | null => {
           const last = known?.sits ?? known?.sat ?? null;
           if (before === null || node === null) return before;
           return [...new Set([...before, ...(last === null ? [] : [last])])].filter((one) => one !== node);
         };
-        /** The next version does not put back who got up. */
+        /**
+         * Updates the staged replica set so that the next configuration version does not reinstate the former primary.
+         */
         const stays = (sat: string | null, node: string): void => {
           const has = (parts: ReplicaGroup["parts"]) => parts.some(({ uuid, off }) => uuid === node && !off);
           this.sets = this.sets.map((group) =>
@@ -978,7 +979,7 @@ export class RegistryOracle {
     }
   }
 
-  /** All of them or none. Answers with the first refusal. */
+  /** Applies all commands or none. Returns the first rejection, or null on success. */
   #together(commands: readonly Command[]): string | null {
     const before = Object.assign({}, this, structuredClone(this.#lists()));
     const since = [...this.#since];
@@ -993,7 +994,7 @@ export class RegistryOracle {
     return null;
   }
 
-  /** What is changed in place. */
+  /** Returns the lists that are mutated in place and must be cloned for a rollback. */
   #lists(): Pick<
     RegistryOracle,
     "hosts" | "removed" | "accounts" | "permits" | "zones" | "nodes" | "groups"
@@ -1002,7 +1003,7 @@ export class RegistryOracle {
     return { hosts, removed, accounts, permits, zones, nodes, groups };
   }
 
-  /** Its uuid, by itself or by host and name: of several hosts with that name, the one that is there. Null: nobody's. */
+  /** Resolves a UUID or `host:name` to a node UUID, preferring a node whose host is a member. Null if none matches. */
   #nodeMeant(text: string): string | null {
     if (this.nodes.some(({ uuid }) => uuid === text)) return text;
     const called = this.nodes.filter((node) => node.called === text).map(({ uuid }) => uuid);
@@ -1010,7 +1011,7 @@ export class RegistryOracle {
     return there.toSorted()[0] ?? called.toSorted()[0] ?? null;
   }
 
-  /** Of several hosts that have a node: where it sits, or has sat last; else the eldest. */
+  /** Returns a node's host. If several declare the node, prefers the one where it was last primary, then the oldest. */
   #hostWith(node: string): Host | undefined {
     const having = this.hosts
       .filter(({ uuid, engines }) => [uuid, ...engines].includes(node))
@@ -1021,7 +1022,7 @@ export class RegistryOracle {
     return having.find(({ peer }) => peer === seats[0]?.where) ?? having[0];
   }
 
-  /** Puts a replica set in place of the one of that name. */
+  /** Creates or replaces the replica set with the given UUID. */
   #groups(
     uuid: string,
     wished: readonly { readonly uuid: string; readonly master?: boolean; readonly off?: boolean }[],
@@ -1051,7 +1052,7 @@ export class RegistryOracle {
     return say();
   }
 
-  /** Each with the number that it has now or had then, else the next one, in the order of their names. */
+  /** Gives each replica set its current or former numeric id, or else the next free one in UUID order. */
   #counted(sets: readonly ReplicaGroup[]): readonly ReplicaGroup[] {
     if (this.level < 3) return sets;
     return sets
@@ -1063,7 +1064,7 @@ export class RegistryOracle {
       });
   }
 
-  /** Newest first. */
+  /** Saves the current configuration as a new version, at the front of `applied`. */
   #freezes(): Expected {
     this.versionIds += 1;
     const { zones, distances, rows, nodes, sets, routers, buckets } = this;
@@ -1074,7 +1075,7 @@ export class RegistryOracle {
     return say({ version: this.versionIds });
   }
 
-  /** A host that comes. In the order in which the refusals are told. */
+  /** Models `member.add`. The checks are in the order in which rejections take precedence. */
   #admits(command: CommandOf<"member.add">): Expected {
     const comes = hostOf(command.member);
     if (this.removed.includes(comes.peer)) return no("member_removed");
@@ -1107,7 +1108,7 @@ export class RegistryOracle {
     return say({ uid });
   }
 
-  /** One host carries on alone from a copy: see shared/registry/recovery.ts. */
+  /** Models one host recovering the cluster from a registry copy. See shared/registry/recovery.ts. */
   recover({ uid, ...member }: Comer & { readonly uid: number | null }): Expected {
     const comes = hostOf(member);
     if (this.removed.includes(comes.peer)) return no("member_removed");
@@ -1155,7 +1156,9 @@ export class RegistryOracle {
     return say();
   }
 
-  /** What the host's record says beyond its own word; `before`: who it was, or whose place it takes. */
+  /**
+   * Validates a joining host and derives its rack and IPv6 setting. `before` is its old record or the one it replaces.
+   */
   #fits(
     said: Comer,
     comes: Comes,
@@ -1180,12 +1183,12 @@ export class RegistryOracle {
     return this.racks && rack === null ? { refused: "rack_id_required" } : { rack, ipv6 };
   }
 
-  /** None of them has disks. */
+  /** Models instance commands. All generated instances are diskless. */
   #guest(command: GuestCommand): Expected {
     const [known] = this.guests.filter(({ uuid }) => uuid === command.uuid);
     const others = this.guests.filter((one) => one !== known);
     const becomes = (changes: Partial<Guest>): Expected => {
-      // Whatever ends it where it runs ends its flight.
+      // Any command that stops the running instance also cancels its live migration.
       const goesOn = ["instance.start", "instance.rename"].includes(command.type);
       if (known !== undefined)
         this.guests = [...others, { ...known, ...(goesOn ? {} : { flight: null }), ...changes }];
@@ -1310,7 +1313,7 @@ export class RegistryOracle {
     return say();
   }
 
-  /** Networks are drawn as `10.0.N.0/24`, or far too big. */
+  /** Models network commands. Generated subnets are either `10.0.N.0/24` or too large. */
   #nets(command: Extract<Command, { readonly type: `network.${string}` }>): Expected {
     const { uuid } = command;
     const known = this.nets.find((net) => net.uuid === uuid);
@@ -1382,7 +1385,7 @@ export class RegistryOracle {
     });
   }
 
-  /** Puts a host where another one, itself or nobody was. */
+  /** Adds a host record, replacing `before` if given. */
   #takes(before: Host | undefined, host: Host): void {
     this.hosts = [...this.hosts.filter((other) => other !== before), host];
     if (before === undefined || before.peer === host.peer) return;
@@ -1404,7 +1407,7 @@ export class RegistryOracle {
     });
   }
 
-  /** What a place keeps of the databases on its host when another one takes it. */
+  /** Returns the database UUIDs that a replacement host inherits from the replaced one. */
   #declaredIn(place: Host | undefined): readonly string[] {
     return this.level < 3 ? [] : (place?.engines ?? []);
   }
@@ -1422,12 +1425,12 @@ export class RegistryOracle {
     return this.accounts.find((one) => one.name === name)?.trail ?? [];
   }
 
-  /** Of whoever is let in now. */
+  /** Returns the grant chain for a user or host admitted by the current command. */
   #trail(): Trail {
     return this.level < 3 ? [] : [[this.by, this.now] as const, ...this.#trailOf(this.by)].slice(0, 32);
   }
 
-  /** Tokens of logins, and whatever came of them. */
+  /** Revokes the login tokens and all tokens derived from them. */
   #ends(ids: readonly string[]): void {
     if (ids.length === 0) return;
     const next = this.tickets.filter(({ from }) => from !== null && ids.includes(from));
@@ -1435,7 +1438,7 @@ export class RegistryOracle {
     this.#ends(next.map(({ id }) => id));
   }
 
-  /** The same facts as `factsOf` takes from a state. */
+  /** Returns the model's state in the format of `factsOf`, for comparison. */
   facts(): object {
     return facts(this);
   }
@@ -1445,7 +1448,7 @@ export class RegistryOracle {
   }
 }
 
-/** What the oracle knows of, out of a state, as sorted lines. */
+/** Extracts the parts of the registry state that the oracle models, as sorted lines. */
 export function factsOf(state: RegistryState): object {
   const { cluster } = state;
   return facts({
@@ -1594,7 +1597,7 @@ function nodeOf(node: RegisteredNode): RegistryOracle["nodes"][number] {
   };
 }
 
-/** The random commands do not really encrypt. */
+/** Returns a login's plaintext. The generated commands only fake encryption. */
 export function unsealed(login: string | SealedLogin): string {
   return typeof login === "string" ? login : (login.sealed.split(".")[2] ?? "");
 }
@@ -1725,7 +1728,7 @@ function facts(of: Facts): object {
     versions: of.applied.map(({ version }) => version),
     filled: of.filled,
     emptied: of.emptied,
-    // The others were compared when they were the newest.
+    // Compare only the newest configuration version. Older ones were compared when they were created.
     applied: of.applied.slice(0, 1).map(({ frozen }) => configuration(frozen)),
   };
 }
@@ -1766,18 +1769,18 @@ function hostOf(said: Comer): Comes {
   };
 }
 
-/** The agent of `tnt2.public.i` is a node that is called tnt2. */
+/** Returns the `host:name` of a host's agent node, such as `tnt2.public.i:tnt2`. */
 const agentOf = (host: string): string => `${host}:${host.split(".")[0]}`;
 
-/** What came with the second level. */
+/** Commands introduced in rules level 2. */
 const LATER =
   /^(?:group|replicaset|router|sharding|config|master|tags|servicecluster|instance|job|job_filter|network|login_key|login_token|logins)\.|^member\.(?:assign_role|set_host_parameters)$/;
 
-/** What came with the third one. */
+/** Commands introduced in rules level 3. */
 const LATEST =
   /^(?:authority\.set|master\.(?:synced|writes|restore)|replicaset\.reserve_uid|user\.revoke|login_token\.issue|instance\.(?:migrate|migrated|stays|mirror|behind|caught_up|trust))$/;
 
-/** Whether it goes back to this one without a step from before that time. */
+/** Returns whether the grant chain leads to the user `name` with no grant older than `since`. */
 function blames(trail: Trail, name: string, since: number): boolean {
   for (const [by, at] of trail) {
     if (at < since) return false;
@@ -1786,7 +1789,7 @@ function blames(trail: Trail, name: string, since: number): boolean {
   return false;
 }
 
-/** The level that a version knows, of those that the simulation draws. */
+/** Returns the rules level supported by one of the software versions that the simulation generates. */
 const levelIn = (version: string): number => ["0.1.0", "0.2.0", "0.3.0", "0.4.0"].indexOf(version) + 1 || 1;
 
 const isSet = (peer: string | null): boolean => peer !== null;
@@ -1795,7 +1798,7 @@ const listed = (tags: readonly string[] = []): readonly string[] => [...new Set(
 
 const alike = (one: string, other: string): boolean => one.toUpperCase() === other.toUpperCase();
 
-/** A thirty-second part may be missing. */
+/** Returns the minimum memory or flash of a replacement host, which may have 1/32 less than the original. */
 const atLeast = (bytes: number): number => Math.floor((bytes * 31) / 32);
 
 type ElasticType = `${"elasticcluster" | "elasticnode" | "profile" | "policy" | "receiver"}.${string}`;

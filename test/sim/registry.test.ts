@@ -24,10 +24,10 @@ import {
 } from "./registry-commands.ts";
 import { factsOf, RegistryOracle, type Expected } from "./registry-oracle.ts";
 
-// Goal: agents that applied the same entries hold equal states and gave equal answers, wherever they took a snapshot; the
-// answers are those of both API documents, also after recoveries; and a command takes effect once, however its entries are repeated and reordered.
-// Method: the production reducers; an oracle written apart; the seed decides everything, so a failure replays.
-// SIM_SEEDS=n runs that many seeds, SIM_SEED=k only that one.
+// Goal: agents that apply the same entries have equal states and results, regardless of snapshot timing. Results match
+// both API references, even after recoveries. A command takes effect once despite duplicated or reordered entries.
+// Method: compares the production reducers with an independent oracle, deterministically for each seed. SIM_SEEDS=n
+// runs n seeds, and SIM_SEED=k replays one.
 
 const one = process.env["SIM_SEED"];
 const many = Number(process.env["SIM_SEEDS"] ?? 300);
@@ -38,13 +38,13 @@ function count(what: string): void {
   counts.set(what, (counts.get(what) ?? 0) + 1);
 }
 
-/** Result and kind of an answer, for comparison with the oracle's. */
+/** Converts a command result to the oracle's format for comparison. */
 function said(result: CommandResult | null): Expected | null {
   if (result === null) return null;
   return result.ok ? { value: result.value } : { refused: result.refusal.kind };
 }
 
-/** The kind of what is thrown; null when nothing is. */
+/** Returns the kind of the `AppError` that `work` throws, or null if it succeeds. */
 function refusalOf(work: () => void): string | null {
   try {
     work();
@@ -55,19 +55,20 @@ function refusalOf(work: () => void): string | null {
   }
 }
 
-/** The cfgs as callers read them: byte by byte. */
+/** Serializes each node's `cfg` as clients see it, for a byte-exact comparison. */
 function cfgs(state: RegistryState): string[] {
   return nodesByUuid(state).map(({ cfg }) => JSON.stringify(cfg));
 }
 
-test.each(seeds)("replicas are equal and do what the oracle says (SIM_SEED=%i)", (seed) => {
+test.each(seeds)("registry replicas stay equal and match the oracle (SIM_SEED=%i)", (seed) => {
   const prng = new Prng(seed);
   const oracle = new RegistryOracle();
   let steady = emptyState();
   let restarting = emptyState();
   let joiner: RegistryState | null = null;
   let highestZone = 0;
-  // Every third one is about what is configured in a cluster that stands. Others may begin without a cluster: its host has no rack.
+  // Every third seed focuses on configuring an existing cluster. Other seeds may start without a cluster, because
+  // creation is rejected for a host without a rack.
   const refused: Command = { ...makeCluster(), rack_aware: true } as Command;
   const script = seed % 3 === 0 ? established() : [prng.chance(0.85) ? makeCluster() : refused];
   const configures = seed % 3 === 0 ? 0.85 : 0;
@@ -147,14 +148,14 @@ test.each(seeds)("replicas are equal and do what the oracle says (SIM_SEED=%i)",
     if (command.type === "zone.create" && expected !== null && "value" in expected) {
       expect(steady.nextZoneId - 1, "zone ids only grow").toBe(highestZone + 1);
     }
-    // A job may have made some, too.
+    // A job may also have created zones.
     highestZone = steady.nextZoneId - 1;
   }
   expect(encodeState(restarting)).toBe(encodeState(steady));
   if (joiner !== null) expect(encodeState(joiner)).toBe(encodeState(steady));
 });
 
-/** A request of a caller, as the agents see it: maybe under a key, maybe sent to several agents in turn. */
+/** A client request, which may have an idempotency key and be retried on several agents. */
 interface Request {
   readonly id: number;
   readonly key: string | null;
@@ -162,7 +163,7 @@ interface Request {
   effects: number;
 }
 
-/** An entry on its way into the log. */
+/** A proposed entry that has not reached the log yet. */
 interface Copy {
   readonly request: Request;
   readonly origin: string;
@@ -171,7 +172,7 @@ interface Copy {
   readonly ack: number;
 }
 
-/** One agent: numbers its commands and acknowledges what it has been answered. */
+/** A simulated agent that numbers its commands and acknowledges the responses it receives. */
 class Agent {
   readonly origin: string;
   session = 1;
@@ -201,7 +202,7 @@ class Agent {
   }
 }
 
-test.each(seeds)("a command takes effect once (SIM_SEED=%i)", (seed) => {
+test.each(seeds)("a duplicated or reordered command takes effect at most once (SIM_SEED=%i)", (seed) => {
   const prng = new Prng(seed);
   const agents = [new Agent("peer-1"), new Agent("peer-2"), new Agent("peer-3")];
   const requests: Request[] = [];
@@ -213,7 +214,7 @@ test.each(seeds)("a command takes effect once (SIM_SEED=%i)", (seed) => {
   const deliver = (copy: Copy): void => {
     const { request, origin, session, seq, ack } = copy;
     const agent = agents.find((other) => other.origin === origin);
-    // Every request asks for the same name; a zone that is made is deleted at once, so a second effect would show.
+    // All requests create the same zone, which is deleted immediately so that a duplicate effect would be visible.
     const command = { type: "zone.create", name: "the same", request: request.id };
     const key = request.key === null ? {} : { key: request.key };
     const waiting = agent?.session === session && agent.open.get(seq) === request;
@@ -256,14 +257,14 @@ test.each(seeds)("a command takes effect once (SIM_SEED=%i)", (seed) => {
       requests.push(request);
       wire.push(agent.send(request));
     }
-    // The agent proposes again what was not answered; a caller turns to another agent with the same key.
+    // The agent re-proposes pending commands, and clients retry on another agent with the same idempotency key.
     for (const [seq, request] of agent.open) if (prng.chance(0.2)) wire.push(agent.copy(seq, request));
     const keyed = requests.filter(({ key }) => key !== null);
     if (keyed.length > 0 && prng.chance(0.2)) wire.push(prng.pick(agents).send(prng.pick(keyed)));
     if (prng.chance(0.02)) agent.restart();
 
     const due = prng.shuffle(wire.filter(() => prng.chance(0.3)));
-    // Some arrive and stay on the wire: they will come again.
+    // Keep some delivered proposals in flight so that they arrive again as duplicates.
     wire = wire.filter((copy) => !due.includes(copy) || prng.chance(0.2));
     for (const copy of due) if (prng.chance(0.9)) deliver(copy);
   }
@@ -281,13 +282,13 @@ function sum(values: readonly number[]): number {
   return values.reduce((total, value) => total + value, 0);
 }
 
-/** An envelope of somebody who is no part of the game. */
+/** Returns a command envelope from an origin other than the simulated agents. */
 function outsider(seq: number): object {
   return { v: 1, origin: "outsider", session: 1, seq: seq + 1, ack: seq + 1, by: "agent", at: 1 };
 }
 
 test.skipIf(one !== undefined || many < 100)(
-  "the simulation reaches what it is there for (skipped with fewer than 100 seeds)",
+  "the seeds cover the expected command outcomes (skipped with fewer than 100 seeds)",
   () => {
     const rare = [
       "expired",

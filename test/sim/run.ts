@@ -1,7 +1,7 @@
 import { spawnSync } from "node:child_process";
 import { parseArgs } from "node:util";
 
-// `npm run test:sim -- --seeds 10000` runs that many seeds of every simulation; `-- --seed 4711` replays one.
+// `npm run test:sim -- --seeds 10000` runs 10,000 seeds of every simulation. `-- --seed 4711` replays one.
 
 const { values } = parseArgs({ options: { seeds: { type: "string" }, seed: { type: "string" } } });
 const env = { ...process.env };

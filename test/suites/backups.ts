@@ -8,7 +8,7 @@ import { makeCluster, RegistryLog } from "#test/support/registry-log.ts";
 
 const IDENTITY: ClusterIdentity = { clusterId: "cluster-1", incarnation: 1, uid: 1, contacts: [] };
 
-/** What every implementation of Backups (agent/ports/backup.ts) must do. */
+/** Contract tests for implementations of `Backups` (agent/ports/backup.ts). */
 export function backupsSuite(name: string, make: () => Backups): void {
   describe(name, () => {
     function registryOfOne(): RegistryLog {
@@ -17,7 +17,7 @@ export function backupsSuite(name: string, make: () => Backups): void {
       return registry;
     }
 
-    test("what was saved is read by its path, whole, with what its head says of it", async () => {
+    test("reads back the state and header of a saved backup", async () => {
       const backups = make();
       const { state } = registryOfOne();
       const { path, head } = await backups.save(state, IDENTITY);
@@ -34,7 +34,7 @@ export function backupsSuite(name: string, make: () => Backups): void {
       expect(encodeState(read.state)).toBe(encodeState(state));
     });
 
-    test("it is the state as it was when it was asked for, and what is read is nobody else's", async () => {
+    test("captures the state at the time of the call and returns independent copies", async () => {
       const backups = make();
       const registry = registryOfOne();
       const saving = backups.save(registry.state, IDENTITY);
@@ -46,7 +46,7 @@ export function backupsSuite(name: string, make: () => Backups): void {
       expect((await backups.read(path)).state.users.size).toBe(1);
     });
 
-    test("each has a path of its own", async () => {
+    test("saves each backup under its own path", async () => {
       const backups = make();
       const registry = registryOfOne();
       const one = await backups.save(registry.state, IDENTITY);
@@ -59,7 +59,7 @@ export function backupsSuite(name: string, make: () => Backups): void {
       });
     });
 
-    test("one that is not there is a path_error that names it", async () => {
+    test("rejects a missing backup with a path_error that names the path", async () => {
       const error: unknown = await make()
         .read("/nowhere/x.backup")
         .catch((reason: unknown) => reason);

@@ -4,19 +4,19 @@ import type { Bootstrap } from "#agent/ports/bootstrap.ts";
 import type { BootstrapRequest } from "#shared/bootstrap/config.ts";
 
 export interface BootstrapHarness extends AsyncDisposable {
-  /** Of a host that is in no cluster and never tried. */
+  /** The `Bootstrap` of a host that has never tried to create or join a cluster. */
   readonly bootstrap: Bootstrap;
-  /** One with which `create_cluster` succeeds on this host. */
+  /** A request with which `create_cluster` succeeds on this host. */
   readonly request: BootstrapRequest;
-  /** How the attempts that are started from now on will end. */
+  /** Sets the outcome of subsequent bootstrap attempts. */
   let(outcome: "succeed" | "fail"): void;
-  /** Resolves when the attempt under way is over. */
+  /** Resolves when the current bootstrap attempt has finished. */
   settled(): Promise<unknown>;
 }
 
 const never = new AbortController().signal;
 
-/** What every implementation of agent/ports/bootstrap.ts must do. What an attempt does is no part of it. */
+/** Contract tests for implementations of agent/ports/bootstrap.ts. An attempt's own steps are not covered. */
 export function bootstrapSuite(name: string, make: () => Promise<BootstrapHarness>): void {
   describe(name, () => {
     let harness: BootstrapHarness;
@@ -33,20 +33,20 @@ export function bootstrapSuite(name: string, make: () => Promise<BootstrapHarnes
       bootstrap.start("create_cluster", { ...request, ...more });
     const IN_PROGRESS = { name: "AppError", kind: "bootstrap_in_progress" };
 
-    test("at first there is nothing", () => {
+    test("starts idle, without a uid or steps", () => {
       expect(bootstrap.state).toEqual({ name: "idle" });
       expect(bootstrap.uid).toBeNull();
       expect(bootstrap.steps).toEqual([]);
     });
 
-    test("a rehearsal changes nothing and is told to nobody", async () => {
+    test("a dry run changes nothing and notifies no listener", async () => {
       let heard = 0;
       bootstrap.onChange(() => (heard += 1));
       expect(await bootstrap.validate("create_cluster", request, never)).toEqual({ ok: true });
       expect([bootstrap.state, bootstrap.steps, heard]).toEqual([{ name: "idle" }, [], 0]);
     });
 
-    test("an accepted attempt is initiated when the call returns, and goes on by itself", async () => {
+    test("an accepted attempt is initiated on return and completes in the background", async () => {
       const heard: string[] = [];
       bootstrap.onChange((state) => heard.push(state.name));
       await create();
@@ -58,7 +58,7 @@ export function bootstrapSuite(name: string, make: () => Promise<BootstrapHarnes
       expect(bootstrap.uid).toBe(1);
     });
 
-    test("a listener finds the state it is told of; one that left hears nothing", async () => {
+    test("listeners receive the current state until they are disposed", async () => {
       const seen: boolean[] = [];
       let goneHeard = false;
       bootstrap.onChange((state) => seen.push(state === bootstrap.state));
@@ -70,14 +70,14 @@ export function bootstrapSuite(name: string, make: () => Promise<BootstrapHarnes
       expect(goneHeard).toBe(false);
     });
 
-    test("of two attempts at once one is taken", async () => {
+    test("accepts only one of two concurrent attempts", async () => {
       const both = await Promise.allSettled([create(), create()]);
       expect(both.map(({ status }) => status)).toEqual(["fulfilled", "rejected"]);
       expect(both[1]).toMatchObject({ reason: IN_PROGRESS });
       await harness.settled();
     });
 
-    test("while one is under way any other is refused for that, even an unfit one; a join, too", async () => {
+    test("rejects every request with bootstrap_in_progress during an attempt", async () => {
       await create();
       await expect(create({ clusterName: "not a name" })).rejects.toMatchObject(IN_PROGRESS);
       const join = { ...request, nodes: ["10.0.0.9"] };
@@ -86,7 +86,7 @@ export function bootstrapSuite(name: string, make: () => Promise<BootstrapHarnes
       await harness.settled();
     });
 
-    test("in a cluster any other is refused for that", async () => {
+    test("rejects every request with already_in_cluster after completion", async () => {
       await create();
       await harness.settled();
       const { state } = bootstrap;
@@ -107,7 +107,7 @@ export function bootstrapSuite(name: string, make: () => Promise<BootstrapHarnes
       ],
       ["a join over no port", "join_cluster", { nodes: ["10.0.0.9"], apiPort: 0 }, "cnm_https_port"],
       ["a recovery from nothing", "recover_cluster", {}, "recovery_filename"],
-    ] as const)("%s is refused by its field and changes nothing", async (_what, action, more, field) => {
+    ] as const)("rejects %s, names the field and stays idle", async (_what, action, more, field) => {
       let heard = 0;
       bootstrap.onChange(() => (heard += 1));
       const refusal = { name: "AppError", kind: "config_error", facts: { field } };
@@ -119,7 +119,7 @@ export function bootstrapSuite(name: string, make: () => Promise<BootstrapHarnes
       await harness.settled();
     });
 
-    test("an attempt that fails ends in error; the next one is another attempt and may succeed", async () => {
+    test("a failed attempt ends in the error state and can be retried", async () => {
       harness.let("fail");
       await create();
       await harness.settled();

@@ -6,14 +6,14 @@ import type { Beat, Clock } from "#agent/ports/clock.ts";
 
 export interface ClockHarness {
   readonly clock: Clock;
-  /** Resolves when that much time of the clock has passed, and what it set off has run. */
+  /** Resolves once `ms` has elapsed on the clock and the timers due have run. */
   pass(ms: number): Promise<void>;
 }
 
-/** A timer of the system may fire this much early by the monotonic clock, which counts finer. Milliseconds. */
+/** A system timer may fire this much early according to the more precise monotonic clock. */
 const GRAIN_MS = 1;
 
-/** What every implementation of agent/ports/clock.ts must do. */
+/** Contract tests for implementations of agent/ports/clock.ts. */
 export function clockSuite(name: string, make: () => ClockHarness): void {
   describe(name, () => {
     let clock: Clock;
@@ -35,7 +35,7 @@ export function clockSuite(name: string, make: () => ClockHarness): void {
       return ticks;
     };
 
-    test("both clocks go on; the wall clock counts whole milliseconds", async () => {
+    test("both clocks advance, and the wall clock returns whole milliseconds", async () => {
       const [wall, monotonic] = [clock.now(), clock.monotonicMs()];
       await pass(20);
       expect(clock.monotonicMs() - monotonic).toBeGreaterThanOrEqual(20 - GRAIN_MS);
@@ -43,7 +43,7 @@ export function clockSuite(name: string, make: () => ClockHarness): void {
       expect(Number.isSafeInteger(clock.now())).toBe(true);
     });
 
-    test("a sleep is over after its time, a shorter one before a longer one", async () => {
+    test("sleeps resolve after their duration, shortest first", async () => {
       const began = clock.monotonicMs();
       const woke: [ms: number, afterMs: number][] = [];
       for (const ms of [25, 0, 5]) {
@@ -56,7 +56,7 @@ export function clockSuite(name: string, make: () => ClockHarness): void {
       for (const [ms, afterMs] of woke) expect(afterMs).toBeGreaterThanOrEqual(ms - GRAIN_MS);
     });
 
-    test("a sleep rejects with the signal's reason, whether it is given before or during", async () => {
+    test("a sleep rejects with the reason of a signal aborted before or during it", async () => {
       const reason = new Error("stopped");
       await expect(clock.sleep(60_000, AbortSignal.abort(reason))).rejects.toBe(reason);
       const controller = new AbortController();
@@ -65,7 +65,7 @@ export function clockSuite(name: string, make: () => ClockHarness): void {
       await expect(sleeping).rejects.toBe(reason);
     });
 
-    test("a sleep that is over has left its signal, which may live as long as the agent", async () => {
+    test("a finished sleep removes its abort listener", async () => {
       const { signal } = new AbortController();
       const sleeping = clock.sleep(1, signal);
       expect(getEventListeners(signal, "abort")).toHaveLength(1);
@@ -73,14 +73,14 @@ export function clockSuite(name: string, make: () => ClockHarness): void {
       expect(getEventListeners(signal, "abort")).toEqual([]);
     });
 
-    test("an interval calls again and again, for the first time after one period", async () => {
+    test("an interval fires repeatedly, but not immediately", async () => {
       const calls: number[] = [];
       every(5, () => calls.push(clock.monotonicMs()));
       expect(calls).toEqual([]);
       while (calls.length < 3) await pass(5);
     });
 
-    test("a stopped interval calls no more, also when it stops itself; stopping twice is harmless", async () => {
+    test("a disposed interval stops, even if disposed twice or from its own callback", async () => {
       const counts = [0, 0];
       const stopped = every(1, () => (counts[0] = 1));
       stopped[Symbol.dispose]();
@@ -93,7 +93,7 @@ export function clockSuite(name: string, make: () => ClockHarness): void {
       expect(counts).toEqual([0, 1]);
     });
 
-    test("one that asks for rest is left alone for that long", async () => {
+    test("a paused interval does not fire until the pause ends", async () => {
       const calls: number[] = [];
       const beat = every(10, () => {
         calls.push(clock.monotonicMs());
@@ -104,7 +104,7 @@ export function clockSuite(name: string, make: () => ClockHarness): void {
       expect(Math.min(second - first, third - second)).toBeGreaterThanOrEqual(80 - GRAIN_MS);
     });
 
-    test("one that is roused comes at its next turn, as if it had not asked for rest", async () => {
+    test("a resumed interval fires at its next tick", async () => {
       const calls: number[] = [];
       const beat = every(10, () => {
         calls.push(clock.monotonicMs());
@@ -119,7 +119,7 @@ export function clockSuite(name: string, make: () => ClockHarness): void {
       expect(calls).toHaveLength(2);
     });
 
-    test("a rest shorter than the period is none, and one that is disposed of is not roused", async () => {
+    test("ignores a pause shorter than the period, and a resume after disposal", async () => {
       const calls: number[] = [];
       const beat = every(5, () => {
         calls.push(clock.monotonicMs());
@@ -134,7 +134,7 @@ export function clockSuite(name: string, make: () => ClockHarness): void {
       expect(calls).toHaveLength(before);
     });
 
-    test("nothing that waits keeps the process alive", () => {
+    test("pending timers do not keep the process alive", () => {
       const timers = (): number =>
         process.getActiveResourcesInfo().filter((resource) => resource === "Timeout").length;
       const before = timers();

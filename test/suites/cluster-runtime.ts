@@ -5,19 +5,22 @@ import type { ClusterIdentity } from "#agent/ports/store.ts";
 import { makeCluster } from "#test/support/registry-log.ts";
 
 export interface ClusterRuntimeHarness {
-  /** Of an agent that is in no cluster. */
+  /** The runtime of an agent that is not in a cluster. */
   readonly runtime: ClusterRuntime;
-  /** Which cluster a power cut would leave on its disk. */
+  /** Returns the cluster identity that would survive a power failure. */
   identityOnDisk(): ClusterIdentity | null;
-  /** Another agent founds a cluster with these zones and takes this one in; resolves when this one may follow. */
+  /**
+   * Has another agent create a cluster with these zones and admit the agent under test. Resolves once it can start
+   * replicating.
+   */
   otherFounds(zones: readonly string[]): Promise<void>;
-  /** Lets time pass until the promise settles. */
+  /** Advances the clock until the promise settles. */
   wait<T>(promise: Promise<T>): Promise<T>;
 }
 
 const IDENTITY: ClusterIdentity = { clusterId: "c1", incarnation: 1, uid: 1, contacts: [] };
 
-/** What every implementation of ClusterRuntime (agent/ports/registry.ts) must do. */
+/** Contract tests for implementations of `ClusterRuntime` (agent/ports/registry.ts). */
 export function clusterRuntimeSuite(name: string, make: () => Promise<ClusterRuntimeHarness>): void {
   describe(name, () => {
     let harness: ClusterRuntimeHarness;
@@ -35,7 +38,7 @@ export function clusterRuntimeSuite(name: string, make: () => Promise<ClusterRun
     const isEmpty = (): boolean =>
       runtime.registry.state.cluster === null && runtime.registry.state.members.size === 0;
 
-    test("a cluster that was founded is on disk, empty, and can be written at once", async () => {
+    test("a new cluster is persisted, empty and immediately writable", async () => {
       await harness.wait(runtime.found(IDENTITY));
       expect(harness.identityOnDisk()).toEqual(IDENTITY);
       expect(isEmpty()).toBe(true);
@@ -43,7 +46,7 @@ export function clusterRuntimeSuite(name: string, make: () => Promise<ClusterRun
       expect(runtime.registry.state.cluster).not.toBeNull();
     });
 
-    test("who follows has it on disk, and sees what the others wrote as soon as that has come", async () => {
+    test("a joining agent persists the identity and receives the existing records", async () => {
       await harness.otherFounds(["a", "b"]);
       const identity = { ...IDENTITY, uid: 2 };
       await harness.wait(runtime.follow(identity));
@@ -52,7 +55,7 @@ export function clusterRuntimeSuite(name: string, make: () => Promise<ClusterRun
       expect([...runtime.registry.state.zones.values()].map((zone) => zone.name)).toEqual(["a", "b"]);
     });
 
-    test("what is forgotten is gone from disk and memory, and another cluster may be entered", async () => {
+    test("forgetting a cluster clears disk and memory and allows creating another", async () => {
       await harness.wait(runtime.found(IDENTITY));
       await create();
       await harness.wait(runtime.forget());
@@ -76,7 +79,7 @@ export function clusterRuntimeSuite(name: string, make: () => Promise<ClusterRun
       expect(result.ok).toBe(true);
     };
 
-    test("what it holds can be copied while it works", async () => {
+    test("copies the stored state while running", async () => {
       expect(await harness.wait(runtime.copy())).toBeNull();
       await harness.wait(runtime.found(IDENTITY));
       await create();
@@ -89,7 +92,7 @@ export function clusterRuntimeSuite(name: string, make: () => Promise<ClusterRun
       expect(await harness.wait(runtime.copy())).toBeNull();
     });
 
-    test("a recovered state takes the place of all, on disk and in memory, and can be written at once", async () => {
+    test("recovery replaces the state on disk and in memory and accepts writes at once", async () => {
       await harness.wait(runtime.found(IDENTITY));
       await create();
       await zone("a");
@@ -106,7 +109,7 @@ export function clusterRuntimeSuite(name: string, make: () => Promise<ClusterRun
       expect(await heldZones()).toEqual(["a", "b"]);
     });
 
-    test("a host that is in no cluster carries one on from a copy", async () => {
+    test("a host without a cluster can recover one from a copy", async () => {
       await harness.wait(runtime.found(IDENTITY));
       await create();
       const copy = await harness.wait(runtime.copy());
@@ -122,7 +125,7 @@ export function clusterRuntimeSuite(name: string, make: () => Promise<ClusterRun
       expect(await heldZones()).toEqual(["a"]);
     });
 
-    test("there may be nothing to forget", async () => {
+    test("forgetting succeeds when there is no cluster", async () => {
       await harness.wait(runtime.forget());
       await harness.wait(runtime.forget());
       expect(harness.identityOnDisk()).toBeNull();

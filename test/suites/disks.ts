@@ -13,9 +13,9 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 const MIB = 1024 * 1024;
 const BLOCK = 64 * 1024;
 
-/** A form of disks, and how a guest gets at one by its path. */
+/** The disk template and format under test, with functions that access a disk as a guest would. */
 export interface DiskSubject extends Pick<Instance, "diskTemplate" | "diskFormat"> {
-  /** @param folder is the test's own */
+  /** Creates the volume store in the test's temporary directory. */
   readonly volumes?: (folder: string) => Promise<DiskStore>;
   readonly read: (path: string) => Promise<Buffer>;
   readonly write: (path: string, at: number, text: string) => Promise<void>;
@@ -30,7 +30,7 @@ export async function writeAt(path: string, at: number, text: string): Promise<v
 const disk = (uuid: string, size: number) => ({ uuid, name: null, size });
 const pathIn = ({ disks }: Place, place = 0): string => disks[place]?.path ?? "";
 
-/** Its size, and all that is not zero by where it begins. */
+/** Summarizes a disk image as its size and its runs of non-zero bytes, keyed by offset. */
 function contentOf(bytes: Buffer): Record<string, number | string> {
   const found: Record<string, number | string> = { MiB: bytes.length / MIB };
   const zeros = Buffer.alloc(BLOCK);
@@ -43,7 +43,7 @@ function contentOf(bytes: Buffer): Record<string, number | string> {
   return found;
 }
 
-/** What holds wherever disks lie. */
+/** Contract tests for every disk storage backend. */
 export function diskSuite({ volumes, read, write, lose, ...form }: DiskSubject): void {
   const first = { ...form, uuid: "i-1", disks: [disk("d-1", 4)], installed: 7, made: false };
   const made = { ...first, made: true };
@@ -60,14 +60,14 @@ export function diskSuite({ volumes, read, write, lose, ...form }: DiskSubject):
     await rm(root, { recursive: true });
   });
 
-  test("what is new of a disk is zeros, and what was written stays when it grows", async () => {
+  test("growing a disk preserves its data and zero-fills the new space", async () => {
     const place = await storage.make(first);
     await write(pathIn(place), 4 * MIB - 4, "kept");
     await storage.make({ ...made, disks: [disk("d-1", 8)] });
     expect(await seen(place)).toEqual({ MiB: 8, [4 * MIB - 4]: "kept" });
   });
 
-  test("disks come and go while it runs, and all go with it", async () => {
+  test("adds and removes disks at runtime, and deletes all with the instance", async () => {
     await storage.make(first);
     const both = await storage.change({ ...made, disks: [...made.disks, disk("d-2", 8)] });
     expect(await seen(both, 1)).toEqual({ MiB: 8 });
@@ -77,7 +77,7 @@ export function diskSuite({ volumes, read, write, lose, ...form }: DiskSubject):
     await expect(seen(both, 1)).rejects.toThrow(/no such file/i);
   });
 
-  test("an installation begins with empty raw files, also after one that has failed, and is done once", async () => {
+  test("installation runs once and starts from empty raw files, even after a failure", async () => {
     await write(pathIn(await storage.make(first)), MIB, "of before");
     const anew = { ...first, installed: 8 };
     const half = (raw: Place) =>
@@ -106,7 +106,7 @@ export function diskSuite({ volumes, read, write, lose, ...form }: DiskSubject):
     ]);
   });
 
-  test("an installer that asks for the data disks gets them with their content", async () => {
+  test("an installer that requests the data disks receives their content", async () => {
     const two = { ...first, disks: [...first.disks, disk("d-2", 4)] };
     await write(pathIn(await storage.make(two), 1), 0, "orders");
     const place = await storage.make({ ...two, installed: 8 }, async (raw, exposeDataDisks) => {
@@ -116,7 +116,7 @@ export function diskSuite({ volumes, read, write, lose, ...form }: DiskSubject):
     expect(await seen(place, 1)).toEqual({ MiB: 4, 0: "orders", 512: "added" });
   });
 
-  test("a disk that is lost is made anew only when that is asked for", async () => {
+  test("recreates a lost disk only on request", async () => {
     const place = await storage.make(first);
     await lose(pathIn(place));
     await expect(storage.make(made)).rejects.toThrow(DisksLost);
@@ -124,8 +124,8 @@ export function diskSuite({ volumes, read, write, lose, ...form }: DiskSubject):
     expect(await seen(await storage.make(made))).toEqual({ MiB: 4 });
   });
 
-  test("it travels as a raw file, takes the place of what was there, and is never taken for more than its bytes", async () => {
-    // As a guest may begin its disk: like qcow2 that is based on another file.
+  test("transfers a disk as raw bytes, replacing the target and ignoring a forged qcow2 header", async () => {
+    // A guest can start its disk with a qcow2 header that names a backing file on the host.
     const [head, secret] = ["QFI\u00FB\0\0\0\u0003\0\0\0\0\0\0\u0002", join(root, "secret")];
     const forged = {
       MiB: 4,
@@ -160,13 +160,13 @@ export function diskSuite({ volumes, read, write, lose, ...form }: DiskSubject):
     expect(await seen(await storage.make({ ...copy, made: true }))).toEqual({ ...forged, MiB: 8 });
   });
 
-  test("a link that is left in its folder brings no file of the host into a disk", async () => {
+  test("a symlink in the disk directory does not expose a host file", async () => {
     const place = await storage.make(first);
     const link = join(storage.folderOf(made), "disk-d-1");
     await writeFile(join(root, "secret"), "secret");
     await rm(link, { force: true });
     await symlink(join(root, "secret"), link);
-    // Raw files have no other disk than that.
+    // With raw files the symlink has replaced the disk itself, so an error is expected.
     const got = await storage.make(made).then(() => seen(place), String);
     expect(got).toEqual(pathIn(place) === link ? expect.stringContaining("not a regular file") : { MiB: 4 });
   });

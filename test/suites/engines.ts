@@ -7,56 +7,56 @@ import { APPLICATION } from "#test/support/application.ts";
 
 const REPLICATION: Login = { name: "copier", password: "kept-by-the-copier" };
 
-/** One database of an engine, with its driver. */
+/** A database process under test, with its engine driver. */
 export interface TestInstance {
   readonly self: Peer;
-  /** A new one after `reopen`. */
+  /** The engine driver, which `reopen` replaces. */
   readonly engine: Engine;
-  /** Writes as APPLICATION where the engine knows it. Rejects when the engine does not take the write. */
+  /** Writes a key, as the `APPLICATION` user if it exists. Rejects if the database refuses the write. */
   write(key: string, value: string): Promise<void>;
-  /** Null when there is none. */
+  /** Returns the key's value, or null if it is not set. */
   read(key: string): Promise<string | null>;
-  /** What the engine itself says of one of its options, as text. */
+  /** Queries the database for the current value of an option. */
   option(name: string): Promise<string>;
   logsIn(login: Login): Promise<boolean>;
-  /** As after a restart of the agent: a new driver for the database, which has gone on. */
+  /** Simulates an agent restart by creating a new driver for the running database. */
   reopen(): Promise<void>;
-  /** Ends the process without notice. */
+  /** Kills the database process. */
   kill(): Promise<void>;
-  /** Stops the process if it runs, and starts it on the data that it has, as it was started before. */
+  /** Restarts the database, or starts it if stopped, with its existing data and arguments. */
   restart(): Promise<void>;
-  /** The process is still there and has its connections, but does nothing any more. */
+  /** Suspends the database process while its connections stay open. */
   freeze(): Promise<void>;
-  /** Starts what ends its leases, where that is a process of its own. */
+  /** Starts the lease watchdog, for engines where it is a separate process. */
   guard?(): Promise<void>;
 }
 
-/** Disposing of it ends all its databases. */
+/** Starts databases for the engine tests and stops them all on disposal. */
 export interface EngineHarness extends AsyncDisposable {
-  /** A fresh database, never configured. */
+  /** Starts a new, unconfigured database. */
   start(): Promise<TestInstance>;
-  /** An option that a running database can change, and another value than the one it starts with. */
+  /** An option that can be changed at runtime, with a non-default value. */
   readonly changeable: { readonly name: string; readonly value: unknown };
-  /** An option that the engine has, with a value that it does not take. */
+  /** A known option with a value that the engine rejects. */
   readonly refused: { readonly name: string; readonly value: unknown };
 }
 
-/** Longer than anything takes that is to happen. Milliseconds. */
+/** Generous timeout for operations that are expected to succeed. */
 const LONG_MS = 30_000;
-/** For what is not to happen. Milliseconds. */
+/** Timeout for operations that are expected to fail. */
 const SHORT_MS = 200;
 const SET = "5d2a1a4e-3f0c-4b8e-9a51-0c6f7e1b2d3a";
 
 const ALONE: WantedEngine = { user: APPLICATION, replUser: REPLICATION, cfg: {}, replicaSet: null };
 
-/** What `one` of these databases is to be; the first takes the writes. */
+/** Returns the desired configuration of `one` in a replica set whose first member is the primary. */
 function inSet(one: TestInstance, [master, ...others]: readonly [TestInstance, ...TestInstance[]]) {
   const all = [master, ...others].map(({ self }) => self);
   const peers = all.filter(({ uuid }) => uuid !== one.self.uuid);
   return { ...ALONE, replicaSet: { uuid: SET, master: master.self, peers } } satisfies WantedEngine;
 }
 
-/** Makes a replica set of fresh databases; the first takes the writes. */
+/** Forms a replica set from new databases, with the first as the primary. */
 async function form(set: readonly [TestInstance, ...TestInstance[]]): Promise<void> {
   for (const each of set) {
     await each.engine.configure(inSet(each, set));
@@ -74,7 +74,7 @@ async function takesWrites({ engine }: TestInstance): Promise<boolean> {
   return (await engine.report()).takesWrites;
 }
 
-/** What every driver of an engine (agent/databases/engines/engine.ts) must do. */
+/** Contract tests for database engine drivers (agent/databases/engines/engine.ts). */
 export function engineSuite(name: string, make: () => Promise<EngineHarness>): void {
   describe(name, () => {
     let harness: EngineHarness;
@@ -85,7 +85,7 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
 
     afterEach(() => harness[Symbol.asyncDispose]());
 
-    describe("one database", () => {
+    describe("a standalone database", () => {
       let one: TestInstance;
 
       beforeEach(async () => {
@@ -97,7 +97,7 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
         cfg: { [name]: value },
       });
 
-      test("says what it is, before it is configured and after", async () => {
+      test("reports its status before and after configuration", async () => {
         expect((await one.engine.report()).configured).toBe(false);
         await one.engine.configure(ALONE);
         const report = await one.engine.report();
@@ -105,20 +105,20 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
         expect(report.version).toMatch(/^\d+\.\d+/);
       });
 
-      test("takes writes from the application when it is in no set", async () => {
+      test("accepts writes from the application", async () => {
         await one.engine.configure(ALONE);
         await one.write("a", "1");
         expect(await one.read("a")).toBe("1");
       });
 
-      test("is left alone when it is as wanted, also by an agent that has restarted", async () => {
+      test("configuration is idempotent, even across an agent restart", async () => {
         expect(await one.engine.configure(withOption(harness.changeable))).not.toEqual([]);
         expect(await one.engine.configure(withOption(harness.changeable))).toEqual([]);
         await one.reopen();
         expect(await one.engine.configure(withOption(harness.changeable))).toEqual([]);
       });
 
-      test("gets the option that differs, and its former value when the option is wanted no more", async () => {
+      test("applies a changed option and restores the old value when it is removed", async () => {
         const { name, value } = harness.changeable;
         await one.engine.configure(ALONE);
         const before = await one.option(name);
@@ -129,7 +129,7 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
         expect(await one.option(name)).toBe(before);
       });
 
-      test("knows the wanted user only, by the newest password", async () => {
+      test("accepts only the configured user with the latest password", async () => {
         const newer = { ...APPLICATION, password: "changed" };
         const other = { name: "till", password: "kept-by-the-till" };
         await one.engine.configure(ALONE);
@@ -143,7 +143,7 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
         expect(await one.logsIn(newer)).toBe(false);
       });
 
-      test("refuses a bad option, and nothing has changed", async () => {
+      test("rejects an invalid option without changing anything", async () => {
         const { changeable, refused } = harness;
         await one.engine.configure(ALONE);
         const before = await one.option(changeable.name);
@@ -166,7 +166,7 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
         expect(await one.engine.configure(ALONE)).toEqual([]);
       });
 
-      test("judges options without setting any", async () => {
+      test("validates options without applying them", async () => {
         const { changeable } = harness;
         await one.engine.configure(ALONE);
         const before = await one.option(changeable.name);
@@ -182,7 +182,7 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
         expect(await one.engine.configure(ALONE)).toEqual([]);
       });
 
-      test("refuses an option that the engine does not know", async () => {
+      test("rejects an unknown option", async () => {
         const wanted = { ...ALONE, cfg: { no_such_option: 1 } };
         await expect(one.engine.configure(wanted)).rejects.toMatchObject({
           name: "CfgRefused",
@@ -190,7 +190,7 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
         });
       });
 
-      test.each(["kill", "freeze"] as const)("%s: it is unreachable", async (end) => {
+      test.each(["kill", "freeze"] as const)("is unreachable after %s until it is restarted", async (end) => {
         await one.engine.configure(ALONE);
         await one[end]();
         await expect(one.engine.report()).rejects.toBeInstanceOf(EngineUnreachable);
@@ -213,7 +213,7 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
         b = await harness.start();
       });
 
-      test("of two: one takes writes, the other one gets them", async () => {
+      test("only the primary accepts writes, and the replica receives them", async () => {
         await form([a, b]);
         expect([await takesWrites(a), await takesWrites(b)]).toEqual([true, false]);
         await expect(b.write("b", "2")).rejects.toThrow();
@@ -223,7 +223,7 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
         for (const each of [a, b]) expect(await each.engine.configure(inSet(each, [a, b]))).toEqual([]);
       });
 
-      test("of three: the master changes, and all follow the new one", async () => {
+      test("both replicas follow the new primary after a switchover", async () => {
         const c = await harness.start();
         await form([a, b, c]);
         const position = await a.engine.seal();
@@ -236,11 +236,11 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
         }
       });
 
-      test("a switch under a writer loses no write that was acknowledged", async () => {
+      test("a switchover under load loses no acknowledged write", async () => {
         await form([a, b]);
         const acknowledged: string[] = [];
         const underWay = Promise.withResolvers<void>();
-        /** Until the first write that is refused. */
+        /** Writes until the first write is rejected. */
         const write = async (writer: string): Promise<void> => {
           for (let n = 0; ; n += 1) {
             const key = `${writer}${n}`;
@@ -262,7 +262,7 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
         }
       });
 
-      test("a sealed master takes no writes until it is promoted, whatever restarts", async () => {
+      test("a fenced primary rejects writes across restarts until it is promoted", async () => {
         await form([a, b]);
         await a.engine.seal();
         const refuses = async () => {
@@ -280,7 +280,7 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
         await arrives(b, "a", "3");
       });
 
-      test("a master that crashes takes no writes until it is promoted; a replica can take its place", async () => {
+      test("a crashed primary restarts read-only, and a replica can replace it", async () => {
         await form([a, b]);
         await a.write("late", "1");
         await arrives(b, "late", "1");
@@ -296,14 +296,14 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
         for (const each of [a, b]) expect(await each.read("late")).toBe("1");
       });
 
-      test("a replica that is named master waits for its promotion", async () => {
+      test("a replica configured as primary rejects writes until it is promoted", async () => {
         await form([a, b]);
         await b.engine.configure(inSet(b, [b, a]));
         expect(await takesWrites(b)).toBe(false);
         await expect(b.write("b", "2")).rejects.toThrow();
       });
 
-      test("a database that lacks data is not promoted, unless it is told to do without", async () => {
+      test("a lagging replica is promoted only if no position is required", async () => {
         await form([a, b]);
         await b.kill();
         await a.write("missed", "by b");
@@ -322,7 +322,7 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
       const refusesWrites = (at: TestInstance) =>
         vi.waitFor(() => expect(at.write("refused", "x")).rejects.toThrow(), { timeout: LONG_MS });
 
-      test("a lease that ends ends the writes, and a later one of its term begins them again", async () => {
+      test("lease expiry stops writes, and a renewal in the same term resumes them", async () => {
         await form([a, b]);
         await a.guard?.();
         await a.engine.seal();
@@ -342,7 +342,7 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
         await arrives(b, "a", "3");
       });
 
-      test("no lease is prolonged after a seal, nor after a restart", async () => {
+      test("a lease cannot be renewed after fencing or a restart", async () => {
         await form([a, b]);
         await a.guard?.();
         expect(await a.engine.prolong(leaseOf(7, LONG_MS))).toBe(false);
@@ -358,18 +358,18 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
         }
       });
 
-      test("a lease that has run out before it is used lets nobody write", async () => {
+      test("an already expired lease allows no writes", async () => {
         await form([a, b]);
         await a.guard?.();
         await a.engine.seal();
         await a.engine.promote({ after: null, timeoutMs: LONG_MS, lease: leaseOf(7, -1) }).catch(() => {});
         await refusesWrites(a);
-        // Its connections may just have been ended with the lease.
+        // Retry, because the lease expiry may just have closed the driver's connections.
         await vi.waitFor(() => a.engine.prolong(leaseOf(7, -1)), { timeout: LONG_MS });
         await refusesWrites(a);
       });
 
-      test("a database that is taken out keeps its data and takes writes of its own", async () => {
+      test("a node removed from the set keeps its data and accepts independent writes", async () => {
         await form([a, b]);
         await a.engine.configure(inSet(a, [a]));
         await b.engine.configure(ALONE);

@@ -3,23 +3,23 @@ import { expect, test, vi } from "vitest";
 import type { HostWork } from "#agent/ports/jobs.ts";
 import { JOB_ANSWER_CHARS_MAX } from "#shared/registry/limits.ts";
 
-/** A part that carries out steps of jobs, with tasks that it takes. */
+/** A component that runs job tasks on a host, with sample task parameters. */
 export interface WorkHarness {
-  /** The part as after a start of the agent, on the same host. */
+  /** Creates the component again on the same host, as after an agent restart. */
   readonly start: () => HostWork;
-  /** Takes no longer than a moment. */
+  /** Parameters of a task that finishes immediately. */
   readonly quick: Readonly<Record<string, unknown>>;
-  /** Takes long, unless it is told to stop. */
+  /** Parameters of a task that runs for a long time unless aborted. */
   readonly long: Readonly<Record<string, unknown>>;
-  /** Everything that it has made true so far. */
+  /** Returns the side effects of all tasks so far. */
   readonly made: () => unknown;
 }
 
-/** What each implementation of HostWork must do. */
+/** Contract tests for implementations of `HostWork`. */
 export function hostWorkSuite(build: () => WorkHarness): void {
   const context = (signal = new AbortController().signal) => ({ job: 1, signal, tell: vi.fn<() => void>() });
 
-  test("answers with something small that JSON can tell", async () => {
+  test("returns a small, JSON-serializable result", async () => {
     const { start, quick } = build();
     const result = await start().carryOut({ ...context(), params: quick });
     const text = JSON.stringify(result ?? null);
@@ -27,7 +27,7 @@ export function hostWorkSuite(build: () => WorkHarness): void {
     expect(text.length).toBeLessThan(JOB_ANSWER_CHARS_MAX);
   });
 
-  test("goes on from what is there when it is asked again, also after a restart", async () => {
+  test("repeating a task is idempotent, even after a restart", async () => {
     const { start, quick, made } = build();
     const first = await start().carryOut({ ...context(), params: quick });
     const after = made();
@@ -37,7 +37,7 @@ export function hostWorkSuite(build: () => WorkHarness): void {
     expect(made()).toEqual(after);
   });
 
-  test("stops when it is told to, and can be asked again", async () => {
+  test("rejects a task that is aborted before or while it runs", async () => {
     const { start, long } = build();
     const work = start();
     const stop = new AbortController();

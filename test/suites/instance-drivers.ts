@@ -2,16 +2,16 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
 import type { Driver, Launch } from "#agent/instances/drivers/driver.ts";
 
-/** Disposing of it ends all its instances. */
+/** Provides the instance driver under test and stops all its instances on disposal. */
 export interface DriverHarness extends AsyncDisposable {
   readonly driver: Driver;
-  /** An instance that runs until it is ended; `n` makes it distinct. */
+  /** Returns launch parameters, unique per `n`, for an instance that runs until it is stopped. */
   launch(n: number): Promise<Launch>;
-  /** As in the next life of the agent, on the same host. */
+  /** Returns a new driver on the same host, as after an agent restart. */
   reopen(): Driver;
 }
 
-/** What each driver of instances must do, whatever it runs. */
+/** Contract tests for every instance driver. */
 export function driverSuite(build: () => Promise<DriverHarness>, long = { timeout: 30_000 }): void {
   let harness: DriverHarness;
   beforeEach(async () => {
@@ -19,7 +19,7 @@ export function driverSuite(build: () => Promise<DriverHarness>, long = { timeou
   });
   afterEach(() => harness[Symbol.asyncDispose]());
 
-  test("what was started runs, as it was ordered, also for the next life of the agent", async () => {
+  test("a started instance runs as specified and survives an agent restart", async () => {
     const { driver } = harness;
     const launch = await harness.launch(1);
     expect(await driver.see(launch.uuid)).toEqual({ state: "absent" });
@@ -36,7 +36,7 @@ export function driverSuite(build: () => Promise<DriverHarness>, long = { timeou
     }
   });
 
-  test("what is asked to end ends, and that was not its own success", async () => {
+  test("a shutdown request stops the instance and is not reported as a successful exit", async () => {
     const { driver } = harness;
     const launch = await harness.launch(1);
     await driver.start(launch);
@@ -49,7 +49,7 @@ export function driverSuite(build: () => Promise<DriverHarness>, long = { timeou
     expect(await driver.known()).toEqual([]);
   });
 
-  test("an instance is ended by force by any life of the agent, and its neighbour is left alone", async () => {
+  test("a restarted agent can kill one instance without affecting another", async () => {
     const [one, other] = [await harness.launch(1), await harness.launch(2)];
     await harness.driver.start(one);
     await harness.driver.start(other);
@@ -61,7 +61,7 @@ export function driverSuite(build: () => Promise<DriverHarness>, long = { timeou
     expect((await next.see(other.uuid)).state).toBe("up");
   });
 
-  test("one that has ended can be started again, by a newer order", async () => {
+  test("a stopped instance can be started with new parameters", async () => {
     const { driver } = harness;
     const launch = await harness.launch(1);
     await driver.start(launch);
@@ -70,7 +70,7 @@ export function driverSuite(build: () => Promise<DriverHarness>, long = { timeou
     expect(await driver.see(launch.uuid)).toMatchObject({ state: "up", run: launch.run + 1, memory: 256 });
   });
 
-  test("other limits hold at once, or from the next start on", async () => {
+  test("reports new limits only if they could be applied live", async () => {
     const { driver } = harness;
     const launch = await harness.launch(1);
     await driver.start(launch);

@@ -5,17 +5,17 @@ import type { Inventory } from "#agent/ports/inventory.ts";
 import { HostFacts } from "#shared/model/hardware.ts";
 
 export interface InventoryHarness extends AsyncDisposable {
-  /** Started, all facts found; nothing of the host changes by itself. */
+  /** A started inventory that has collected all facts, on a host that changes only when the test changes it. */
   readonly inventory: Inventory;
-  /** The host has that much memory free from now on; the next collection finds it. Bytes, a multiple of 1024. */
+  /** Sets the free memory that the next collection reports. `bytes` must be a multiple of 1024. */
   setMemoryFree(bytes: number): Promise<void>;
-  /** Lets time pass until the condition holds. */
+  /** Advances the clock until the condition holds. */
   until(condition: () => boolean): Promise<void>;
 }
 
 const MINE = { persistent: "/mine/persist", ephemeral: "/mine/tmp", bigstore: "/mine/big" } as const;
 
-/** What every implementation of agent/ports/inventory.ts must do. */
+/** Contract tests for implementations of agent/ports/inventory.ts. */
 export function inventorySuite(name: string, make: () => Promise<InventoryHarness>): void {
   describe(name, () => {
     let harness: InventoryHarness;
@@ -30,16 +30,16 @@ export function inventorySuite(name: string, make: () => Promise<InventoryHarnes
     const folders = (): object =>
       Object.fromEntries(inventory.current().live.storage.map(({ kind, path }) => [kind, path]));
 
-    test("the facts fit the schema, so that others take them", () => {
+    test("the facts match the schema", () => {
       expect([...Value.Errors(HostFacts, inventory.current())]).toEqual([]);
     });
 
-    test("the storage of the facts is that of the paths", () => {
+    test("the storage facts list the configured paths", () => {
       const { persistent, ephemeral } = inventory.paths();
       expect(folders()).toEqual({ persistent, ephemeral });
     });
 
-    test("a refresh finds what is new, answers with it and tells of it", async () => {
+    test("a refresh returns changed facts and notifies listeners", async () => {
       const heard: HostFacts[] = [];
       inventory.onChange((facts) => heard.push(facts));
       await harness.setMemoryFree(4096);
@@ -49,7 +49,7 @@ export function inventorySuite(name: string, make: () => Promise<InventoryHarnes
       expect(heard.at(-1)).toEqual(facts);
     });
 
-    test("a refresh that finds nothing new tells nobody", async () => {
+    test("a refresh without changes notifies no listener", async () => {
       const before = inventory.current();
       let heard = 0;
       inventory.onChange(() => (heard += 1));
@@ -58,7 +58,7 @@ export function inventorySuite(name: string, make: () => Promise<InventoryHarnes
       expect(heard).toBe(0);
     });
 
-    test("who has left hears nothing", async () => {
+    test("a disposed listener is not called", async () => {
       let heard = 0;
       inventory.onChange(() => (heard += 1))[Symbol.dispose]();
       await harness.setMemoryFree(4096);
@@ -66,7 +66,7 @@ export function inventorySuite(name: string, make: () => Promise<InventoryHarnes
       expect(heard).toBe(0);
     });
 
-    test("facts once given do not change", async () => {
+    test("a refresh does not mutate facts returned earlier", async () => {
       const given = inventory.current();
       const text = JSON.stringify(given);
       await harness.setMemoryFree(4096);
@@ -74,7 +74,7 @@ export function inventorySuite(name: string, make: () => Promise<InventoryHarnes
       expect(JSON.stringify(given)).toBe(text);
     });
 
-    test("chosen folders count at once, and soon in the facts, of which listeners hear", async () => {
+    test("new storage paths apply immediately, then reach the facts and listeners", async () => {
       let heard: HostFacts | null = null;
       inventory.onChange((facts) => (heard = facts));
       inventory.setPaths(MINE);

@@ -3,13 +3,13 @@ import { beforeEach, describe, expect, test } from "vitest";
 import type { Log } from "#agent/ports/log.ts";
 
 export interface LogHarness {
-  /** Takes every level. */
+  /** A logger with all levels enabled. */
   readonly log: Log;
-  /** All lines so far. */
+  /** Returns all lines logged so far. */
   lines(): readonly { readonly level: string; readonly fields: object; readonly text: string }[];
 }
 
-/** What every implementation of agent/ports/log.ts must do. How lines look, and what is masked in them, is the real one's own. */
+/** Contract tests for implementations of agent/ports/log.ts. Formatting and redaction are not covered. */
 export function logSuite(name: string, make: () => LogHarness | Promise<LogHarness>): void {
   describe(name, () => {
     let log: Log;
@@ -21,13 +21,13 @@ export function logSuite(name: string, make: () => LogHarness | Promise<LogHarne
       lines = () => harness.lines();
     });
 
-    test.each(["warn", "error"] as const)("%s: one line, written when the call returns", (level) => {
+    test.each(["warn", "error"] as const)("writes a line at level %s synchronously", (level) => {
       log[level]({ peers: 3 }, "connected");
       expect(lines()).toMatchObject([{ level, fields: { peers: 3 }, text: "connected" }]);
     });
 
     test.each(["trace", "debug", "info"] as const)(
-      "%s: one line, written before the next warning",
+      "flushes a line at level %s before the next warning",
       (level) => {
         log[level]({ peers: 3 }, "connected");
         log.warn({}, "the end");
@@ -38,7 +38,7 @@ export function logSuite(name: string, make: () => LogHarness | Promise<LogHarne
       },
     );
 
-    test("the fields of a child are on its lines and its children's, not on its parent's", () => {
+    test("a child logger's fields apply to its descendants but not to its parent", () => {
       const child = log.child({ part: "mesh" });
       child.child({ peer: "p" }).info({ n: 1 }, "grandchild");
       child.info({ n: 2 }, "child");
@@ -52,7 +52,7 @@ export function logSuite(name: string, make: () => LogHarness | Promise<LogHarne
       expect(lines()[2]?.fields).not.toHaveProperty("part");
     });
 
-    test("fields that are no JSON do no harm", () => {
+    test("tolerates fields that are not JSON-serializable", () => {
       const loop: Record<string, unknown> = {};
       loop["self"] = loop;
       log.info(loop, "round");

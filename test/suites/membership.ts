@@ -3,11 +3,11 @@ import { beforeEach, describe, expect, test } from "vitest";
 import type { HostReport, Membership } from "#agent/ports/membership.ts";
 
 export interface MembershipHarness {
-  /** Of the member `a` of a cluster of `a` and `b`, which nobody published anything in yet. */
+  /** The membership service of host `a` in a cluster of `a` and `b`, before any report is published. */
   readonly membership: Membership;
-  /** A report that is told apart by that text. */
+  /** Builds a host report that `text` makes unique. */
   reportOf(peer: string, text: string): HostReport;
-  /** Host `b` publishes a report; resolves when `a` may have heard of it. */
+  /** Publishes a report from host `b` and resolves once it has had time to reach `a`. */
   publishedByB(report: HostReport): Promise<void>;
 }
 
@@ -21,7 +21,7 @@ const UNKNOWN = {
   clockAlarm: false,
 };
 
-/** What every implementation of agent/ports/membership.ts must do. How news travels and who is dead is not told here. */
+/** Contract tests for implementations of agent/ports/membership.ts, excluding gossip and failure detection. */
 export function membershipSuite(name: string, make: () => Promise<MembershipHarness>): void {
   describe(name, () => {
     let harness: MembershipHarness;
@@ -32,11 +32,11 @@ export function membershipSuite(name: string, make: () => Promise<MembershipHarn
       ({ membership } = harness);
     });
 
-    test("nothing is known of a host that nobody heard of", () => {
+    test("returns an empty view of an unknown host", () => {
       expect(membership.view("nobody")).toEqual(UNKNOWN);
     });
 
-    test("an agent is alive to itself, seen now, without distance; without a report until it has published one", () => {
+    test("an agent sees itself as alive, with zero latency and initially no report", () => {
       expect(membership.view("a")).toEqual({
         report: null,
         liveness: "alive",
@@ -48,11 +48,11 @@ export function membershipSuite(name: string, make: () => Promise<MembershipHarn
       });
     });
 
-    test("an agent that has nothing to do finds itself well", () => {
+    test("an idle agent reports itself as healthy", () => {
       expect(membership.self()).toEqual({ score: 0, loopDelayMs: 0 });
     });
 
-    test("what is published is seen at once, and told; what the caller does to it later is not seen", () => {
+    test("publishing stores a copy of the report and notifies listeners immediately", () => {
       const heard: string[] = [];
       membership.onChange((peer) => heard.push(`${peer}: ${membership.view(peer).report?.name}`));
       const report = harness.reportOf("a", "one");
@@ -63,7 +63,7 @@ export function membershipSuite(name: string, make: () => Promise<MembershipHarn
       expect(membership.view("a").report).toEqual(harness.reportOf("a", "one"));
     });
 
-    test("a newer report takes the older one's place and has a higher version", () => {
+    test("a newer report replaces the older one and has a higher version", () => {
       const versions = ["one", "two"].map((text) => {
         membership.publish(harness.reportOf("a", text));
         return membership.view("a").version;
@@ -80,7 +80,7 @@ export function membershipSuite(name: string, make: () => Promise<MembershipHarn
       expect(membership.view("a").report).toBeNull();
     });
 
-    test("another host's own report is heard of: it lives, and was seen", async () => {
+    test("receives another host's report and marks that host alive", async () => {
       const heard = new Set<string>();
       membership.onChange((peer) => heard.add(peer));
       await harness.publishedByB(harness.reportOf("b", "one"));
@@ -93,7 +93,7 @@ export function membershipSuite(name: string, make: () => Promise<MembershipHarn
       expect(heard).toContain("b");
     });
 
-    test("who has left hears nothing", () => {
+    test("a disposed listener is not called", () => {
       let heard = 0;
       membership.onChange(() => (heard += 1))[Symbol.dispose]();
       membership.publish(harness.reportOf("a", "one"));

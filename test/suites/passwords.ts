@@ -7,8 +7,8 @@ import { PASSWORD_HASHES_WAITING_MAX } from "#shared/lib/limits.ts";
 import { PasswordVerifier } from "#shared/registry/records/user.ts";
 
 /**
- * What every implementation of Passwords (agent/ports/credentials.ts) must do. That comparing takes the same time whatever
- * differs cannot be seen from outside by a test that never lies.
+ * Contract tests for implementations of `Passwords` (agent/ports/credentials.ts). Constant-time comparison is not
+ * covered, because a black-box test of it would be unreliable.
  */
 export function passwordsSuite(name: string, make: () => Passwords): void {
   describe(name, () => {
@@ -34,7 +34,7 @@ export function passwordsSuite(name: string, make: () => Passwords): void {
       }
     });
 
-    test("a verifier fits the registry's schema, does not hold the password, and has its own salt", async () => {
+    test("a verifier matches the schema, omits the password and has a unique salt", async () => {
       expect(Value.Check(PasswordVerifier, verifier)).toBe(true);
       expect(JSON.stringify(verifier)).not.toContain("correct");
       const other = await passwords.derive("correct horse");
@@ -42,12 +42,12 @@ export function passwordsSuite(name: string, make: () => Passwords): void {
       expect(other.stored_key).not.toBe(verifier.stored_key);
     });
 
-    test("a verifier may have been to the registry and back", async () => {
+    test("a verifier survives a JSON round trip", async () => {
       const back = JSON.parse(JSON.stringify(verifier)) as PasswordVerifier;
       expect(await passwords.verify("correct horse", back)).toBe(true);
     });
 
-    test("an accent is the same on every keyboard: Unicode form NFC", async () => {
+    test("normalizes passwords to Unicode NFC", async () => {
       const composed = await passwords.derive("caf\u00E9");
       expect(await passwords.verify("cafe\u0301", composed)).toBe(true);
       expect(await passwords.verify("cafe", composed)).toBe(false);
@@ -59,8 +59,8 @@ export function passwordsSuite(name: string, make: () => Passwords): void {
       }
     });
 
-    test("when a caller has too many that wait, further ones are turned away, others' are served, and later ones again", async () => {
-      await passwords.verify("correct horse", verifier); // Whoever made it may know it for a moment.
+    test("a caller with a full queue is rejected until it drains, while others are served", async () => {
+      await passwords.verify("correct horse", verifier); // Bypasses any brief cache from `derive`.
       const many = Array.from({ length: PASSWORD_HASHES_WAITING_MAX / 2 + 1 }, () =>
         passwords.verify("correct horse", verifier),
       );

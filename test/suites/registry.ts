@@ -4,20 +4,20 @@ import type { Registry, Submitted } from "#agent/ports/registry.ts";
 import { INDEX_WAITERS_MAX } from "#shared/lib/limits.ts";
 
 export interface RegistryHarness {
-  /** Of a cluster with members and no zones, whose majority lives. */
+  /** The registry of a cluster that has members and a quorum, but no zones. */
   readonly registry: Registry;
-  /** Lets time pass until the promise settles. */
+  /** Advances the clock until the promise settles. */
   wait<T>(promise: Promise<T>): Promise<T>;
-  /** The others are gone; resolves when this agent has noticed, and stopped leading if it led. */
+  /** Cuts off the other members. Resolves once this agent has noticed and, if leader, stepped down. */
   loseQuorum(): Promise<void>;
-  /** A snapshot that holds zones of others takes the state's place here; entries may follow it. */
+  /** Replaces this agent's state with a snapshot of zones written by others. Log entries may follow it. */
   replace(): Promise<void>;
 }
 
 const SOON = { timeoutMs: 5000 } as const;
 const BY = { by: "admin" } as const;
 
-/** What every implementation of Registry (agent/ports/registry.ts) must do, whatever the part its agent plays. */
+/** Contract tests for implementations of `Registry` (agent/ports/registry.ts), in any Raft role. */
 export function registrySuite(name: string, make: () => Promise<RegistryHarness>): void {
   describe(name, () => {
     let harness: RegistryHarness;
@@ -33,7 +33,7 @@ export function registrySuite(name: string, make: () => Promise<RegistryHarness>
     const zones = (): string[] => [...registry.state.zones.values()].map((each) => each.name);
 
     describe("submit", () => {
-      test("has been applied here when it is answered", async () => {
+      test("applies the command locally before resolving", async () => {
         const before = registry.state.index;
         const { index, result } = await zone("a");
         expect(result).toEqual({ ok: true, value: expect.objectContaining({ id: 1 }) });
@@ -43,14 +43,14 @@ export function registrySuite(name: string, make: () => Promise<RegistryHarness>
         expect(zones()).toEqual(["a"]);
       });
 
-      test("a refusal is a result, and changes nothing", async () => {
+      test("returns a rejection as a result and changes nothing", async () => {
         await zone("a");
         const { result } = await zone("a");
         expect(result).toMatchObject({ ok: false, refusal: { kind: "zone_exists" } });
         expect(zones()).toEqual(["a"]);
       });
 
-      test("many at once take effect in the order in which they were given", async () => {
+      test("applies concurrent commands in submission order", async () => {
         const names = Array.from({ length: 20 }, (_, n) => `z${n}`);
         const answers = await Promise.all(names.map((each) => zone(each)));
         expect(zones()).toEqual(names);
@@ -58,21 +58,21 @@ export function registrySuite(name: string, make: () => Promise<RegistryHarness>
         expect(indexes).toEqual(indexes.toSorted((a, b) => a - b));
       });
 
-      test("a repeated key gets the first answer, and the command takes effect once", async () => {
+      test("a repeated idempotency key returns the first result and applies once", async () => {
         const first = await zone("a", { key: "k" });
         await zone("b");
         expect(await zone("a", { key: "k" })).toEqual(first);
         expect(zones()).toEqual(["a", "b"]);
       });
 
-      test("a refusal is remembered under its key, too", async () => {
+      test("a repeated idempotency key also replays a rejection", async () => {
         await zone("a");
         const first = await zone("a", { key: "k" });
         expect(first.result.ok).toBe(false);
         expect(await zone("a", { key: "k" })).toEqual(first);
       });
 
-      test("a key used for another command rejects; another caller's equal key is another key", async () => {
+      test("rejects a key reused for another command, unless the caller differs", async () => {
         await zone("a", { key: "k" });
         await expect(zone("b", { key: "k" })).rejects.toMatchObject({
           name: "AppError",
@@ -82,7 +82,7 @@ export function registrySuite(name: string, make: () => Promise<RegistryHarness>
         expect((await zone("b", { key: "k", by: "somebody else" })).result.ok).toBe(true);
       });
 
-      test("takes place only while what is expected is so", async () => {
+      test("applies a command only if the expected version matches", async () => {
         const submit = (name: string, version: number): Promise<Submitted> => {
           const expect = { topic: "zones", id: "1", version } as const;
           return harness.wait(registry.submit({ type: "zone.rename", id: 1, name }, { ...BY, expect }));
@@ -97,7 +97,7 @@ export function registrySuite(name: string, make: () => Promise<RegistryHarness>
         expect(registry.state.versions.get("zones/1")).toBe(renamed.index);
       });
 
-      test("what some member's program does not know yet is not written; those members are named", async () => {
+      test("rejects a command that some members do not support, and names them", async () => {
         const { index } = await zone("a");
         const group = { type: "group.create", uuid: "g", name: "spare" } as const;
         await expect(harness.wait(registry.submit(group, BY))).rejects.toMatchObject({
@@ -107,7 +107,7 @@ export function registrySuite(name: string, make: () => Promise<RegistryHarness>
         expect((await zone("b")).index).toBe(index + 1);
       });
 
-      test("a caller that has given up before gets its own reason, and nothing is written", async () => {
+      test("rejects with the reason of an already aborted signal and writes nothing", async () => {
         const reason = new Error("the caller hung up");
         const given = registry.submit(
           { type: "zone.create", name: "a" },
@@ -125,7 +125,7 @@ export function registrySuite(name: string, make: () => Promise<RegistryHarness>
         await harness.loseQuorum();
       });
 
-      test("writes and read barriers reject and name who is missing; what was written is still there", async () => {
+      test("writes and read barriers fail naming the missing members, and data stays readable", async () => {
         const { leader, missing } = registry.status();
         expect(missing.length).toBeGreaterThan(0);
         const lost = { name: "AppError", kind: "quorum_lost", facts: { leader, missing } };
@@ -135,14 +135,14 @@ export function registrySuite(name: string, make: () => Promise<RegistryHarness>
         expect(zones()).toEqual(["before"]);
       });
 
-      test("the status says so", () => {
+      test("the status reports no quorum and no leader", () => {
         expect(registry.status()).toMatchObject({ quorum: false, leader: null, halted: null });
         expect(registry.status().role).not.toBe("leader");
         expect(registry.status().ageMs).not.toBe(0);
       });
     });
 
-    test("with a quorum, the status names the leader among the voters and misses nobody", () => {
+    test("with a quorum, the status names a voter as leader and no missing members", () => {
       const { leader, config, quorum, missing, halted, commit, applied, ageMs } = registry.status();
       expect(config.voters).toContain(leader);
       expect({ quorum, missing, halted }).toEqual({ quorum: true, missing: [], halted: null });
@@ -150,21 +150,21 @@ export function registrySuite(name: string, make: () => Promise<RegistryHarness>
       expect(ageMs).not.toBeNull();
     });
 
-    describe("waiting", () => {
-      test("a read barrier gives an index that covers what was acknowledged before and is applied here", async () => {
+    describe("waiting for an index", () => {
+      test("a read barrier returns a locally applied index that covers earlier writes", async () => {
         const { index } = await zone("a");
         const barrier = await harness.wait(registry.readBarrier(SOON));
         expect(barrier).toBeGreaterThanOrEqual(index);
         expect(registry.state.index).toBeGreaterThanOrEqual(barrier);
       });
 
-      test("for an index that is applied, there is nothing to wait for", async () => {
+      test("resolves immediately if the index is already applied", async () => {
         const { index } = registry.state;
         expect(await registry.waitForIndex(index, { timeoutMs: 0 })).toBe(index);
         expect(await registry.waitForIndex(0, { timeoutMs: 0 })).toBe(index);
       });
 
-      test("for an index that comes in time, until it is applied", async () => {
+      test("resolves once the index is applied", async () => {
         const wanted = registry.state.index + 2;
         let got: number | null = null;
         const waiting = registry.waitForIndex(wanted, SOON).then((index) => (got = index));
@@ -174,7 +174,7 @@ export function registrySuite(name: string, make: () => Promise<RegistryHarness>
         expect(await harness.wait(waiting)).toBe(wanted);
       });
 
-      test("for one that does not come, until the time is up; both numbers are told", async () => {
+      test("times out with the current and the requested index", async () => {
         const { index } = registry.state;
         const waiting = registry.waitForIndex(index + 10, { timeoutMs: 300 });
         await expect(harness.wait(waiting)).rejects.toMatchObject({
@@ -184,7 +184,7 @@ export function registrySuite(name: string, make: () => Promise<RegistryHarness>
         });
       });
 
-      test("is bounded; a caller that gives up gets its own reason and makes room", async () => {
+      test("limits the number of waiters and frees the slots of aborted ones", async () => {
         const stop = new AbortController();
         const reason = new Error("the caller hung up");
         const options = { timeoutMs: 60_000, signal: stop.signal };
@@ -198,7 +198,7 @@ export function registrySuite(name: string, make: () => Promise<RegistryHarness>
         await expect(harness.wait(more())).rejects.toMatchObject({ kind: "index_not_reached" });
       });
 
-      test("a signal that was given before ends both kinds at once", async () => {
+      test("an already aborted signal rejects read barriers and index waits", async () => {
         const reason = new Error("the caller hung up");
         const options = { ...SOON, signal: AbortSignal.abort(reason) };
         await expect(registry.readBarrier(options)).rejects.toBe(reason);
@@ -207,7 +207,7 @@ export function registrySuite(name: string, make: () => Promise<RegistryHarness>
     });
 
     describe("listeners", () => {
-      test("hear of each change once, before its writer does, when the state has it", async () => {
+      test("receive each change once, after it is applied and before the write resolves", async () => {
         const heard: string[] = [];
         using _watch = registry.onChange((changes) => {
           for (const { topic, op, id, index } of changes) {
@@ -221,7 +221,7 @@ export function registrySuite(name: string, make: () => Promise<RegistryHarness>
         expect(heard).toEqual([`zones set 1 at ${index}, zones: a`, "answered"]);
       });
 
-      test("hear nothing of what changes nothing", async () => {
+      test("are not called for commands that change nothing", async () => {
         await zone("a", { key: "k" });
         let heard = 0;
         using _watch = registry.onChange(() => (heard += 1));
@@ -230,7 +230,7 @@ export function registrySuite(name: string, make: () => Promise<RegistryHarness>
         expect(heard).toBe(0);
       });
 
-      test("one that throws disturbs neither the writer nor the others; one that left hears no more", async () => {
+      test("one that throws affects no writer or other listener, and a disposed one is skipped", async () => {
         const heard: string[] = [];
         using _bad = registry.onChange(() => {
           throw new Error("a defect in a listener");
@@ -242,7 +242,7 @@ export function registrySuite(name: string, make: () => Promise<RegistryHarness>
         expect(heard).toEqual(["good"]);
       });
 
-      test("a snapshot in the state's place is told as such, once; only what follows it is told as changes", async () => {
+      test("receive a snapshot as one reset, and only later entries as changes", async () => {
         const resets: number[] = [];
         const changes: number[] = [];
         let goneHeard = false;
@@ -264,7 +264,7 @@ export function registrySuite(name: string, make: () => Promise<RegistryHarness>
         expect(goneHeard).toBe(false);
       });
 
-      test("who watches some topics hears of these only, and that all may have changed", async () => {
+      test("topic watchers receive only their topics and resets", async () => {
         const heard: (string | null)[] = [];
         const goneHeard: unknown[] = [];
         using _watch = registry.watch(["zones"], (changes) =>
@@ -278,7 +278,7 @@ export function registrySuite(name: string, make: () => Promise<RegistryHarness>
         expect(goneHeard).toEqual([null]);
       });
 
-      test("ordinary entries are no reset", async () => {
+      test("receive no reset for ordinary entries", async () => {
         let resets = 0;
         using _reset = registry.onReset(() => (resets += 1));
         await zone("a");
@@ -286,7 +286,7 @@ export function registrySuite(name: string, make: () => Promise<RegistryHarness>
       });
     });
 
-    test("handing over ends, whether or not there is somebody", async () => {
+    test("a leadership transfer returns whether or not there is a candidate", async () => {
       await harness.wait(registry.handOver(2000));
       expect((await zone("after")).result.ok).toBe(true);
     });

@@ -6,7 +6,7 @@ import { epochMs } from "#shared/lib/time.ts";
 
 type OpenStores = Stores & { readonly disk: StoreDisk } & AsyncDisposable;
 
-/** One disk; each `open` is a new life of an agent on it, the one before having been closed. */
+/** A disk for store tests. Each `open` simulates an agent restart, after the previous stores were closed. */
 export interface StoreHarness {
   open(): Promise<OpenStores>;
   remove(): Promise<void>;
@@ -44,7 +44,7 @@ const IDENTITY: ClusterIdentity = {
   contacts: [{ peer: "a", meshAddrs: ["/ip4/10.0.0.1/tcp/9444"] }],
 };
 
-/** What every implementation of agent/ports/store.ts must do. */
+/** Contract tests for implementations of agent/ports/store.ts. */
 export function storeSuite(name: string, make: () => Promise<StoreHarness>): void {
   describe(name, () => {
     let harness: StoreHarness;
@@ -74,7 +74,7 @@ export function storeSuite(name: string, make: () => Promise<StoreHarness>): voi
       });
 
     describe("log", () => {
-      test("a fresh one is empty", async () => {
+      test("is initially empty", async () => {
         expect(await stores.log.load()).toEqual({
           hardState: { term: 0, vote: null, commit: 0 },
           entries: [],
@@ -82,7 +82,7 @@ export function storeSuite(name: string, make: () => Promise<StoreHarness>): voi
         });
       });
 
-      test("gives back entries and hard state, of every kind and any text, after reopening", async () => {
+      test("preserves the hard state and entries of any kind and text across a reopen", async () => {
         const all: Entry[] = [
           { index: 1, term: 1, kind: "noop", data: "" },
           { index: 2, term: 1, kind: "config", data: '{"voters":["ä","\u{1F600}"]}' },
@@ -95,7 +95,7 @@ export function storeSuite(name: string, make: () => Promise<StoreHarness>): voi
         expect(loaded.hardState).toEqual({ term: 2, vote: "a", commit: 0 });
       });
 
-      test("keeps order beyond ten, a hundred and a thousand entries", async () => {
+      test("keeps numeric order for multi-digit indexes", async () => {
         await append(entries(1, 1500), { term: 1 });
         await reopen();
         const { entries: loaded } = await stores.log.load();
@@ -124,12 +124,12 @@ export function storeSuite(name: string, make: () => Promise<StoreHarness>): voi
         expect((await stores.log.load()).entries).toEqual([entry(2, 3)]);
       });
 
-      test("refuses a gap", async () => {
+      test("rejects an append that leaves a gap", async () => {
         await append(entries(1, 2), { term: 1 });
         await expect(append([entry(4)])).rejects.toThrow();
       });
 
-      test("forgets the beginning, and goes on at the end", async () => {
+      test("compaction removes the prefix and allows further appends", async () => {
         await append(entries(1, 10), { term: 1 });
         await stores.log.compact(6);
         await stores.log.compact(6);
@@ -142,7 +142,7 @@ export function storeSuite(name: string, make: () => Promise<StoreHarness>): voi
         expect((await stores.log.load()).entries).toEqual([entry(30)]);
       });
 
-      test("appends while it forgets", async () => {
+      test("accepts appends during compaction", async () => {
         await append(entries(1, 100), { term: 1 });
         await Promise.all([stores.log.compact(90), append(entries(101, 105))]);
         await append([entry(103, 2)], { truncateFrom: 103 });
@@ -150,7 +150,7 @@ export function storeSuite(name: string, make: () => Promise<StoreHarness>): voi
         expect((await stores.log.load()).entries).toEqual([...entries(91, 102), entry(103, 2)]);
       });
 
-      test("a reset leaves nothing but the hard state; the log may go on anywhere", async () => {
+      test("a reset keeps only the hard state and lets the log resume at any index", async () => {
         await append(entries(1, 10), { term: 1 });
         await stores.log.reset({ term: 4, vote: null, commit: 50 });
         await reopen();
@@ -165,11 +165,11 @@ export function storeSuite(name: string, make: () => Promise<StoreHarness>): voi
     });
 
     describe("snapshots", () => {
-      test("there is none at first", async () => {
+      test("loading returns null before the first save", async () => {
         expect(await stores.snapshots.load()).toBeNull();
       });
 
-      test.each([0, 1, 3_000_000])("gives back a body of %d bytes", async (size) => {
+      test.each([0, 1, 3_000_000])("round-trips a body of %d bytes", async (size) => {
         const body = new Uint8Array(size);
         for (let i = 0; i < size; i += 1) body[i] = (i * 7919) ^ (i >> 8);
         await stores.snapshots.save(meta(5), body);
@@ -179,7 +179,7 @@ export function storeSuite(name: string, make: () => Promise<StoreHarness>): voi
         expect(Buffer.compare(Buffer.from(loaded?.body ?? []), Buffer.from(body))).toBe(0);
       });
 
-      test("the newest counts", async () => {
+      test("loads the newest snapshot", async () => {
         for (let i = 1; i <= 12; i += 1) await stores.snapshots.save(meta(i), Buffer.from(`state ${i}`));
         await reopen();
         const loaded = await stores.snapshots.load();
@@ -188,8 +188,8 @@ export function storeSuite(name: string, make: () => Promise<StoreHarness>): voi
       });
     });
 
-    describe("the disk under them", () => {
-      test("takes probes, has room, and holds what was written", async () => {
+    describe("disk", () => {
+      test("passes probes and scrubs, and reports free space", async () => {
         await append(entries(1, 2000), { term: 1 });
         await stores.snapshots.save(
           meta(5),
@@ -209,7 +209,7 @@ export function storeSuite(name: string, make: () => Promise<StoreHarness>): voi
         expect(stores.disk.failure).toBeNull();
       });
 
-      test("opened anew, it has all that was written, and takes more", async () => {
+      test("keeps its data and accepts writes after a reopen", async () => {
         const { starts } = await stores.identity.host();
         await append(entries(1, 5), { term: 1 });
         await stores.snapshots.save(meta(2), Buffer.from("state"));
@@ -218,14 +218,14 @@ export function storeSuite(name: string, make: () => Promise<StoreHarness>): voi
         await append([entry(4, 2)], { truncateFrom: 4, term: 2 });
         expect((await stores.log.load()).entries).toEqual([...entries(1, 3), entry(4, 2)]);
         expect((await stores.snapshots.load())?.meta.index).toBe(2);
-        expect((await stores.identity.host()).starts).toBe(starts); // The same life of the agent.
+        expect((await stores.identity.host()).starts).toBe(starts); // A reopen is not an agent start.
         expect(await stores.disk.scrub()).toBeNull();
         await stores.disk.probe();
       });
     });
 
     describe("identity and bootstrap", () => {
-      test("the uuid stays, the starts are counted once per life", async () => {
+      test("keeps the host uuid and counts each agent start once", async () => {
         const first = await stores.identity.host();
         expect(first.starts).toBe(1);
         expect(await stores.identity.host()).toEqual(first);
@@ -233,7 +233,7 @@ export function storeSuite(name: string, make: () => Promise<StoreHarness>): voi
         expect(await stores.identity.host()).toEqual({ uuid: first.uuid, starts: 2 });
       });
 
-      test("whose store it is stays, whether or not the start was counted before", async () => {
+      test("persists the peer id independently of the start counter", async () => {
         expect(await stores.identity.peer()).toBeNull();
         await stores.identity.savePeer("p");
         expect(await stores.identity.host()).toMatchObject({ starts: 1 });
@@ -248,14 +248,14 @@ export function storeSuite(name: string, make: () => Promise<StoreHarness>): voi
         expect(await stores.identity.peer()).toBe("q");
       });
 
-      test("the cluster's identity", async () => {
+      test("persists the cluster identity", async () => {
         expect(await stores.identity.cluster()).toBeNull();
         await stores.identity.saveCluster(IDENTITY);
         await reopen();
         expect(await stores.identity.cluster()).toEqual(IDENTITY);
       });
 
-      test("the bootstrap state", async () => {
+      test("persists every bootstrap state", async () => {
         expect(await stores.bootstrap.load()).toEqual({ name: "idle" });
         const at = { startedAt: epochMs(1000), endedAt: epochMs(2000) };
         const steps = [
@@ -292,14 +292,14 @@ export function storeSuite(name: string, make: () => Promise<StoreHarness>): voi
         }
       });
 
-      test("leaving a cluster removes what belongs to it, and nothing else", async () => {
+      test("leaving a cluster removes only the cluster's data", async () => {
         const host = await stores.identity.host();
         await stores.bootstrap.save({ name: "idle", reason: "left" });
         await stores.identity.saveCluster(IDENTITY);
         await append(entries(1, 3), { term: 1 });
         await stores.snapshots.save(meta(2), Buffer.from("state"));
         await stores.forgetCluster();
-        await append([entry(9)]); // Another cluster's log may begin anywhere.
+        await append([entry(9)]); // A new cluster's log may start at any index.
         await stores.forgetCluster();
         await reopen();
         expect((await stores.log.load()).entries).toEqual([]);
@@ -337,7 +337,7 @@ export function storeSuite(name: string, make: () => Promise<StoreHarness>): voi
         snapshot: { meta: recovered.meta, body: Buffer.from(recovered.body).toString() },
       });
 
-      test("puts one state in the place of everything; who this host is stays, and the log goes on after it", async () => {
+      test("replaces all cluster data, keeps the host identity and continues the log", async () => {
         await former();
         const host = await stores.identity.host();
         await stores.recover(RECOVERED);
@@ -355,7 +355,7 @@ export function storeSuite(name: string, make: () => Promise<StoreHarness>): voi
         for (let i = 0; i < 5; i += 1) expect(await stores.disk.scrub()).toBeNull();
       });
 
-      test("comes before anything was read, on a fresh disk, and more than once", async () => {
+      test("works on a fresh disk, before any read, and repeatedly", async () => {
         await stores.recover(RECOVERED);
         expect(await shown()).toEqual(asRecovered(RECOVERED));
         await append(entries(1001, 1010, 9), { term: 9 });
@@ -369,10 +369,10 @@ export function storeSuite(name: string, make: () => Promise<StoreHarness>): voi
         expect(await stores.held()).toBeNull();
       });
 
-      test("what is held is read whole beside whatever is written, and nothing is changed by it", async () => {
+      test("reads of the stored state are consistent under concurrent writes and change nothing", async () => {
         expect(await stores.held()).toBeNull();
         await append(entries(1, 3), { term: 1 });
-        expect(await stores.held()).toBeNull(); // It is no cluster's.
+        expect(await stores.held()).toBeNull(); // No cluster identity is saved yet.
         await stores.identity.saveCluster(IDENTITY);
         const looks: Promise<void>[] = [];
         const look = async (atLeast: number): Promise<void> => {

@@ -3,11 +3,11 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import type { PeerAddresses, StrangerChannel, StrangerTransport, Wire } from "#agent/ports/transport.ts";
 
 export interface StrangersHarness extends AsyncDisposable {
-  /** Who asks, and whom: two agents that are not members of anything. */
+  /** The joiner connects to the sponsor. Neither agent is a member of a cluster. */
   readonly joiner: StrangerTransport & { readonly self: string };
   readonly sponsor: StrangerTransport & { readonly self: string };
   readonly sponsorAt: PeerAddresses;
-  /** Where nobody is. */
+  /** A peer address at which no agent listens. */
   readonly nobody: PeerAddresses;
 }
 
@@ -15,8 +15,8 @@ const SOON = { timeoutMs: 5000 } as const;
 const unreachable = (peer: string) => ({ name: "AppError", kind: "peer_unreachable", facts: { peer } });
 
 /**
- * What every implementation of StrangerTransport (agent/ports/transport.ts) must do. Who asks speaks first, as in the join
- * protocol: a handler that is done before it has heard anything may leave the asker with no channel at all.
+ * Contract tests for implementations of `StrangerTransport` (agent/ports/transport.ts). As in the join protocol, the
+ * joiner sends first: if the handler returns before receiving anything, the channel may never open.
  */
 export function strangersSuite(name: string, make: () => Promise<StrangersHarness>): void {
   describe(name, () => {
@@ -34,7 +34,7 @@ export function strangersSuite(name: string, make: () => Promise<StrangersHarnes
 
     const open = (): Promise<StrangerChannel> => harness.joiner.openJoin(harness.sponsorAt, over.signal);
 
-    test("both sides know who the other is, and talk to and fro until the handler is done", async () => {
+    test("both sides identify each other and exchange messages until the handler returns", async () => {
       const { joiner, sponsor } = harness;
       const asked: string[] = [];
       sponsor.onJoin(async (channel) => {
@@ -51,7 +51,7 @@ export function strangersSuite(name: string, make: () => Promise<StrangersHarnes
       await expect(channel.receive(SOON)).rejects.toMatchObject(unreachable(sponsor.self));
     });
 
-    test("messages arrive in the order in which they were sent, the last ones also after the end", async () => {
+    test("delivers messages in order, even after the sender has closed", async () => {
       harness.sponsor.onJoin(async (channel) => {
         await channel.receive(SOON);
         for (let n = 0; n < 5; n += 1) await channel.send(n);
@@ -62,7 +62,7 @@ export function strangersSuite(name: string, make: () => Promise<StrangersHarnes
       await expect(channel.receive(SOON)).rejects.toMatchObject({ kind: "peer_unreachable" });
     });
 
-    test("what arrives shares nothing with what was sent", async () => {
+    test("delivers a copy of the sent message", async () => {
       const sent = { list: ["as it was sent"] };
       harness.sponsor.onJoin(async (channel) => {
         await channel.receive(SOON);
@@ -74,7 +74,7 @@ export function strangersSuite(name: string, make: () => Promise<StrangersHarnes
       expect(await channel.receive(SOON)).toEqual({ list: ["as it was sent"] });
     });
 
-    test("silence ends at the deadline, or when the caller gives up; the channel is still good", async () => {
+    test("a receive that times out or is aborted leaves the channel usable", async () => {
       const { sponsor } = harness;
       const speak = Promise.withResolvers<void>();
       sponsor.onJoin(async (channel) => {
@@ -103,7 +103,7 @@ export function strangersSuite(name: string, make: () => Promise<StrangersHarnes
       await expect(channel.receive(SOON)).rejects.toMatchObject({ kind: "peer_unreachable" });
     });
 
-    test("a joiner that hangs up is noticed by the handler, and nothing can be sent any more", async () => {
+    test("closing the channel fails the handler's receive and later sends", async () => {
       const { joiner, sponsor } = harness;
       const ended = Promise.withResolvers<unknown>();
       sponsor.onJoin(async (channel) => {
@@ -115,7 +115,7 @@ export function strangersSuite(name: string, make: () => Promise<StrangersHarnes
       await expect(channel.send("too late")).rejects.toMatchObject(unreachable(sponsor.self));
     });
 
-    test("two conversations are apart", async () => {
+    test("two channels are independent", async () => {
       harness.sponsor.onJoin(async (channel) => channel.send(await channel.receive(SOON)));
       await using one = await open();
       await using two = await open();
@@ -124,7 +124,7 @@ export function strangersSuite(name: string, make: () => Promise<StrangersHarnes
       expect(await Promise.all([one.receive(SOON), two.receive(SOON)])).toEqual(["one", "two"]);
     });
 
-    test("so are those that begin at the same moment, and the end of one is not the end of another", async () => {
+    test("channels opened concurrently close independently", async () => {
       harness.sponsor.onJoin(async (channel) => channel.send(await channel.receive(SOON)));
       const numbers = [0, 1, 2, 3, 4];
       const channels = await Promise.all(numbers.map(() => open()));
@@ -137,7 +137,7 @@ export function strangersSuite(name: string, make: () => Promise<StrangersHarnes
       expect(told).toEqual(numbers);
     });
 
-    test("nobody there, or a caller that has given up: not reachable", async () => {
+    test("opening fails with peer_unreachable for an absent peer or an aborted signal", async () => {
       const { joiner, sponsor, nobody, sponsorAt } = harness;
       sponsor.onJoin(async () => undefined);
       await expect(joiner.openJoin(nobody, over.signal)).rejects.toMatchObject(unreachable(nobody.peer));
@@ -146,7 +146,7 @@ export function strangersSuite(name: string, make: () => Promise<StrangersHarnes
       );
     });
 
-    test("an agent tells where it listens", () => {
+    test("reports its listen addresses", () => {
       expect(harness.sponsor.listenAddrs().length).toBeGreaterThan(0);
     });
   });

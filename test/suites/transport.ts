@@ -7,14 +7,14 @@ import type { MemberId } from "#shared/lib/ids.ts";
 /** Three members of one cluster, all connected to each other. */
 export interface TransportHarness extends AsyncDisposable {
   readonly nodes: readonly [Transport, Transport, Transport];
-  /** The third one is gone at once, without a word, as by kill -9. */
+  /** Stops the third member abruptly, like `kill -9`. */
   kill(): Promise<void>;
 }
 
 const STRANGER = "12D3KooWAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 const SOON = { timeoutMs: 10_000 } as const;
 
-/** What every implementation of Transport must do. */
+/** Contract tests for implementations of `Transport`. */
 export function transportSuite(name: string, make: () => Promise<TransportHarness>): void {
   describe(name, () => {
     let harness: TransportHarness;
@@ -32,7 +32,7 @@ export function transportSuite(name: string, make: () => Promise<TransportHarnes
     const three = (): readonly [Transport, Transport, Transport] =>
       [a, b, c] as [Transport, Transport, Transport];
 
-    test("everyone sees the two others as connected", () => {
+    test("each member sees the other two as connected", () => {
       const ids = three().map(({ self }) => self);
       for (const node of three()) {
         expect(node.connected().toSorted()).toEqual(ids.filter((id) => id !== node.self).toSorted());
@@ -55,7 +55,7 @@ export function transportSuite(name: string, make: () => Promise<TransportHarnes
       }
     });
 
-    test("a member that is there answers; one that is gone does not, nor does a stranger", async () => {
+    test("a probe succeeds for a live member and fails for a dead one or a non-member", async () => {
       const [from, to, third] = three();
       await expect(from.answers(to.self)).resolves.toBe(true);
       await expect(from.answers(STRANGER)).resolves.toBe(false);
@@ -63,19 +63,19 @@ export function transportSuite(name: string, make: () => Promise<TransportHarnes
       await expect(from.answers(third.self)).resolves.toBe(false);
     });
 
-    test("a message to nobody is dropped and says so", () => {
+    test("sending to a non-member returns false", () => {
       const [from] = three();
       expect(from.send(STRANGER, "control", "any", null)).toBe(false);
     });
 
-    test("a message that nobody handles does no harm", async () => {
+    test("ignores a message that has no handler", async () => {
       const [from, to] = three();
       to.onRequest("echo", async (_from, body) => body);
       expect(from.send(to.self, "control", "unknown", 1)).toBe(true);
       await expect(from.request(to.self, "control", "echo", 2, SOON)).resolves.toBe(2);
     });
 
-    test("many requests at once, both ways, each get their own answer", async () => {
+    test("matches responses to concurrent requests in both directions", async () => {
       const [one, two] = three();
       for (const node of [one, two]) {
         node.onRequest("echo", async (from, body) => ({ from, body, at: node.self }));
@@ -95,7 +95,7 @@ export function transportSuite(name: string, make: () => Promise<TransportHarnes
       );
     });
 
-    test("an AppError crosses the wire as itself, anything else as an internal error that leaks nothing", async () => {
+    test("propagates an AppError and masks any other error as internal_error", async () => {
       const [from, to] = three();
       const facts = { leader: "m1", missing: ["m2", "m3"] };
       to.onRequest("refuse", () => Promise.reject(new AppError("quorum_lost", facts)));
@@ -113,13 +113,13 @@ export function transportSuite(name: string, make: () => Promise<TransportHarnes
       expect(refused).toMatchObject({ kind: "peer_refused" });
     });
 
-    test("a request to nobody is certainly not sent", async () => {
+    test("a request to a non-member fails with peer_unreachable", async () => {
       const [from] = three();
       const failed = await failure(from.request(STRANGER, "control", "any", null, SOON));
       expect(failed).toMatchObject({ kind: "peer_unreachable", facts: { peer: STRANGER } });
     });
 
-    test("a request without an answer ends at its deadline, and may have been sent", async () => {
+    test("a request without a response fails with peer_timeout", async () => {
       const [from, to] = three();
       const asked = Promise.withResolvers<void>();
       to.onRequest("never", () => {
@@ -131,7 +131,7 @@ export function transportSuite(name: string, make: () => Promise<TransportHarnes
       expect(await pending).toMatchObject({ kind: "peer_timeout", facts: { peer: to.self } });
     });
 
-    test("a caller that gives up gets its own reason, and the handler hears of it", async () => {
+    test("aborting a request rejects with the reason and aborts the handler", async () => {
       const [from, to] = three();
       const asked = Promise.withResolvers<void>();
       const heard = Promise.withResolvers<void>();
@@ -153,7 +153,7 @@ export function transportSuite(name: string, make: () => Promise<TransportHarnes
       expect(await failure(late)).toBe(reason);
     });
 
-    test("a handler that has answered hears no more of its caller", async () => {
+    test("does not abort a handler that has responded", async () => {
       const [from, to] = three();
       const signals: AbortSignal[] = [];
       to.onRequest("prompt", async (_from, body, signal) => {
@@ -164,7 +164,7 @@ export function transportSuite(name: string, make: () => Promise<TransportHarnes
       expect(signals.map(({ aborted }) => aborted)).toEqual([false, false]);
     });
 
-    test("two handlers for one name are a defect", () => {
+    test("registering two handlers for one name throws", () => {
       const [node] = three();
       node.onMessage("topic", () => undefined);
       node.onRequest("method", async () => null);
@@ -172,12 +172,12 @@ export function transportSuite(name: string, make: () => Promise<TransportHarnes
       expect(() => node.onRequest("method", async () => null)).toThrow("method");
     });
 
-    describe("a cluster that was recovered by one of its members", () => {
+    describe("after one member recovers the cluster", () => {
       const FORMER = { clusterId: "c", incarnation: 1 };
       const NOW = { clusterId: "c", incarnation: 2, lineage: "x" };
       const APART = { ...NOW, lineage: "y" };
 
-      /** Resolves when the node sees exactly these as connected. */
+      /** Resolves when the node is connected to exactly the given peers. */
       const sees = async (node: Transport, others: readonly Transport[]): Promise<void> => {
         const wanted = others
           .map(({ self }) => self)
@@ -210,7 +210,7 @@ export function transportSuite(name: string, make: () => Promise<TransportHarnes
         await Promise.all([sees(one, [two, three_]), sees(two, [one, three_]), sees(three_, [one, two])]);
       };
 
-      test("is told to the members of the former incarnation, and lets none of them in", async () => {
+      test("notifies and rejects members of the previous incarnation", async () => {
         await settle();
         const [one, two, saved] = three();
         const told = [heard(one, "outlived"), heard(two, "outlived")];
@@ -218,7 +218,7 @@ export function transportSuite(name: string, make: () => Promise<TransportHarnes
         const got: Wire[] = [];
         saved.onMessage("word", (_from, body) => void got.push(body));
         expect(one.send(saved.self, "control", "word", "of the former")).toBe(true);
-        saved.setCluster(NOW); // Before it can have come.
+        saved.setCluster(NOW); // The message is still in flight.
         const event = { type: "outlived", peer: saved.self, incarnation: 2 };
         expect(await Promise.all(told)).toEqual([event, event]);
         expect(saved.connected()).toEqual([]);
@@ -233,7 +233,7 @@ export function transportSuite(name: string, make: () => Promise<TransportHarnes
         expect(calm.filter(({ type }) => type === "outlived")).toEqual([]);
       });
 
-      test("and once more apart from it, is another cluster to it, which outlives nobody", async () => {
+      test("two independent recoveries form separate clusters, neither superseding the other", async () => {
         await settle();
         const [one, two, three_] = three();
         const events = [watch(one), watch(two)];
@@ -254,7 +254,7 @@ export function transportSuite(name: string, make: () => Promise<TransportHarnes
       });
     });
 
-    test("a peer that dies is told of once, and takes its pending requests with it", async () => {
+    test("a dead peer is reported once and its pending requests fail", async () => {
       const [from, , to] = three();
       const asked = Promise.withResolvers<void>();
       to.onRequest("never", () => {

@@ -10,58 +10,61 @@ import { freePorts } from "#test/support/free-port.ts";
 import { call, type Answer, type Call } from "#test/support/http.ts";
 import { OwnNet } from "#test/support/own-net.ts";
 
-/** What is started where a fleet names no other program: the installed agent, if the tests have made it (installed.ts). */
+/** Default entry point of test agents: the bundle if the test setup built one (installed.ts), else the sources. */
 export const MAIN =
   process.env["MUSTER_TEST_MAIN"] ?? new URL("../../agent/main.ts", import.meta.url).pathname;
 
-/** The `muster` command that goes with it. */
+/** The `muster` CLI that belongs to `MAIN`. */
 export const MUSTER = join(dirname(MAIN), "muster.js");
 
-/** The slow facts of this machine: each new agent would spend a third of its start on finding the same. */
+/** File with this machine's cached hardware facts. Collecting them takes a third of an agent's startup. */
 const HARDWARE = process.env["MUSTER_TEST_HARDWARE"];
 
 export const ADMIN = { username: "admin@example.com", password: "correct horse battery" } as const;
 export const AUTH = `${ADMIN.username}:${ADMIN.password}`;
 
-/** Not the variables of the tests themselves: an agent refuses a MUSTER_ variable that it does not know. */
+/** The environment without the tests' own `MUSTER_` variables, which an agent would reject as unknown. */
 const inherited = Object.fromEntries(
   Object.entries(process.env).filter(([name]) => !name.startsWith("MUSTER_")),
 );
 
-/** For the environment of what is started again and again: it takes the code that was compiled before, as under its unit. */
+/** Environment that lets repeatedly started processes reuse Node's compile cache, as under systemd. */
 export const COMPILED = { NODE_COMPILE_CACHE: process.env["MUSTER_TEST_COMPILED"] };
 
-/** For the environment of an agent: a clock of its own, that far ahead; SIGUSR2 makes it believe that a minute has passed. */
+/** Returns environment variables that set an agent's clock `aheadMs` ahead. SIGUSR2 advances it by a minute. */
 export function otherClock(aheadMs = 0): Record<string, string> {
   const { href } = new URL("other-clock.ts", import.meta.url);
   return { NODE_OPTIONS: `--import=${href}`, CLOCK_AHEAD_MS: String(aheadMs) };
 }
 
-/** Pieces of output kept of one agent: all of a test, the end of a long benchmark. */
+/** Output chunks retained per agent: enough for a whole test, or the end of a long benchmark. */
 const OUTPUT_CHUNKS_MAX = 20_000;
 
-/** How long a test waits for something that must come; generous, for a loaded machine. Reaching it is a failure. */
+/** Timeout after which a wait fails the test. Generous, to allow for a loaded machine. */
 const WAIT_MS = 60_000;
 
-/** Between two looks: the longer it has waited the longer, as looks take the cores from what is waited for. */
+/** Returns the polling interval, which grows over time because polling takes CPU from the agents. */
 const pauseMsAfter = (waitedMs: number): number => Math.min(20 + waitedMs / 8, 250);
 
-/** One agent as an operator runs it: its own process, data directory and address. */
+/** A real agent with its own process, data directory and address. */
 export class AgentProcess {
   readonly name: string;
-  /** Where it listens from its next start on. */
+  /** The listen address. A change takes effect at the next start. */
   address: string;
   readonly dir: string;
   readonly apiPort: number;
   readonly meshPort: number;
-  /** Environment variables the process gets beside the test's own. */
+  /** Environment variables added to those inherited from the test. */
   readonly env: Record<string, string>;
-  /** Set for an agent whose addresses the test cannot reach: how its process is launched there. It is called on its unix socket. */
+  /**
+   * Command prefix that launches the agent on a network the test cannot reach. If set, requests use the agent's Unix
+   * socket.
+   */
   readonly #elsewhere: readonly string[] | null;
-  /** The program: the file that is started from its next start on. */
+  /** The agent's entry point. A change takes effect at the next start. */
   main: string;
   #child: ChildProcess | null = null;
-  /** Resolves when the process has ended and its last words are here. */
+  /** Resolves when the process has exited and all its output has been read. */
   #closed: Promise<unknown> = Promise.resolve();
   readonly #output: string[] = [];
   readonly #lineListeners = new Set<(line: string) => void>();
@@ -109,23 +112,23 @@ export class AgentProcess {
     return this.#child !== null && this.#child.exitCode === null && this.#child.signalCode === null;
   }
 
-  /** Of its last life; null while it runs, and when a signal ended it. */
+  /** Exit code of the last run. Null while the agent is running or if a signal killed it. */
   get exitCode(): number | null {
     return this.#child?.exitCode ?? null;
   }
 
-  /** Everything it has printed so far, of all its lives. A line comes later than the answer that it tells of: see `untilSaid`. */
+  /** The agent's output across all restarts. A log line can lag the API response, so wait with `untilLogged`. */
   get output(): string {
     return this.#output.join("");
   }
 
-  /** Calls back with each line of output from now on, as soon as it is there. */
+  /** Calls the listener for each new line of output. */
   onLine(listener: (line: string) => void): Disposable {
     this.#lineListeners.add(listener);
     return { [Symbol.dispose]: () => this.#lineListeners.delete(listener) };
   }
 
-  /** Starts the process and waits until its API answers. */
+  /** Starts the process and waits until its API responds. */
   async start(): Promise<void> {
     await this.launch();
     await this.until("its API answers", async () => {
@@ -137,7 +140,7 @@ export class AgentProcess {
     });
   }
 
-  /** Starts the process. */
+  /** Starts the process without waiting for its API. */
   async launch(): Promise<void> {
     const flags = [
       ["--config", "/dev/null"],
@@ -174,7 +177,7 @@ export class AgentProcess {
     this.#closed = once(child, "close");
   }
 
-  /** Sends a signal and waits for the process to end; answers with its exit code (null when killed by the signal). */
+  /** Sends a signal and waits for the exit. Returns the exit code, or null if the signal killed the process. */
   async stop(signal: NodeJS.Signals = "SIGTERM"): Promise<number | null> {
     const child = this.#child;
     if (child === null || !this.running) return null;
@@ -262,14 +265,14 @@ export class AgentProcess {
 }
 
 interface FleetOptions {
-  /** The agent's program; the sources' when left out. */
+  /** The agents' entry point. Defaults to `MAIN`. */
   readonly main?: string;
   readonly env?: Readonly<Record<string, string>>;
-  /** As of an agent. */
+  /** Command prefix that launches the agents on a network the test cannot reach. */
   readonly elsewhere?: readonly string[];
 }
 
-/** Resolves once the job that an agent has answered with has succeeded. */
+/** Waits until the job named in a 202 response has succeeded. */
 export async function untilDone(agent: AgentProcess, answer: Answer): Promise<void> {
   expectStatus(answer, 202);
   await agent.until("the job has ended", async () => {
@@ -279,11 +282,11 @@ export async function untilDone(agent: AgentProcess, answer: Answer): Promise<vo
   });
 }
 
-/** A set of agents with a folder and addresses of their own; all are killed and removed at the end. */
+/** A group of agents with their own directory and addresses. Disposal kills them and deletes their data. */
 export class TestFleet implements AsyncDisposable {
   readonly agents: AgentProcess[] = [];
   readonly root: string;
-  /** Its first agent is at the first address, and so on. */
+  /** The fleet's address range. The nth agent gets the nth address. */
   readonly net: OwnNet;
   readonly #options: FleetOptions;
   #next = 1;
@@ -316,7 +319,7 @@ export class TestFleet implements AsyncDisposable {
     return agent;
   }
 
-  /** That many agents, started, bootstrapped into one cluster through the public API; returns once all are voters or learners. */
+  /** Starts `size` agents and forms a cluster through the public API. Returns once all are voters or learners. */
   async formed(size: number): Promise<AgentProcess[]> {
     const agents = await Promise.all(Array.from({ length: size }, () => this.add()));
     await Promise.all(agents.map((agent) => agent.start()));
@@ -332,7 +335,7 @@ export class TestFleet implements AsyncDisposable {
   }
 }
 
-/** Ends what agents have left running, as databases go on without them: all processes that work below this folder. */
+/** Kills every process whose working directory is under `root`, such as databases that outlive their agent. */
 async function endAllIn(root: string): Promise<void> {
   const pids = (await readdir("/proc")).filter((name) => /^\d+$/.test(name)).map(Number);
   for (const pid of pids) {
@@ -341,13 +344,13 @@ async function endAllIn(root: string): Promise<void> {
     try {
       process.kill(pid, "SIGKILL");
     } catch (error) {
-      // It has ended by itself.
+      // ESRCH means that the process has already exited.
       if (errorCode(error) !== "ESRCH") throw error;
     }
   }
 }
 
-/** Makes one cluster of running agents through the public API; returns once all are voters or learners. */
+/** Forms a cluster of running agents through the public API. Returns once all are voters or learners. */
 export async function formCluster(agents: readonly AgentProcess[]): Promise<void> {
   const [first, ...others] = agents as [AgentProcess, ...AgentProcess[]];
   expectStatus(await first.create(), 200);
@@ -358,15 +361,15 @@ export async function formCluster(agents: readonly AgentProcess[]): Promise<void
   await untilVoters(agents, voters);
 }
 
-/** Until each shows the certificate that its cluster has issued, and has that in its file with the authority's. */
+/** Waits until every agent serves its cluster-issued certificate and has saved it with the CA's. */
 export async function untilCertified(agents: readonly AgentProcess[]): Promise<void> {
   for (const agent of agents)
     await agent.until("it has its certificate", async () =>
-      agent.output.includes("the api serves another certificate"),
+      agent.output.includes("api certificate replaced"),
     );
 }
 
-/** Waits until every agent sees that many voters and all agree on who leads. */
+/** Waits until every agent sees a leader and the given number of voters. */
 export async function untilVoters(agents: readonly AgentProcess[], voters: number): Promise<void> {
   for (const agent of agents) {
     await agent.until(`sees ${voters} voters and a leader`, async () => {
@@ -378,7 +381,7 @@ export async function untilVoters(agents: readonly AgentProcess[], voters: numbe
   }
 }
 
-/** The agent that leads now, as seen from one of them. */
+/** Returns the current leader as seen by `observer`. */
 export async function leaderOf(agents: readonly AgentProcess[], asked = agents[0]): Promise<AgentProcess> {
   let leader: AgentProcess | undefined;
   if (asked === undefined) throw new Error("nobody to ask");

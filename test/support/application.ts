@@ -1,4 +1,4 @@
 import type { Login } from "#agent/databases/engines/engine.ts";
 
-/** As whom a test writes and reads in a database. */
+/** The database login that tests read and write with. */
 export const APPLICATION: Login = { name: "shop", password: "kept-by-the-shop" };

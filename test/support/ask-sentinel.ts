@@ -1,7 +1,7 @@
 import { once } from "node:events";
 import { connect } from "node:net";
 
-/** What a Sentinel says to one plain line, as HAProxy and people send it. */
+/** Sends an inline command to a Sentinel, as HAProxy does, and returns the raw reply. */
 export async function askSentinel(host: string, line: string, port = 26_379): Promise<string> {
   const socket = connect({ host, port });
   await once(socket, "connect");
@@ -14,7 +14,7 @@ export async function askSentinel(host: string, line: string, port = 26_379): Pr
   return answer.replace(/\+OK\r\n$/, "");
 }
 
-/** `HOST:PORT` of who takes writes; null: that set is not known there. */
+/** Returns the primary's `HOST:PORT`, or null if the Sentinel has no such replica set. */
 export async function masterBySentinel(host: string, name: string): Promise<string | null> {
   const found = /^\*2\r\n\$\d+\r\n(.+)\r\n\$\d+\r\n(\d+)\r\n$/.exec(
     await askSentinel(host, `SENTINEL get-master-addr-by-name ${name}`),

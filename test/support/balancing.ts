@@ -1,7 +1,7 @@
 import { balancingOf } from "#shared/elastic/balancing.ts";
 import { policyFault, policyType, propertiesOf } from "#shared/elastic/specs.ts";
 
-/** What a load-balancing policy with these properties means, or what is wrong with it. */
+/** Parses the properties of a load-balancing policy. Returns the settings and any validation error. */
 export function readBalancing(properties: object) {
   const type = policyType("senlin.policy.loadbalance-1.3");
   if (type === undefined) throw new Error("no such type");
@@ -9,7 +9,7 @@ export function readBalancing(properties: object) {
   return { fault: policyFault(type, said), balancing: balancingOf(said) };
 }
 
-/** The properties of one that keeps a visitor at a node. */
+/** Returns the properties of a load-balancing policy with sticky sessions. */
 export const cookie = (type: string, cookie_name?: string) => ({
   pool: { session_persistence: { type, ...(cookie_name === undefined ? {} : { cookie_name }) } },
 });

@@ -7,10 +7,10 @@ import { expect } from "vitest";
 
 import { firstProgram } from "#agent/programs/find.ts";
 
-/** Null: this machine has none. */
+/** Path of Chromium, or null if it is not installed. */
 export const CHROMIUM = (await firstProgram(["chromium", "chromium-browser"]))?.path ?? null;
 
-/** A folder: every page is looked at in all its forms, and a picture of each is put there. */
+/** If set, the directory that receives screenshots of every page in several viewports. */
 const SCREENSHOTS = process.env["MUSTER_TEST_SCREENSHOTS"];
 
 const FORMS = {
@@ -24,10 +24,10 @@ const FORMS = {
 type Form = keyof typeof FORMS;
 const PICTURED: readonly Form[] = ["light", "dark-360", "dark", "light-2560"];
 
-/** More stops than any page has. */
+/** Upper bound on the number of tab stops in a page. */
 const TABS_MAX = 80;
 
-/** Good news goes away by itself, maybe before a slow test has looked. */
+/** Records notices, because a success notice may disappear before a slow test reads it. */
 const KEEP_NOTICES = `
   window.notices = [];
   new MutationObserver((changes) => {
@@ -35,9 +35,9 @@ const KEEP_NOTICES = `
       if (node.matches?.(".notice:not(.busy)")) notices.push(node.textContent);
   }).observe(document, { childList: true, subtree: true });`;
 
-/** Chromium, and what its pages have done wrong. */
+/** A Chromium instance that collects its pages' errors. */
 export class TestBrowser implements AsyncDisposable {
-  /** Errors of scripts, what the Content-Security-Policy has refused, and requests to others than the page's own agent. */
+  /** Script errors, Content-Security-Policy violations and cross-origin requests. */
   readonly faults: string[] = [];
   readonly #browser: Browser;
 
@@ -50,7 +50,7 @@ export class TestBrowser implements AsyncDisposable {
     return new TestBrowser(await chromium.launch({ executablePath: CHROMIUM ?? "", args }));
   }
 
-  /** As somebody who has never been there. */
+  /** Opens the URL in a fresh browser context, as a first-time visitor. */
   async open(url: string): Promise<Page> {
     const context = await this.#browser.newContext({
       ignoreHTTPSErrors: true,
@@ -61,7 +61,7 @@ export class TestBrowser implements AsyncDisposable {
     return this.openIn(context, url);
   }
 
-  /** In another tab of somebody who is there already. */
+  /** Opens the URL in a new tab of an existing browser context. */
   async openIn(context: BrowserContext, url: string): Promise<Page> {
     const page = await context.newPage();
     page.setDefaultTimeout(60_000);
@@ -83,7 +83,7 @@ export class TestBrowser implements AsyncDisposable {
   }
 }
 
-/** Waits for what the page says of how an action has ended, and takes that out of the way. */
+/** Waits for the notice that reports an action's outcome, dismisses it and returns its text. */
 export async function nextNotice(page: Page): Promise<string> {
   await page.waitForFunction(() => (globalThis as unknown as Window).notices.length > 0);
   return page.evaluate(
@@ -97,10 +97,10 @@ export const press = (within: Page | Locator, name: string): Promise<void> =>
 export const see = (within: Page | Locator, text: string | RegExp): Promise<void> =>
   within.getByText(text).first().waitFor();
 
-/** The same, while it has the focus. */
+/** Narrows a locator so that it matches only while the element has focus. */
 export const focused = (what: Locator): Locator => what.and(what.page().locator(":focus"));
 
-/** Presses the key until that has the focus. */
+/** Presses the key until the element has focus. */
 export async function tabTo(what: Locator, key: "Tab" | "Shift+Tab" = "Tab"): Promise<void> {
   await what.waitFor({ state: "attached" });
   for (let tabs = 0; (await focused(what).count()) === 0; tabs += 1) {
@@ -109,7 +109,7 @@ export async function tabTo(what: Locator, key: "Tab" | "Shift+Tab" = "Tab"): Pr
   }
 }
 
-/** Once all is loaded, axe finds nothing on the page, and the page is no wider than the window. */
+/** Waits for the page to load, then asserts no accessibility violations (axe) and no horizontal overflow. */
 export async function inspect(page: Page, name: string, forms: readonly Form[] = ["light"]): Promise<void> {
   await page.waitForFunction(() => !(globalThis as unknown as Window).document.querySelector("[aria-busy]"));
   if (await page.evaluate("window.axe === undefined")) await page.evaluate(`${axe.source}; null`);
@@ -117,7 +117,7 @@ export async function inspect(page: Page, name: string, forms: readonly Form[] =
     await show(page, form);
     if (SCREENSHOTS !== undefined) {
       await mkdir(SCREENSHOTS, { recursive: true });
-      // A window as high as the page, so that what sticks to its edges is where it belongs.
+      // Make the window as tall as the page so that sticky elements appear in the right place.
       const height = await page.evaluate<number>("document.documentElement.scrollHeight");
       await page.setViewportSize({ width: FORMS[form].width, height });
       await page.screenshot({ path: join(SCREENSHOTS, `${name}-${form}.png`) });

@@ -1,7 +1,7 @@
 import { epochMs } from "#shared/lib/time.ts";
 import type { HostFacts, LiveFacts, StaticFacts } from "#shared/model/hardware.ts";
 
-/** Facts of a plain host, of which a test names those that matter to it. */
+/** Builds the inventory facts of a typical host, with optional overrides. */
 export function makeFacts(
   of: {
     readonly static?: Partial<StaticFacts>;

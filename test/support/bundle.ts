@@ -6,7 +6,7 @@ import { promisify } from "node:util";
 
 const BUNDLER = new URL("../../packaging/bundle.ts", import.meta.url).pathname;
 
-/** The agent as it is installed, in a folder of its own where nothing of the sources can be found. */
+/** The agent bundled as for release, in a temporary directory from which the sources cannot be resolved. */
 export class Bundle implements AsyncDisposable {
   readonly dir: string;
 
@@ -20,12 +20,12 @@ export class Bundle implements AsyncDisposable {
     return new Bundle(dir);
   }
 
-  /** The program that is one agent. */
+  /** Path of the agent's entry point. */
   get main(): string {
     return join(this.dir, "main.js");
   }
 
-  /** For NODE_COMPILE_CACHE, which the unit sets. */
+  /** Directory for `NODE_COMPILE_CACHE`, which the systemd unit sets. */
   get compiled(): string {
     return join(this.dir, "compiled");
   }

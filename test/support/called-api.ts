@@ -11,7 +11,7 @@ import { Witness } from "#test/support/described.ts";
 
 type Preparation = (app: FastifyInstance) => unknown;
 
-/** The REST API as a test calls it, and looks into it. Closing it fails if an answer was not as its OpenAPI document says. */
+/** The REST API with test hooks. Closing it throws if any response violated its OpenAPI document. */
 export class CalledApi extends RestApi {
   readonly #preparations: Preparation[];
   readonly #witness: Witness;
@@ -28,7 +28,7 @@ export class CalledApi extends RestApi {
     this.#witness = witness;
   }
 
-  /** For servers that have not been asked yet. */
+  /** Registers a hook for the Fastify servers that have not received a request yet. */
   onServer(prepare: Preparation): void {
     this.#preparations.push(prepare);
   }
@@ -36,18 +36,18 @@ export class CalledApi extends RestApi {
   readonly addHook = ((...hook: Parameters<FastifyInstance["addHook"]>) =>
     this.onServer((app) => app.addHook(...hook))) as FastifyInstance["addHook"];
 
-  /** With the routes of all dialects. */
+  /** Resolves once the routes of all dialects are loaded. */
   override ready(): Promise<void> {
     return super.ready(Object.keys(DIALECT_SERVERS) as ServerName[]);
   }
 
-  /** A request without a socket. */
+  /** Sends a request in-process, without a socket. */
   inject(options: InjectOptions | string): Promise<Response> {
-    void super.ready(); // As the listeners do.
+    void super.ready(); // Start loading routes, as the real listeners do.
     return inject(this.routing, options);
   }
 
-  /** Answers with its URL. */
+  /** Starts an HTTP listener and returns its URL. */
   async listen({ host, port }: { readonly host: string; readonly port: number }): Promise<string> {
     const server = createServer(this.routing).listen({ host, port });
     this.#stack.defer(() => server.close().closeAllConnections());

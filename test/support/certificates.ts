@@ -18,28 +18,28 @@ const NAME_CONSTRAINTS = "2.5.29.30";
 
 export interface CertificateWish {
   readonly name: string;
-  /** Who signs it; itself when left out. */
+  /** The issuing CA. If omitted, the certificate is self-signed. */
   readonly issuer?: Issued;
   readonly ca?: boolean;
-  /** Whether its key may sign certificates; as `ca` when left out. */
+  /** Whether the key may sign certificates. Defaults to `ca`. */
   readonly signs?: boolean;
   readonly keys?: "ec" | "rsa" | "rsa1024";
-  /** Days from now. */
+  /** Start (`from`) and end (`to`) of the validity period, in days from now. */
   readonly from?: number;
   readonly to?: number;
-  /** Extended key usages; none said when left out. */
+  /** Extended key usages. If omitted, the certificate has no such extension. */
   readonly uses?: readonly ("clientAuth" | "serverAuth")[];
-  /** The subject as a whole, in place of the name. */
+  /** The full subject, which overrides `name`. */
   readonly subject?: string;
-  /** How many authorities may stand between this one and a holder. */
+  /** Maximum number of intermediate CAs between this CA and a leaf certificate. */
   readonly pathLength?: number;
-  /** Of an authority: the beginning that the subjects of its holders must have, such as `O=team`. */
+  /** For a CA, the required subject prefix of the certificates it issues, such as `O=team`. */
   readonly permits?: string;
-  /** Of an authority: the domains and networks that it may sign, and those that it may not. */
+  /** For a CA, the domains and networks that it may and may not issue certificates for. */
   readonly constraints?: Partial<Record<"permittedSubtrees" | "excludedSubtrees", readonly string[]>>;
-  /** Names and IP addresses of a server. */
+  /** DNS names and IP addresses for the subject alternative name. */
   readonly hosts?: readonly string[];
-  /** The digest that the issuer signs. */
+  /** Hash algorithm of the issuer's signature. */
   readonly digest?: "SHA-256" | "SHA-1";
 }
 
@@ -51,7 +51,7 @@ export interface Issued {
   readonly keys: webcrypto.CryptoKeyPair;
 }
 
-/** Makes a key and a certificate for it, as an authority of an operator would. */
+/** Generates a key and issues a certificate for it, as an operator's CA would. */
 export async function issue(wish: CertificateWish): Promise<Issued> {
   const {
     name,
@@ -110,7 +110,7 @@ export async function issue(wish: CertificateWish): Promise<Issued> {
   };
 }
 
-/** NameConstraints with one permitted subtree, a directoryName; of at most 127 bytes. */
+/** Encodes X.509 `NameConstraints` of at most 127 bytes with one permitted `directoryName` subtree. */
 function permitted(subject: string): Buffer {
   const inside = (tag: number, content: Buffer) => Buffer.concat([Buffer.of(tag, content.length), content]);
   const name = Buffer.from(new x509.Name(subject).toArrayBuffer());

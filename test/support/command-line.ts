@@ -10,9 +10,9 @@ import { vi } from "vitest";
 
 import type { FakeApi } from "./fake-api.ts";
 
-/** Commands of `muster` in this process, over HTTP against the API, as its administrator. */
+/** Runs `muster` commands in-process as the administrator, against the API over HTTP. */
 export class CommandLine implements AsyncDisposable {
-  /** For files that commands read. */
+  /** Temporary directory for the commands' input files. */
   readonly folder = mkdtempSync(join(tmpdir(), "muster-cli-"));
   readonly #server: Server;
   readonly #add: (program: Command) => void;
@@ -23,7 +23,7 @@ export class CommandLine implements AsyncDisposable {
     writeFileSync(join(this.folder, "password"), "secret\n");
   }
 
-  /** `add` puts the commands into the program. */
+  /** @param add Registers the commands under test. */
   static async over(api: FakeApi, add: (program: Command) => void): Promise<CommandLine> {
     await api.app.ready();
     const server = createServer((request, response) => api.app.routing(request, response));
@@ -31,7 +31,7 @@ export class CommandLine implements AsyncDisposable {
     return new CommandLine(server, add);
   }
 
-  /** What `muster …` prints; rejects with its error. */
+  /** Runs a `muster` command and returns its stdout. Rejects with the command's error. */
   async run(...argv: readonly string[]): Promise<string> {
     const program = new Command("muster").exitOverride();
     this.#add(program);

@@ -2,16 +2,16 @@ import { execFileSync } from "node:child_process";
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 
-/** Why no container can run here; null: one can. */
+/** The reason why containers cannot run on this machine, or null if they can. */
 export const WITHOUT_CONTAINERS =
   process.getuid?.() === 0 && ["/usr/bin/catatonit", "/dev/loop-control"].every((path) => existsSync(path))
     ? null
     : "containers need root, loop devices and what .ci/setup installs";
 
-/** It runs its parameter `do`. */
+/** Container entry point that runs the OS parameter `do` as a shell command. */
 export const CONTAINER_COMMAND = ["sh", "-c", 'eval "${OSP_DO:-exec sleep 100000}"'];
 
-/** Makes an archive of a small Linux in that folder, with a file of another user's. Answers with its path. */
+/** Creates a BusyBox root filesystem archive that includes a file owned by another user. Returns its path. */
 export function makeRootArchive(folder: string): string {
   const script = `
     mkdir -p root/bin root/etc root/dev; cd root

@@ -12,7 +12,7 @@ import { RecordingLog } from "#test/support/recording-log.ts";
 export const KINDS = ["tarantool", "redis"] as const;
 export type Kind = (typeof KINDS)[number];
 
-/** A database that the agent of its host keeps running. */
+/** A database process supervised by its host's agent. */
 export interface Database {
   readonly host: AgentProcess;
   readonly kind: Kind;
@@ -21,13 +21,13 @@ export interface Database {
   readonly workDir: string;
 }
 
-/** A host with one database of each kind. Not started yet. */
+/** Adds a host with one database of each engine to the fleet, without starting it. */
 export async function addDatabaseHost(fleet: TestFleet): Promise<readonly Database[]> {
   const ports = { tarantool: await freePort(), redis: await freePort() };
   return declareDatabases(await fleet.add(), "127.0.0.1", ports);
 }
 
-/** Gives a host that does not run yet a database of each kind. */
+/** Configures one database of each engine on a host that has not started yet. */
 export function declareDatabases(
   host: AgentProcess,
   address: string,
@@ -48,12 +48,12 @@ export function declareDatabases(
   return databases;
 }
 
-/** The process of a database, or of the guard beside it; null before there is one. */
+/** Returns the pid of the database or lease watchdog in the directory, or null if none has started. */
 export async function pidIn(folder: string): Promise<number | null> {
   return (await readPidFile(folder))?.pid ?? null;
 }
 
-/** Ends the process that an agent keeps running in that folder, with all that it has started. */
+/** Kills the process group that an agent supervises in the directory. */
 export async function killProcessIn(folder: string): Promise<void> {
   const pid = await pidIn(folder);
   try {
@@ -63,27 +63,26 @@ export async function killProcessIn(folder: string): Promise<void> {
   }
 }
 
-/** Ends a database without notice. */
 export function killDatabase({ workDir }: Database): Promise<void> {
   return killProcessIn(workDir);
 }
 
 const guardFolder = ({ host, name }: Database): string => join(host.dir, "engines", name, "guard");
 
-/** Ends a database, and what runs beside it, as the end of its host does. */
+/** Kills a database and its lease watchdog, as a host crash would. */
 export async function killWithGuard(database: Database): Promise<void> {
   await killProcessIn(guardFolder(database));
   await killDatabase(database);
 }
 
-/** The same for a host that is shut down in order: the database has the time to save its data. */
+/** Stops a database and its lease watchdog gracefully, so that the database can save its data. */
 export async function shutDown(database: Database): Promise<void> {
   await using supervisor = new Supervisor({ clock: new SystemClock(), log: new RecordingLog() });
   for (const folder of [guardFolder(database), database.workDir])
     await supervisor.end(folder, { timeoutMs: 30_000 });
 }
 
-/** The uuids under which the cluster has detected these databases, in their order. */
+/** Waits until the cluster has detected the databases and returns their uuids in the same order. */
 export async function detected(agent: AgentProcess, databases: readonly Database[]): Promise<string[]> {
   let uuids: (string | undefined)[] = [];
   await agent.until("the databases are detected", async () => {
@@ -95,7 +94,7 @@ export async function detected(agent: AgentProcess, databases: readonly Database
   return uuids as string[];
 }
 
-/** Registers detected databases and makes a replica set of them; the first is the master. Nothing is applied yet. */
+/** Registers detected databases and stages a replica set, with the first as primary, without applying it. */
 export async function stageSet(
   agent: AgentProcess,
   databases: readonly Database[],

@@ -8,18 +8,18 @@ import { DESCRIPTIONS } from "#agent/api/openapi/published.ts";
 import { isJson, type Json } from "#agent/api/openapi/schemas.ts";
 import type { Route } from "#agent/api/routes.ts";
 
-/** A request and its answer. */
+/** An HTTP request and its response. */
 interface Exchange {
   readonly method: string;
-  /** As OpenAPI writes it. */
+  /** The route's OpenAPI path template. */
   readonly path: string;
   readonly status: number;
-  /** Of the request. */
+  /** The request body. */
   readonly body?: unknown;
   readonly answer: string;
 }
 
-/** Says where exchanges differ from an OpenAPI document. */
+/** Validates requests and responses against an OpenAPI document. */
 class Judge {
   readonly #document: Document;
   readonly #ajv = new Ajv2020({
@@ -39,7 +39,7 @@ class Judge {
     const at = ["paths", path, method.toLowerCase()];
     const responses = this.#at([...at, "responses"]);
     if (responses === undefined) return [];
-    // Refusals that are not listed have the same form as the others.
+    // An error status that the document does not list uses the schema of status 400.
     const key = [String(status), status < 400 ? "2XX" : "400"].find((one) => one in responses);
     const faults =
       key === undefined ? ["this status is not told"] : this.#inAnswer([...at, "responses", key], answer);
@@ -78,13 +78,13 @@ class Judge {
 
 const JSON_BODY = ["content", "application/json", "schema"];
 
-/** Of one route and status in one test. */
+/** Maximum number of responses recorded per route and status in one test. */
 const EXCHANGES_MAX = 8;
 const BYTES_MAX = 64 * 1024;
-/** By API and number of routes, which options change. */
+/** Validators cached by API name and route count, because options change the set of routes. */
 const judges = new Map<string, Judge>();
 
-/** Keeps what servers answer, so that every test of an API also tests its OpenAPI document. */
+/** Records server responses, so that every API test also checks the OpenAPI document. */
 export class Witness {
   readonly #seen = new Map<string, { app: FastifyInstance; route: Route; all: Omit<Exchange, "path">[] }>();
 
@@ -100,7 +100,7 @@ export class Witness {
       if (route === undefined || !(typeof answer === "string" || Buffer.isBuffer(answer))) return done();
       const seen = this.#seen.get(key) ?? { app, route, all: [] };
       this.#seen.set(key, seen);
-      // Bodies that a route's own schema has checked are as they are told.
+      // A request body that the route's schema has validated already matches the OpenAPI document.
       const told = route.schema.body === undefined && { body: withoutNulls(body) };
       if (seen.all.length < EXCHANGES_MAX && answer.length <= BYTES_MAX)
         seen.all.push({ method, status, answer: answer.toString(), ...told });
@@ -108,7 +108,7 @@ export class Witness {
     });
   }
 
-  /** Where what was seen differs from the documents. */
+  /** Returns the mismatches between the recorded traffic and the OpenAPI documents. */
   faults(): string[] {
     return [...this.#seen.values()].flatMap(({ app, route, all }) => {
       const name = serverOf(route.url);
@@ -121,7 +121,7 @@ export class Witness {
   }
 }
 
-/** The documents say in words that null counts as left out. */
+/** Removes null fields, because the OpenAPI documents state only in prose that null means omitted. */
 function withoutNulls(value: unknown): unknown {
   if (Array.isArray(value)) return value.map(withoutNulls);
   if (!isJson(value)) return value;

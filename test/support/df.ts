@@ -1,6 +1,6 @@
 import { execFileSync } from "node:child_process";
 
-/** What `df` says of the file system under a path: its size, and what anybody but root may still use. Bytes. */
+/** Returns a file system's size and the space available to non-root users, in bytes, according to `df`. */
 export function df(path: string): { readonly size: number; readonly available: number } {
   const args = ["--output=size,avail", "-B1", path];
   const [, numbers = ""] = execFileSync("df", args, { encoding: "utf8" }).trim().split("\n");

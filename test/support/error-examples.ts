@@ -1,7 +1,7 @@
 import { AppError } from "#shared/errors/app-error.ts";
 import type { ErrorFacts, ErrorKind } from "#shared/errors/kinds.ts";
 
-/** One example of every kind; a new kind without one does not compile. */
+/** Example details for every error kind. Adding a kind without an example is a compile error. */
 export const ERROR_EXAMPLES = {
   bad_request: { field: "name", rule: "is required" },
   not_found: { what: "/nowhere" },
@@ -86,7 +86,7 @@ export const ERROR_EXAMPLES = {
   limit_reached: { what: "zones", limit: 4096 },
 } as const satisfies { readonly [K in ErrorKind]: ErrorFacts[K] };
 
-/** One error of every kind. */
+/** Returns one `AppError` of every kind. */
 export function errorExamples(): AppError[] {
   return Object.entries(ERROR_EXAMPLES).map(([kind, facts]) => new AppError(kind as ErrorKind, facts));
 }

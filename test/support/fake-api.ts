@@ -26,14 +26,16 @@ import { NO_INQUIRIES } from "#test/support/no-inquiries.ts";
 import { NO_SERVICES } from "#test/support/no-services.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
-/** The peer id under which LocalRegistry leads. */
+/** The peer id of the leader in `LocalRegistry`. */
 export const SELF_PEER = "12D3KooWLocal";
 const OTHER_PEER = "12D3KooWOther";
 
-/** 2014-08-29T11:19:49Z, the time of the bootstrap requests' example. */
+/** 2014-08-29T11:19:49Z, the timestamp in the bootstrap API's documented example. */
 export const SEED_TIME = epochMs(1_409_311_189_000);
 
-/** The host of the bootstrap requests' example: its processors, addresses and paths; sizes in bytes, as shipped versions have them. */
+/**
+ * Returns the facts of the host in the bootstrap API's documented example. Sizes are in bytes, as in shipped versions.
+ */
 export function seedFacts(): HostFacts {
   const on = (address: string, format: "ipv4" | "ipv6", if_name: string, inner: boolean) => ({
     address,
@@ -114,7 +116,7 @@ function newMember(peer: MemberId, name: string): NewMember {
   };
 }
 
-/** The real server over a registry of one, with everything around it faked. */
+/** The real API server over a single-node registry, with all other dependencies faked. */
 export class FakeApi implements AsyncDisposable {
   readonly registry = new LocalRegistry();
   readonly bootstrap = new FakeBootstrap({ at: SEED_TIME });
@@ -131,19 +133,19 @@ export class FakeApi implements AsyncDisposable {
     apiUrls: ["https://10.0.0.1:9443"],
     meshAddrs: ["/ip4/10.0.0.1/tcp/9444"],
   };
-  /** What the writes so far were given: who asks, the key, the signal. */
+  /** The context (caller, idempotency key, signal) of each write so far. */
   readonly writes: WriteContext[] = [];
-  /** Members that were to be removed, and who asked this host to leave. */
+  /** Recorded requests to remove a member (`removals`) and to leave the cluster (`leaves`). */
   readonly removals: { readonly peer: MemberId; readonly force: boolean }[] = [];
   readonly leaves: WriteContext[] = [];
-  /** What leaving does; a test may set the bootstrap's state. */
+  /** Called on a request to leave the cluster, for example to change the bootstrap state. */
   onLeave: () => void = () => undefined;
-  /** The other incarnation of the cluster, where one lives. */
+  /** Another live incarnation of the cluster, or null if there is no split. */
   split: Split | null = null;
-  /** What hosts say of their databases. */
+  /** The database statuses that each host reports. */
   readonly databases = new Map<MemberId, readonly EngineStatus[]>();
   backups: BackupHealth = { lastSuccessAt: null, failures: 0, failure: null };
-  /** What comes of giving way to it. */
+  /** The result returned when this cluster yields to another incarnation. */
   yielded: Yielded | null = null;
   readonly app: CalledApi;
 
@@ -254,13 +256,13 @@ export class FakeApi implements AsyncDisposable {
     };
   }
 
-  /** Adds a second member, `host-2`, that this agent has heard of only through the registry. */
+  /** Adds a second member, `host-2`, to the registry without any gossip state. */
   async addMember(peer = OTHER_PEER, name = "host-2"): Promise<MemberId> {
     await this.registry.submit({ type: "member.add", member: newMember(peer, name) }, { by: "agent" });
     return peer;
   }
 
-  /** Adds the user `eve` / `look`, who may read and change nothing. */
+  /** Adds the read-only user `eve` with password `look`. */
   async addViewer(): Promise<void> {
     await this.registry.submit(
       { type: "user.create", name: "eve", role: "viewer", verifier: this.passwords.verifier("look") },
@@ -277,7 +279,7 @@ export function basic(username: string, password: string): { readonly authorizat
   return { authorization: `Basic ${Buffer.from(`${username}:${password}`).toString("base64")}` };
 }
 
-/** Credentials of the cluster FakeApi creates. */
+/** Administrator credentials of the cluster that `FakeApi` creates. */
 export const ADMIN = basic("admin", "secret");
 /** Credentials of the user that FakeApi.addViewer adds. */
 export const VIEWER = basic("eve", "look");

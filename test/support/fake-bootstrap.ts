@@ -12,22 +12,22 @@ import { AppError } from "#shared/errors/app-error.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 
 /**
- * A bootstrap that accepts and refuses like the real one, and then does nothing: the test says how it goes on, by setting
- * `state` and `uid`. It knows no host that a request could contradict.
+ * A `Bootstrap` that accepts and rejects requests like the real one but executes nothing. Tests advance it by setting
+ * `state` and `uid`. Requests are not checked against a host.
  */
 export class FakeBootstrap implements Bootstrap {
   uid: number | null = null;
   steps: readonly BootstrapStepRecord[] = [];
-  /** For a member: the incarnation of its cluster, when that has no leader. */
+  /** The incarnation of this member's cluster if it has no leader, otherwise null. */
   lost: number | null = null;
-  /** What a rehearsal is told. */
+  /** The result that a dry run returns. */
   validation: Validation = { ok: true };
   readonly started: { readonly action: BootstrapAction; readonly request: BootstrapRequest }[] = [];
   readonly #at: EpochMs;
   readonly #listeners = new Set<(state: BootstrapState) => void>();
   #state: BootstrapState = { name: "idle" };
 
-  /** `at`: when its attempts begin. */
+  /** @param options.at Start time recorded for every bootstrap attempt. */
   constructor(options: { readonly at: EpochMs }) {
     this.#at = options.at;
   }

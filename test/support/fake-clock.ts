@@ -4,14 +4,14 @@ import { epochMs, type EpochMs } from "#shared/lib/time.ts";
 interface Timer {
   readonly order: number;
   due: number;
-  /** Null: fires once. */
+  /** Repeat interval, or null for a one-shot timer. */
   readonly everyMs: number | null;
   readonly fire: () => void;
 }
 
 /**
- * Time that passes only when a test says so. Timers fire in the order in which they are due; ties in the order in which
- * they were set. Starts at 2026-01-01T00:00:00Z unless told otherwise.
+ * A clock that tests advance manually. Timers fire in order of due time, then of creation. Starts at
+ * 2026-01-01T00:00:00Z by default.
  */
 export class FakeClock implements Clock {
   #elapsed = 0;
@@ -32,7 +32,7 @@ export class FakeClock implements Clock {
     return this.#elapsed;
   }
 
-  /** The wall clock is set to another time, as by an operator; nothing else moves. */
+  /** Steps the wall clock without affecting the monotonic clock or timers. */
   jumpWall(byMs: number): void {
     this.#wall += byMs;
   }
@@ -57,14 +57,14 @@ export class FakeClock implements Clock {
 
   every(ms: number, callback: (lateMs: number) => void): Beat {
     const timer = this.#add(ms, ms, () => callback(0));
-    /** The first of its moments that is not before this one, and to come. */
+    /** Returns the interval's first future tick at or after `moment`. */
     const firstFrom = (moment: number): number => {
       const periods = Math.ceil((Math.max(moment, this.#elapsed + 1) - timer.due) / ms);
       return timer.due + periods * ms;
     };
     return {
       rest: (restMs, slackMs = 0) => {
-        // As the system's: at a whole second if there is one within the slack, or else somewhere within it.
+        // Like the system clock, wake on a whole second if the slack allows, otherwise elsewhere within the slack.
         const latest = this.#elapsed + restMs;
         const second = Math.floor(latest / 1000) * 1000;
         timer.due = firstFrom(latest - second <= slackMs ? second : latest - slackMs / 2);
@@ -76,7 +76,7 @@ export class FakeClock implements Clock {
     };
   }
 
-  /** Sleeps and intervals that are set now; zero after everything was closed. */
+  /** Number of pending sleeps and intervals. Zero once everything has been disposed. */
   get timers(): number {
     return this.#timers.size;
   }
@@ -86,7 +86,7 @@ export class FakeClock implements Clock {
     return this.#fired;
   }
 
-  /** Lets that much time pass; what a timer sets off may run (promises and immediates) before the next one fires. */
+  /** Advances the clock, letting promises and immediates run after each timer. */
   async advance(ms: number): Promise<void> {
     const end = this.#elapsed + ms;
     for (let timer = this.#next(end); timer !== null; timer = this.#next(end)) {
@@ -97,14 +97,14 @@ export class FakeClock implements Clock {
     await turn();
   }
 
-  /** The same at once: only the callbacks themselves run in between, no promise. */
+  /** Advances the clock synchronously: timer callbacks run, but promises do not. */
   advanceSync(ms: number): void {
     const end = this.#elapsed + ms;
     for (let timer = this.#next(end); timer !== null; timer = this.#next(end)) this.#fire(timer);
     this.#moveTo(end);
   }
 
-  /** Lets time pass in small steps until the condition holds; throws when it does not within `limitMs` of this clock. */
+  /** Advances the clock in steps until the condition holds. Throws after `limitMs` of virtual time. */
   async until(condition: () => boolean, limitMs = 60_000, stepMs = 10): Promise<void> {
     const end = this.#elapsed + limitMs;
     await turn();
@@ -148,7 +148,7 @@ export class FakeClock implements Clock {
   }
 }
 
-/** Everything that is ready to run runs: promise jobs, then immediates, twice so that one may set off another. */
+/** Runs pending promises and immediates, twice, because one may schedule another. */
 async function turn(): Promise<void> {
   for (let i = 0; i < 2; i += 1) await new Promise((resolve) => setImmediate(resolve));
 }

@@ -15,10 +15,10 @@ import { uptimeMs } from "#agent/supervision/uptime.ts";
 /** The options that a fake database has. All are positive numbers. */
 const OPTIONS: Readonly<Record<string, number>> = { memory: 64, workers: 4 };
 
-/** Databases in memory that reach each other by address. What one writes is with all that follow it at once. */
+/** In-memory databases that find each other by address and replicate instantly. */
 export class FakeEngines {
   readonly #instances = new Map<string, FakeInstance>();
-  /** Milliseconds since the machine has started. */
+  /** Returns the machine's uptime. */
   readonly uptimeMs: () => number;
 
   constructor(uptime: () => number = uptimeMs) {
@@ -43,18 +43,18 @@ export class FakeEngines {
   }
 }
 
-/** The process of an engine with its data. */
+/** A fake database process and its data. */
 export class FakeInstance {
   readonly self: Peer;
   runs = true;
-  /** Null until it is configured. */
+  /** The applied configuration, or null before the first `configure`. */
   wanted: WantedEngine | null = null;
   follows: Peer | null = null;
   sealed = false;
-  /** What it was promoted with; null: without one, or sealed or restarted since. */
+  /** The primary lease. Null if promoted without one, or if fenced or restarted since. */
   lease: Lease | null = null;
   data = new Map<string, string>();
-  /** How many writes made the data what it is. */
+  /** Number of writes applied, which serves as the replication position. */
   writes = 0;
   readonly #engines: FakeEngines;
 
@@ -83,7 +83,7 @@ export class FakeInstance {
     for (const follower of this.#engines.followersOf(this.self)) follower.follow(this.self);
   }
 
-  /** Takes over the other one's data if it runs. */
+  /** Starts replicating from the primary, and copies its data if it is running. */
   follow(master: Peer): void {
     this.follows = master;
     const source = this.#engines.at(master.address);
@@ -104,7 +104,7 @@ export class FakeInstance {
   }
 }
 
-/** The driver of a fake database: keeps no state of its own. */
+/** Stateless engine driver for a fake database. */
 export class FakeEngine implements Engine {
   readonly #instance: FakeInstance;
 

@@ -3,13 +3,13 @@ import type { HostFacts, StoragePath } from "#shared/model/hardware.ts";
 
 type Listener = (facts: HostFacts) => void;
 
-/** A host as the test describes it: set `facts` to make it another one. Its storage folders follow `setPaths`. */
+/** An `Inventory` whose facts the test sets through `facts`. Its storage directories follow `setPaths`. */
 export class FakeInventory implements Inventory {
   readonly #listeners = new Set<Listener>();
   #facts: HostFacts;
   #paths: StoragePaths;
 
-  /** Without `paths`, the folders are those of the facts. */
+  /** `paths` defaults to the storage directories in `facts`. */
   constructor(facts: HostFacts, paths: StoragePaths = pathsOf(facts)) {
     this.#paths = paths;
     this.#facts = withStorage(facts, paths);
@@ -56,7 +56,7 @@ function pathsOf({ live }: HostFacts): StoragePaths {
   };
 }
 
-/** The facts with those folders; what they say of a kind of folder is kept. */
+/** Returns the facts with their storage paths replaced and all other storage details preserved. */
 function withStorage(facts: HostFacts, paths: StoragePaths): HostFacts {
   const { storage } = facts.live;
   const unknown = {

@@ -11,11 +11,11 @@ const NEVER_HEARD_OF: HostView = {
   clockAlarm: false,
 };
 
-/** What one agent knows of the others: nothing but what the test lets it hear. */
+/** A `Membership` that contains only the reports and liveness that the test injects. */
 export class FakeMembership implements Membership {
-  /** What is held of each peer; a test may put anything here. */
+  /** This agent's view of each peer. Tests may modify it. */
   readonly views = new Map<MemberId, HostView>();
-  /** What it says of itself; a test may change it. */
+  /** The health that this agent reports for itself. Tests may modify it. */
   health: OwnHealth = { score: 0, loopDelayMs: 0 };
   readonly #self: MemberId;
   readonly #listeners = new Set<(peer: MemberId) => void>();
@@ -44,12 +44,12 @@ export class FakeMembership implements Membership {
     return this.health;
   }
 
-  /** Another host's report is not this one's to publish, and goes nowhere. */
+  /** Publishes this host's own report and ignores those of other hosts. */
   publish(report: HostReport): void {
     if (report.peer === this.#self) this.hear(report);
   }
 
-  /** A report arrives: a proof of life, too. */
+  /** Simulates receiving a host's report, which also marks the host alive. */
   hear(report: HostReport): void {
     const before = this.view(report.peer);
     const count = (before.version?.count ?? 0) + 1;
@@ -63,7 +63,7 @@ export class FakeMembership implements Membership {
     for (const listener of this.#listeners) listener(report.peer);
   }
 
-  /** The others have agreed on it. */
+  /** Sets a peer's liveness as if the failure detector had determined it. */
   find(peer: MemberId, liveness: Liveness): void {
     this.views.set(peer, { ...this.view(peer), liveness });
     for (const listener of this.#listeners) listener(peer);

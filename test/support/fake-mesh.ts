@@ -18,23 +18,23 @@ interface Frame {
   readonly from: MemberId;
   readonly to: MemberId;
   readonly name: string;
-  /** Which lives of the two the link was between. */
+  /** The `generation` of both ends at send time. The frame is dropped if either has changed. */
   readonly lives: string;
   readonly deliver: (node: FakeTransport) => void;
 }
 
-/** What a link carries, for tests that look at or drop single messages. */
+/** A message in transit, which tests can inspect or drop. */
 export interface Passing {
   readonly from: MemberId;
   readonly to: MemberId;
-  /** Topic or method; answers to requests are called `answer`. */
+  /** Topic or method name. Responses are named `answer`. */
   readonly name: string;
   readonly body: Wire;
 }
 
 /**
- * A mesh in memory between any number of agents. Everything is delivered in order of sending, in a later turn of the
- * event loop (after `latencyMs` of the clock, when set). Links are cut and healed per direction; both ends hear of it.
+ * An in-memory mesh that delivers messages in send order, in a later event loop turn or after `latencyMs`. Links can be
+ * cut and healed per direction, and both ends are notified.
  */
 export class FakeMesh {
   readonly #clock: Clock;
@@ -44,7 +44,7 @@ export class FakeMesh {
   #scheduled = false;
   /** One-way delay of every message. */
   latencyMs = 0;
-  /** Looked at for every message when set; false drops it silently, as a full buffer would. */
+  /** Called for every message, if set. Returning false drops it silently, as a full buffer would. */
   filter: ((passing: Passing) => boolean) | null = null;
   /** Messages delivered so far. */
   delivered = 0;
@@ -53,7 +53,7 @@ export class FakeMesh {
     this.#clock = deps.clock;
   }
 
-  /** Adds an agent; it is connected to all others at once. A second one of the same name takes the first one's place. */
+  /** Adds an agent and connects it to all others, replacing any agent with the same id. */
   join(id: MemberId): FakeTransport {
     this.leave(id);
     const node = new FakeTransport(id, this, this.#clock);
@@ -66,7 +66,7 @@ export class FakeMesh {
     return node;
   }
 
-  /** The agent is gone, as by kill -9: what it had sent still arrives, what is sent to it does not. */
+  /** Removes an agent as if by `kill -9`. Messages it has sent still arrive, but messages to it are lost. */
   leave(id: MemberId): void {
     const gone = this.#nodes.get(id);
     if (gone === undefined) return;
@@ -77,7 +77,7 @@ export class FakeMesh {
     gone.close();
   }
 
-  /** Nothing passes from any of `from` to any of `to`, and back unless `oneWay`. */
+  /** Blocks traffic from `from` to `to`, and also in reverse unless `oneWay` is set. */
   cut(from: readonly MemberId[], to: readonly MemberId[], options: { readonly oneWay?: boolean } = {}): void {
     for (const [a, b] of pairs(from, to)) {
       const before = this.linked(a, b);
@@ -87,7 +87,7 @@ export class FakeMesh {
     }
   }
 
-  /** Undoes all cuts between the two groups; without arguments all there are. */
+  /** Restores traffic between the two groups, or between all agents if called without arguments. */
   heal(from?: readonly MemberId[], to?: readonly MemberId[]): void {
     const all = [...this.#nodes.keys()];
     for (const [a, b] of pairs(from ?? all, to ?? all)) {
@@ -100,23 +100,23 @@ export class FakeMesh {
     if (from === undefined) this.#cut.clear();
   }
 
-  /** Whether messages pass in both directions, and one of the two keeps the link. */
+  /** Returns whether messages pass in both directions and at least one agent maintains the link. */
   linked(a: MemberId, b: MemberId): boolean {
     return this.#passes(a, b) && this.#passes(b, a) && this.kept(a, b);
   }
 
-  /** Whether one of the two wants a link to the other. */
+  /** Returns whether either agent requests a link to the other. */
   kept(a: MemberId, b: MemberId): boolean {
     const keeps = (id: MemberId, other: MemberId): boolean => this.#nodes.get(id)?.links?.has(other) ?? true;
     return keeps(a, b) || keeps(b, a);
   }
 
-  /** Whether anything passes in both directions, also between two who are not let in by each other. */
+  /** Returns whether the network is uncut in both directions, even if the agents reject each other. */
   open(a: MemberId, b: MemberId): boolean {
     return !this.#cut.has(`${a}>${b}`) && !this.#cut.has(`${b}>${a}`);
   }
 
-  /** An agent enters another cluster, or another life of it, or wants other links: some end, others come up. */
+  /** Changes an agent's cluster, incarnation or requested links, and emits the resulting link events. */
   move(node: FakeTransport, enter: () => void, reason = "cut"): void {
     const { self } = node;
     const others = [...this.#nodes.keys()].filter((id) => id !== self && this.#nodes.get(self) === node);
@@ -140,7 +140,7 @@ export class FakeMesh {
     return `${this.#nodes.get(from)?.life ?? 0} ${this.#nodes.get(to)?.life ?? 0}`;
   }
 
-  /** Two who are not let in by each other say hello all the same, if anything passes between them. */
+  /** Agents that reject each other still exchange hello messages if the network connects them. */
   #introduce(a: MemberId, b: MemberId): void {
     if (!this.open(a, b)) return;
     for (const [self, peer] of [
@@ -162,12 +162,12 @@ export class FakeMesh {
     return [...this.#nodes.keys()].filter((other) => other !== id && this.linked(id, other));
   }
 
-  /** False when there is no link, as a transport without a connection. */
+  /** Queues a message. Returns false if there is no link, like a transport without a connection. */
   post(passing: Passing, deliver: (node: FakeTransport, body: Wire) => void): boolean {
     const { from, to, name } = passing;
     if (!this.#nodes.has(to) || !this.#passes(from, to)) return false;
     if (this.filter !== null && !this.filter(passing)) return true;
-    const text = JSON.stringify(passing.body); // What arrives shares nothing with what was sent.
+    const text = JSON.stringify(passing.body); // Serialize so that the receiver gets a copy.
     const frame: Frame = {
       from,
       to,
@@ -235,13 +235,13 @@ export class FakeTransport implements Transport {
   readonly #listeners = new Set<(event: PeerEvent) => void>();
   readonly #closed = new AbortController();
   readonly #heardMs = new Map<MemberId, number>();
-  /** Peers asked, by what fails the request when the peer is gone. */
+  /** Pending requests: maps the callback that fails a request to the peer it was sent to. */
   readonly #asked = new Map<() => void, MemberId>();
   members: readonly PeerAddresses[] = [];
-  /** To whom this agent keeps links; null: to all. */
+  /** The peers that this agent maintains links to, or null for all. */
   links: ReadonlySet<MemberId> | null = null;
   cluster: ClusterLife | null = null;
-  /** How often it has left a cluster, or a life of one. */
+  /** Number of times that this agent has changed its cluster or incarnation. */
   life = 0;
 
   constructor(self: MemberId, mesh: FakeMesh, clock: Clock) {
@@ -321,7 +321,7 @@ export class FakeTransport implements Transport {
   }
 
   doubt(): void {
-    // A link here is up or cut, and says so at once.
+    // Nothing to check: fake links report their state changes immediately.
   }
 
   heardMsAgo(peer: MemberId): number {
@@ -395,7 +395,7 @@ export class FakeTransport implements Transport {
   }
 }
 
-/** Who was told of no cluster speaks to everybody: most tests have but one. */
+/** An agent with no cluster set matches every cluster, because most tests have only one. */
 function areOne(a: ClusterLife | null, b: ClusterLife | null): boolean {
   if (a === null || b === null) return true;
   return a.clusterId === b.clusterId && a.incarnation === b.incarnation && a.lineage === b.lineage;

@@ -6,15 +6,15 @@ import { PASSWORD_HASHES_WAITING_MAX } from "#shared/lib/limits.ts";
 import { Shares } from "#shared/lib/shares.ts";
 import type { PasswordVerifier } from "#shared/registry/records/user.ts";
 
-/** Passwords that cost no time, but are counted; `hold` makes checks wait until they are released. */
+/** A `Passwords` fake that verifies instantly and counts the checks. `hold` blocks them until `release`. */
 export class FakePasswords implements Passwords {
-  /** Checks so far, each of which would have been a hash. */
+  /** Number of password checks, each of which would have computed a hash. */
   hashes = 0;
-  /** Of these, checks of a user that does not exist. */
+  /** Number of password checks for users that do not exist. */
   dummies = 0;
-  /** Whose share of the places the last check took. */
+  /** The caller whose queue quota the last password check used. */
   lastCaller = "";
-  /** One works, the others wait. */
+  /** Slots for one running password check and the queued ones. */
   readonly #places = new Shares(1 + PASSWORD_HASHES_WAITING_MAX);
   #held: PromiseWithResolvers<void> | null = null;
 

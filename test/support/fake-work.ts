@@ -1,17 +1,17 @@
 import type { HostTask, HostWork } from "#agent/ports/jobs.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
-/** What is on a host, whatever becomes of its agent: names of things that were made there. */
+/** Names of the resources created on a host. They survive agent restarts. */
 export type HostThings = Set<string>;
 
 /**
- * Makes things on a host, each once: `{"thing": "disk 1"}`. One with `"holds": true` is under way until `release` is called or it is told to stop;
- * one with `"fails": true` cannot be made.
+ * A task handler that idempotently creates named resources: `{"thing": "disk 1"}`. With `"holds": true` the task blocks
+ * until `release` or an abort. With `"fails": true` it fails.
  */
 export class FakeWork implements HostWork {
   readonly name = "make";
   readonly things: HostThings;
-  /** Tasks under way. */
+  /** Callbacks that release the blocked tasks. */
   readonly held = new Set<() => void>();
 
   constructor(things: HostThings = new Set()) {
@@ -26,7 +26,7 @@ export class FakeWork implements HostWork {
     signal.throwIfAborted();
     if (params["holds"] === true) await this.#released(signal);
     signal.throwIfAborted();
-    // What is there already is as it is to be.
+    // Creating a resource that already exists succeeds.
     this.things.add(thing);
     return { thing };
   }

@@ -1,18 +1,21 @@
 import { createServer } from "node:net";
 
-/** Below those that Linux gives to outgoing connections (from 32768 on): one of these could take the port of a program that is just not running. */
+/**
+ * Test ports lie below Linux's ephemeral range (32768 and up), where an outgoing connection could take the port of a
+ * temporarily stopped program.
+ */
 const [FROM, TO] = [20_000, 32_000];
 
-/** A port on loopback that nobody uses now. */
+/** Returns a loopback port that is currently unused. */
 export function freePort(): Promise<number> {
   return freePorts("127.0.0.1", 1);
 }
 
-/** The last ones that were drawn: whoever got one may not listen yet. */
+/** Recently allocated ports are not reused, because their owners may not be listening yet. */
 const REMEMBERED = 200;
 let given: readonly number[] = [];
 
-/** The first of so many free ports in a row. */
+/** Returns the first of `count` consecutive free ports. */
 export async function freePorts(address: string, count: number): Promise<number> {
   for (;;) {
     const port = FROM + Math.floor(Math.random() * (TO - FROM));

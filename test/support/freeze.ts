@@ -1,11 +1,11 @@
 import { readFile } from "node:fs/promises";
 
-/** Numbers of `epoll_wait` and `epoll_pwait` on x86 and on ARM. */
+/** Syscall numbers of `epoll_wait` and `epoll_pwait` on x86 and ARM. */
 const EPOLL_CALLS = [232, 281, 22];
 
 const pause = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms));
 
-/** Stops a process at a moment at which it waits for its clients, so that it has nothing of theirs in hand. Resolves once it stands still. */
+/** Suspends a process while it is idle in epoll, so that no request is half processed. Resolves once it has stopped. */
 export async function freezeIdle(pid: number): Promise<void> {
   for (;;) {
     process.kill(pid, "SIGSTOP");

@@ -18,7 +18,7 @@ interface EndedJob {
   readonly opresult: readonly unknown[];
 }
 
-/** The client that comes with Ganeti (Debian: python3-ganeti-rapi), talking to one agent. */
+/** Ganeti's own Python client (Debian: python3-ganeti-rapi), connected to one agent. */
 export class GanetiClient implements AsyncDisposable {
   readonly #child: ChildProcessByStdio<Writable, Readable, null>;
   readonly #lines: AsyncIterator<string>;
@@ -28,12 +28,12 @@ export class GanetiClient implements AsyncDisposable {
     login: { readonly user: string; readonly password: string },
   ) {
     const args = [SCRIPT, address, String(apiPort), login.user, login.password];
-    // Debian's own, which finds what its packages bring.
+    // Use the system Python, which can import modules from Debian packages.
     this.#child = spawn("/usr/bin/python3", args, { stdio: ["pipe", "pipe", "inherit"] });
     this.#lines = createInterface({ input: this.#child.stdout })[Symbol.asyncIterator]();
   }
 
-  /** What the method returns; rejects with what it raises. */
+  /** Calls a method of the Python client. Returns its result or rejects with its exception. */
   async call(method: string, args: readonly unknown[] = [], named: object = {}): Promise<unknown> {
     this.#child.stdin.write(`${JSON.stringify([method, args, named])}\n`);
     const { value, done } = await this.#lines.next();
@@ -43,7 +43,7 @@ export class GanetiClient implements AsyncDisposable {
     return said.result;
   }
 
-  /** The job that a method was answered with, once it has ended. */
+  /** Calls a method that submits a job, and returns the job once it has finished. */
   async job(method: string, args: readonly unknown[] = [], named: object = {}): Promise<EndedJob> {
     const id = await this.call(method, args, named);
     await this.call("WaitForJobCompletion", [id, 1]);

@@ -1,5 +1,5 @@
 #!/bin/busybox sh
-# All that a guest of the tests runs: a shell at its serial port, and what hears the power button.
+# Init script of the test VM: runs a shell on the serial port, and acpid for the power button.
 /bin/busybox --install -s /bin
 mount -t devtmpfs dev /dev
 mount -t proc proc /proc

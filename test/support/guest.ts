@@ -5,7 +5,7 @@ import { join } from "node:path";
 
 import type { ConsoleOutput } from "#agent/ports/instances.ts";
 
-/** Debian's kernel for clouds, with some of its modules: see .ci/setup. */
+/** Debian's cloud kernel and some of its modules, installed by .ci/setup. */
 const FOLDER = "/opt/muster-tests/guest";
 const MODULES = [
   "virtio_pci",
@@ -18,17 +18,17 @@ const MODULES = [
   "nls_ascii",
   "pvpanic-mmio",
 ];
-/** Longest that an emulated guest may take to boot, or to answer. Milliseconds. */
+/** Timeout for an emulated guest to boot or respond. */
 const ANSWER_MS_MAX = 120_000;
 
-/** Why no guest can run here; null: one can. */
+/** The reason why VMs cannot run on this machine, or null if they can. */
 export const WITHOUT_GUESTS = existsSync(FOLDER)
   ? null
   : "there is no kernel for guests: .ci/setup fetches it";
-/** The least with which it boots. MiB. */
+/** Minimum memory with which the test guest boots. */
 export const GUEST_MIB = 128;
 
-/** Makes a small Linux in that folder, and answers with what the setting `systems` says of it. */
+/** Builds a minimal Linux guest in the directory and returns its fields for the `systems` setting. */
 export async function makeGuest(
   folder: string,
 ): Promise<{ kernel: string; initrd: string; kernel_args: string }> {
@@ -39,7 +39,7 @@ export async function makeGuest(
   await copyFile(new URL("guest-init.sh", import.meta.url), join(tree, "init"));
   const ordered = new Set<string>();
   const add = async (name: string): Promise<void> => {
-    // Some kernels have it built in.
+    // The module file is missing if the kernel has it built in.
     const module = await readFile(join(FOLDER, `${name}.ko`), "latin1").catch(() => null);
     if (module === null) return;
     for (const needed of /\0depends=([^\0]+)/.exec(module)?.[1]?.split(",") ?? []) await add(needed);
@@ -53,7 +53,7 @@ export async function makeGuest(
     cwd: tree,
   });
   await rm(tree, { recursive: true });
-  // Under load an emulated timer may miss the kernel's test of it.
+  // `no_timer_check`: under load, an emulated timer can fail the kernel's boot-time check.
   return {
     kernel: join(FOLDER, "kernel"),
     initrd,
@@ -61,13 +61,13 @@ export async function makeGuest(
   };
 }
 
-/** A session at a serial port. */
+/** A serial console session. */
 export interface Serial {
   read(from: number): Promise<ConsoleOutput>;
   write(data: string): Promise<unknown>;
 }
 
-/** The shell of such a guest. */
+/** A shell on the test guest's serial console. */
 export class GuestShell {
   readonly #serial: Serial;
   #from = 0;
@@ -78,10 +78,10 @@ export class GuestShell {
     this.#serial = serial;
   }
 
-  /** Resolves once it has booted. */
+  /** Connects to the guest's shell and resolves once the guest has booted. */
   static async at(serial: Serial): Promise<GuestShell> {
     const shell = new GuestShell(serial);
-    // What is typed before that is lost.
+    // Repeat the probe, because input sent before the guest has booted is lost.
     const knocking = setInterval(() => void shell.type("echo ans''wers").catch(() => undefined), 300);
     try {
       await shell.#until(/answers/);
@@ -95,7 +95,7 @@ export class GuestShell {
     return this.#serial.write(Buffer.from(`${line}\n`).toString("base64"));
   }
 
-  /** What it prints. */
+  /** Runs a command in the guest and returns its output. */
   async run(command: string): Promise<string> {
     this.#commands += 1;
     const mark = `${process.pid}.${Date.now()}.${this.#commands}`;

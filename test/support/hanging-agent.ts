@@ -7,7 +7,8 @@ import { wantInstance } from "#test/support/instances.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 
-// What of an agent runs instances, by itself in a process that a test can stop: `node hanging-agent.ts FOLDER`. It has one instance, which another host could run, too.
+// Runs only the agent's instance management, in a process that a test can suspend: `node hanging-agent.ts DIR`. It runs
+// one instance that could fail over to another host.
 
 const SELF = "12D3KooWLocal";
 const [, , root = ""] = process.argv;

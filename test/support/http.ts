@@ -1,12 +1,11 @@
 import { request as httpRequest, Agent as HttpAgent, type IncomingHttpHeaders } from "node:http";
 import { request as httpsRequest, Agent as HttpsAgent } from "node:https";
 
-/** One answer of an agent's REST API. */
 export interface Answer {
   readonly status: number;
   readonly headers: IncomingHttpHeaders;
   readonly text: string;
-  /** The parsed body; undefined when it is empty or no JSON. */
+  /** The parsed body, or undefined if it is empty or not JSON. */
   // oxlint-disable-next-line typescript/no-explicit-any -- tests read the wire form freely
   readonly json: any;
 }
@@ -15,18 +14,18 @@ export interface Call {
   readonly method?: string;
   readonly body?: unknown;
   readonly headers?: Record<string, string>;
-  /** `user:password`. */
+  /** Basic authentication credentials as `user:password`. */
   readonly auth?: string;
   readonly timeoutMs?: number;
   /** Connects to this unix socket instead of the URL's host. */
   readonly socketPath?: string;
 }
 
-// Certificates are self-signed, as on a new host; every public script of this API uses `curl -k`.
+// Skip verification because a new host's certificate is self-signed. Public scripts for this API also use `curl -k`.
 const secure = new HttpsAgent({ keepAlive: true, rejectUnauthorized: false, maxSockets: 256 });
 const plain = new HttpAgent({ keepAlive: true, maxSockets: 256 });
 
-/** Calls a REST API. Rejects when there is no answer (refused, reset, timed out); any status is an answer. */
+/** Calls a REST API. Resolves for any HTTP status, and rejects on a connection error or timeout. */
 export function call(url: string, options: Call = {}): Promise<Answer> {
   const target = new URL(url);
   const payload = options.body === undefined ? undefined : Buffer.from(JSON.stringify(options.body));

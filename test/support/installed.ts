@@ -8,7 +8,7 @@ import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 
 import { Bundle } from "./bundle.ts";
 
-/** Makes the agent as it is installed, once for all projects that start whole agents: from its sources each takes twice as long to start. */
+/** Bundles the agent once for all test projects that run agents. Starting from source takes twice as long. */
 export default async function makeInstalled(): Promise<(() => Promise<void>) | undefined> {
   if (process.env["MUSTER_TEST_MAIN"] !== undefined) return undefined;
   const bundle = await Bundle.make();

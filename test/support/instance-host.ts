@@ -11,18 +11,18 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 
 interface Deps {
   readonly registry: Registry;
-  /** Where the host's word arrives. */
+  /** Receives the host's reports. */
   readonly hear: (report: HostReport) => void;
 }
 
-/** In the form in which clusters prove themselves; nobody checks it here. */
+/** Dummy credentials in the format that clusters authenticate each other with. They are never verified. */
 const PROOF = {
   handshake: [0, "a1", "b2"],
   x509_key_name: ["x509-1", "a1", "b2"],
   x509_ca: "X-Ganeti-Signature: b2/a1\n\n-----BEGIN CERTIFICATE-----\n",
 };
 
-/** A host on which instances do at once what the registry wants of them. Nothing runs. */
+/** A fake host whose instances reach their desired state instantly, without running anything. */
 export class InstanceHost implements Disposable {
   readonly #deps: Deps;
   readonly #self: Omit<HostReport, "instances">;
@@ -41,7 +41,7 @@ export class InstanceHost implements Disposable {
     this.#tell();
   }
 
-  /** What jobs ask of it. No disk is ever lost here, and none is copied. */
+  /** The fake host's task handlers. They never lose or copy a disk. */
   get works(): readonly HostWork[] {
     return [
       {

@@ -4,7 +4,10 @@ import type { InstanceUsage } from "#agent/ports/instances.ts";
 
 const MIB = 2 ** 20;
 
-/** For any shell: writes 64 MiB, which stay in the cache, reads 24 past it, holds 16 in its memory, and takes half a second of a processor. */
+/**
+ * Portable shell script that writes 64 MiB through the page cache, reads 24 MiB with direct I/O, holds 16 MiB in memory
+ * and uses half a second of CPU.
+ */
 export const USE = [
   "dd if=/dev/zero of=used bs=1M count=64 conv=fsync 2>/dev/null",
   "dd if=used of=/dev/null bs=1M count=24 iflag=direct 2>/dev/null",
@@ -12,7 +15,7 @@ export const USE = [
   "until [ $(cut -d' ' -f14 /proc/$$/stat) -gt 50 ]; do i=0; while [ $((i=i+1)) -lt 9999 ]; do :; done; done",
 ].join("; ");
 
-/** That is what it tells, and nothing of it twice. */
+/** Asserts that the reported resource usage matches `WORKLOAD_SCRIPT`, with nothing counted twice. */
 export function expectUse(used: InstanceUsage | undefined): void {
   const within = { memory: [16, 64], read: [24, 48], written: [64, 96] } as const;
   for (const [figure, [least, most]] of Object.entries(within)) {

@@ -9,7 +9,7 @@ import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log
 const MIB = 1024 * 1024;
 type Heard = ReturnType<Scene["membership"]["view"]>;
 
-/** An instance as somebody asks for it; `n` makes uuid and name distinct. */
+/** Builds an instance creation request. `n` makes the uuid and name unique. */
 export function wantInstance(n: number, more: Partial<NewInstance> = {}): NewInstance {
   const nic = { name: null, mac: null, ip: null, mode: null, link: null, vlan: null, network: null };
   return {
@@ -36,7 +36,7 @@ export function forAllKinds(driver: Driver): Drivers {
   return Object.fromEntries(InstanceKind.enum.map((kind) => [kind, driver])) as Drivers;
 }
 
-/** A cluster of so many members that knows instances. */
+/** Builds a registry with `count` members, at a rules level that supports instances. */
 export function withHosts(count: number, { level = 2 }: { readonly level?: 2 | 3 | 4 } = {}): RegistryLog {
   const log = new RegistryLog();
   const software = { software_version: versionOfLevel(level) };
@@ -47,7 +47,7 @@ export function withHosts(count: number, { level = 2 }: { readonly level?: 2 | 3
   return log;
 }
 
-/** What a host says that has 8 GiB of memory and 100 GiB of disk for instances, and offers `web`. */
+/** Builds the view of a live host that offers the system `web`, 8 GiB of memory and 100 GiB of disk. */
 export function offers(more: Partial<HostInstances> = {}, of: { readonly memory?: number } = {}): Heard {
   const storage = { kind: "persistent", path: "/", size: 102_400 * MIB, free: 102_400 * MIB } as const;
   const rest = { filesystem: null, device: null, mount_point: null, rotational: null };
@@ -59,7 +59,7 @@ export function offers(more: Partial<HostInstances> = {}, of: { readonly memory?
   return { liveness: "alive", report: { facts, instances } };
 }
 
-/** The cluster with what its hosts say, in their order; one that is left out has never been heard of. */
+/** Builds a cluster view from the hosts' reports, in member order. An omitted host is unknown. */
 export function sceneOf({ state }: RegistryLog, hosts: readonly (Heard | undefined)[]): Scene {
   const view = (peer: string): Heard =>
     hosts[Number(peer.slice("peer-".length)) - 1] ?? { liveness: "unknown", report: null };

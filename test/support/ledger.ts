@@ -1,30 +1,30 @@
 import { vi } from "vitest";
 
-/** A database that may take writes or not, as one client reaches it. */
+/** A client's connection to a database that may or may not accept writes. */
 export interface Place {
   readonly name: string;
-  /** Rejects when it takes none. */
+  /** Writes a key. Rejects if the database does not accept writes. */
   readonly write: (key: string) => Promise<void>;
 }
 
 export interface Acknowledged {
   readonly key: string;
-  /** Who took it. */
+  /** Name of the database that accepted the write. */
   readonly by: string;
   readonly fromMs: number;
   readonly toMs: number;
 }
 
-/** Longer than anything takes that is to happen. */
+/** Generous timeout for events that are expected to happen. */
 const LONG = { timeout: 60_000, interval: 20 };
 
-/** A client that writes one key after the other, to whoever takes it, and keeps a list of what was acknowledged. */
+/** A client that writes sequential keys to whichever database accepts them and records the acknowledgments. */
 export class Ledger implements AsyncDisposable {
   readonly acknowledged: Acknowledged[] = [];
   readonly #over = new AbortController();
   readonly #writing: Promise<void>;
 
-  /** @param pauseMs between two tries */
+  /** @param pauseMs Delay between write attempts. */
   constructor(name: string, places: readonly Place[], pauseMs = 10) {
     this.#writing = this.#write(name, places, pauseMs);
   }
@@ -33,7 +33,7 @@ export class Ledger implements AsyncDisposable {
     return this.acknowledged.map(({ key }) => key);
   }
 
-  /** Resolves once so many more writes are acknowledged, by anybody or by this one. */
+  /** Waits for `count` more acknowledged writes, counting only those at database `by` if given. */
   async untilMore(count: number, by?: string): Promise<void> {
     const known = this.acknowledged.length;
     const more = () => this.acknowledged.slice(known).filter((one) => by === undefined || one.by === by);

@@ -28,13 +28,13 @@ type Waiting = { readonly timeoutMs: number; readonly signal?: AbortSignal };
 const TIMER_EARLY_MS = 2;
 
 /**
- * The registry of a cluster of one, in memory: the real reducers, listeners and waiters over a log that commits at once.
- * Passes the same suite as the real one. What takes the real one time, such as finding out that a majority is lost, is
- * told at once; only `waitForIndex` waits, by the clock.
+ * An in-memory single-node registry: the real reducers, listeners and waiters over a log that commits instantly. It
+ * passes the same contract tests as the real registry. Conditions such as quorum loss are reported immediately; only
+ * `waitForIndex` waits on the clock.
  */
 export class LocalRegistry implements Registry {
   readonly state: RegistryState = emptyState();
-  /** Set to false to play a cluster that has lost its majority. */
+  /** Set to false to simulate quorum loss. */
   quorum = true;
   readonly #clock: Clock;
   readonly #listeners = new ChangeListeners({ log: new RecordingLog() });
@@ -127,14 +127,14 @@ export class LocalRegistry implements Registry {
     return this.#listeners.onReset(listener);
   }
 
-  /** Puts another state in this one's place, as a snapshot does. The object stays the same, its content does not. */
+  /** Replaces the state's contents in place, as installing a snapshot does. */
   replace(state: RegistryState): void {
     Object.assign(this.state, state);
     this.#listeners.reset(state.index);
     this.#waiters.jumped(state.index);
   }
 
-  /** What others have decided meanwhile comes as a snapshot, and no change of it is told. */
+  /** Applies commands as if they arrived in a snapshot, so listeners receive a reset instead of changes. */
   leap(...commands: readonly Command[]): void {
     const ahead = new RegistryLog(decodeState(encodeState(this.state)));
     for (const command of commands) {
@@ -145,7 +145,7 @@ export class LocalRegistry implements Registry {
   }
 
   async handOver(): Promise<void> {
-    // There is nobody to hand over to.
+    // A single-node cluster has no member to transfer leadership to.
   }
 
   #demandQuorum(): void {
@@ -155,7 +155,7 @@ export class LocalRegistry implements Registry {
   }
 }
 
-/** What the API may change, over any registry; it has one member, without a bootstrap. */
+/** Builds the API's commands over any registry, for a single-member cluster with bootstrap disabled. */
 export function commandsOver(
   registry: Registry,
   logins: Pick<Logins, "submit"> = { submit: (command, options) => registry.submit(command, options) },

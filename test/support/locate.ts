@@ -1,4 +1,4 @@
 import { locatorOf } from "#agent/databases/engines/locate.ts";
 
-/** Accepts the paths of a declared database on a host without an agent. */
+/** Path locator for tests without an agent. It accepts the file paths of any declared database. */
 export const anywhere = locatorOf({ workDir: "/", managed: false, command: null }, "/dev");

@@ -31,15 +31,14 @@ interface Options {
   readonly systems: readonly SystemSetting[];
   readonly secretPath?: string;
   readonly clock?: Clock;
-  /** Where the disks of instances are; left out: in a folder of its own. */
+  /** Directory for instance disks. Defaults to a temporary one. */
   readonly folder?: string;
-  /** Of the rules; left out: 2. */
+  /** The cluster's rules level. Defaults to 2. */
   readonly level?: 3;
-  /** Longest that a job may take. Milliseconds. */
   readonly patienceMs?: number;
 }
 
-/** A cluster of one host that runs real instances, by the orders that dialects give. */
+/** A single-host cluster that runs real instances through the same jobs that the APIs submit. */
 export class LoneHost implements AsyncDisposable {
   readonly root: string;
   readonly registry = new LocalRegistry();
@@ -74,7 +73,7 @@ export class LoneHost implements AsyncDisposable {
     return { registry: this.registry.state, membership: { view } };
   }
 
-  /** A life of the agent. */
+  /** Starts instance management and the task runner, as an agent start does. */
   async begin(): Promise<void> {
     const { registry, root } = this;
     const { systems, secretPath = null } = this.#options;
@@ -99,7 +98,7 @@ export class LoneHost implements AsyncDisposable {
     await this.instances[Symbol.asyncDispose]();
   }
 
-  /** Answers with the job's number. */
+  /** Submits a job and returns its id. */
   async submit({ steps, locks }: InstanceWork): Promise<number> {
     const op = { name: "TEST", params: {}, steps };
     const command = jobCommand({ ops: [op], locks }, { name: "admin@example.com" });
@@ -133,7 +132,7 @@ export class LoneHost implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     for (const instance of this.registry.state.instances.values())
       await this.order(deleteInstance(this.scene, instance, { graceS: 0 }));
-    // The last one takes the fence with it.
+    // The fencing process exits once the last instance is deleted.
     const fence = join(this.root, "instances", "fence");
     await vi.waitFor(async () => expect(await readPidFile(fence)).toBeNull(), LONG);
     await this.stop();

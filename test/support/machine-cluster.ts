@@ -5,7 +5,7 @@ import { expect } from "vitest";
 import { AUTH, type AgentProcess } from "#test/support/agents.ts";
 import { GUEST_MIB, GuestShell } from "#test/support/guest.ts";
 
-/** Writes the same to its disk and to a file in its memory, block after block, until /stop is there. */
+/** Guest script that writes identical blocks to the disk and to an in-memory file until `/stop` exists. */
 const WRITE = [
   "dd if=/dev/vda of=/copy bs=1M count=1 2>/dev/null; rm -f /stop /stopped",
   "(n=0; until [ -e /stop ]; do n=$((n+1)); head -c 4096 /dev/urandom >/block",
@@ -17,7 +17,7 @@ const COMPARE =
 
 export interface EndedJob {
   readonly status: string;
-  /** All that it says: its errors and its log. */
+  /** The job's full API response, including errors and log. */
   readonly text: string;
 }
 
@@ -30,11 +30,11 @@ interface Shown {
   readonly trouble?: string;
 }
 
-/** One guest in a cluster of real agents, as a client of Ganeti's API sees it through one of them. */
+/** A VM in a cluster of real agents, controlled through the Ganeti API. */
 export class ClusterGuest {
   readonly name: string;
   readonly #agents: readonly AgentProcess[];
-  /** Whom it is asked of. */
+  /** The agent that receives the API requests. */
   asked: AgentProcess;
 
   constructor(name: string, agents: readonly AgentProcess[]) {
@@ -43,7 +43,7 @@ export class ClusterGuest {
     this.asked = agents[0] as AgentProcess;
   }
 
-  /** Comes first: the cluster takes guests from now on, with these disk templates. */
+  /** Waits until all hosts can run VMs and enables the disk templates. Call it before `create`. */
   async allow(templates: readonly string[]): Promise<void> {
     await untilOffered(this.#agents);
     await this.asked.call("/2/modify", {
@@ -53,12 +53,12 @@ export class ClusterGuest {
     });
   }
 
-  /** After an agent was started anew: until all have heard of all, and take orders. */
+  /** After an agent restart, waits until every agent can place a VM on every host. */
   untilHeard(): Promise<void> {
     return untilOffered(this.#agents);
   }
 
-  /** Resolves once it has booted. */
+  /** Creates the VM and waits until it has booted. */
   async create(more: object): Promise<void> {
     const wish = {
       __version__: 1,
@@ -84,7 +84,7 @@ export class ClusterGuest {
     return this.#agents.find(({ name }) => name === pnode) as AgentProcess;
   }
 
-  /** Answers with the job's number. */
+  /** Submits an operation on the VM and returns the job id. */
   async order(what: string, body: object = {}, method: "PUT" | "POST" = "PUT"): Promise<number> {
     return (await this.asked.call(`/2/instances/${this.name}/${what}`, { method, auth: AUTH, body })).json;
   }
@@ -104,7 +104,7 @@ export class ClusterGuest {
     return job;
   }
 
-  /** Begins a migration that takes its time, and resolves with its job once that has said this. */
+  /** Starts a throttled migration and returns its job id once the job's log contains `logText`. */
   async beginMigration(to: AgentProcess, said: string): Promise<number> {
     await this.does("modify", { hvparams: { migration_bandwidth: 2 } });
     const id = await this.order("migrate", { target_node: to.name });
@@ -127,7 +127,7 @@ export class ClusterGuest {
     });
   }
 
-  /** Does that while the guest writes, and demands that it is the same guest afterwards, with all that it has written. */
+  /** Runs `work` while the guest writes to disk, then asserts that it did not reboot or lose a write. */
   async throughout(work: () => Promise<void>): Promise<void> {
     await (await this.shell()).run(`${WRITE}; ${UNTIL_IT_WRITES}`);
     await work();
@@ -136,12 +136,12 @@ export class ClusterGuest {
     expect(await shell.run(COMPARE)).toBe("same");
   }
 
-  /** Its processes on this machine: those of one agent, or of all. */
+  /** Returns the pids of the VM's QEMU processes under one agent, or under all. */
   qemus(of?: AgentProcess): Promise<readonly number[]> {
     return this.#processes(`guest=${this.name}`, of);
   }
 
-  /** Those that take the writes to its replica. */
+  /** Returns the pids of the processes that receive writes for the VM's disk replica. */
   replicaServers(of: AgentProcess): Promise<readonly number[]> {
     return this.#processes(`replica-of-${this.name}`, of);
   }
@@ -163,7 +163,7 @@ export class ClusterGuest {
     return found;
   }
 
-  /** Resolves once there is one, and all agents are of one mind about it. */
+  /** Waits until the VM has exactly one QEMU process, on `host`, and the API reports it running there. */
   async untilAlone(host: AgentProcess): Promise<void> {
     await this.asked.until(`it runs on ${host.name} alone`, async () => {
       const { pnode, status } = await this.now();
@@ -183,7 +183,7 @@ export class ClusterGuest {
   }
 }
 
-/** Until each agent knows that each host can take a guest. */
+/** Waits until every agent can place a VM on every host. */
 async function untilOffered(agents: readonly AgentProcess[]): Promise<void> {
   const wish = {
     __version__: 1,

@@ -1,4 +1,4 @@
-/** The commands of the manual that no test takes from its page, and why. The other lines of their scripts are run. */
+/** Documented commands that no test runs, with the reasons. The other lines of their scripts are run. */
 export const NOT_RUN: readonly { readonly why: string; readonly commands: readonly string[] }[] = [
   {
     why: "they are the CI itself: .ci/run and .ci/stranger run them, or their parts",

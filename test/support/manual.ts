@@ -2,11 +2,12 @@ import { readdirSync, readFileSync } from "node:fs";
 
 import { NOT_RUN } from "#test/support/manual-not-run.ts";
 
-// Tests take their commands from the manual by `printed` and `mentioned`. test/tidy/commands.test.ts finds these calls, so their first arguments are plain texts.
+// Tests load commands from the documentation with `printed` and `mentioned`. test/tidy/commands.test.ts searches for
+// these calls, so their leading arguments must be string literals.
 
 const DOCS = new URL("../../docs/", import.meta.url);
 
-/** As seen from docs/, such as `START` and `api/redis`. */
+/** Names of the documentation pages relative to docs/, such as `START` and `api/redis`. */
 export const PAGES: readonly string[] = [
   "../README",
   ...readdirSync(DOCS, { recursive: true, encoding: "utf8" }).flatMap((file) =>
@@ -14,22 +15,22 @@ export const PAGES: readonly string[] = [
   ),
 ];
 
-/** What a test has in place of a page's examples, such as names and addresses. Replaced in this order. */
+/** Maps example values in the documentation, such as addresses, to the test's values. Applied in order. */
 type Own = Readonly<Record<string, string>>;
 
-/** How a command begins, in a sentence. */
+/** Matches inline code that is a shell command. */
 const COMMAND =
   /^(?:sudo )?(?:muster|systemctl|journalctl|apt-get|dpkg|curl|redis-cli|openstack|cinder|npm|npx|node) |^\.ci\//;
 
 export const textOf = (page: string): string => readFileSync(new URL(`${page}.md`, DOCS), "utf8");
 
-/** The blocks of a page in these languages. */
+/** Returns a page's fenced code blocks in the given languages. */
 export function blocksIn(text: string, languages = "sh|bash|shell|console"): readonly string[] {
   const block = new RegExp(`^ *\`\`\`(?:${languages})\\n([^]*?)\\n *\`\`\`$`, "gm");
   return [...text.matchAll(block)].map(([, inside = ""]) => inside);
 }
 
-/** The commands in the sentences and tables of a page. */
+/** Returns the inline commands in a page's prose and tables. */
 export function mentionedIn(text: string): readonly string[] {
   const spans = text.replaceAll(/```[^]*?```/g, "").matchAll(/(`+)(?!`)(.+?)\1/g);
   return [...spans].map(([, , span = ""]) => span).filter((span) => COMMAND.test(span));
@@ -37,7 +38,7 @@ export function mentionedIn(text: string): readonly string[] {
 
 export const withoutComment = (line: string): string => line.replace(/ +# .*$/, "");
 
-/** The scripts of a page, but for the lines that no test can run. */
+/** Returns a page's shell scripts without the lines that no test can run. */
 export function scriptsIn(text: string): readonly string[] {
   const excused = NOT_RUN.flatMap(({ commands }) => commands);
   return blocksIn(text)
@@ -45,14 +46,14 @@ export function scriptsIn(text: string): readonly string[] {
     .flatMap((lines) => (lines.length === 0 ? [] : [lines.join("\n")]));
 }
 
-/** The one script of a page that begins so. */
+/** Returns the page's script that starts with `beginning`. Throws unless there is exactly one. */
 export function printed(page: string, beginning: string, own: Own = {}): string {
   const [script, ...more] = scriptsIn(textOf(page)).filter((one) => one.startsWith(beginning));
   if (script === undefined || more.length > 0) throw new Error(`${page} must have once: ${beginning}`);
   return withOwn(script, own);
 }
 
-/** A command that some page has in a sentence or a table. Where that leaves out the arguments, the test adds them. */
+/** Returns the command after checking that a page mentions it inline. The test appends any omitted arguments. */
 export function mentioned(command: string, own: Own = {}): string {
   if (!PAGES.some((page) => mentionedIn(textOf(page)).includes(command)))
     throw new Error(`no page mentions: ${command}`);
@@ -63,7 +64,10 @@ type Texts<N extends number, Some extends string[] = []> = Some["length"] extend
   ? Some
   : Texts<N, [...Some, string]>;
 
-/** The commands of a script without their comments, for a test that looks between them. Throws when the page has got another one. */
+/**
+ * Splits a script into commands without comments, so that a test can assert between them. Throws unless there are
+ * exactly `count`.
+ */
 export function commandsOf<N extends number>(script: string, count: N): Texts<N> {
   const commands = script
     .split(/\n(?! )/)
@@ -73,7 +77,7 @@ export function commandsOf<N extends number>(script: string, count: N): Texts<N>
   return commands as Texts<N>;
 }
 
-/** What the settings that a page prints have under that key. */
+/** Returns the value of `key` in a page's JSON configuration examples. */
 export function printedSetting(page: string, key: string): unknown {
   const all = blocksIn(textOf(page), "json").map((block) => JSON.parse(block) as Record<string, unknown>);
   const found = all.find((settings) => key in settings);

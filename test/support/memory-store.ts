@@ -2,30 +2,30 @@ import { copyOf, emptyContent, heldIn, writers, type Content } from "./store-con
 import { WriteFailed, type StoreDamaged, type StoreDisk, type Stores } from "#agent/ports/store.ts";
 
 /**
- * A disk that outlives the stores opened on it. `durable` is what a power cut leaves; an unsynced write shows at once but
- * is lost by `cutPower()`, until a later synced write takes it along.
+ * An in-memory disk that outlives the stores opened on it. An unsynced write is visible immediately, but `cutPower()`
+ * discards it unless a later synced write has copied it to `durable`.
  */
 export class MemoryDisk {
   seen: Content = emptyContent();
   durable: Content = emptyContent();
-  /** When set, every write rejects with it and changes nothing. */
+  /** If set, every write rejects with this error and changes nothing. */
   broken: Error | null = null;
-  /** Awaited before each write: a slow disk, or a test that wants to look in between. */
+  /** Awaited before each write, to simulate a slow disk or inspect intermediate state. */
   beforeWrite: () => Promise<void> = () => Promise.resolve();
-  /** What a file system would say of itself, in bytes. */
+  /** The simulated file system's free and total space. */
   space = { freeBytes: 1e9, totalBytes: 2e9 };
-  /** What the next scrub finds. */
+  /** The corruption that the next scrub reports, if any. */
   damage: StoreDamaged | null = null;
-  /** Synced batches of the log so far, to count group commits. */
+  /** Number of synced log batches, used to count group commits. */
   syncs = 0;
-  /** How often a piece was read back. */
+  /** Number of scrub calls so far. */
   scrubs = 0;
 
   cutPower(): void {
     this.seen = copyOf(this.durable);
   }
 
-  /** Applies the change, or rejects; when it resolves after `sync`, everything so far is durable. */
+  /** Applies the change or rejects. With `sync`, it also makes all earlier writes durable. */
   async write(sync: boolean, change: (content: Content) => void): Promise<void> {
     await this.beforeWrite();
     if (this.broken !== null) throw this.broken;
@@ -35,10 +35,10 @@ export class MemoryDisk {
   }
 }
 
-/** The ports of agent/ports/store.ts on a MemoryDisk; passes the same suite as the real one. */
+/** Implements agent/ports/store.ts on a `MemoryDisk`. Passes the same contract tests as the real store. */
 export function openMemoryStores(disk: MemoryDisk): Stores & { disk: StoreDisk } & AsyncDisposable {
   let failure: WriteFailed | null = null;
-  /** As the real stores: after one failed write there is no other. */
+  /** As in the real store, all writes fail after the first failure. */
   const write = async (sync: boolean, change: (content: Content) => void): Promise<void> => {
     if (failure !== null) throw failure;
     try {

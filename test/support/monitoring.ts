@@ -2,12 +2,12 @@ import { spawnSync } from "node:child_process";
 
 import { read } from "#test/tidy/files.ts";
 
-/** From .ci/setup. */
+/** Installed by .ci/setup. */
 const PROMTOOL = "/opt/muster-tests/promtool";
 
 export const ALERTS = "packaging/monitoring/alerts.yml";
 
-/** What Prometheus's checker has against something; empty when it is content. */
+/** Runs `promtool` and returns its error output, or an empty string on success. */
 export function promtool(args: readonly string[], input = ""): string {
   const { status, stdout, stderr, error } = spawnSync(PROMTOOL, args, { input, encoding: "utf8" });
   return status === 0 ? "" : (error?.message ?? `${status}: ${stdout}${stderr}`);
@@ -17,7 +17,7 @@ interface Dashboard {
   readonly panels: readonly { readonly targets?: readonly { readonly expr: string }[] }[];
 }
 
-/** The queries of the dashboard's panels, as Grafana fills them in. */
+/** Returns the queries of the Grafana dashboard's panels, with variables substituted. */
 export function dashboardQueries(): string[] {
   const { panels } = JSON.parse(read("packaging/monitoring/dashboard.json")) as Dashboard;
   return panels.flatMap(({ targets = [] }) =>
@@ -25,7 +25,7 @@ export function dashboardQueries(): string[] {
   );
 }
 
-/** The query of each alert, by its name. */
+/** Returns each Prometheus alert's query, keyed by alert name. */
 export function alertQueries(): Map<string, string> {
   const found = read(ALERTS).matchAll(/- alert: (\w+)\n\s+expr: (.+)/g);
   return new Map(found.map(([, name = "", query = ""]) => [name, query]));

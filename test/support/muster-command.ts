@@ -7,7 +7,7 @@ import { expect } from "vitest";
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { COMPILED, MUSTER, type AgentProcess } from "#test/support/agents.ts";
 
-/** The `muster` command, as on an agent's host. */
+/** Runs the `muster` CLI as a child process against an agent's Unix socket. */
 export class MusterCommand {
   readonly #agent: AgentProcess;
 
@@ -29,14 +29,14 @@ export class MusterCommand {
     return { code: code as number, out, err };
   }
 
-  /** Succeeds, and answers with what it says in JSON. */
+  /** Runs a command with `--json`, asserts success and returns the parsed output. */
   async must(...argv: readonly string[]): Promise<unknown> {
     const { code, out, err } = await this.run(...argv, "--json");
     expect({ argv, code, err }).toEqual({ argv, code: 0, err: "" });
     return JSON.parse(out);
   }
 
-  /** `muster databases …`, where that tells of a database. */
+  /** Runs a `muster databases` subcommand that prints a database's connection details. */
   async databases(...argv: readonly string[]): Promise<DatabaseAccess> {
     return (await this.must("databases", ...argv)) as DatabaseAccess;
   }

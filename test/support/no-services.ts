@@ -5,7 +5,7 @@ const refuse = (name: string): never => {
   throw new AppError("not_found", { what: `the service ${name} on this host` });
 };
 
-/** A host that has no services and takes none. */
+/** Stub for a host that has no services and rejects registrations. */
 export const NO_SERVICES: LocalServices = {
   reports: () => [],
   onChange: () => ({ [Symbol.dispose]: () => undefined }),

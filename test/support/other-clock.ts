@@ -1,5 +1,5 @@
-// Preloaded into an agent (otherClock in agents.ts), it gives that process a clock of its own, as on a host whose clock is wrong; and a
-// process that is told to (SIGUSR2) believes that a minute has passed, so that nobody has to wait for one.
+// Preloaded into an agent by `otherClock` (agents.ts) to simulate clock skew. SIGUSR2 advances the monotonic clock by a
+// minute, so that tests need not wait.
 
 const AHEAD_MS = Number(process.env["CLOCK_AHEAD_MS"] ?? 0);
 const LEAP_MS = 61_000;

@@ -3,7 +3,10 @@ import { join } from "node:path";
 
 const INSTALLED = "/opt/muster-tests";
 
-/** What .ci/setup has installed beside the distribution's Redis, each with the folder of its programs. Valkey has the names of Redis there, too. */
+/**
+ * Additional Redis and Valkey versions installed by .ci/setup, each with its `bin` directory. Valkey's binaries are
+ * also available under the Redis names.
+ */
 export const OTHER_REDISES = (existsSync(INSTALLED) ? readdirSync(INSTALLED) : [])
   .filter((name) => /^(?:redis|valkey)-server-/.test(name))
   .map((name) => ({ name: name.replace("-server", ""), folder: join(INSTALLED, name, "bin") }));

@@ -1,9 +1,12 @@
 import { createServer, type Server } from "node:net";
 
-/** Whoever listens there owns the net: the last address of it, and a port that neither `freePort` nor an agent gives to anybody. */
+/**
+ * A process reserves a subnet by listening on its last address, on a port that neither `freePort` nor an agent
+ * allocates.
+ */
 const OWNER = { host: 255, port: 14_999 };
 
-/** Addresses on loopback for one fleet alone, however many files, and checkouts, are tested on this machine at once. */
+/** A loopback subnet reserved for one fleet, even when several test files or checkouts run at once. */
 export class OwnNet implements Disposable {
   readonly #prefix: string;
   readonly #owner: Server;
@@ -22,7 +25,7 @@ export class OwnNet implements Disposable {
     }
   }
 
-  /** From 1 to 254. */
+  /** Returns the subnet's address for a host number from 1 to 254. */
   address(host: number): string {
     return `${this.#prefix}.${host}`;
   }
@@ -32,7 +35,7 @@ export class OwnNet implements Disposable {
   }
 }
 
-/** Null when somebody else does. */
+/** Listens on the subnet's lock port. Returns null if it is already in use. */
 function listenAt(host: string): Promise<Server | null> {
   return new Promise((resolve, reject) => {
     const server = createServer();

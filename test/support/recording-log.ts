@@ -8,7 +8,7 @@ interface Line {
   readonly text: string;
 }
 
-/** A log that prints nothing and remembers what was said. Children write into the same list. */
+/** A logger that records lines instead of printing them. Child loggers share the same list. */
 export class RecordingLog implements Log {
   readonly lines: Line[];
   readonly #own: object;
@@ -28,7 +28,7 @@ export class RecordingLog implements Log {
     return new RecordingLog(this.lines, { ...this.#own, ...fields });
   }
 
-  /** Lines that contain this text. */
+  /** Returns the log lines whose message contains the text. */
   matching(text: string): readonly Line[] {
     return this.lines.filter((line) => line.text.includes(text));
   }

@@ -17,7 +17,7 @@ export const VERIFIER: PasswordVerifier = {
   server_key: "c2VydmVy",
 };
 
-/** A host; `n` makes peer, uuid, name and address distinct. */
+/** Builds a member record. `n` makes the peer id, uuid, name and address unique. */
 export function makeMember(n: number, more: Partial<NewMember> = {}): NewMember {
   return {
     peer: `peer-${n}`,
@@ -44,7 +44,7 @@ export function makeCluster(member = makeMember(1)): Command {
   };
 }
 
-/** One state and the log that leads to it; numbers what it appends as one agent would. */
+/** A registry state and the log that produced it. Assigns sequence numbers as a single agent would. */
 export class RegistryLog {
   readonly state: RegistryState;
   readonly entries: LogEntry[] = [];
@@ -54,7 +54,7 @@ export class RegistryLog {
     this.state = state;
   }
 
-  /** Appends and applies a command in an envelope that may be changed at will; `command` may be anything. */
+  /** Appends and applies a command, which need not be valid. `more` overrides fields of its envelope. */
   apply(command: unknown, more: { readonly [K in keyof Envelope]?: unknown } = {}): Applied {
     this.#seq += 1;
     const seq = this.#seq;
@@ -72,7 +72,7 @@ export class RegistryLog {
     return this.append(JSON.stringify(envelope));
   }
 
-  /** Appends and applies raw text. */
+  /** Appends and applies a log entry with raw data. */
   append(data: string, kind: LogEntry["kind"] = "command"): Applied {
     const entry: LogEntry = { index: this.state.index + 1, term: 1, kind, data };
     const applied = applyEntry(this.state, entry);
@@ -80,7 +80,7 @@ export class RegistryLog {
     return applied;
   }
 
-  /** Applies a command that must succeed, and answers with its value. */
+  /** Applies a command and returns its value. Throws if it is rejected. */
   must(command: Command): Extract<CommandResult, { ok: true }>["value"] {
     const { result } = this.apply(command);
     if (result?.ok !== true) throw new Error(`${command.type} was refused: ${JSON.stringify(result)}`);
@@ -88,7 +88,7 @@ export class RegistryLog {
   }
 }
 
-/** The kind of a refusal; null for a success or no result. */
+/** Returns the error kind of a rejected command, or null if it succeeded or had no result. */
 export function kindOf({ result }: Applied): ErrorKind | null {
   return result?.ok === false ? result.refusal.kind : null;
 }

@@ -4,10 +4,10 @@ import { tmpdir } from "node:os";
 import { basename, dirname, join } from "node:path";
 import { brotliDecompressSync } from "node:zlib";
 
-/** Versions that people run, and upgrade from. */
+/** Released versions that users upgrade from. */
 export type ReleasedVersion = "0.1.0" | "0.2.0" | "0.3.0";
 
-/** The agent as it was released before, in a folder of its own: what a cluster still runs while it is upgraded host by host. */
+/** An earlier release of the agent, unpacked into a temporary directory for rolling upgrade tests. */
 export class Released implements AsyncDisposable {
   readonly dir: string;
 
@@ -15,7 +15,7 @@ export class Released implements AsyncDisposable {
     this.dir = dir;
   }
 
-  /** The oldest one has the most to learn, so it is the one for tests that name none. */
+  /** Unpacks a release. Defaults to the oldest, which differs most from the current version. */
   static async unpack(version: ReleasedVersion = "0.1.0"): Promise<Released> {
     const packed = new URL(`../released/agent-${version}.json.br`, import.meta.url);
     const dir = await mkdtemp(join(tmpdir(), "muster-released-"));
@@ -26,7 +26,7 @@ export class Released implements AsyncDisposable {
     return new Released(dir);
   }
 
-  /** The program that is one agent. */
+  /** Path of the agent's entry point. */
   get main(): string {
     return join(this.dir, "main.js");
   }
@@ -36,7 +36,10 @@ export class Released implements AsyncDisposable {
   }
 }
 
-/** LevelDB for this machine, as today's sources load it. Should it ever not fit the released program, that one's agents end at their start. */
+/**
+ * Returns the native LevelDB addon of the current checkout. If it is incompatible with a release, that release's agents
+ * exit at startup.
+ */
 function addon(): string {
   const level = createRequire(createRequire(import.meta.url).resolve("level")).resolve("classic-level");
   const builds = createRequire(level)("node-gyp-build") as { resolve(dir: string): string };

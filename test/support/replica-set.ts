@@ -2,12 +2,12 @@ import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import { versionOfLevel } from "#shared/registry/level.ts";
 import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
 
-/** Of the replica set. */
+/** The uuid of the test replica set. */
 export const SET = "1d1bc8a5-0c55-4f0e-9a4c-3f5a2c6e7b01";
 
 /**
- * A cluster in which one replica set is applied as version 1. Each of its databases is on a host of its own, in the order of the
- * hosts' numbers; the first one is the wished master.
+ * Builds a registry with one replica set applied as version 1. The nth database is on the nth host, and the first is
+ * the requested primary.
  */
 export function withReplicaSet(
   nodes: readonly string[],

@@ -1,5 +1,5 @@
 declare module "@20minutes/s3rver" {
-  /** A store that speaks the protocol of S3. Its only login is S3RVER, with the same word as its secret. */
+  /** An S3-compatible test server. Its access key and secret are both `S3RVER`. */
   export default class S3rver {
     constructor(options: {
       readonly address: string;

@@ -54,7 +54,7 @@ export async function startSeaweed(
     [Symbol.asyncDispose]: async () => {
       child.kill("SIGKILL");
       await exited;
-      // No flag moves these sockets.
+      // SeaweedFS has no flag to move its gRPC sockets out of `/tmp`, so remove them explicitly.
       for (const [n, name] of listeners.entries())
         if (name.endsWith(".grpc"))
           await rm(`/tmp/seaweedfs-${name.replace(".port.", "-")}-${port + n}.sock`, { force: true });

@@ -7,12 +7,12 @@ import { createInterface, type Interface } from "node:readline";
 
 const PROGRAM = new URL("service-manager.py", import.meta.url).pathname;
 
-/** A message as its lines. */
+/** The lines of one `sd_notify` message. */
 type Message = readonly string[];
 
-/** What systemd is to a service that notifies it: a datagram socket, and somebody who reads it. */
+/** Receives a service's `sd_notify` messages on a datagram socket, in place of systemd. */
 export class ServiceManager implements AsyncDisposable {
-  /** For NOTIFY_SOCKET. */
+  /** The path to pass as `NOTIFY_SOCKET`. */
   readonly socket: string;
   readonly #dir: string;
   readonly #process: ChildProcess;
@@ -30,19 +30,19 @@ export class ServiceManager implements AsyncDisposable {
 
   static async start(): Promise<ServiceManager> {
     const manager = new ServiceManager(await mkdtemp(join(tmpdir(), "muster-notify-")));
-    await once(manager.#lines, "line"); // The socket is there.
+    await once(manager.#lines, "line"); // The first line signals that the socket exists.
     manager.#lines.on("line", (line) => {
       manager.#heard.push((JSON.parse(line) as { lines: string[] }).lines);
     });
     return manager;
   }
 
-  /** All messages so far. */
+  /** All notifications received so far, excluding barriers. */
   get messages(): readonly Message[] {
     return this.#heard.filter((message) => !isBarrier(message));
   }
 
-  /** The first message that was not asked for yet. */
+  /** Waits for the next unread notification and returns it. */
   async next(): Promise<Message> {
     for (;;) {
       while (this.#heard.length <= this.#read) await once(this.#lines, "line");
@@ -52,7 +52,7 @@ export class ServiceManager implements AsyncDisposable {
     }
   }
 
-  /** Stops reading, once nobody waits for it: from now on whoever sends something does. */
+  /** Waits until no sender is blocked, then stops reading so that later senders block. */
   async freeze(): Promise<void> {
     while (!isBarrier(this.#heard.at(-1) ?? [])) await once(this.#lines, "line");
     this.#process.kill("SIGSTOP");
@@ -66,7 +66,7 @@ export class ServiceManager implements AsyncDisposable {
   }
 }
 
-/** systemd-notify sends one after each message, and waits until it is read. */
+/** `systemd-notify` sends a barrier after each message and waits until it is read. */
 function isBarrier(message: Message): boolean {
   return message.includes("BARRIER=1");
 }

@@ -1,6 +1,6 @@
 #!/bin/bash
-# Plays lvm, blkdiscard and mknod, by the name that it is called with, for a group of 64 MiB in the folder $GROUP. A volume is a file; what is new of it has
-# what a former guest has left.
+# Simulates lvm, blkdiscard or mknod, depending on the name it is invoked by, for a 64 MiB volume group in the
+# directory $GROUP. Each volume is a file, and newly allocated space contains a previous guest's data.
 set -eu
 cd "$GROUP"
 last=${*: -1}

@@ -4,7 +4,7 @@ import type { Entry, SnapshotMeta } from "#shared/consensus/messages.ts";
 import type { HardState } from "#shared/consensus/ready.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** What a disk of the tests holds. */
+/** The contents of a simulated disk. */
 export interface Content {
   hardState: HardState;
   entries: Entry[];
@@ -15,10 +15,10 @@ export interface Content {
   bootstrap: BootstrapState;
 }
 
-/** One atomic batch. */
+/** One atomic batch of writes to a simulated disk. */
 export type Change = (content: Content) => void;
 
-/** How a change reaches the disk; resolves when it is there, durable if `sync`. */
+/** Writes a change to the disk. Resolves once it is applied and, with `sync`, durable. */
 export type Write = (sync: boolean, change: Change) => Promise<void>;
 
 export function emptyContent(): Content {
@@ -33,12 +33,12 @@ export function emptyContent(): Content {
   };
 }
 
-/** The same content, which further changes of the first one leave as it is. */
+/** Returns a copy of the disk contents that later changes to the original do not affect. */
 export function copyOf(content: Content): Content {
   return { ...content, entries: [...content.entries] };
 }
 
-/** The writes of agent/ports/store.ts as batches, for whatever disk carries them out. */
+/** Implements the write operations of agent/ports/store.ts as batches on any simulated disk. */
 export function writers(write: Write): {
   readonly log: Omit<LogStore, "load">;
   readonly save: (meta: SnapshotMeta, body: Uint8Array) => Promise<void>;
@@ -76,7 +76,7 @@ export function writers(write: Write): {
     },
     async recover({ identity, hardState, meta, body }) {
       const snapshot = { meta, body: new Uint8Array(body) };
-      await write(true, () => undefined); // The snapshot's parts, which nobody sees yet.
+      await write(true, () => undefined); // Simulates writing the still invisible snapshot chunks.
       await write(true, (content) => {
         Object.assign(content, { hardState, entries: [], snapshot, cluster: identity });
       });

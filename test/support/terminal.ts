@@ -4,12 +4,12 @@ import { stripVTControlCharacters } from "node:util";
 
 import { vi } from "vitest";
 
-/** Generous, for a loaded machine. */
+/** Generous timeout, to allow for a loaded machine. */
 const SOON = { timeout: 60_000, interval: 20 };
 
-/** A script at a terminal of its own, for commands that ask something, or go on until they are left. */
+/** Runs a script in a pseudo-terminal, for commands that prompt or run until interrupted. */
 export class Terminal implements AsyncDisposable {
-  /** Its exit code. */
+  /** Resolves with the script's exit code. */
   readonly ended: Promise<number | null>;
   readonly #child: ChildProcessWithoutNullStreams;
   #said = "";
@@ -24,7 +24,7 @@ export class Terminal implements AsyncDisposable {
     this.ended = once(this.#child, "close").then(([code]) => code as number | null);
   }
 
-  /** All that it has shown. */
+  /** All terminal output so far, without control characters. */
   get said(): string {
     return stripVTControlCharacters(this.#said).replaceAll("\r", "");
   }
@@ -39,7 +39,6 @@ export class Terminal implements AsyncDisposable {
     this.#child.stdin.write(keys);
   }
 
-  /** Hangs up. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#child.kill("SIGKILL");
     await this.ended;

@@ -16,19 +16,19 @@ const variablesOn = ({ socketPath }: AgentProcess): NodeJS.ProcessEnv => ({
   no_proxy: "*",
 });
 
-/** Types a script into a shell on an agent's host, and answers with what it prints. Rejects unless every command succeeds. */
+/** Runs a shell script as if on the agent's host and returns its stdout. Rejects if any command fails. */
 export async function typedOn(host: AgentProcess, script: string, cwd = "/"): Promise<string> {
   const env = variablesOn(host);
   const { stdout } = await promisify(execFile)("sh", ["-euc", withMuster(script)], { env, cwd });
   return stdout;
 }
 
-/** The same at a terminal, for as long as the test wants. */
+/** Starts a script in a pseudo-terminal as if on the agent's host. */
 export function terminalOn(host: AgentProcess, script: string, cwd = "/"): Terminal {
   return new Terminal(withMuster(script), { env: variablesOn(host), cwd });
 }
 
-/** Types one command that asks for a password, and then that. Answers with what it prints afterwards. */
+/** Runs a command, enters the password at its prompt and returns the remaining output. */
 export async function typedWithPassword(
   host: AgentProcess,
   command: string,
@@ -39,6 +39,6 @@ export async function typedWithPassword(
   await terminal.shows(question);
   terminal.type(`${password}\n`);
   expect(await terminal.ended, terminal.said).toBe(0);
-  // curl asks before it turns the echo off.
+  // curl prompts before it disables echo, so the password may appear in the output.
   return terminal.said.replace(question, "").replace(password, "").trim();
 }

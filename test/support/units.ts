@@ -8,11 +8,11 @@ import type { PrivilegedAnswer, PrivilegedOrder } from "#agent/ports/privileged.
 interface Unit {
   readonly pid: number;
   readonly log: string;
-  /** How it has ended; null: it runs. */
+  /** The unit's exit status, or null while it is running. */
   ended: PrivilegedAnswer | null;
 }
 
-/** Runs units as root's part does with systemd, but for users and limits: for tests on machines without systemd. */
+/** Runs units like the root helper, for machines without systemd. Ignores users and resource limits. */
 export class Units implements Disposable {
   readonly #folder = mkdtempSync(join(tmpdir(), "muster-units-"));
   readonly #units = new Map<string, Unit>();

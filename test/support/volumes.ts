@@ -8,13 +8,13 @@ import { RecordingLog } from "#test/support/recording-log.ts";
 
 interface Group {
   readonly group: string;
-  /** Where the devices of its volumes go. */
+  /** Directory for the volumes' device nodes. */
   readonly nodes: string;
-  /** What the programs of LVM are told. */
+  /** Environment variables for the LVM commands. */
   readonly env: Readonly<Record<string, string>>;
 }
 
-/** Volumes by root's own script, which runs as whoever runs the test. */
+/** Returns a volume store that runs the root helper's script as the current user. */
 export function volumesIn({ group, nodes, env }: Group, log = new RecordingLog()): Volumes {
   const agent = { uid: process.getuid?.() ?? 0, gid: process.getgid?.() ?? 0 };
   return new Volumes(
@@ -32,7 +32,7 @@ export function volumesIn({ group, nodes, env }: Group, log = new RecordingLog()
   );
 }
 
-/** One of 64 MiB, whose volumes are files in `group` of that folder. */
+/** Creates a simulated 64 MiB volume group whose volumes are files in the `group` subdirectory. */
 export async function simulatedGroup(folder: string): Promise<Group> {
   const [bin, group] = [join(folder, "bin"), join(folder, "group")];
   for (const one of [bin, group]) await mkdir(one);

@@ -2,13 +2,13 @@ import { open, readdir, readlink, type FileHandle } from "node:fs/promises";
 
 import { vi } from "vitest";
 
-/** What the disk was told to keep, as it was at that moment: of a file how many bytes it had, of a folder the names in it. */
+/** One fsync call, with the file's size or the directory's entries at that moment. */
 export interface Synced {
   readonly path: string;
   readonly holds: number | readonly string[];
 }
 
-/** What `work` makes durable (fsync, fdatasync), in order. The syncs are real ones. */
+/** Returns the fsync and fdatasync calls made during `work`, in order. The syncs are still performed. */
 export async function syncsDuring(work: () => Promise<unknown>): Promise<Synced[]> {
   const synced: Synced[] = [];
   const handles = await prototypeOfHandles();

@@ -4,13 +4,14 @@ import { AUTH } from "#test/support/agents.ts";
 import { GUEST_MIB } from "#test/support/guest.ts";
 import type { ClusterGuest } from "#test/support/machine-cluster.ts";
 
-/** What its wizard fills in from the cluster, and its templates from an instance. */
+/** Hypervisor parameters that Ganeti Web Manager reads from the cluster (wizard) or an instance (templates). */
 const PARAMETERS =
   "boot_order cdrom_image_path cdrom2_image_path disk_type kernel_path nic_type root_path serial_console";
 
 /**
- * The requests of Ganeti Web Manager, as its source has them (github.com/osuosl/ganeti_webmgr: utils/client.py, ganeti_web/backend/templates.py, and the
- * models of nodes and virtual machines). It needs Python 2 itself.
+ * Reproduces the requests of Ganeti Web Manager, which itself needs Python 2. Taken from
+ * github.com/osuosl/ganeti_webmgr: utils/client.py, ganeti_web/backend/templates.py, and the node and virtual machine
+ * models.
  */
 export class WebManager {
   readonly #through: Pick<ClusterGuest, "asked" | "ended">;
@@ -19,7 +20,7 @@ export class WebManager {
     this.#through = through;
   }
 
-  /** With all that its wizard proposes, and "Do not boot the VM". */
+  /** Creates a VM with the wizard's defaults and "Do not boot the VM" selected. */
   async create(name: string, chosen: { readonly os: string; readonly pnode: string }): Promise<void> {
     const info = await this.#ask("GET", "info");
     expect(await this.#ask("GET", "os")).toContain(chosen.os);
@@ -45,7 +46,7 @@ export class WebManager {
     await this.#job("PUT", `instances/${name}/tags?tag=gwm%3Aowner%3A1&dry-run=0`);
   }
 
-  /** Demands all that it reads of one. */
+  /** Fetches an instance and asserts that it has every field that Ganeti Web Manager reads. */
   async instance(name: string): Promise<{ readonly pnode: string; readonly status: string }> {
     const found = await this.#ask("GET", `instances/${name}`);
     const [number, list] = [expect.any(Number), expect.any(Array)];
@@ -62,7 +63,7 @@ export class WebManager {
     return { pnode: found.pnode, status: found.status };
   }
 
-  /** What its proxy would run on the node. */
+  /** Returns the command that Ganeti Web Manager's console proxy would run on the node. */
   async console(name: string): Promise<readonly string[]> {
     expect(await this.#ask("GET", `instances/${name}`)).toHaveProperty("network_port");
     return (await this.#ask("GET", `instances/${name}/console`)).command;
@@ -103,7 +104,7 @@ export class WebManager {
     return this.#done(await this.#ask(method, path, body));
   }
 
-  /** One, and those that it names. */
+  /** Runs a job and waits for the jobs that it submits. */
   async #jobs(path: string, body: object): Promise<void> {
     for (const [, id] of JSON.parse(await this.#job("POST", path, body)).opresult[0].jobs)
       await this.#done(id);

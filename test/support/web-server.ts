@@ -6,21 +6,21 @@ import { join } from "node:path";
 import type { ServiceCluster } from "#shared/contract/services.ts";
 import type { AgentProcess } from "#test/support/agents.ts";
 
-/** An nginx with its workers, which the agent of its host watches as part of the cluster `web`. */
+/** An nginx server that its host's agent monitors as part of the service cluster `web`. */
 export class WebServer {
   readonly url: string;
   readonly #dir: string;
   readonly #elsewhere: readonly string[];
   #child: ChildProcess | null = null;
 
-  /** @param elsewhere what launches a program on its host, if that is not this machine */
+  /** @param launcher Command prefix that runs nginx on a test host. Empty to run it directly. */
   constructor(dir: string, place: string, elsewhere: readonly string[] = []) {
     this.#dir = dir;
     this.url = `http://${place}/`;
     this.#elsewhere = elsewhere;
   }
 
-  /** The setting `services` of its host's agent. */
+  /** The value of the agent's `services` setting that declares this server. */
   get declared(): string {
     const check = { http: this.url, timeout_s: 1 };
     return JSON.stringify([{ binary: "nginx", cluster: "web", check, interval_s: 1 }]);
@@ -40,18 +40,21 @@ export class WebServer {
     await once(this.#child, "spawn");
   }
 
-  /** To all its processes. */
+  /** Sends the signal to all nginx processes. */
   signal(signal: NodeJS.Signals): void {
     const pid = this.#child?.pid;
     try {
       if (pid !== undefined) process.kill(-pid, signal);
     } catch {
-      // They are gone.
+      // The processes have already exited.
     }
   }
 }
 
-/** Until an agent sees that many of three web servers down; the cluster is up as long as it sees one that is. */
+/**
+ * Waits until the agent reports `down` of the three web servers as down. The service cluster stays up while one server
+ * is up.
+ */
 export async function untilDown(agent: AgentProcess, down: number): Promise<void> {
   await agent.until(`${down} web servers are down`, async () => {
     const { json } = await agent.get("/muster/v1/service-clusters");

@@ -1,6 +1,6 @@
 const nothing = async (): Promise<void> => undefined;
 
-/** What the keeper of an instance without disks is given for them. */
+/** No-op storage dependencies for the reconciler of a diskless instance. */
 export const WITHOUT_DISKS = {
   storage: {
     make: async () => ({ home: "/", disks: [] }),

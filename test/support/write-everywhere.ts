@@ -1,9 +1,9 @@
 import { expect } from "vitest";
 
-/** A database that may take writes or not. */
+/** A database that may or may not accept writes. */
 interface Place {
   readonly name: string;
-  /** Rejects when it takes none. */
+  /** Writes a key. Rejects if the database does not accept writes. */
   readonly write: (key: string) => Promise<void>;
 }
 
@@ -15,15 +15,18 @@ interface Write {
 }
 
 /**
- * Somebody writes to each of them all the time, whether or not it takes writes.
+ * Writes continuously to every database, whether or not it is the primary.
  *
- * @param pauseMs between two writes to one place
+ * @param pauseMs Delay between writes to one database.
  */
 export function writeEverywhere(
   places: readonly Place[],
   pauseMs = 10,
 ): {
-  /** Fails when two took writes at a time. Answers with the keys, and who has refused a write. */
+  /**
+   * Stops writing and fails if two databases accepted writes at the same time. Returns the written keys and the
+   * databases that rejected a write.
+   */
   readonly stop: () => Promise<{ readonly keys: readonly string[]; readonly refused: ReadonlySet<string> }>;
 } {
   const over = new AbortController();

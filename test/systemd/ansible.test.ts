@@ -13,14 +13,14 @@ import { builtPackage, ROOT } from "./packaged.ts";
 const deb = builtPackage();
 const PASSWORD = "choose a long one";
 
-describe.skipIf(deb === "")("the role for Ansible", () => {
+describe.skipIf(deb === "")("Ansible role", () => {
   let hosts: SystemdHosts;
   beforeAll(async () => {
     hosts = await SystemdHosts.boot(3);
   });
   afterAll(() => hosts?.[Symbol.asyncDispose]());
 
-  /** Plays it and answers how much it has changed on each host. */
+  /** Runs the playbook and returns the number of changed tasks per host. */
   async function play(names: readonly string[]): Promise<readonly number[]> {
     await using dir = await mkdtempDisposable(join(tmpdir(), "muster-ansible-"));
     const inventory = join(dir.path, "hosts.json");
@@ -57,7 +57,7 @@ describe.skipIf(deb === "")("the role for Ansible", () => {
     return [...stdout.matchAll(/ changed=(\d+) /g)].map(([, count]) => Number(count));
   }
 
-  test("makes a cluster of new hosts, lets another one join, and then changes nothing", async () => {
+  test("creates a cluster, adds a host and is idempotent", async () => {
     const two = NAMES.slice(0, 2);
     expect(Math.min(...(await play(two)))).toBeGreaterThan(0);
     await untilAlive(hosts, 2);

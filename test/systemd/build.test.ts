@@ -12,12 +12,12 @@ import { builtPackage, ROOT } from "./packaged.ts";
 const deb = builtPackage();
 
 test.skipIf(deb === "")(
-  "another checkout of the same sources gives the same package, and the same tables",
+  "a second checkout builds an identical package and documentation tables",
   async () => {
     await using dir = await mkdtempDisposable(join(tmpdir(), "muster-build-"));
     const shell = (script: string): string =>
       execFileSync("bash", ["-euo", "pipefail", "-c", script], { cwd: ROOT, encoding: "utf8" });
-    // Its files are newer and for nobody else: neither is to be seen in the package.
+    // The copied sources have newer timestamps and private permissions. Neither may affect the package.
     shell(`umask 077; git ls-files -z --cached --others --exclude-standard |
     tar --create --null --files-from=- | tar --extract --touch --directory=${dir.path}`);
     await symlink(join(ROOT, "node_modules"), join(dir.path, "node_modules"));
@@ -32,7 +32,7 @@ test.skipIf(deb === "")(
       expect(one.equals(other), file).toBe(true);
     }
 
-    // In that copy, as it writes to the manual.
+    // Run the table generator in the copied checkout, since it modifies the manual.
     const page = "docs/OPERATIONS.md";
     shell(`cd ${dir.path}; sed -i '/^| zones |/d' ${page}; ! cmp -s ${page} ${ROOT}/${page} || exit 1
     ${mentioned("node test/tidy/manual.ts")}; diff ${page} ${ROOT}/${page}`);

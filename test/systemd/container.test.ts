@@ -8,7 +8,7 @@ import { expect, test } from "vitest";
 import { baseSystem } from "./hosts.ts";
 import { builtPackage, ROOT } from "./packaged.ts";
 
-// What a container engine does with packaging/container/Dockerfile, in folders: the same base system below each stage.
+// Emulates a build of packaging/container/Dockerfile with overlay mounts, using one base system for all stages.
 
 const deb = builtPackage();
 
@@ -25,7 +25,7 @@ async function stepsOf(file: string): Promise<readonly Step[]> {
     .map((line) => ({ word: line.split(" ", 1)[0] ?? "", rest: line.slice(line.indexOf(" ") + 1) }));
 }
 
-/** The shell commands that carry a step out; `$root` is the folder of its stage. */
+/** Returns the shell commands for a Dockerfile instruction. `$root` is the current stage's directory. */
 function carriedOut({ word, rest }: Step): string {
   if (word === "FROM") {
     const [, , name = "last"] = rest.split(" ");
@@ -43,18 +43,16 @@ function carriedOut({ word, rest }: Step): string {
   return "";
 }
 
-test.skipIf(deb === "")(
-  "the container's files make an agent that becomes a cluster, and stops in order",
-  async () => {
-    await using dir = await mkdtempDisposable("/var/tmp/muster-container-");
-    const steps = await stepsOf(join(ROOT, "packaging/container/Dockerfile"));
-    const valueOf = (word: string): string => steps.findLast((step) => step.word === word)?.rest ?? "";
-    const argv = [...JSON.parse(valueOf("ENTRYPOINT")), ...JSON.parse(valueOf("CMD"))] as readonly string[];
-    const check = JSON.parse(valueOf("HEALTHCHECK").replace(/^CMD /, "")) as readonly string[];
-    const script = join(dir.path, "script");
-    await writeFile(
-      script,
-      `set -eu
+test.skipIf(deb === "")("the container image's agent creates a cluster and stops gracefully", async () => {
+  await using dir = await mkdtempDisposable("/var/tmp/muster-container-");
+  const steps = await stepsOf(join(ROOT, "packaging/container/Dockerfile"));
+  const valueOf = (word: string): string => steps.findLast((step) => step.word === word)?.rest ?? "";
+  const argv = [...JSON.parse(valueOf("ENTRYPOINT")), ...JSON.parse(valueOf("CMD"))] as readonly string[];
+  const check = JSON.parse(valueOf("HEALTHCHECK").replace(/^CMD /, "")) as readonly string[];
+  const script = join(dir.path, "script");
+  await writeFile(
+    script,
+    `set -eu
     tree=$1 context=$2 dir=$3
     mount -t tmpfs layers $dir
     ${steps.map(carriedOut).join("\n")}
@@ -69,16 +67,15 @@ test.skipIf(deb === "")(
     $inside muster up my.cluster --hosts 1
     $inside ${check.join(" ")}
     kill $agent; wait $agent || { cat $dir/log; exit 1; }`,
-    );
-    const apart = ["--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
-    const { stdout } = await promisify(execFile)("unshare", [
-      ...apart,
-      "bash",
-      script,
-      await baseSystem(),
-      dirname(deb),
-      dir.path,
-    ]);
-    expect(stdout).toMatch(/^cluster +my\.cluster/m);
-  },
-);
+  );
+  const apart = ["--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
+  const { stdout } = await promisify(execFile)("unshare", [
+    ...apart,
+    "bash",
+    script,
+    await baseSystem(),
+    dirname(deb),
+    dir.path,
+  ]);
+  expect(stdout).toMatch(/^cluster +my\.cluster/m);
+});

@@ -6,7 +6,7 @@ import { SystemdHosts } from "./hosts.ts";
 import { untilAlive } from "./members.ts";
 import { builtPackage, renewAgent } from "./packaged.ts";
 
-// Databases as the package runs them: each as a unit of systemd, with a user of its own. Tests run in order.
+// Tests databases under the installed package, each in its own systemd unit with its own user. Tests run in order.
 
 const deb = builtPackage();
 const HOSTS = ["h1", "h2"] as const;
@@ -22,7 +22,7 @@ function settingsOf(host: string): string {
   return JSON.stringify({ engines });
 }
 
-/** Until both sets are whole. */
+/** Shell script that waits until all nodes of both replica sets are online. */
 const ONLINE = `
   for _ in $(seq 300); do
     [ "$(muster replicasets | grep -c ' online ')" != 4 ] || exit 0
@@ -30,7 +30,10 @@ const ONLINE = `
   done
   muster replicasets; journalctl --no-pager --output=cat --lines=40; exit 1`;
 
-/** Runs shell lines inside of a Tarantool, as whoever may run Lua there can, and prints what each says. */
+/**
+ * Returns a script that runs shell commands from inside Tarantool, as any user with Lua access can, and prints their
+ * output.
+ */
 function inTarantool(...lines: readonly string[]): string {
   const program = `
     local tarantool = require('net.box').connect('shop:a-long-secret@10.88.0.1:3301')
@@ -43,7 +46,7 @@ function inTarantool(...lines: readonly string[]): string {
   return `cat > /tmp/inside.lua <<'END'\n${program}\nEND\ntarantool /tmp/inside.lua ${lines.map((line) => `'${line}'`).join(" ")}`;
 }
 
-describe.skipIf(deb === "")("a database of the package", () => {
+describe.skipIf(deb === "")("a database under systemd", () => {
   let hosts: SystemdHosts;
   beforeAll(async () => {
     hosts = await SystemdHosts.boot(2);
@@ -82,7 +85,7 @@ describe.skipIf(deb === "")("a database of the package", () => {
   });
   afterAll(() => hosts?.[Symbol.asyncDispose]());
 
-  test("goes on while its agent is killed, restarted and installed anew", async () => {
+  test("keeps running while the agent is killed, restarted and reinstalled", async () => {
     const before = await hosts.run("h1", PIDS);
     expect(before).toMatch(/^[1-9]\d* [1-9]\d*$/m);
     await hosts.run(
@@ -93,12 +96,12 @@ describe.skipIf(deb === "")("a database of the package", () => {
     expect(await hosts.run("h1", PIDS)).toBe(before);
   });
 
-  test("has its log read from the journal, and a doctor finds the host's settings in order", async () => {
+  test("has its journal shown by `muster logs`, and its host passes `muster doctor`", async () => {
     expect(await hosts.run("h1", "muster logs redis -n 1000")).toContain("Ready to accept connections");
     expect(await hosts.run("h1", "muster doctor || true")).toMatch(/^ok +disk [^]*^ok +settings /m);
   });
 
-  test("neither sees nor changes what is the agent's, whoever runs programs in it", async () => {
+  test("cannot read or modify the agent's files, sockets or processes", async () => {
     const said = await hosts.run(
       "h1",
       inTarantool(
@@ -119,7 +122,7 @@ describe.skipIf(deb === "")("a database of the package", () => {
     expect(root).toContain("not permitted");
   });
 
-  test("is made anew, and its former data is kept", async () => {
+  test("keeps a copy of its old data when reinitialized", async () => {
     const sets = await hosts.run("h1", "muster replicasets");
     const replicas = [...sets.matchAll(/ (tarantool|redis) +(h\d) +replica /g)];
     expect(replicas).toHaveLength(2);
@@ -131,7 +134,7 @@ describe.skipIf(deb === "")("a database of the package", () => {
     await hosts.run("h1", ONLINE);
   });
 
-  test("goes back to a backup", async () => {
+  test("is restored from a backup", async () => {
     const said = await hosts.run(
       "h1",
       `redis() { redis-cli -e -h "$host" --user shop --pass a-long-secret --no-auth-warning "$@"; }
@@ -143,10 +146,10 @@ describe.skipIf(deb === "")("a database of the package", () => {
        redis exists later mistake || { host=10.88.0.1; redis exists later mistake; }
        redis get later`,
     );
-    expect(said).toMatch(/^1\n1\n$/m); // One of the two is there, and it is the right one.
+    expect(said).toMatch(/^1\n1\n$/m); // Only the key written before the backup exists.
   });
 
-  test("has its stored code confined while a backup is verified, and restored as another database", async () => {
+  test("has its stored code sandboxed when a backup is verified and restored as a new database", async () => {
     const said = await hosts.run(
       "h1",
       `muster databases create first --engine tarantool --copies 1 >&2
@@ -172,8 +175,8 @@ END
     for (const host of HOSTS) expect(await hosts.run(host, "ls /var/lib/muster")).not.toContain("escaped");
   });
 
-  // Last: the writes of its set may still be moving afterwards.
-  test("that eats memory ends alone", async () => {
+  // This test runs last because a failover may still be in progress afterwards.
+  test("exceeds its memory limit without affecting the agent or other databases", async () => {
     const before = await hosts.run(
       "h1",
       `systemctl show --value --property=MainPID muster muster-database-redis`,

@@ -8,8 +8,9 @@ import { SystemdHosts } from "./hosts.ts";
 import { packReleased } from "./old-package.ts";
 import { builtPackage } from "./packaged.ts";
 
-// Where 0.2.0 may limit what instances use, it runs them in control groups below its service's. systemd can start no agent there while one lives, so the upgrade
-// has to move them. These hosts have no controllers for limits, so that 0.2.0 makes no such groups: the test does.
+// When resource limits are available, 0.2.0 runs instances in cgroups below its service's cgroup. systemd cannot start
+// the agent there while an instance runs, so the upgrade must move them. The test hosts lack resource controllers, so
+// the test creates the cgroup itself.
 
 const deb = builtPackage();
 const SETTINGS = JSON.stringify({ systems: [{ name: "clock", command: ["/bin/sleep", "1000000"] }] });
@@ -25,7 +26,7 @@ const CREATE = JSON.stringify({
 });
 const GROUP = "/sys/fs/cgroup/system.slice/muster.service/muster-instances/clock1";
 
-describe.skipIf(deb === "")("an instance in the control group of 0.2.0's service", () => {
+describe.skipIf(deb === "")("an instance in the 0.2.0 service's cgroup", () => {
   let hosts: SystemdHosts;
   beforeAll(async () => {
     await using dir = await mkdtempDisposable(join(tmpdir(), "muster-old-"));
@@ -48,7 +49,7 @@ describe.skipIf(deb === "")("an instance in the control group of 0.2.0's service
   });
   afterAll(() => hosts?.[Symbol.asyncDispose]());
 
-  test("goes on through the upgrade in a scope of its own", async () => {
+  test("keeps running through the upgrade and moves to its own scope", async () => {
     const said = await hosts.run(
       "h1",
       `before=$(pgrep --exact sleep)

@@ -12,7 +12,8 @@ import { SystemdHosts } from "./hosts.ts";
 import { untilAlive } from "./members.ts";
 import { builtPackage } from "./packaged.ts";
 
-// Virtual machines and containers as the package runs them: units of systemd, on a bridge that root connects them to. Tests run in order.
+// Tests VMs and containers under the installed package, as systemd units that root attaches to a bridge. Tests run in
+// order.
 
 const deb = builtPackage();
 const HOSTS = ["h1", "h2"] as const;
@@ -20,8 +21,8 @@ const HOSTS = ["h1", "h2"] as const;
 let asked = 0;
 
 /**
- * Has the guest's shell run that, as soon as it listens, and prints the line with the answer. The quotes keep the echo of what is typed from looking like one,
- * and the number does that for late answers to what was asked before.
+ * Returns a script that runs a command in the guest's console once it is ready and prints the output line. Empty quotes
+ * keep the terminal echo from matching, and a sequence number excludes late output of earlier commands.
  */
 function inGuest(command: string, name = "vm", opening = `muster instances console ${name}`): string {
   asked += 1;
@@ -39,10 +40,10 @@ const curl = (path: string, body: object, method = "PUT"): string =>
   `curl -sf --unix-socket /run/muster/muster.sock -X ${method} -H 'Content-Type: application/json' -d '${JSON.stringify(body)}' http://localhost${path}`;
 const untilIn = (file: string, text: string): string =>
   `timeout 60 sh -c 'until grep -qs ${text} ${file}; do sleep 0.2; done'`;
-/** Without waiting for its power button. */
+/** Returns a command that deletes the instance without waiting for a graceful shutdown. */
 const discard = (name: string): string =>
   `muster jobs wait $(${curl(`/2/instances/${name}`, { shutdown_timeout: 0 }, "DELETE")})`;
-/** For a guest on a network of its own. */
+/** Configures a guest's private network as DHCP would. */
 const AS_BY_DHCP =
   "ip address add 10.0.2.15/24 dev eth0; ip link set eth0 up; ip route add default via 10.0.2.2";
 const CONSENT = "/etc/muster/allow-containers";
@@ -53,16 +54,16 @@ echo "$(id -u) $INSTANCE_NAME \${OSP_WORD-$OS_VARIANT $OSP_FILESYSTEM}" | tee $D
 [ "$OSP_WORD" != wait ] || exec sleep 999`;
 const QEMU = "ps -o uid= -C qemu-system-x86";
 
-describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package", () => {
+describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("guests under systemd", () => {
   let hosts: SystemdHosts;
-  /** A row of `muster instances show`, once its host has told of that. */
+  /** Returns a field of `muster instances show`, waiting until the instance's host has reported it. */
   const shown = async (name: string, row: string): Promise<string> => {
     const look = `muster instances show ${name} | sed -n 's/^${row}  *//p' | grep .`;
     return (
       await hosts.run("h1", `for _ in $(seq 100); do ${look} && exit 0; sleep 0.2; done; exit 1`)
     ).trim();
   };
-  /** Types the line that checks the settings and restarts an agent. Resolves once that has heard again that both hosts offer the system. */
+  /** Runs the command that checks the settings and restarts the agent, then waits until both hosts offer the OS. */
   const restarted = async (line: string, os: string): Promise<void> => {
     expect(await hosts.run("h1", line)).toContain("the settings can be used");
     for (const pnode of HOSTS) {
@@ -79,7 +80,6 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
       await hosts.run("h1", `for _ in $(seq 100); do ${tried} && exit 0; sleep 0.2; done; exit 1`);
     }
   };
-  /** The file /note of a web server. */
   const note = (at: string): Promise<string> =>
     hosts.run("h1", `curl -s --max-time 10 --retry 10 --retry-all-errors --retry-delay 1 --fail ${at}/note`);
 
@@ -129,7 +129,7 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
   });
   afterAll(() => hosts?.[Symbol.asyncDispose]());
 
-  test("that is a machine runs with a user of its own, on a bridge of its host", async () => {
+  test("a VM runs as its own user on a host bridge", async () => {
     expect(await hosts.run("h1", "muster config check")).toContain("the settings can be used");
     await hosts.run(
       "h1",
@@ -146,7 +146,7 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
     );
   });
 
-  test("gets a disk, and moves with it while it runs", async () => {
+  test("a running VM gets a new disk and live-migrates with it", async () => {
     await hosts.run(
       "h1",
       `muster jobs wait $(${curl("/2/instances/vm/modify", { disks: [["add", { size: "1G" }]] })})`,
@@ -166,7 +166,7 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
     );
   });
 
-  test("has a user of its own in a shared folder, too, also when it starts again", async () => {
+  test("a VM on shared storage runs as its own user after a restart", async () => {
     await hosts.run(
       "h1",
       `install -d -o muster -g muster /var/lib/muster/shared
@@ -182,12 +182,12 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
     expect(Number(await hosts.run("h1", QEMU))).toBeGreaterThanOrEqual(0x70_00_00_00);
   });
 
-  test("reaches its host's address from a network of its own, and not that host's loopback", async () => {
+  test("a VM on a private network reaches the host's address but not its loopback", async () => {
     await hosts.run(
       "h1",
       "systemd-run --quiet python3 -m http.server --directory /srv 8000; until curl -so /dev/null localhost:8000; do sleep 0.2; done",
     );
-    // QEMU leads the first of the two to its host's loopback.
+    // QEMU maps 10.0.2.2 to the host's loopback.
     const fetch =
       "for at in 10.0.2.2 10.88.0.1; do timeout 4 wget -qO- $at:8000 2>&- | grep -cm1 kernel; done";
     expect(await hosts.run("h1", inGuest(`{ ${AS_BY_DHCP}; } 2>&-; ${fetch}`, "other"))).toContain(
@@ -195,7 +195,7 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
     );
   });
 
-  test("leaves nothing in the shared folder", async () => {
+  test("deleting a VM leaves nothing in the shared directory", async () => {
     await hosts.run(
       "h1",
       `muster jobs wait $(${curl("/2/instances/other/shutdown", { timeout: 0 })}); muster instances delete other`,
@@ -203,7 +203,7 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
     expect(await hosts.run("h1", "ls /var/lib/muster/shared")).toBe("");
   });
 
-  test("is made, reached and moved in five minutes, as the manual says", async () => {
+  test("the manual's quick start creates, connects to and migrates a VM", async () => {
     const [restart, create, show, open, migrate] = commandsOf(printed("MACHINES", "muster config check"), 5);
     const key = "mkdir -p ~/.ssh; echo ssh-ed25519 AAAA ann >~/.ssh/id_ed25519.pub";
     await restarted(restart, "debian");
@@ -212,7 +212,7 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
     const said = await hosts.run("h1", show);
     expect(said).toContain("ssh_key=ssh-ed25519 AAAA ann");
     const [, from = "", port] = /^host +(\S+)\nport +(\d+)$/m.exec(said) ?? expect.fail(said);
-    // In place of sshd.
+    // httpd on port 22 substitutes for sshd.
     const serve = `{ ${AS_BY_DHCP}; echo kept >/note; httpd -p 22 -h /; } >/dev/null 2>&1`;
     await hosts.run("h1", inGuest(serve, "vm1", open));
     expect(await note(`${from}:${port}`)).toBe("kept\n");
@@ -229,7 +229,7 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
     await hosts.run("h1", discard("vm1"));
   });
 
-  test("has a replica, which a unit without a guest writes, and moves there while it runs", async () => {
+  test("a VM replicates its disk to a separate unit and live-migrates to the replica", async () => {
     const [allow, create, show, migrate] = commandsOf(printed("REPLICAS", "muster instances allow"), 4);
     await hosts.run("h1", `${allow}\n${create}`);
     await shown("vm1", "replica .*, up to");
@@ -247,7 +247,7 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
     expect(await hosts.run("h1", "find /var/lib/muster -name 'disk-*'")).toBe("");
   });
 
-  test("gets its system from an OS definition, which root runs for as long as it is wanted and allowed", async () => {
+  test("an OS definition runs as root, stops on cancellation and requires root's permission", async () => {
     const create = "muster instances create --system own+default --disk 1G --on h1 --stopped";
     const made = `${create} made --param 'word="$HOME"'; head -n 1 $(find /var/lib/muster -user muster -name 'disk-*')`;
     expect(await hosts.run("h1", made)).toContain('0 made "$HOME"\n');
@@ -272,10 +272,10 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
     );
   });
 
-  test("gets its system from an OS definition as the manual says", async () => {
+  test("the manual's commands install a VM from an OS definition", async () => {
     const [restart, create] = commandsOf(printed("OS-DEFINITIONS", "muster config check"), 2);
     await restarted(restart, "debootstrap+default");
-    // Debian's definition fetches a system from the internet, so it runs only as far as its check of the parameter.
+    // Debian's OS definition downloads from the internet, so run it only as far as its parameter validation.
     await expect(hosts.run("h1", create.replace("ext4", "fat"))).rejects.toThrow("Invalid value 'fat'");
     await hosts.run("h1", `! muster instances show vm1 || muster instances delete vm1`);
     await hosts.run("h1", create.replace("debootstrap", "own"));
@@ -284,7 +284,7 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
     await hosts.run("h1", discard("vm1"));
   });
 
-  describe.skipIf(WITHOUT_CONTAINERS !== null)("that is a container", () => {
+  describe.skipIf(WITHOUT_CONTAINERS !== null)("a container", () => {
     const page = (host: string): Promise<string> =>
       hosts.run(host, "curl -s --retry 30 --retry-all-errors --retry-delay 1 --fail 192.0.2.3/told");
     const expectOwnIds = async (host: string): Promise<void> => {
@@ -293,7 +293,7 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
       expect(root).toBeLessThan(0x6f_ff_00_00);
     };
 
-    test("has an address of its network, and a root who is nobody on the host", async () => {
+    test("gets an address from its network and maps root to an unprivileged host user", async () => {
       const script = `echo $(stat -c %u /etc/note; ip route | head -n 1) >>/etc/told; echo begun; exec httpd -vv -f -h /etc`;
       await hosts.run(
         "h1",
@@ -307,7 +307,7 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
       expect(JSON.parse(info)).toMatchObject({ enabled_hypervisors: ["kvm", "lxc"] });
     });
 
-    test("shows what it prints from the journal, each line once, and what it uses, on another host", async () => {
+    test("streams its output without duplicates and reports usage to another host", async () => {
       const asking = (path: string) => `curl -so /dev/null 192.0.2.3/${path}`;
       const untilShown = (text: string) => untilIn("/tmp/printed", text);
       await hosts.run(
@@ -326,7 +326,7 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
       );
     });
 
-    test("goes to another host with its disk, and runs with crun there", async () => {
+    test("moves with its disk to a host that runs crun", async () => {
       await hosts.run("h1", "muster instances move box --to h2");
       expect(await page("h2")).toMatch(/^(?:33 default.*\n){2}$/);
       await expectOwnIds("h2");
@@ -334,7 +334,7 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
       await hosts.run("h1", "if pgrep httpd || ip link show master br0 | grep .; then exit 1; fi");
     });
 
-    test("in five minutes, as the manual says", async () => {
+    test("is created, reached and moved by the manual's quick start", async () => {
       const [restart, create, show, watch, move] = commandsOf(
         printed("CONTAINERS", "muster config check"),
         5,
@@ -353,7 +353,7 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
       await hosts.run("h1", "muster instances delete web1");
     });
 
-    test("joins no bridge that root has not allowed, and neither does a machine", async () => {
+    test("cannot attach to a bridge that root has not allowed, nor can a VM", async () => {
       await hosts.run("h1", "ip link add br1 up type bridge");
       for (const system of ["box", "small"]) {
         const create = `muster instances create stray --system ${system} --disk 1G --bridge br1 --on h1`;
@@ -362,7 +362,7 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
       }
     });
 
-    test("does not start where root has not allowed that", async () => {
+    test("does not start unless root has allowed containers", async () => {
       await hosts.run("h2", `rm ${CONSENT}; muster instances stop box`);
       await expect(hosts.run("h2", "muster instances start box")).rejects.toThrow("root has not allowed");
       await expect(hosts.run("h2", "muster config check")).rejects.toThrow(`touch ${CONSENT}`);
@@ -370,7 +370,7 @@ describe.skipIf(deb === "" || WITHOUT_GUESTS !== null)("a guest of the package",
     });
   });
 
-  test("that is a machine is shut down by its power button when its unit is stopped, as by a host that goes down", async () => {
+  test("stopping a VM's unit shuts it down with the power button", async () => {
     await hosts.run("h2", "systemctl stop muster 'muster-instance-*'; journalctl --sync");
     const said = await hosts.run("h2", "journalctl --output=cat --all --identifier=sh");
     expect(said).toContain("the button was pressed");

@@ -1,21 +1,21 @@
 #!/bin/bash
-# Debian hosts with a running systemd, for the tests beside this file. test/systemd/hosts.ts calls it; by hand:
+# Boots Debian containers running systemd for the package tests. Called by test/systemd/hosts.ts. Usage:
 #
-#   hosts.sh probe DIR          say what keeps this machine from booting hosts
-#   hosts.sh tree DIR           make the system that all hosts begin with, once, and tell where it is
-#   hosts.sh hold DIR N         boot N hosts, h1 at 10.88.0.1 and so on, and keep them until this process ends
-#   hosts.sh enter DIR HOST …   run a command in one of them
-#   hosts.sh reboot DIR HOST    returns when it has gone down
-#   hosts.sh clear DIR          remove what is left of them after that process has ended
+# - hosts.sh probe DIR: report why this machine cannot boot hosts
+# - hosts.sh tree DIR: build the base system once and print its path
+# - hosts.sh hold DIR N: run N hosts (h1 at 10.88.0.1 and so on) until this process exits
+# - hosts.sh enter DIR HOST …: run a command on a host
+# - hosts.sh reboot DIR HOST: reboot a host, returning once it is down
+# - hosts.sh clear DIR: clean up after the `hold` process has exited
 #
-# The hosts live in namespaces of the process that holds them, on a bridge that leads nowhere else: with it they are gone. Each writes into a layer of
-# its own over the common tree. Needs root, cgroup v2, mmdebstrap and systemd-container.
+# The hosts share an isolated bridge in the `hold` process's namespaces and end with that process. Each has its own
+# overlay on the base system. Requires root, cgroup v2, mmdebstrap and systemd-container.
 set -euo pipefail
 
 verb=$1 dir=$2
 programs=systemd,systemd-sysv,dbus,iproute2,curl,procps,python3,redis-server,tarantool,lvm2,e2fsprogs,qemu-system-x86,qemu-utils,runc,crun,catatonit,fakeroot,quota,ganeti-instance-debootstrap
 
-# What booting needs of the kernel, tried out in a few milliseconds.
+# Quickly probes the kernel features needed to boot a host.
 probe() {
 	cat /proc/self/cgroup >"$dir/cgroup"
 	local groups
@@ -36,13 +36,13 @@ tree() {
 			"$(. /etc/os-release && echo "$VERSION_CODENAME")" "$dir/system.part"
 		: >"$dir/system.part/etc/machine-id"
 		chroot "$dir/system.part" systemctl --quiet enable systemd-networkd.service
-		chroot "$dir/system.part" systemctl --quiet disable redis-server.service # The agent starts one.
+		chroot "$dir/system.part" systemctl --quiet disable redis-server.service # The agent starts Redis itself.
 		mv "$dir/system.part" "$tree"
 	fi
 	echo "$tree"
 }
 
-# Where this process may make groups of processes: cgroup v2, also where v1 is mounted beside it.
+# Prints the cgroup v2 path under which this process may create cgroups, even if v1 is also mounted.
 group() {
 	local mounted own
 	mounted=$(findmnt --noheadings --output TARGET --types cgroup2 | head -n 1)
@@ -60,7 +60,7 @@ boot() {
 	mount -t overlay "$name" -o "lowerdir=$dir/tree,upperdir=$layer/new,workdir=$layer/work" "$root"
 	mkdir "$groups/$name"
 	echo "$BASHPID" >"$groups/$name/cgroup.procs"
-	while [ "$code" -eq 133 ]; do # That is how a reboot ends.
+	while [ "$code" -eq 133 ]; do # systemd-nspawn exits with 133 on reboot.
 		code=0
 		SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1 systemd-nspawn --quiet --boot --directory="$root" --machine="$name" \
 			--register=no --keep-unit --system-call-filter=bpf --network-bridge=lan --resolv-conf=off --timezone=off --link-journal=no \
@@ -84,7 +84,7 @@ hold() {
 	wait
 }
 
-# The first process of a host, by its number here.
+# Prints the pid of a host's init process, as seen from this pid namespace.
 first() {
 	local groups pid
 	groups=$(cat "$dir/groups")
@@ -103,11 +103,11 @@ enter() {
 		env --ignore-environment HOME=/root LANG=C.UTF-8 PATH=/usr/sbin:/usr/bin:/sbin:/bin "$@"
 }
 
-# From outside: what entered a host would keep it from going down.
+# Reboots a host from outside, since a process that entered it would block the shutdown.
 reboot() {
 	local pid
 	pid=$(first "$1")
-	kill -INT "$pid" # Ctrl-Alt-Del.
+	kill -INT "$pid" # systemd treats SIGINT as Ctrl-Alt-Del.
 	timeout 120 tail --sleep-interval=0.1 --pid="$pid" --follow /dev/null
 }
 
@@ -116,7 +116,7 @@ clear() {
 	groups=$(cat "$dir/groups" 2>/dev/null) || return 0
 	for _ in $(seq 50); do
 		find "$groups" -depth -type d -exec rmdir {} + 2>/dev/null && return 0
-		sleep 0.1 # The last processes are still ending.
+		sleep 0.1 # Processes in the cgroups are still exiting.
 	done
 }
 

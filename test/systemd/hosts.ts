@@ -6,11 +6,11 @@ import { join } from "node:path";
 import { promisify } from "node:util";
 
 const SCRIPT = new URL("hosts.sh", import.meta.url).pathname;
-/** The common tree is kept here for the next run. */
+/** Caches the test hosts' base system between runs. */
 const CACHE = "/var/tmp/muster-hosts";
 const BOOT_MS_MAX = 120_000;
 
-/** What keeps this machine from booting such hosts; null when nothing does. */
+/** Returns why this machine cannot boot systemd test hosts, or null if it can. */
 export function whyNoHosts(): string | null {
   if (process.getuid?.() !== 0) return "only root can boot hosts";
   const needed = ["mmdebstrap", "systemd-nspawn", "dpkg-deb", "unshare", "ip"];
@@ -22,7 +22,7 @@ export function whyNoHosts(): string | null {
   return status === 0 ? null : `this machine cannot boot hosts: ${stderr.trim()}`;
 }
 
-/** The folder with the system that all hosts begin with; made the first time. */
+/** Returns the directory of the test hosts' base system, building it on first use. */
 export async function baseSystem(): Promise<string> {
   mkdirSync(CACHE, { recursive: true });
   const { stdout } = await promisify(execFile)(SCRIPT, ["tree", CACHE]);
@@ -31,7 +31,7 @@ export async function baseSystem(): Promise<string> {
 
 /** Debian hosts with a running systemd: `h1` at 10.88.0.1 and so on. */
 export class SystemdHosts implements AsyncDisposable {
-  /** What test/systemd/ssh.sh has to know to get into them. */
+  /** Environment that test/systemd/ssh.sh needs to enter the hosts. */
   get env(): Readonly<Record<string, string>> {
     return { MUSTER_HOSTS: this.#dir };
   }
@@ -63,7 +63,7 @@ export class SystemdHosts implements AsyncDisposable {
     }
   }
 
-  /** Runs a shell script as root. Rejects, with what it said, unless it succeeds. */
+  /** Runs a shell script on the host as root. Rejects with its output on failure. */
   async run(host: string, script: string): Promise<string> {
     const argv = ["enter", this.#dir, host, "bash", "--norc", "-euo", "pipefail", "-c", script];
     try {
@@ -75,7 +75,7 @@ export class SystemdHosts implements AsyncDisposable {
     }
   }
 
-  /** Until the host has booted and all of its services run. */
+  /** Waits until the host has booted and all its services are running. */
   async untilUp(host: string): Promise<void> {
     const end = Date.now() + BOOT_MS_MAX;
     for (;;) {
@@ -92,7 +92,7 @@ export class SystemdHosts implements AsyncDisposable {
     await this.untilUp(host);
   }
 
-  /** Puts a file into a folder of the host. */
+  /** Copies a file into a directory on the host. */
   async put(host: string, file: string, folder: string): Promise<void> {
     const child = spawn(
       SCRIPT,

@@ -7,7 +7,7 @@ import { mentioned, printed } from "#test/support/manual.ts";
 import { SystemdHosts } from "./hosts.ts";
 import { builtPackage, renewAgent } from "./packaged.ts";
 
-// Instances as the package runs them: each as a unit of systemd, with a user of its own. Tests run in order.
+// Tests instances under the installed package, each in its own systemd unit with its own user. Tests run in order.
 
 const deb = builtPackage();
 const SETTINGS = JSON.stringify({
@@ -36,7 +36,7 @@ const SETTINGS = JSON.stringify({
     },
   ],
 });
-/** Until `muster instances` says this of one. */
+/** Returns a script that waits until `muster instances` shows the instance in the given state. */
 const until = (name: string, state: string): string => `
   for _ in $(seq 200); do
     ! muster instances | grep -qE '^${name} .* ${state} ' || exit 0
@@ -45,7 +45,7 @@ const until = (name: string, state: string): string => `
   muster instances; journalctl --unit=muster --no-pager --output=cat --lines=40; exit 1`;
 const PID = "systemctl show --value --property=MainPID 'muster-instance-*' | xargs";
 
-describe.skipIf(deb === "")("an instance of the package", () => {
+describe.skipIf(deb === "")("an instance under systemd", () => {
   let hosts: SystemdHosts;
   beforeAll(async () => {
     hosts = await SystemdHosts.boot(1);
@@ -64,7 +64,7 @@ describe.skipIf(deb === "")("an instance of the package", () => {
   });
   afterAll(() => hosts?.[Symbol.asyncDispose]());
 
-  test("goes on while its agent is killed, restarted and installed anew", async () => {
+  test("keeps running while the agent is killed, restarted and reinstalled", async () => {
     const before = await hosts.run("h1", PID);
     expect(before).toMatch(/^[1-9]\d*$/m);
     await hosts.run(
@@ -75,7 +75,7 @@ describe.skipIf(deb === "")("an instance of the package", () => {
     expect(await hosts.run("h1", PID)).toBe(before);
   });
 
-  test("sees its own folder, and nothing of the agent's", async () => {
+  test("can access its own directory but not the agent's files", async () => {
     await hosts.run(
       "h1",
       `muster instances create look --system curious --memory 128M --vcpus 1 --param word='a "b" $c'`,
@@ -90,7 +90,7 @@ describe.skipIf(deb === "")("an instance of the package", () => {
     expect(rest.join("\n")).toMatch(/No such file[^]*not permitted/);
   });
 
-  test("is started again when it has ended, stays down when it is stopped, and leaves its files to the agent", async () => {
+  test("restarts after a crash, and returns file ownership to the agent when stopped", async () => {
     const before = await hosts.run("h1", PID);
     await hosts.run("h1", `kill -9 ${before.trim().split(" ")[0]}; sleep 1; ( ${until("web1", "running")} )`);
     await hosts.run("h1", `muster instances stop web1; ( ${until("web1", "ADMIN_down")} )`);
@@ -98,14 +98,14 @@ describe.skipIf(deb === "")("an instance of the package", () => {
     expect(owners.trim()).toBe("muster");
   });
 
-  test("runs again after a reboot, though its program ended with success when the host went down", async () => {
+  test("restarts after a reboot even if it exited with 0 during shutdown", async () => {
     await hosts.run("h1", "muster instances create polite --system polite --memory 128M --vcpus 1");
     await hosts.run("h1", until("polite", "running"));
     await hosts.reboot("h1");
     await hosts.run("h1", until("polite", "running"));
   });
 
-  test("that takes the last of its host's disk is ended, and its neighbour is not", async () => {
+  test("is stopped when it fills the host's disk, while other instances keep running", async () => {
     const folder = "/var/lib/muster/persist/instances";
     await hosts.run(
       "h1",
@@ -121,7 +121,7 @@ describe.skipIf(deb === "")("an instance of the package", () => {
     expect(shown).toMatch(/^polite .* running/m);
   });
 
-  test("is stopped and started after the helper's socket has gone down, and no staged mount is left", async () => {
+  test("stops and starts after the root helper's socket was stopped, leaving no staged mount", async () => {
     await hosts.run(
       "h1",
       `systemctl stop muster-privileged.socket
@@ -131,7 +131,7 @@ describe.skipIf(deb === "")("an instance of the package", () => {
     );
   });
 
-  test("shares the start of the fencing unit with instances that start at the same time", async () => {
+  test("shares one start of the fencing unit with concurrently starting instances", async () => {
     const order = JSON.stringify({ do: "fence", unit: "fence-instances", folder: "/srv/fenced" });
     const replies = await hosts.run(
       "h1",
@@ -155,7 +155,7 @@ END
     expect(replies).toBe(`replies before the start: 0\n${"{}\n".repeat(8)}active\n`);
   });
 
-  test("gets no directory that was replaced after its check, and staging leaves mounts below a directory alone", async () => {
+  test("is denied a directory replaced after validation, and staging preserves submounts", async () => {
     const said = await hosts.run(
       "h1",
       `mkdir -p /srv/checked/disk; mount -t tmpfs disk /srv/checked/disk; touch /srv/checked/disk/kept
@@ -167,19 +167,19 @@ END
     expect(said).toBe("pinned\nkept\n/srv/checked was replaced after it was checked\n");
   });
 
-  test("has the programs for quotas by the package that the manual names", async () => {
+  test("gets the quota tools from the package named in the manual", async () => {
     const said = await hosts.run("h1", `${printed("INSTANCES", "apt-get install")}; dpkg --listfiles quota`);
     for (const program of ["setquota", "quotacheck", "quotaon"]) expect(said).toContain(`bin/${program}\n`);
   });
 
-  test("tells why it is down, and leaves nothing when it is deleted", async () => {
+  test("reports why it exited and leaves nothing behind when deleted", async () => {
     await hosts.run("h1", "muster instances create shop --system broken --memory 128M --vcpus 1");
     const shown = await hosts.run(
       "h1",
       `for _ in $(seq 100); do muster instances show shop | grep -A9 'last end' && exit 0; sleep 0.1; done; muster instances show shop; exit 1`,
     );
     expect(shown).toMatch(/it ended with exit code 78[^]*no \/etc\/shop/);
-    // It is started again and again, and may be in the middle of its long line.
+    // Poll, because the crash-looping instance may be in the middle of printing its long line.
     await expect
       .poll(() => hosts.run("h1", "muster logs shop -n 1"), { timeout: 60_000, interval: 200 })
       .toMatch(/^no \/etc\/shop$/m);

@@ -2,7 +2,7 @@ import type { SystemdHosts } from "./hosts.ts";
 
 export const NAMES = ["h1", "h2", "h3"] as const;
 
-/** Until each host sees so many members alive. */
+/** Waits until each host reports `count` members alive. */
 export async function untilAlive(hosts: SystemdHosts, count: number): Promise<void> {
   const script = `
     for _ in $(seq 300); do

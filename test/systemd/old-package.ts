@@ -37,7 +37,7 @@ const RELEASED_FILES = {
   DEBIAN: ["postinst"],
 };
 
-/** A package of the agent as it was released before, with the files where today's package has them. */
+/** Builds a Debian package of an earlier release, using the current package's file layout. */
 export async function packReleased(folder: string, version: ReleasedVersion = "0.1.0"): Promise<string> {
   await using released = await Released.unpack(version);
   const tree = join(folder, "old");

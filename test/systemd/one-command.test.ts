@@ -8,11 +8,11 @@ import { SystemdHosts } from "./hosts.ts";
 import { NAMES, untilAlive } from "./members.ts";
 import { builtPackage } from "./packaged.ts";
 
-// From three hosts with the package to an application that writes through the loss of one: install, up, join, create.
+// Follows the quick start on three hosts (install, up, join, create), then checks that writes survive a host failure.
 
 const deb = builtPackage();
 
-/** Writes a number as an application does that knows one address on its own host, and tries again when that breaks off. */
+/** Shell functions that write a number through the local proxy port and retry on failure, as an application would. */
 const WRITE = `
   ask() { timeout 20 redis-cli -e -p 10000 --user shop --pass "$PASSWORD" --no-auth-warning "$@" 2>/dev/null; }
   write() {
@@ -23,7 +23,7 @@ const WRITE = `
     return 1
   }`;
 
-describe.skipIf(deb === "")("a database of one command", () => {
+describe.skipIf(deb === "")("a database from `muster databases create`", () => {
   let hosts: SystemdHosts;
   let adminPassword = "";
   let password = "";
@@ -38,7 +38,7 @@ describe.skipIf(deb === "")("a database of one command", () => {
   });
   afterAll(() => hosts?.[Symbol.asyncDispose]());
 
-  test("takes the writes of an application while a host is lost", async () => {
+  test("keeps accepting writes while the primary's host reboots", async () => {
     const said = await hosts.run("h1", mentioned("muster up"));
     adminPassword = /^user admin, password (\S+)/m.exec(said)?.[1] ?? "";
     const joins = [...said.matchAll(/^sudo (muster join .*)$/gm)].map(([, join = ""]) => join);
@@ -71,7 +71,7 @@ describe.skipIf(deb === "")("a database of one command", () => {
     expect(now, "another host took the writes").not.toBe(master);
   });
 
-  test("has a host that is started anew take its own place, as the manual says", async () => {
+  test("resyncs to a wiped host that rejoins under its old uid, following the manual", async () => {
     const members = JSON.parse(await hosts.run("h1", "muster members --json")) as {
       name: string;
       uid: number;
@@ -91,7 +91,7 @@ describe.skipIf(deb === "")("a database of one command", () => {
     );
   });
 
-  test("leaves nothing but a backup when it is deleted", async () => {
+  test("leaves only a backup when deleted", async () => {
     await hosts.run("h1", "muster databases delete shop --force");
     const left = await hosts.run(
       "h1",

@@ -8,23 +8,23 @@ import { SystemdHosts } from "./hosts.ts";
 import { NAMES, untilAlive } from "./members.ts";
 import { builtPackage } from "./packaged.ts";
 
-// The Debian package on three hosts with a real systemd, from its installation to its removal. Tests run in order.
+// Tests the Debian package from installation to removal on three hosts with real systemd. Tests run in order.
 
 const deb = builtPackage();
 
-/** Until systemd has started the service again, and it is ready. */
+/** Shell script that waits until systemd has restarted the agent and it is ready. */
 const BACK = `
   until [ "$(systemctl show --value --property=NRestarts muster)" -ge 1 ] && systemctl --quiet is-active muster; do sleep 0.2; done
   muster status`;
 
-describe.skipIf(deb === "")("the package", () => {
+describe.skipIf(deb === "")("Debian package", () => {
   let hosts: SystemdHosts;
   beforeAll(async () => {
     hosts = await SystemdHosts.boot(3);
   });
   afterAll(() => hosts?.[Symbol.asyncDispose]());
 
-  test("makes one cluster of three hosts by the commands of the manual", async () => {
+  test("forms a three-host cluster with the manual's commands", async () => {
     const installing = printed("START", "apt-get install").replace(/muster_[\w.]+\.deb/, basename(deb));
     await Promise.all(
       NAMES.map(async (name) => {
@@ -40,7 +40,7 @@ describe.skipIf(deb === "")("the package", () => {
     expect((await hosts.run("h3", printed("START", "muster members"))).match(/^h\d /gm)).toHaveLength(3);
   });
 
-  test("is ready when systemctl says so, and comes back when it is killed or hangs", async () => {
+  test("is ready when systemctl returns, and restarts after a kill or hang", async () => {
     const said = await hosts.run("h1", `${printed("OPERATIONS", "muster agent --help")}\nmuster status`);
     expect(said).toMatch(/--data-dir[^]*the settings can be used/);
     const log = await hosts.run("h1", `journalctl --sync; ${mentioned("journalctl -u muster")}`);
@@ -58,7 +58,7 @@ describe.skipIf(deb === "")("the package", () => {
     await untilAlive(hosts, 3);
   });
 
-  test("keeps compiled code before it ends, and starts with what a power cut has left of that", async () => {
+  test("writes its compile cache while running, and starts with a truncated cache", async () => {
     const kept = (size: string) => `find /var/cache/muster -type f -user muster -size ${size}`;
     const isKept = `timeout 60 sh -c 'until ${kept("+500k")} | grep -q .; do sleep 0.1; done'`;
     await hosts.run(
@@ -71,14 +71,14 @@ describe.skipIf(deb === "")("the package", () => {
     await untilAlive(hosts, 3);
   });
 
-  test("is the same cluster after each host has rebooted", async () => {
+  test("keeps the cluster intact through a reboot of each host", async () => {
     for (const name of NAMES) {
       await hosts.reboot(name);
       await untilAlive(hosts, 3);
     }
   });
 
-  test("stops trying with settings that cannot be used, and says what is wrong with them", async () => {
+  test("reports invalid settings and does not restart", async () => {
     const said = await hosts.run(
       "h2",
       `echo '{"log": {"level": "loud"}}' > /etc/muster/muster.json
@@ -92,7 +92,7 @@ describe.skipIf(deb === "")("the package", () => {
     expect(log).toContain("log.level");
   });
 
-  test("says what its service has to be allowed, and then has it: folders, ports, secrets, databases", async () => {
+  test("prints working unit overrides for directories, ports, secrets and databases", async () => {
     const settings = {
       api_listen: ["https://0.0.0.0:443", "unix:/run/muster/muster.sock"],
       bigstore_path: "/srv/flash",
@@ -132,7 +132,7 @@ describe.skipIf(deb === "")("the package", () => {
     await untilAlive(hosts, 3);
   });
 
-  test("shows another certificate after a reload", async () => {
+  test("serves a new certificate after a reload", async () => {
     await hosts.run(
       "h3",
       `cd /var/lib/muster; before=$(systemctl show --value --property=MainPID muster)
@@ -143,7 +143,7 @@ describe.skipIf(deb === "")("the package", () => {
     );
   });
 
-  test("takes a certificate that only root may read, as the manual says", async () => {
+  test("loads a root-only certificate as described in the manual", async () => {
     const said = await hosts.run(
       "h1",
       `mkdir -m 0700 /etc/secrets; cp /var/lib/muster/api-*.pem /etc/secrets
@@ -155,7 +155,7 @@ describe.skipIf(deb === "")("the package", () => {
     await untilAlive(hosts, 3);
   });
 
-  test("keeps its data when it is removed, and leaves nothing when it is purged", async () => {
+  test("keeps its data on removal and leaves nothing on purge", async () => {
     await hosts.run(
       "h2",
       `${mentioned("apt-get remove muster")} <<< y; test -d /var/lib/muster/store
@@ -171,7 +171,7 @@ describe.skipIf(deb === "")("the package", () => {
     expect(left).toBe("");
   });
 
-  test("is purged when its data directory is a mount point, and spares what is mounted below it", async () => {
+  test("purges a data directory that is a mount point and preserves submounts", async () => {
     await hosts.run(
       "h2",
       `mkdir -p /var/lib/muster /srv/purged/disk/backups /srv/purged/share/empty; touch /srv/purged/share/backup

@@ -6,7 +6,7 @@ import { baseSystem, whyNoHosts } from "./hosts.ts";
 
 export const ROOT = new URL("../..", import.meta.url).pathname;
 
-/** Builds the package once for all tests, unless MUSTER_TEST_DEB names one; or tells them that they cannot run here. */
+/** Builds the package once for all tests unless MUSTER_TEST_DEB names one. Skips the tests if hosts cannot boot. */
 export default async function makePackage(): Promise<void> {
   const reason = whyNoHosts();
   if (reason !== null) {
@@ -14,7 +14,7 @@ export default async function makePackage(): Promise<void> {
     delete process.env["MUSTER_TEST_DEB"];
     return;
   }
-  // The first time the system of the hosts takes minutes, which no test has.
+  // Build the hosts' base system here: the first build takes minutes and would exceed a test timeout.
   [process.env["MUSTER_TEST_DEB"]] = await Promise.all([builtPackage() || build(), baseSystem()]);
 }
 
@@ -23,12 +23,12 @@ async function build(): Promise<string> {
   return join(ROOT, stdout.slice(0, stdout.indexOf(":")));
 }
 
-/** The package; empty where no hosts can be booted to install it on. */
+/** Returns the built package's path, or an empty string if test hosts cannot boot on this machine. */
 export function builtPackage(): string {
   return process.env["MUSTER_TEST_DEB"] ?? "";
 }
 
-/** Has the agent of a host killed, restarted, and installed anew from the package that was put into /srv. */
+/** Returns a script that kills and restarts the agent, then reinstalls it from the package in /srv. */
 export function renewAgent(deb: string): string {
   return `
     systemctl kill --kill-who=main --signal=KILL muster

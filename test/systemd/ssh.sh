@@ -1,3 +1,3 @@
 #!/bin/bash
-# Takes the place of ssh for programs that reach hosts by it: `ssh.sh OPTION… HOST COMMAND`. MUSTER_HOSTS tells which hosts.
+# Fake ssh that runs a command on a test host: `ssh.sh OPTION… HOST COMMAND`. MUSTER_HOSTS is the hosts' directory.
 exec "$(dirname "$0")/hosts.sh" enter "$MUSTER_HOSTS" "${*: -2:1}" sh -c "${*: -1}"

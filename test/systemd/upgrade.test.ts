@@ -12,13 +12,13 @@ import { NAMES } from "./members.ts";
 import { packReleased } from "./old-package.ts";
 import { builtPackage } from "./packaged.ts";
 
-// Hosts with 0.1.0 get today's package one by one, while clients write. Tests run in order.
+// Upgrades hosts from 0.1.0 to the current package one at a time while clients write. Tests run in order.
 
 const deb = builtPackage();
 const CURL = "curl -sk -m 10 -u 'me@example.com:choose a long one'";
 const ZONES = "https://127.0.0.1:9443/api/v1/zone";
 
-/** Repeats each zone under its key until it is acknowledged, and notes it then. */
+/** Shell client that retries each zone creation with an idempotency key and records it once acknowledged. */
 const WRITER = `i=0
 while [ ! -e /srv/enough ]; do
   i=$((i+1)) zone=$(hostname)-$i
@@ -28,13 +28,13 @@ while [ ! -e /srv/enough ]; do
 done
 touch /srv/done`;
 
-/** Until the agent takes writes and this host's client has written since. */
+/** Shell script that waits until the agent accepts writes and the local client has completed a new one. */
 const WRITES = `
   for _ in $(seq 300); do muster status 2>/dev/null | grep -q '^writes *yes' && break; sleep 0.2; done
   muster status
   before=$(wc -l </srv/written); while [ "$(wc -l </srv/written)" -le "$before" ]; do sleep 0.1; done`;
 
-describe.skipIf(deb === "")("hosts with 0.1.0", () => {
+describe.skipIf(deb === "")("rolling upgrade from 0.1.0", () => {
   const install = `${mentioned("apt-get install")} -y /srv/${basename(deb)}`;
   let hosts: SystemdHosts;
   beforeAll(async () => {
@@ -72,11 +72,11 @@ describe.skipIf(deb === "")("hosts with 0.1.0", () => {
   });
   afterAll(() => hosts?.[Symbol.asyncDispose]());
 
-  test("are upgraded by the package", async () => {
+  test("installing the package upgrades a host", async () => {
     await hosts.run("h1", `${install}; ${WRITES}`);
   });
 
-  test("go on with the old agent when the upgrade is killed, and are upgraded by the next try", async () => {
+  test("a killed upgrade leaves the old agent working and succeeds on retry", async () => {
     await hosts.run(
       "h2",
       `dpkg --install /srv/${basename(deb)} & dpkg=$!
@@ -90,7 +90,7 @@ describe.skipIf(deb === "")("hosts with 0.1.0", () => {
     );
   });
 
-  test("run the new agent when the upgrade ends before the package is configured", async () => {
+  test("the new agent runs when the package is unpacked but not configured", async () => {
     await hosts.run(
       "h3",
       `dpkg --unpack /srv/${basename(deb)}
@@ -100,7 +100,7 @@ describe.skipIf(deb === "")("hosts with 0.1.0", () => {
     );
   });
 
-  test("have lost no write that was acknowledged, and use the new rules", async () => {
+  test("loses no acknowledged write and raises the rules level", async () => {
     const written = await Promise.all(
       NAMES.map((name) =>
         hosts.run(name, "touch /srv/enough; until [ -e /srv/done ]; do sleep 0.1; done; cat /srv/written"),

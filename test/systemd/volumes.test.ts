@@ -9,86 +9,90 @@ import { mentioned, printed } from "#test/support/manual.ts";
 import { SystemdHosts } from "./hosts.ts";
 import { builtPackage } from "./packaged.ts";
 
-// The volumes of a host with the package, whose agent may run no program of LVM itself. Real ones, on two loop devices. Tests run in order.
+// Tests real LVM volumes on two loop devices with the packaged agent, which may not run LVM tools itself. Tests run in
+// order.
 
 const deb = builtPackage();
 const VOLUME_BYTES = 64 * 1024 * 1024;
 
-describe.skipIf(deb === "" || !existsSync("/dev/loop-control"))("volumes of a host with the package", () => {
-  let folder: string;
-  /** By their names, which are the same on the host. */
-  const devices: string[] = [];
-  let hosts: SystemdHosts;
-  /** What a job in Ganeti's API ends with. */
-  const job = async (path: string, method = "GET"): Promise<unknown> => {
-    const said = await hosts.run(
-      "h1",
-      `curl="curl -s --unix-socket /run/muster/muster.sock http://muster/2"
+describe.skipIf(deb === "" || !existsSync("/dev/loop-control"))(
+  "LVM volumes with the installed package",
+  () => {
+    let folder: string;
+    /** Loop device paths, which are the same inside the test host. */
+    const devices: string[] = [];
+    let hosts: SystemdHosts;
+    /** Runs a storage job through the Ganeti API and returns its result. */
+    const job = async (path: string, method = "GET"): Promise<unknown> => {
+      const said = await hosts.run(
+        "h1",
+        `curl="curl -s --unix-socket /run/muster/muster.sock http://muster/2"
        id=$($curl/nodes/h1/storage${path} -X ${method})
        until $curl/jobs/$id | grep -E '"status": ?"(success|error)"'; do sleep 0.1; done`,
-    );
-    return (JSON.parse(said) as { readonly opresult: unknown }).opresult;
-  };
-  const groups = () => job("?storage_type=lvm-vg\\&output_fields=name,free");
+      );
+      return (JSON.parse(said) as { readonly opresult: unknown }).opresult;
+    };
+    const groups = () => job("?storage_type=lvm-vg\\&output_fields=name,free");
 
-  beforeAll(async () => {
-    folder = mkdtempSync("/var/tmp/muster-volumes-");
-    for (const name of ["one", "two"]) {
-      writeFileSync(join(folder, name), "");
-      truncateSync(join(folder, name), VOLUME_BYTES);
-      const made = execFileSync("losetup", ["--find", "--show", join(folder, name)], { encoding: "utf8" });
-      devices.push(made.trim());
-    }
-    hosts = await SystemdHosts.boot(1);
-    await hosts.put("h1", deb, "/srv");
-    await hosts.run(
-      "h1",
-      `apt-get install -y /srv/${basename(deb)}
+    beforeAll(async () => {
+      folder = mkdtempSync("/var/tmp/muster-volumes-");
+      for (const name of ["one", "two"]) {
+        writeFileSync(join(folder, name), "");
+        truncateSync(join(folder, name), VOLUME_BYTES);
+        const made = execFileSync("losetup", ["--find", "--show", join(folder, name)], { encoding: "utf8" });
+        devices.push(made.trim());
+      }
+      hosts = await SystemdHosts.boot(1);
+      await hosts.put("h1", deb, "/srv");
+      await hosts.run(
+        "h1",
+        `apt-get install -y /srv/${basename(deb)}
        muster up
        for device in ${devices.join(" ")}; do mknod $device b 7 \${device#/dev/loop}; done
        ${printed("VOLUMES", "apt-get install", { "/dev/sdb": devices.join(" ") })}`,
-    );
-  });
-  afterAll(async () => {
-    await hosts?.[Symbol.asyncDispose]();
-    for (const device of devices) execFileSync("losetup", ["--detach", device]);
-    rmSync(folder, { recursive: true });
-  });
+      );
+    });
+    afterAll(async () => {
+      await hosts?.[Symbol.asyncDispose]();
+      for (const device of devices) execFileSync("losetup", ["--detach", device]);
+      rmSync(folder, { recursive: true });
+    });
 
-  test("are listed, and taken out of use", async () => {
-    expect(await groups()).toEqual([[["guests", 120]]]);
-    await job(`/modify?storage_type=lvm-pv\\&name=${devices[0]}\\&allocatable=0`, "PUT");
-    const volumes = await job("?storage_type=lvm-pv\\&output_fields=name,allocatable");
-    expect(volumes).toEqual([devices.map((name, i) => [name, i === 1])]);
-  });
+    test("can be listed and marked non-allocatable", async () => {
+      expect(await groups()).toEqual([[["guests", 120]]]);
+      await job(`/modify?storage_type=lvm-pv\\&name=${devices[0]}\\&allocatable=0`, "PUT");
+      const volumes = await job("?storage_type=lvm-pv\\&output_fields=name,allocatable");
+      expect(volumes).toEqual([devices.map((name, i) => [name, i === 1])]);
+    });
 
-  test("are allowed for instances as the manual says", async () => {
-    await hosts.run("h1", `echo '{"volume_group": "guests"}' >/etc/muster/muster.json`);
-    // What root has to allow is there. A kernel without a device mapper is all that may be lacking.
-    const checked = await hosts.run("h1", `${mentioned("muster config check")} 2>&1 || true`);
-    expect(checked).toMatch(/the settings can be used|device.mapper/);
-    expect(await hosts.run("h1", printed("VOLUMES", "muster instances allow"))).toMatch(/may have .*plain/);
-  });
+    test("can be enabled for instances as described in the manual", async () => {
+      await hosts.run("h1", `echo '{"volume_group": "guests"}' >/etc/muster/muster.json`);
+      // Root has granted all permissions, so the check can fail only if the kernel lacks device-mapper.
+      const checked = await hosts.run("h1", `${mentioned("muster config check")} 2>&1 || true`);
+      expect(checked).toMatch(/the settings can be used|device.mapper/);
+      expect(await hosts.run("h1", printed("VOLUMES", "muster instances allow"))).toMatch(/may have .*plain/);
+    });
 
-  test("are not changed in a group that root has not allowed", async () => {
-    await hosts.run("h1", "rm /etc/muster/allow-volume-groups");
-    const allow = "echo guests >>/etc/muster/allow-lvm-maintenance";
-    for (const path of [
-      `/modify?storage_type=lvm-pv\\&name=${devices[0]}\\&allocatable=1`,
-      "/repair?storage_type=lvm-vg\\&name=guests",
-    ])
-      expect(JSON.stringify(await job(path, "PUT"))).toContain(allow);
-    await hosts.run("h1", allow);
-  });
+    test("cannot be modified in a volume group that root has not allowed", async () => {
+      await hosts.run("h1", "rm /etc/muster/allow-volume-groups");
+      const allow = "echo guests >>/etc/muster/allow-lvm-maintenance";
+      for (const path of [
+        `/modify?storage_type=lvm-pv\\&name=${devices[0]}\\&allocatable=1`,
+        "/repair?storage_type=lvm-vg\\&name=guests",
+      ])
+        expect(JSON.stringify(await job(path, "PUT"))).toContain(allow);
+      await hosts.run("h1", allow);
+    });
 
-  test("are repaired when a disk is lost", async () => {
-    await hosts.run("h1", `rm ${devices[1]}`);
-    await job("/repair?storage_type=lvm-vg\\&name=guests", "PUT");
-    expect(await groups()).toEqual([[["guests", 60]]]);
-  });
+    test("are repaired when a disk is lost", async () => {
+      await hosts.run("h1", `rm ${devices[1]}`);
+      await job("/repair?storage_type=lvm-vg\\&name=guests", "PUT");
+      expect(await groups()).toEqual([[["guests", 60]]]);
+    });
 
-  test("say what LVM says when it refuses", async () => {
-    const said = await job("/repair?storage_type=lvm-vg\\&name=none-such", "PUT");
-    expect(JSON.stringify(said)).toContain(`Volume group \\"none-such\\" not found`);
-  });
-});
+    test("report LVM's error message on failure", async () => {
+      const said = await job("/repair?storage_type=lvm-vg\\&name=none-such", "PUT");
+      expect(JSON.stringify(said)).toContain(`Volume group \\"none-such\\" not found`);
+    });
+  },
+);

@@ -8,7 +8,7 @@ import { read, repositoryFiles } from "#test/tidy/files.ts";
 
 const documents = repositoryFiles().filter((path) => path.endsWith(".md"));
 
-/** The commands of `muster` that a page has, in its scripts and in its text, each as words. */
+/** Returns the `muster` commands in a page's scripts and prose, each split into words. */
 function commandsIn(page: string): readonly (readonly string[])[] {
   const scripts = [...page.matchAll(/```sh\n([^`]*)```/g)].flatMap(([, script = ""]) => script.split("\n"));
   const inText = [...page.replaceAll(/```[^`]*```/g, "").matchAll(/`((?:sudo )?muster [^`]+)`/g)];
@@ -26,7 +26,7 @@ function commandsIn(page: string): readonly (readonly string[])[] {
     .map((words) => words.slice(1));
 }
 
-/** What is wrong with a command; null when the program knows it and all of its flags. */
+/** Returns an error message, or null if the CLI has the command and all its flags. */
 function complaint(words: readonly string[]): string | null {
   let command: Command = musterCommand();
   let rest = [...words];
@@ -36,7 +36,7 @@ function complaint(words: readonly string[]): string | null {
     command = next;
     rest = rest.slice(1);
   }
-  // What runs without a word of its own, such as `muster zones` for `muster zones list`.
+  // The default subcommand: for example, `muster zones` runs `muster zones list`.
   const byDefault = command.commands.find(
     (child) => child.name() === Reflect.get(command, "_defaultCommandName"),
   );
@@ -48,8 +48,8 @@ function complaint(words: readonly string[]): string | null {
   return unknown.length === 0 ? null : `no flag ${unknown.join(", ")}`;
 }
 
-test("the command line knows every command and flag that a page names", () => {
-  // The agent reads its own flags.
+test("the CLI has every documented command and flag", () => {
+  // Skip `muster agent`, which parses its own flags.
   const named = documents.flatMap((document) =>
     commandsIn(read(document))
       .filter(([first]) => first !== "agent")
@@ -63,7 +63,7 @@ test("the command line knows every command and flag that a page names", () => {
   expect(wrong).toEqual([]);
 });
 
-test.each(["zoness", "zones make x", "members --jsno"])("it would not know: muster %s", (line) => {
+test.each(["zoness", "zones make x", "members --jsno"])("detects the invalid command: muster %s", (line) => {
   expect(complaint(line.split(" "))).not.toBeNull();
 });
 
@@ -76,7 +76,7 @@ const taken = [...tests.matchAll(/\bprinted\(\s*"([^"]+)",\s*"([^"]+)"/g)];
 const typed = [...tests.matchAll(/\bmentioned\(\s*"([^"]+)"/g)].map(([, command]) => command);
 const excused = NOT_RUN.flatMap(({ commands }) => commands);
 
-/** What no test takes from a page with that text. */
+/** Returns the page's scripts and inline commands that no test runs. */
 function leftOut(page: string, text: string): readonly string[] {
   const beginnings = taken.flatMap(([, from, beginning = ""]) => (from === page ? [beginning] : []));
   return [
@@ -95,11 +95,11 @@ test.each([
   "```sh\nnpm ci\nmuster zones\n```",
   "| to look | ``a `b` c``, `muster zones` |",
   "Run `systemctl mask muster`.",
-])("it would miss a test for: %j", (text) => {
+])("detects an untested command in %j", (text) => {
   expect(leftOut("START", text)).toHaveLength(1);
 });
 
-test("what is excused stands in the manual, and no test takes it", () => {
+test("every exempt command is documented and not run by a test", () => {
   const all = PAGES.map(textOf).flatMap((text) => [
     ...blocksIn(text).flatMap((block) => block.split("\n").map(withoutComment)),
     ...mentionedIn(text),

@@ -5,7 +5,7 @@ export const ROOT = new URL("../..", import.meta.url).pathname;
 
 const SKIPPED: ReadonlySet<string> = new Set(["node_modules", ".git", ".muster-dev"]);
 
-/** All files of the repository that people write, relative to its root. */
+/** Returns the repository's files relative to its root, excluding dependencies and the lock file. */
 export function repositoryFiles(): readonly string[] {
   return [...walk(ROOT)].map((path) => relative(ROOT, path)).filter((path) => path !== "package-lock.json");
 }

@@ -8,20 +8,20 @@ import { TABLES, withTable } from "#test/tidy/manual.ts";
 const files = repositoryFiles();
 
 test.each(TABLES)(
-  "%s has its tables as they are made (else run: node test/tidy/manual.ts)",
+  "the generated tables in %s are up to date (else run: node test/tidy/manual.ts)",
   (page, head, rowsOf) => {
     expect(read(page)).toBe(withTable(page, head, rowsOf()));
   },
 );
 
-/** By the Debian package. */
+/** Returns whether the Debian package installs this documentation file. */
 function isInstalled(path: string): boolean {
   return (
     ["README.md", "CHANGELOG.md"].includes(path) || (path.startsWith("docs/") && !path.endsWith(".jsonl"))
   );
 }
 
-test("installed pages link to installed ones only", () => {
+test("packaged pages link only to packaged files", () => {
   const pages = files.filter((path) => path.endsWith(".md") && isInstalled(path));
   const targets = pages.flatMap((page) =>
     [...read(page).matchAll(/\]\(([^):#\s]+)[)#]/g)].map(([, path = ""]) => join(dirname(page), path)),

@@ -29,7 +29,7 @@ import {
 import { read, ROOT } from "#test/tidy/files.ts";
 import { measuredRows } from "#test/tidy/measured.ts";
 
-// `node test/tidy/manual.ts` writes into the manual the tables that are made of the code, and of what was measured.
+// `node test/tidy/manual.ts` regenerates the documentation tables derived from code and benchmark results.
 
 const MIB = 1024 * 1024;
 
@@ -55,7 +55,7 @@ const LIMITS: readonly (readonly [string, number, string?])[] = [
   ["readers of events at one agent", EVENT_STREAMS_MAX],
 ];
 
-/** Those that matter to most operators; `muster agent --help` has all. */
+/** The settings that matter to most operators. `muster agent --help` lists all. */
 const NAMED_SETTINGS: readonly SettingKey[] = [
   "name",
   "data_dir",
@@ -71,7 +71,7 @@ const NAMED_SETTINGS: readonly SettingKey[] = [
 
 type Rows = readonly (readonly string[])[];
 
-/** Each table by its page and its head, which that page has once. */
+/** The generated tables, each identified by its page and a header that occurs there exactly once. */
 export const TABLES: readonly (readonly [page: string, head: string, rowsOf: () => Rows])[] = [
   [
     "docs/OPERATIONS.md",
@@ -86,7 +86,7 @@ export const TABLES: readonly (readonly [page: string, head: string, rowsOf: () 
   ["docs/MEASURED.md", "| what | measured | beside it | part, machine |\n|---|---|---|---|\n", measuredRows],
 ];
 
-/** A page with that table as it has to be. */
+/** Returns the page's text with the table's rows replaced. */
 export function withTable(page: string, head: string, rows: Rows): string {
   const [before, after, ...more] = read(page).split(head);
   if (before === undefined || after === undefined || more.length > 0)

@@ -2,12 +2,12 @@ import type { Part } from "#test/bench/page.ts";
 import { readParts } from "#test/bench/report.ts";
 import { short } from "#test/bench/statistics.ts";
 
-// The figures of the benchmark that docs/MEASURED.md shows.
+// Selects the benchmark results shown in docs/MEASURED.md.
 
-/** By their letters on the page. */
+/** The benchmark machines, keyed by their letter in docs/MEASURED.md. */
 const MACHINES = { A: "2 × AMD EPYC", B: "2 × Intel(R) Xeon(R) Processor @ 2.00GHz" };
 
-/** A figure by its name and unit in a part; `chapter` is a piece of its chapter's name. */
+/** Selects a benchmark result by label and unit, and optionally by a substring of its chapter title. */
 type Chosen = readonly [what: string, unit: string, chapter?: string];
 type Row = readonly [
   text: string,

@@ -9,32 +9,26 @@ import { nodeComplaint } from "#agent/own-node.js";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 import { ROOT } from "#test/tidy/files.ts";
 
-/** The machine's own Node, if it is too old for the agent: what somebody gets who types `node` outside npm. */
+/** The system's Node, which users get outside npm and which may be too old for the agent. */
 const MACHINE_NODE = "/usr/bin/node";
 const version = spawnSync(MACHINE_NODE, ["--version"], { encoding: "utf8" }).stdout?.trim().slice(1) ?? "";
 const isOld = version !== "" && nodeComplaint(version) !== null;
 
-test.skipIf(!isOld)(
-  "an old Node hands over to the one that npm installed (skipped where the machine's Node is new or absent)",
-  () => {
-    const run = spawnSync(MACHINE_NODE, [join(ROOT, "agent/muster.js"), "--version"], { encoding: "utf8" });
-    expect(run).toMatchObject({ status: 0, stdout: `${SOFTWARE_VERSION}\n`, stderr: "" });
-  },
-);
+test.skipIf(!isOld)("an outdated system Node delegates to the one installed by npm", () => {
+  const run = spawnSync(MACHINE_NODE, [join(ROOT, "agent/muster.js"), "--version"], { encoding: "utf8" });
+  expect(run).toMatchObject({ status: 0, stdout: `${SOFTWARE_VERSION}\n`, stderr: "" });
+});
 
-test.skipIf(!isOld)(
-  "an old Node that finds no other says one sentence and ends (skipped as above)",
-  async () => {
-    await using dir = await mkdtempDisposable(join(tmpdir(), "muster-node-"));
-    for (const name of ["muster.js", "own-node.js"])
-      await copyFile(join(ROOT, "agent", name), join(dir.path, name));
-    await writeFile(join(dir.path, "package.json"), '{"type": "module"}');
-    for (const verb of ["dev", "agent"]) {
-      const run = spawnSync(MACHINE_NODE, [join(dir.path, "muster.js"), verb], { encoding: "utf8" });
-      expect(run).toMatchObject({ status: 1, stdout: "", stderr: `${nodeComplaint(version)}\n` });
-    }
-  },
-);
+test.skipIf(!isOld)("an outdated system Node without a replacement prints one error and exits", async () => {
+  await using dir = await mkdtempDisposable(join(tmpdir(), "muster-node-"));
+  for (const name of ["muster.js", "own-node.js"])
+    await copyFile(join(ROOT, "agent", name), join(dir.path, name));
+  await writeFile(join(dir.path, "package.json"), '{"type": "module"}');
+  for (const verb of ["dev", "agent"]) {
+    const run = spawnSync(MACHINE_NODE, [join(dir.path, "muster.js"), verb], { encoding: "utf8" });
+    expect(run).toMatchObject({ status: 1, stdout: "", stderr: `${nodeComplaint(version)}\n` });
+  }
+});
 
 test.each<[string, boolean]>([
   ["12.22.0", false],

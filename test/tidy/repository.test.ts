@@ -18,7 +18,7 @@ const manifest = JSON.parse(read("package.json")) as {
   optionalDependencies: Record<string, string>;
 };
 
-/** Where each pattern is found, as `file:line`. */
+/** Returns every match of the pattern as `file:line`. */
 function findings(paths: readonly string[], pattern: RegExp): string[] {
   return paths.flatMap((path) =>
     read(path)
@@ -27,13 +27,13 @@ function findings(paths: readonly string[], pattern: RegExp): string[] {
   );
 }
 
-test("the walk finds the files", () => {
+test("the file listing includes known sources", () => {
   expect(sources).toContain("agent/main.ts");
   expect(sources).toContain("shared/consensus/core.ts");
 });
 
 describe("package.json", () => {
-  test("its version is the one agents tell", () => {
+  test("has the version that agents report", () => {
     expect(manifest.version).toBe(SOFTWARE_VERSION);
   });
 
@@ -46,7 +46,7 @@ describe("package.json", () => {
     }
   });
 
-  test("what is in the bundle is not installed a second time with the package", () => {
+  test("has no runtime dependencies, because they are bundled", () => {
     expect(manifest).not.toHaveProperty("dependencies");
   });
 
@@ -56,7 +56,7 @@ describe("package.json", () => {
     }
   });
 
-  test("what bin and scripts name is there", () => {
+  test("files referenced by bin and scripts exist", () => {
     const named = Object.values({ ...manifest.bin, ...manifest.scripts }).join(" ");
     const paths = [...named.matchAll(/(?:agent|test|packaging)\/[\w/.-]+\.(?:ts|js)/g)].map(([path]) => path);
     expect(paths).toContain("agent/muster.js");
@@ -65,12 +65,12 @@ describe("package.json", () => {
 });
 
 describe("sources", () => {
-  test("no import leaves its folder by `..`", () => {
+  test("no import uses a parent directory path", () => {
     expect(findings(sources, /(?:from|import)\s*\(?\s*["']\.[^"']*\.\.\//)).toEqual([]);
   });
 
-  test("nothing is left for later, and no test is left out or alone", () => {
-    // Letters in brackets, so that this file does not find itself.
+  test("contain no to-do markers and no focused, pending or expected-to-fail tests", () => {
+    // The brackets keep the pattern from matching this file.
     expect(findings(sources, /\b(?:TOD[O]|FIXM[E]|XX[X]|HAC[K])\b/)).toEqual([]);
     const tests = sources.filter((path) => path.startsWith("test/"));
     expect(findings(tests, /\b(?:test|it|describe)\.(?:only|todo|fails)\b/)).toEqual([]);
@@ -78,18 +78,18 @@ describe("sources", () => {
 
   test("no private key and no cloud token is in the repository", () => {
     const secrets = /-----BEGIN [A-Z ]*PRIVATE KEY----[-]\s*$|\bAKIA[0-9A-Z]{16}\b|\bgh[pousr]_\w{36}\b/;
-    // A server in this test shows a key that was made for it and protects nothing.
+    // The exempt test contains a throwaway private key for its own server.
     const harmless = ["test/unit/agent/bootstrap/discovery/resolve-peer.test.ts"];
     const others = files.filter((path) => !harmless.includes(path));
     expect(findings(others, secrets)).toEqual([]);
   });
 
-  test("no path of the machine they were written on", () => {
+  test("contain no paths from a developer's machine", () => {
     const homes = /[/]home[/]\w|[/]root[/]|[/]work[/]/;
     expect(findings(files, homes)).toEqual([]);
   });
 
-  test("the agent's own variables reach no program that it starts", () => {
+  test("child processes do not inherit the agent's environment", () => {
     const parts = sources.filter((path) => /^agent\/(?!cli|privileged|programs).*\.ts$/.test(path));
     expect(findings(parts, /\bexecFile\b/)).toEqual([]);
     const starts = parts.flatMap((path) =>
@@ -101,15 +101,15 @@ describe("sources", () => {
     for (const start of starts) expect(start.slice(0, start.indexOf("});"))).toMatch(/\benv: variables/);
   });
 
-  test("scripts that are run by name may be run", () => {
+  test("entry point scripts are executable", () => {
     for (const path of [".ci/run", ".ci/setup", "agent/muster.js"]) {
       expect(statSync(join(ROOT, path)).mode & 0o111, path).toBe(0o111);
     }
   });
 });
 
-describe("keys of the store", () => {
-  test("no key is, or begins with, another one", () => {
+describe("store keys", () => {
+  test("no key is a prefix of another", () => {
     const keys = Object.values(KEYS);
     for (const [index, key] of keys.entries()) {
       const clash = keys.filter((other, at) => at !== index && key.startsWith(other));
@@ -117,7 +117,7 @@ describe("keys of the store", () => {
     }
   });
 
-  test("leaving a cluster removes what belongs to it, and only that", () => {
+  test("the cluster key ranges cover all but the host's own keys", () => {
     const kept = Object.entries(KEYS).filter(
       ([, key]) => !CLUSTER_RANGES.some((range) => key.startsWith(range)),
     );
@@ -128,7 +128,7 @@ describe("keys of the store", () => {
 describe("documents", () => {
   const documents = files.filter((path) => path.endsWith(".md"));
 
-  test("every relative link leads to a file, every anchor to a heading", () => {
+  test("every relative link and anchor resolves", () => {
     const broken: string[] = [];
     for (const document of documents) {
       for (const [, target = ""] of read(document).matchAll(/\]\(([^)\s]+)\)/g)) {
@@ -143,7 +143,7 @@ describe("documents", () => {
     expect(broken).toEqual([]);
   });
 
-  test("every file that the pages for developers name is there", () => {
+  test("every file referenced by the developer documentation exists", () => {
     const missing = ["README.md", "docs/ARCHITECTURE.md", "docs/DEVELOPING.md"].flatMap((document) =>
       [...read(document).matchAll(/`((?:agent|shared|test|systemd|docs|packaging|\.ci)\/[\w./-]+)`/g)]
         .map(([, path = ""]) => path)
@@ -153,14 +153,14 @@ describe("documents", () => {
     expect(missing).toEqual([]);
   });
 
-  test("npm scripts that documents name exist", () => {
+  test("every documented npm script exists", () => {
     const named = documents.flatMap((document) => [...read(document).matchAll(/\bnpm run ([\w:]+)/g)]);
     expect(named.length).toBeGreaterThan(0);
     for (const [, script = ""] of named) expect(Object.keys(manifest.scripts)).toContain(script);
   });
 });
 
-/** Anchors as GitHub makes them of headings. */
+/** Returns the anchors that GitHub generates for a page's headings. */
 function headings(path: string): string[] {
   return [...read(path).matchAll(/^#+ (.+)$/gm)].map(([, text = ""]) =>
     text

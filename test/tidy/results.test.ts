@@ -9,11 +9,11 @@ import { pageOf } from "#test/bench/page.ts";
 import { readParts, Report } from "#test/bench/report.ts";
 import { read } from "#test/tidy/files.ts";
 
-test("the page of measured figures is what was measured", () => {
+test("bench.md matches the stored benchmark results", () => {
   expect(read("docs/results/bench.md")).toBe(pageOf(readParts()));
 });
 
-test("a part that is measured anew takes its own place on the page, and no other", async () => {
+test("rerunning a benchmark part replaces only its own section", async () => {
   const folder = mkdtempSync(join(tmpdir(), "muster-results-"));
   onTestFinished(() => rmSync(folder, { recursive: true }));
   const report = new Report();

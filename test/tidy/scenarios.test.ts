@@ -5,21 +5,21 @@ import { describe, expect, test } from "vitest";
 
 import { read, ROOT } from "#test/tidy/files.ts";
 
-// etcd-scenarios.md maps the scenarios of etcd's raft to our tests. A renamed test must not leave the table behind.
+// Checks that etcd-scenarios.md, which maps etcd's Raft scenarios to muster's tests, names existing tests.
 
 const FOLDER = "test/unit/shared/consensus";
 
 interface Row {
   readonly theirs: string;
-  /** Our file; null when the scenario has no meaning here. */
+  /** The test file that covers the etcd scenario, or null if the scenario does not apply. */
   readonly file: string | null;
-  /** Titles of our tests. */
+  /** Titles of the tests that cover the etcd scenario. */
   readonly tests: readonly string[];
-  /** Why there is none. */
+  /** The reason why the etcd scenario has no test. */
   readonly why: string;
 }
 
-/** The rows of the document's table. */
+/** Parses the rows of the Markdown table. */
 function rowsOf(document: string): Row[] {
   return document
     .split("\n")
@@ -36,7 +36,7 @@ function rowsOf(document: string): Row[] {
     });
 }
 
-/** Titles of the tests in a source text; for a table of tests, the one that all rows share. */
+/** Returns the test titles in a source file. A parameterized test yields its title template. */
 function titlesIn(source: string): Set<string> {
   return new Set([...source.matchAll(/(?<!describe)\(\s*"([^"]+)",\s*\(/g)].map(([, title = ""]) => title));
 }
@@ -51,16 +51,16 @@ function complaints(rows: readonly Row[]): string[] {
   });
 }
 
-describe("the scenarios of etcd", () => {
+describe("etcd scenario table", () => {
   const document = read(`${FOLDER}/etcd-scenarios.md`);
   const rows = rowsOf(document);
 
-  test("all have a test of ours that exists, or a reason", () => {
+  test("every scenario names an existing test or a reason", () => {
     expect(rows.length).toBeGreaterThan(40);
     expect(complaints(rows)).toEqual([]);
   });
 
-  test("every file of traps is named", () => {
+  test("references every edge-case test file", () => {
     const named = new Set(rows.map(({ file }) => file));
     for (const topic of ["election", "transfer", "membership", "replication", "disk", "snapshot"]) {
       expect(named).toContain(`traps-${topic}.test.ts`);
@@ -77,7 +77,7 @@ describe("the scenarios of etcd", () => {
     { what: "a file without a test", row: "| x | `quorum.test.ts` | majorities |" },
     { what: "nothing", row: "| x |  |  |" },
     { what: "no reason", row: "| x | – |  |" },
-  ])("a planted row with $what is found", ({ row }) => {
+  ])("detects a row with $what", ({ row }) => {
     const planted = `| etcd | here | test |\n|---|---|---|\n${row}\n`;
     expect(rowsOf(planted)).toHaveLength(1);
     expect(complaints(rowsOf(planted))).toHaveLength(1);

@@ -5,9 +5,9 @@ import { dirname, join } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
-// Goal: the import walls of docs/ARCHITECTURE.md hold because the linter objects, not because nobody has tried.
-// Method: plant breaches in a copy of the house, run the real linter with the real configuration once, look for each.
-// The lawful imports beside them show that a wall does not simply refuse everything.
+// Verifies that the linter enforces the import boundaries in docs/ARCHITECTURE.md. Writes violations into a temporary
+// project, runs the real linter and configuration once, and expects each to be reported. Allowed imports are included
+// to show that the rules do not reject everything.
 
 const ROOT = new URL("../..", import.meta.url).pathname;
 
@@ -106,7 +106,7 @@ const BREACHES: readonly (readonly [file: string, imported: string])[] = [
   ["agent/api/ports.ts", "node:fs"],
   ["agent/cli/a.ts", "#agent/config/read.ts"],
   ["agent/cli/b.ts", "#shared/registry/state.ts"],
-  // Nobody but main.ts knows the composition root, and nobody climbs out of a folder by `..`.
+  // Only main.ts may import the composition root, and no import may use `..`.
   ["agent/registry/c.ts", "#agent/agent.ts"],
   ["agent/store/c.ts", "../mesh/wire.ts"],
   ["agent/explain-failure.ts", "../shared/lib/ids.ts"],
@@ -127,7 +127,7 @@ const LAWFUL: readonly (readonly [file: string, imported: string])[] = [
   ["agent/main.ts", "#agent/agent.ts"],
 ];
 
-/** In the folders `upper`, `middle` and `lower`, which `inOrder` was given in this order. */
+/** Imports between the layered directories `upper`, `middle` and `lower`, passed to `inOrder` in that order. */
 const ORDERED: readonly (readonly [file: string, imported: string, may: boolean])[] = [
   ["agent/ordered/top.ts", "#agent/ordered/upper/a.ts", true],
   ["agent/ordered/upper/a.ts", "#agent/ordered/middle/a.ts", true],
@@ -140,7 +140,7 @@ const ORDERED: readonly (readonly [file: string, imported: string, may: boolean]
   ["agent/ordered/lower/c.ts", "level", false],
 ];
 
-/** Other planted mistakes: what is impure in shared/, and promises nobody waits for. */
+/** Other deliberate lint violations, such as impure code in shared/ and floating promises. */
 const MISTAKES: readonly (readonly [file: string, rule: string, code: string])[] = [
   ["shared/lib/clock.ts", "no-restricted-globals", "export const now = (): number => Date.now();"],
   ["shared/lib/dice.ts", "no-restricted-properties", "export const dice = (): number => Math.random();"],
@@ -203,7 +203,7 @@ function rulesBrokenIn(file: string, found = complaints): string[] {
 
 const REFUSED = expect.stringContaining("no-restricted-imports") as string;
 
-/** On a machine that has other work, too. Milliseconds. */
+/** Generous linter timeout, to allow for a loaded machine. */
 const LINT_MS_MAX = 120_000;
 
 beforeAll(() => {
@@ -212,7 +212,7 @@ beforeAll(() => {
   symlinkSync(join(ROOT, "node_modules"), join(house, "node_modules"));
   for (const [file, imported] of [...BREACHES, ...LAWFUL]) plant(file, `import "${imported}";`);
   for (const [file, , code] of MISTAKES) plant(file, code);
-  // Folders in an order have a row each; what breaks one of them breaks all.
+  // Each layered subdirectory has its own rule, and importing the composition root violates every one.
   for (const row of Object.keys(WALLS)) {
     if (row.split("/").length === 3 && !row.endsWith(".ts"))
       plant(`${row}/breach.ts`, 'import "#agent/agent.ts";');
@@ -221,12 +221,12 @@ beforeAll(() => {
   complaints = lint("--type-aware", ".");
 }, LINT_MS_MAX);
 
-describe("imports that the linter refuses", () => {
+describe("forbidden imports", () => {
   test.each(BREACHES)("%s may not import %s", (file) => {
     expect(rulesBrokenIn(file)).toContainEqual(REFUSED);
   });
 
-  test("a breach of every row is among them", () => {
+  test("the cases cover every boundary rule", () => {
     const heard = complaints.map(({ help }) => help);
     for (const row of Object.keys(WALLS)) {
       expect(heard, row).toContainEqual(expect.stringContaining(`${row} may import`));
@@ -234,13 +234,13 @@ describe("imports that the linter refuses", () => {
   });
 });
 
-describe("imports that the linter lets through", () => {
+describe("allowed imports", () => {
   test.each(LAWFUL)("%s may import %s", (file) => {
     expect(rulesBrokenIn(file)).not.toContainEqual(REFUSED);
   });
 });
 
-test("folders in an order import only those after them", () => {
+test("a layered directory may import only lower layers", () => {
   plant(
     "order.config.ts",
     `import { inOrder, overridesOf, WALLS } from "./oxlint.config.ts";
@@ -254,7 +254,7 @@ test("folders in an order import only those after them", () => {
   }
 });
 
-describe("other mistakes that the linter finds", () => {
+describe("other lint violations", () => {
   test.each(MISTAKES)("%s: %s", (file, rule) => {
     expect(rulesBrokenIn(file)).toContainEqual(expect.stringContaining(rule));
   });

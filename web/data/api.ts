@@ -4,16 +4,16 @@ import { Store } from "./store.ts";
 
 export const NATIVE = "/muster/v1";
 const TOKEN = "muster.session";
-/** Longer than anything that the page waits for. Milliseconds. */
+/** Request timeout. Exceeds every long poll that the dashboard makes. */
 const ANSWER_MS_MAX = 60_000;
 
-/** Which of its faces the page shows. */
+/** Selects the dashboard's top-level screen. */
 export const stage = new Store<"asking" | "unreachable" | "first-run" | "login" | "inside">("asking");
 
-/** The message is for people. `status` 0: there was no answer. */
+/** A failed API request, with a user-facing message. `status` is 0 if there was no response. */
 export class Refused extends Error {
   readonly status: number;
-  /** Of the request, where one is at fault. */
+  /** The invalid request field, if the error names one. */
   readonly field: string | undefined;
 
   constructor(status: number, message: string, field?: string) {
@@ -23,12 +23,12 @@ export class Refused extends Error {
   }
 }
 
-/** A path whose steps may be anybody's text. */
+/** Template tag that builds a URL path, percent-encoding the interpolated values. */
 export function path(fixed: TemplateStringsArray, ...steps: readonly (string | number)[]): string {
   return String.raw({ raw: fixed }, ...steps.map(encodeURIComponent));
 }
 
-/** Rejects with Refused unless the answer is a success. */
+/** Sends an API request with the session token. Rejects with `ApiError` unless the response is a success. */
 export async function send(method: string, url: string, body?: unknown, signal?: AbortSignal) {
   const answer = await fetch(url, {
     method,
@@ -52,7 +52,7 @@ export async function call<T = unknown>(method: string, url: string, body?: unkn
   return (text === "" ? null : JSON.parse(text)) as T;
 }
 
-/** The error forms of all APIs in one. */
+/** Union of the error body formats of all API dialects. */
 export interface ErrorBody {
   readonly error?: { readonly message?: string; readonly details?: string };
   readonly error_details?: { readonly field?: string };
@@ -88,7 +88,7 @@ export async function logIn(username: string, password: string): Promise<void> {
   stage.set("inside");
 }
 
-/** Without its token the session is of no use, whether the agent has heard of its end or not. */
+/** Logs out. Discarding the token makes the session unusable even if the logout request fails. */
 export async function logOut(): Promise<void> {
   const told = call("DELETE", `${NATIVE}/session`).catch(() => null);
   localStorage.removeItem(TOKEN);

@@ -5,24 +5,24 @@ import { keepReading, SILENCE_MS_MAX } from "./stream.ts";
 import { hear, inTurn, tell, whileShown } from "./tabs.ts";
 
 export const picture = new Store<Picture | null>(null);
-/** Since when the agent has not answered; null: the picture is live. */
+/** When the agent stopped responding, or null while the dashboard is live. */
 export const lostSince = new Store<number | null>(null);
-/** Topics of the registry that have changed; none at each beat of the stream; `all` when anything may have been missed. */
+/** Registry topics that changed. Empty on each stream heartbeat; `all` if updates may have been missed. */
 export const news = new Store<readonly string[]>([]);
 
-/** For what is shown only once there is one. */
+/** Returns the live cluster snapshot. Only for components rendered after the first snapshot has arrived. */
 export function usePicture(): Picture {
   return useStore(picture) as Picture;
 }
 
-/** Follows the agent's stream, whichever tab has it, until the answer is called. */
+/** Subscribes to the agent's event stream, whichever browser tab holds it. Returns a function that unsubscribes. */
 export function followLive(): () => void {
   const stop = whileShown((over) => {
     let silence: number | undefined;
     const lose = (since: number | null): void => {
       if ((since === null) !== (lostSince.value === null)) lostSince.set(since);
     };
-    // The tab that has the stream may hang.
+    // Time out locally too, because the browser tab that holds the event stream may hang.
     const awaitMore = (): void => {
       const since = Date.now();
       clearTimeout(silence);

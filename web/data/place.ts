@@ -1,6 +1,8 @@
 import { Store } from "./store.ts";
 
-/** The steps after `#/`. The page is at `/` alone: all other paths are those of APIs. */
+/**
+ * The route segments after `#/`. The dashboard uses hash routing because every path other than `/` belongs to an API.
+ */
 export const place = new Store(stepsNow());
 addEventListener("hashchange", () => place.set(stepsNow()));
 

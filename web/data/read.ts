@@ -4,13 +4,16 @@ import { call, messageOf, refusalOf, Refused, type ErrorBody } from "./api.ts";
 import { news } from "./live.ts";
 import { hear, want, whileShown } from "./tabs.ts";
 
-/** Both null: there is no answer yet. After a failure the last value stays. */
+/** The state of an API query. Both fields are null while loading; after a failure, `value` keeps the last result. */
 export interface Read<T> {
   readonly value: T | null;
   readonly error: string | null;
 }
 
-/** The answer to a path that changes without the registry, as the stream tells it. The agent says which these are, and when it looks. */
+/**
+ * Subscribes, over the event stream, to an API path whose response changes independently of the registry. The agent
+ * decides which paths can be watched and when it polls them.
+ */
 export function useWatched<T>(url: string | null): Read<T> {
   const [read, setRead] = useState<Read<T> & { url: string | null }>({ url, value: null, error: null });
   useEffect(() => {
@@ -32,8 +35,8 @@ export function useWatched<T>(url: string | null): Read<T> {
 }
 
 /**
- * Reads a path, and again whenever the stream tells of one of these topics; after a failure that may pass, at any sign of life. One request
- * is under way at a time.
+ * Fetches an API path and refetches it when one of `topics` changes. After a transient failure, retries on the next
+ * stream heartbeat or change. At most one request is in flight.
  */
 export function useRead<T>(url: string | null, topics: readonly string[]): Read<T> {
   const [read, setRead] = useState<Read<T> & { url: string | null }>({ url, value: null, error: null });

@@ -1,6 +1,6 @@
 import { useLayoutEffect, useState } from "preact/hooks";
 
-/** A value that components follow. */
+/** An observable value that UI components subscribe to. */
 export class Store<T> {
   #value: T;
   readonly #listeners = new Set<() => void>();
@@ -18,7 +18,7 @@ export class Store<T> {
     for (const listener of this.#listeners) listener();
   }
 
-  /** Answers with what ends it. */
+  /** Subscribes to changes and returns a function that unsubscribes. */
   listen(listener: () => void): () => void {
     this.#listeners.add(listener);
     return () => void this.#listeners.delete(listener);

@@ -4,11 +4,11 @@ import { patched, type Patch } from "#shared/contract/patch.ts";
 import { call, findStage, NATIVE, path, Refused, send } from "./api.ts";
 import { allWanted, hear, tell } from "./tabs.ts";
 
-/** The agent sends a beat every five seconds. Milliseconds. */
+/** Idle timeout of the event stream. The agent sends a heartbeat every five seconds. */
 export const SILENCE_MS_MAX = 12_000;
 const RETRY_MS = 1000;
 
-/** Reads the agent's stream for all tabs until the signal, and opens it anew when it breaks. */
+/** Reads the agent's event stream on behalf of all browser tabs, reconnecting on failure, until `signal` aborts. */
 export async function keepReading(over: AbortSignal): Promise<void> {
   let since: number | null = null;
   while (!over.aborted) {
@@ -17,21 +17,23 @@ export async function keepReading(over: AbortSignal): Promise<void> {
     } catch (error) {
       if (over.aborted) return;
       tell({ type: "lost", since: (since ??= Date.now()) });
-      // The host may have left its cluster.
+      // A 503 may mean that the host has left its cluster.
       if (error instanceof Refused && error.status === 503) await findStage();
     }
     if (!over.aborted) await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
   }
 }
 
-/** One connection. It holds the values that patches apply to, and tells tabs whole ones. */
+/**
+ * One event stream connection. Applies incoming patches to cached values and broadcasts the full values to all tabs.
+ */
 class Stream {
   readonly #broken = new AbortController();
   readonly #over: AbortSignal;
   readonly #answers = new Map<string, WatchedAnswer>();
   #picture: Picture | null = null;
   #id: string | null = null;
-  /** What the agent was told to watch, as JSON, and what it would not. */
+  /** The watch list last sent to the agent, as JSON. `#refused` holds the paths that it rejected. */
   #watched = "[]";
   #refused: readonly WatchedAnswer[] = [];
   #wishing = Promise.resolve();
@@ -40,7 +42,7 @@ class Stream {
     this.#over = AbortSignal.any([over, this.#broken.signal]);
   }
 
-  /** By fetch, because an EventSource cannot send the session's token. */
+  /** Reads the stream with `fetch`, because `EventSource` cannot send the session token header. */
   async read(opened: () => void): Promise<void> {
     const watch = () => setTimeout(() => this.#broken.abort(), SILENCE_MS_MAX);
     let timer = watch();
@@ -80,7 +82,7 @@ class Stream {
     if (name === "unwatched") this.#answers.delete(url);
     if (name === "changed" || name === "beat") tell({ type: "news", topics: name === "beat" ? [] : topics });
     if (name === "stream") this.#id = id;
-    // A tab that is closed has no time to say so.
+    // Recheck the watch list on every heartbeat, because a closing tab cannot unsubscribe.
     if (name === "stream" || name === "beat") this.#wish();
   }
 
@@ -90,7 +92,7 @@ class Stream {
     this.#wish();
   }
 
-  /** Tells the agent what the tabs want, where that has changed. One request is under way at a time. */
+  /** Sends the paths that the tabs watch to the agent, if they changed. At most one request is in flight. */
   #wish(): void {
     this.#wishing = this.#wishing.then(() => this.#sendWish()).catch(() => this.#broken.abort());
   }

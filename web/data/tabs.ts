@@ -1,24 +1,25 @@
 import type { Picture, WatchedAnswer } from "#shared/contract/dashboard.ts";
 
-// A browser has six connections to an agent for all its tabs. So the tabs that are shown share one stream, and hidden ones take no part.
+// Browsers allow six connections per agent across all tabs, so visible tabs share one event stream and hidden tabs do
+// not participate.
 
-/** Tabs that were loaded before and after an upgrade have nothing in common. */
+/** Prefix of channel and lock names. Includes the script URL, so that tabs running different versions share nothing. */
 const SHARED = `muster ${import.meta.url} `;
 const STREAM = `${SHARED}stream`;
 const WANTED = `${SHARED}wants `;
 
 export type Message =
-  /** To the tab that has the stream: what is wanted has changed, or a tab has come that knows nothing yet. */
+  /** Sent to the tab that holds the event stream when the watched paths change or a new tab needs the current state. */
   | { readonly type: "asked" }
   | { readonly type: "picture"; readonly picture: Picture }
   | { readonly type: "answer"; readonly answer: WatchedAnswer }
   | { readonly type: "news"; readonly topics: readonly string[] }
-  /** The stream is broken, until one of the three above comes. */
+  /** The event stream is disconnected until the next data message arrives. */
   | { readonly type: "lost"; readonly since: number };
 
 const channel = new BroadcastChannel(SHARED);
 
-/** To all tabs, this one too. */
+/** Sends a message to all dashboard tabs, including this one. */
 export function tell(message: Message): void {
   // oxlint-disable-next-line unicorn/require-post-message-target-origin -- a channel has but one origin
   channel.postMessage(message);
@@ -29,7 +30,10 @@ export function hear(signal: AbortSignal, listener: (message: Message) => void):
   channel.addEventListener("message", ({ data }) => listener(data as Message), { signal });
 }
 
-/** Begins each time that this tab comes into view, with a signal for when it goes out of it. Answers with what ends that for good. */
+/**
+ * Calls `begin` whenever this tab becomes visible, with a signal that aborts when it is hidden. Returns a cleanup
+ * function.
+ */
 export function whileShown(begin: (over: AbortSignal) => void): () => void {
   let shown = new AbortController();
   const look = (): void => {
@@ -45,14 +49,14 @@ export function whileShown(begin: (over: AbortSignal) => void): () => void {
   };
 }
 
-/** Runs once no other tab has the stream, unless the signal comes first. */
+/** Calls `run` once no other tab holds the event stream lock, unless `signal` aborts first. */
 export function inTurn(signal: AbortSignal, run: () => Promise<void>): void {
   navigator.locks
     .request(STREAM, { signal }, run)
     .catch((error: unknown) => signal.aborted || reportError(error));
 }
 
-/** A wish is a lock, because the browser takes that back from a tab that has crashed. */
+/** Registers interest in an API path by holding a shared Web Lock, which the browser releases if the tab crashes. */
 export function want(url: string, signal: AbortSignal): void {
   const ask = (): void => tell({ type: "asked" });
   const hold = async (): Promise<void> => {
@@ -62,7 +66,7 @@ export function want(url: string, signal: AbortSignal): void {
   navigator.locks.request(WANTED + url, { mode: "shared" }, hold).then(ask, reportError);
 }
 
-/** The paths that any tab wants, in order. */
+/** Returns the sorted API paths that any tab is watching. */
 export async function allWanted(): Promise<string[]> {
   const { held = [] } = await navigator.locks.query();
   const urls = held.flatMap(({ name = "" }) => (name.startsWith(WANTED) ? [name.slice(WANTED.length)] : []));

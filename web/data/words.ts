@@ -1,10 +1,10 @@
 import type { LiveHost, Picture } from "#shared/contract/dashboard.ts";
 
-/** What a colour means. `lead`: leads, or takes the writes. */
+/** A semantic UI colour. `lead` marks the cluster leader or a database primary. */
 export type Tone = "good" | "warn" | "bad" | "lead" | "quiet" | "busy";
 
 export const UNKNOWN = "–";
-/** More silent hosts than this are counted in the headline. */
+/** The headline names up to this many unresponsive hosts; beyond that it shows a count. */
 const NAMED_MAX = 2;
 
 export function count(n: number, thing: string, things = `${thing}s`): string {
@@ -52,7 +52,7 @@ export function memoryUsed({ total_memory: total, free_memory: free }: LiveHost)
   return total === null || free === null ? null : 1 - free / total;
 }
 
-/** The cluster in one line, and its majority in plain words. */
+/** Summarizes cluster health as a headline and a plain-language description of the quorum. */
 export function verdictOf({ hosts, voters, quorum, leader, issues, more }: Picture) {
   const silent = hosts.filter(({ liveness }) => liveness !== "alive").map(({ name }) => name);
   const answering = voters.filter((name) => !silent.includes(name)).length;

@@ -13,7 +13,7 @@ interface Notice {
   readonly text: string;
 }
 
-/** What has become of the user's own actions. */
+/** Notifications about the outcome of the user's actions. */
 export const notices = new Store<readonly Notice[]>([]);
 let lastId = 0;
 
@@ -21,7 +21,7 @@ export function dismiss(id: number): void {
   notices.set(notices.value.filter((one) => one.id !== id));
 }
 
-/** Bad news stays until it is dismissed. */
+/** Shows a notification and returns its id. Successes disappear automatically; errors stay until dismissed. */
 export function notify(tone: Notice["tone"], text: string): number {
   const id = (lastId += 1);
   notices.set([...notices.value, { id, tone, text }].slice(-NOTICES_MAX));
@@ -29,9 +29,9 @@ export function notify(tone: Notice["tone"], text: string): number {
   return id;
 }
 
-/** Tells how an action ends. If the API has answered with a job, that is when the job does. */
+/** Notifies the user of an action's outcome. If the API returned a job, waits for it to finish first. */
 export async function follow(answer: unknown, label: string, done: string): Promise<void> {
-  // Ganeti's API answers with the bare number.
+  // Ganeti's API returns the job id as a bare number.
   const job = Number(answer instanceof Object && "job" in answer ? answer.job : (answer ?? NaN));
   if (!Number.isInteger(job)) return void notify("good", done);
   const busy = notify("busy", `${label}…`);

@@ -118,7 +118,7 @@ export function BackupItems({ backups }: Pick<BackupList, "backups">) {
   );
 }
 
-/** A plain link would not send the session's token. */
+/** Downloads the registry backup with `fetch`, because a plain link would not send the session token. */
 async function download(): Promise<void> {
   const answer = await send("GET", `${NATIVE}/backup`);
   const link = document.createElement("a");

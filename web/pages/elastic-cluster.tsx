@@ -28,7 +28,7 @@ interface Named {
 export interface Elastic extends Named {
   readonly desired_capacity: number;
   readonly min_size: number;
-  /** -1: any. */
+  /** Maximum number of nodes; -1 means unlimited. */
   readonly max_size: number;
   readonly nodes: readonly string[];
 }

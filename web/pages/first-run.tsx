@@ -9,7 +9,7 @@ import { Copy } from "#web/parts/marks.tsx";
 import { Door } from "./login.tsx";
 
 const BOOTSTRAP = "/v1/bootstrap";
-/** After the last key, until the agent rehearses what was typed. Milliseconds. */
+/** Delay after the last keystroke before the agent validates the form. */
 const PAUSE_MS = 500;
 
 const WAYS = {
@@ -31,7 +31,7 @@ const WAYS = {
 } as const;
 type Way = keyof typeof WAYS;
 
-/** The fields of the forms, by the names that the API has for them. */
+/** Form fields are named after the corresponding API request fields. */
 const [NAME, USER, PASSWORD] = ["cluster.name", "credentials.username", "credentials.password"];
 const [TOKEN, FILE, ZONE] = ["credentials.token", "recovery_filename", "node.identity.rack_id"];
 
@@ -40,12 +40,12 @@ type Finding =
   | { readonly is: "good"; readonly plan: RecoveryOutline | null }
   | { readonly is: "bad"; readonly text: string; readonly field: string | undefined };
 
-/** What an agent offers that is in no cluster. */
+/** The setup screen of an agent that is not in a cluster yet. */
 export function FirstRun() {
   const [way, setWay] = useState<Way>("create_cluster");
   const [refusal, setRefusal] = useState<string | null>(null);
   useEffect(() => {
-    // A rehearsal of nothing tells whether this browser may start one at all.
+    // Validate an empty request to find out whether this browser is allowed to bootstrap the host.
     call("POST", `${BOOTSTRAP}/validate/create_cluster`, {}).catch((error: unknown) => {
       if (error instanceof Refused && error.status === 403) setRefusal(error.message);
     });
@@ -79,7 +79,7 @@ export function FirstRun() {
 function Wish({ way }: { readonly way: Way }) {
   const [finding, setFinding] = useState<Finding>({ is: "open" });
   const [steps, setSteps] = useState<readonly BootstrapStep[] | null>(null);
-  /** Stands for the newest check: answers to older ones do not count. */
+  /** Timer id of the latest validation, used to ignore responses to older ones. */
   const timer = useRef(0);
   const forget = (): void => {
     clearTimeout(timer.current);
@@ -97,7 +97,7 @@ function Wish({ way }: { readonly way: Way }) {
         (plan): Finding => ({ is: "good", plan }),
         findingOf,
       );
-      // What is still to be typed is no fault.
+      // Do not show an error for a field that is still empty.
       const isEarly = found.is === "bad" && fieldIn(form, found.field)?.value === "";
       if (timer.current === own) setFinding(isEarly ? { is: "open" } : found);
     };
@@ -216,11 +216,12 @@ function bodyOf(way: Way, filled: Filled): object {
   };
 }
 
-/** Rejects with why the attempt has failed. */
+/** Polls until the host is a cluster member. Rejects with the reason if the bootstrap fails. */
 async function untilMember(onSteps: (steps: readonly BootstrapStep[]) => void): Promise<void> {
   for (let query = ""; ;) {
     const answer = await call<BootstrapAnswer>("GET", BOOTSTRAP + query).catch((error: unknown) => {
-      // A member wants a login, and may have a certificate that the browser does not trust yet.
+      // These errors mean success: a member requires authentication, and may have a new certificate that the browser
+      // does not trust.
       if (error instanceof Refused && (error.status === 401 || error.status === 0)) return null;
       throw error;
     });

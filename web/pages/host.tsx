@@ -15,7 +15,7 @@ import { Badge, Meter, When } from "#web/parts/marks.tsx";
 
 type HostFacts = NonNullable<HostAnswer["facts"]>;
 
-/** From here on a round trip is marked. Milliseconds. */
+/** Round-trip times at or above this are highlighted as slow. */
 const SLOW_MS = 50;
 const UNDER = ["Overview", ""] as const;
 

@@ -11,7 +11,7 @@ import { Badge, HostLink, Stat, When } from "#web/parts/marks.tsx";
 
 const MIB = 2 ** 20;
 
-/** By Ganeti's words. */
+/** Badge colour and label for each Ganeti instance status. */
 const STATES: Readonly<Record<string, readonly [Tone, string]>> = {
   running: ["good", "Running"],
   ADMIN_down: ["quiet", "Stopped"],
@@ -28,7 +28,7 @@ export function InstanceBadge({ status }: { readonly status: string }) {
   return <Badge tone={tone}>{text}</Badge>;
 }
 
-/** @param props.called its name or uuid */
+/** @param props.called The instance's name or uuid. */
 export function Instance({ called }: { readonly called: string }) {
   const url = path`/2/instances/${called}`;
   const read = useWatched<GanetiInstance>(url);

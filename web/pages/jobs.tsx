@@ -25,12 +25,12 @@ interface Span {
   readonly title: ComponentChildren;
   readonly about: ComponentChildren;
   readonly fromMs: number;
-  /** Null: it goes on. */
+  /** End time, or null while still running. */
   readonly toMs: number | null;
   readonly status: JobHead["status"];
 }
 
-/** `OP_INSTANCE_CREATE` and `database.create` as words. */
+/** Turns an operation name such as `OP_INSTANCE_CREATE` or `database.create` into a readable job title. */
 function titleOf({ summary: [first = "job", ...more] }: JobHead): string {
   const words = first.replace(/^[\w.]+/, (name) =>
     name.replace(/^OP_/, "").replaceAll(/[._]/g, " ").toLowerCase(),
@@ -141,7 +141,7 @@ export function Job({ id }: { readonly id: string }) {
   );
 }
 
-/** Bars on one axis of time. */
+/** Draws spans as bars on a shared time axis. */
 function Timeline({ spans }: { readonly spans: readonly Span[] }) {
   const endOf = ({ fromMs, toMs }: Span): number => Math.max(fromMs, toMs ?? Date.now());
   const first = Math.min(...spans.map(({ fromMs }) => fromMs));

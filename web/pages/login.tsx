@@ -6,7 +6,10 @@ import { capital } from "#web/data/words.ts";
 import logo from "#web/icon.svg";
 import { Field, filledIn } from "#web/parts/field.tsx";
 
-/** The frame of all that is shown before a login. Over plain HTTP it takes no password: the browser would not keep the cookie. */
+/**
+ * Layout of all screens shown before login. Over plain HTTP it hides the form, because the browser would not store the
+ * session cookie.
+ */
 export function Door(props: {
   readonly title: string;
   readonly about: string;

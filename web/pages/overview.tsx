@@ -10,7 +10,7 @@ import { Icon } from "#web/parts/icon.tsx";
 import { Issues } from "#web/parts/issues.tsx";
 import { Badge, Meter, Stat } from "#web/parts/marks.tsx";
 
-/** With more hosts than this, each is a square on a map. */
+/** Above this many hosts, the overview shows a compact grid of squares instead of tiles. */
 const TILES_MAX = 24;
 const CHIPS_MAX = 4;
 
@@ -46,7 +46,7 @@ export function Overview() {
   );
 }
 
-/** By name, and those in no zone last. */
+/** Groups hosts by zone, sorted by zone name, with hosts without a zone last. */
 function zonesOf(hosts: readonly LiveHost[]): (readonly [name: string, hosts: LiveHost[]])[] {
   const zones = [...Map.groupBy(hosts, ({ zone }) => zone)];
   return zones
@@ -74,11 +74,11 @@ function Zones({ hosts: all }: { readonly hosts: readonly LiveHost[] }) {
   );
 }
 
-/** A map of squares; once a search has left few enough, their tiles. */
+/** Shows a large cluster's hosts as a searchable grid, switching to tiles when few enough match. */
 function Crowd({ hosts, issues }: Picture) {
   const [search, setSearch] = useState("");
   const words = search.toLowerCase().split(" ").filter(Boolean);
-  // An issue with several hosts also lists those that are not at fault.
+  // Count only single-host issues: an issue with several hosts also lists healthy ones.
   const troubled = new Set(issues.flatMap((issue) => (issue.hosts.length === 1 ? issue.hosts : [])));
   const found = hosts.filter((host) => {
     const { name, address, zone, role, databases, instances } = host;
@@ -159,7 +159,7 @@ function Totals({ hosts }: { readonly hosts: readonly LiveHost[] }) {
 function Tile(host: LiveHost) {
   const { name, role, address, load, cores, databases, instances } = host;
   const { tone, text } = stateOf(host);
-  // What a silent host said last is no longer so.
+  // Hide the stale metrics of an unresponsive host.
   const live = (value: number | null) => (host.liveness === "alive" ? value : null);
   const hidden = Math.max(0, databases.length - CHIPS_MAX);
   return (

@@ -89,7 +89,7 @@ export function Users() {
 }
 
 function RoleChoice({ chosen }: { readonly chosen: string }) {
-  // The first one is chosen; `selected` would undo the user's choice with each new picture.
+  // Preselect the role by sorting it first: `selected` would reset the user's choice on every live update.
   const roles = ROLES.toSorted(([a], [b]) => Number(b === chosen) - Number(a === chosen));
   return (
     <Choice label="Role" name="role">

@@ -13,23 +13,23 @@ type Role = "admin" | "operator";
 
 interface Props {
   readonly label: string;
-  /** The least role that may; the agent judges that again. */
+  /** The minimum role required for the action. The agent enforces it independently. */
   readonly needs: Role;
   readonly kind?: "primary" | "danger";
-  /** The id of what tells this button from others of its name. */
+  /** Id of the element that distinguishes this button from others with the same label (`aria-describedby`). */
   readonly about?: string;
-  /** With it, a dialog asks first; `children` are its text and fields. */
+  /** If set, the title of a confirmation dialog, whose text and fields are `children`. */
   readonly ask?: string;
   readonly children?: ComponentChildren;
-  /** Answers with what the API has answered. */
+  /** Performs the action and returns the API response. */
   readonly run: (filled: Filled) => Promise<unknown>;
   /** The requests of `run` that can lose data. The dialog shows their dry run. */
   readonly preview?: (filled: Filled) => readonly ApiRequest[];
-  /** What is said when it has worked. */
+  /** Message shown on success. */
   readonly done: string;
 }
 
-/** `run` and `preview` for an action that is one request, without a query. */
+/** Builds the `run` and `preview` props for an action that is a single request without a query string. */
 export function risky(request: (filled: Filled) => ApiRequest): Required<Pick<Props, "run" | "preview">> {
   return {
     preview: (filled) => [request(filled)],
@@ -45,7 +45,7 @@ export function useMay(needs: Role): boolean {
   return role === "admin" || role === needs;
 }
 
-/** A button that changes something. Who may not do that does not see it. */
+/** A button that performs a change. Hidden from users who lack the required role. */
 export function Action(props: Props) {
   const { label, needs, kind, ask, run, done } = props;
   const [state, setState] = useState<"idle" | "asking" | "busy">("idle");
@@ -96,7 +96,7 @@ function Question({
   useLayoutEffect(() => {
     const form = dialog.current?.querySelector("form");
     if (form) setInput({ filled: filledIn(form) });
-    // The focus goes past its text, which is read out only as the dialog's description.
+    // The focus skips the dialog's text, so make it the accessible description for screen readers.
     dialog.current?.querySelector("h2 + p")?.setAttribute("id", `${id}-text`);
     dialog.current?.showModal();
   }, [id]);
@@ -106,7 +106,7 @@ function Question({
       void follow(await run(filledIn(form)), label, done);
       dialog.current?.close();
     } catch (error) {
-      // It may have been closed meanwhile, or have gone with its button.
+      // The dialog may have been closed or unmounted during the request; show a notification in that case.
       if (dialog.current?.open) setFault(capital(messageOf(error)));
       else notify("bad", `${label} has failed: ${messageOf(error)}`);
     }

@@ -12,7 +12,7 @@ import { useMay } from "./action.tsx";
 import { Card } from "./frame.tsx";
 import { Output } from "./marks.tsx";
 
-/** The serial console of a machine, or what another instance prints. */
+/** Shows a VM's serial console, or the output of any other instance. */
 export function Console({ instance }: { readonly instance: string }) {
   const [isOpen, setOpen] = useState(false);
   if (!useMay("admin")) return null;
@@ -81,9 +81,9 @@ function Row({ line }: { readonly line: Line }) {
   );
 }
 
-/** Keys go to the guest as they are typed. Only the guest echoes them, so a password is never on the page. */
+/** Sends keystrokes to the guest as they are typed. There is no local echo, so passwords never appear on the page. */
 function Keyboard(props: {
-  /** Null: it has ended. */
+  /** Null once the console session has ended. */
   readonly session: ConsoleSession | null;
   readonly children: ComponentChildren;
 }) {
@@ -98,7 +98,7 @@ function Keyboard(props: {
     type(from.value.replaceAll("\n", "\r"));
     from.value = "";
   };
-  // Who has marked text wants to copy it.
+  // Do not take the focus while text is selected, so that the user can copy it.
   const takeFocus = (): void => {
     if (getSelection()?.type !== "Range") field.current?.focus();
   };

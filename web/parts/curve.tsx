@@ -5,7 +5,7 @@ import "uplot/dist/uPlot.min.css";
 import { UNKNOWN } from "#web/data/words.ts";
 
 const HEIGHT = 132;
-/** The axis of time spans at least this. Seconds. */
+/** Minimum span of the chart's time axis, in seconds. */
 const SPAN_S_MIN = 120;
 const TICKS_S = [1, 2, 5, 10, 15, 30, 60, 120, 180, 360, 720].map((minutes) => minutes * 60);
 
@@ -14,16 +14,16 @@ interface Props {
   readonly atMs: readonly number[];
   readonly values: readonly (number | null)[];
   readonly format: (value: number) => string;
-  /** The axis reaches at least so high. */
+  /** Minimum upper bound of the y axis. */
   readonly top: number;
-  /** A value holds until the next one. */
+  /** Draw a step line, holding each value until the next. */
   readonly stepped?: boolean;
 }
 
 const clock = (s: number): string =>
   new Date(s * 1000).toLocaleTimeString([], { hour: "2-digit", minute: "2-digit", hourCycle: "h23" });
 
-/** A figure over time, with its newest value, or the one under the pointer. */
+/** A time series chart, captioned with the latest value or the one under the pointer. */
 export function Curve({ label, atMs, values, format, top, stepped = false }: Props) {
   const box = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot>(null);

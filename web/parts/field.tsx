@@ -1,7 +1,7 @@
 import type { ComponentChildren, ComponentProps } from "preact";
 import { useId } from "preact/hooks";
 
-/** What a form holds, by the names of its fields. */
+/** Looks up a form field's value by name. */
 export type Filled = (name: string) => string;
 
 export function filledIn(form: HTMLFormElement): Filled {
@@ -12,7 +12,7 @@ export function filledIn(form: HTMLFormElement): Filled {
   };
 }
 
-/** Preact wants each type of input by itself. */
+/** Preact's typings require a separate props object for each input type. */
 const TYPES = { text: { type: "text" }, password: { type: "password" }, number: { type: "number" } } as const;
 
 interface Labelled {

@@ -14,7 +14,7 @@ interface Filled {
 export function Page(
   props: Filled & {
     readonly title: string;
-    /** The page above: its name and its place. */
+    /** The parent page's name and route, for the breadcrumb. */
     readonly under?: readonly [string, string];
     readonly badge?: ComponentChildren;
     readonly about?: ComponentChildren;
@@ -71,7 +71,7 @@ export function Empty({
   );
 }
 
-/** What was read, once it is there; and why it is not, or is old. */
+/** Renders a query's result once loaded, and the error if loading or refreshing failed. */
 export function Loaded<T>(props: {
   readonly read: Read<T>;
   readonly children: (value: T) => ComponentChildren;
@@ -86,7 +86,7 @@ export function Loaded<T>(props: {
   );
 }
 
-/** One line of a list: what it is, a word on it, and what stands at its end. */
+/** A list row with a title, a description and trailing content. */
 export function Item(
   props: Filled & { readonly title: ComponentChildren; readonly about?: ComponentChildren },
 ) {

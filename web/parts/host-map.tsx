@@ -6,7 +6,7 @@ import { count, memoryUsed, percent, stateOf, type Tone } from "#web/data/words.
 
 import { Badge } from "./marks.tsx";
 
-/** Hosts that are not well are named below the map, up to so many in a zone. */
+/** Maximum unhealthy hosts per zone that are listed by name below the host grid. */
 const NAMED_MAX = 3;
 const WORST_FIRST: readonly Tone[] = ["bad", "warn", "quiet"];
 
@@ -18,7 +18,6 @@ interface Cell {
   readonly votes: boolean;
 }
 
-/** @param troubled the hosts that an issue is about */
 function cellOf(host: LiveHost, troubled: ReadonlySet<string>): Cell {
   const state = stateOf(host);
   const isTroubled = state.tone === "good" && troubled.has(host.name);
@@ -30,7 +29,10 @@ function cellOf(host: LiveHost, troubled: ReadonlySet<string>): Cell {
   };
 }
 
-/** A square for each host of a zone, filled as its memory is. It is one stop of the Tab key; arrows move within it. */
+/**
+ * A grid with one square per host of a zone, filled according to memory use. The grid is a single tab stop; arrow keys
+ * move within it.
+ */
 export function HostMap(props: {
   readonly zone: string;
   readonly hosts: readonly LiveHost[];
@@ -94,7 +96,7 @@ function moveFocus(event: KeyboardEvent): void {
     End: cells.length - 1,
   };
   const to = places[event.key];
-  // Alt with an arrow is the browser's way back.
+  // Leave Alt+arrow to the browser's history navigation.
   if (to === undefined || event.altKey || event.metaKey) return;
   event.preventDefault();
   cells[to]?.focus();

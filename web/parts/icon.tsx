@@ -1,4 +1,4 @@
-/** Strokes on a grid of 24. */
+/** SVG stroke paths of the icons, on a 24×24 grid. */
 const PATHS = {
   overview: "M4 4h6v6H4zM14 4h6v6h-6zM4 14h6v6H4zM14 14h6v6h-6z",
   database: "M5 6c0-4 14-4 14 0s-14 4-14 0v12c0 4 14 4 14 0V6M5 12c0 4 14 4 14 0",

@@ -10,10 +10,13 @@ import { endOf } from "#web/data/work.ts";
 import { Action } from "./action.tsx";
 import { Badge, Copy, When } from "./marks.tsx";
 
-/** So many of one kind are shown unasked: a hundred silent hosts must not hide a database without a writer. */
+/**
+ * Issues of one kind are collapsed above this count, so that a hundred unresponsive hosts cannot hide a database
+ * without a primary.
+ */
 const ALIKE_MAX = 2;
 
-/** What is wrong, each with its remedy: a button where the API can do it, and always the command. */
+/** Lists issues, each with the command that fixes it, and a button if the API can apply the fix. */
 export function Issues({ issues, more = 0 }: { readonly issues: readonly Issue[]; readonly more?: number }) {
   if (issues.length === 0) return null;
   return (
@@ -73,7 +76,7 @@ function One(issue: Issue) {
         </details>
       </div>
       {action && (
-        // By its key, a question that is open goes away when the remedy becomes another one.
+        // Keyed by command, so that an open confirmation dialog closes when the suggested fix changes.
         <Action
           key={command}
           label={action.label}
@@ -94,7 +97,7 @@ function One(issue: Issue) {
   );
 }
 
-/** Where one sees more of what it is about. */
+/** Returns the route of the detail page for an issue's subject, or null. */
 function pageOf({ kind, subject, hosts: [host] }: Issue): readonly string[] | null {
   if (subject === "") return null;
   if (kind.startsWith("database_")) return ["databases", subject.replace(/ on \S+$|:\d+$/, "")];
@@ -104,7 +107,10 @@ function pageOf({ kind, subject, hosts: [host] }: Issue): readonly string[] | nu
   return host === undefined ? null : ["hosts", host];
 }
 
-/** Answers with the answer to the last call. All before it are Ganeti's, which answers with the number of a job. */
+/**
+ * Runs the API calls that fix an issue and returns the last response. All earlier calls go to Ganeti's API and return a
+ * job id, which is awaited.
+ */
 async function carryOut({ calls }: NonNullable<Issue["action"]>): Promise<unknown> {
   let answer: unknown;
   for (const [at, { method, path: url, body, may_fail }] of calls.entries()) {

@@ -15,7 +15,7 @@ interface Source {
   readonly host: string;
 }
 
-/** The last lines of one of these programs. For administrators: programs print secrets. */
+/** Shows the last log lines of a selectable program. Administrators only, because logs may contain secrets. */
 export function Log({ of }: { readonly of: readonly Source[] }) {
   const [chosen, choose] = useState("");
   const one = useMay("admin") ? (of.find(({ label }) => label === chosen) ?? of[0]) : undefined;

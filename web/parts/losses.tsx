@@ -3,7 +3,7 @@ import { useEffect, useState } from "preact/hooks";
 import type { DRY_RUN_PATH, Losses } from "#shared/contract/losses.ts";
 import { call, messageOf } from "#web/data/api.ts";
 
-/** Repeated here, because the page imports only types from the contract. */
+/** Duplicates `DRY_RUN_PATH`, because the dashboard imports only types from the API contract. */
 const DRY_RUN: typeof DRY_RUN_PATH = "/muster/v1/dry-run";
 
 export interface ApiRequest {
@@ -12,10 +12,10 @@ export interface ApiRequest {
   readonly body?: unknown;
 }
 
-/** The losses, or why they are unknown; null while the agent is being asked. */
+/** The losses that a dry run predicts, its error message, or null while it is pending. */
 type Forecast = Losses["losses"] | string | null;
 
-/** Dry-runs the requests, again whenever they change. */
+/** Dry-runs the requests to predict data loss, and repeats whenever they change. */
 export function useForecast(requests: readonly ApiRequest[] | null): Forecast {
   const key = JSON.stringify(requests);
   const [known, setKnown] = useState<{ readonly key: string; readonly forecast: Forecast } | null>(null);

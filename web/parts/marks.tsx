@@ -9,7 +9,7 @@ import { notify } from "#web/data/work.ts";
 
 import { Icon } from "./icon.tsx";
 
-/** A state: always a word beside its colour. */
+/** A status badge. It always has a text label, so it does not rely on colour alone. */
 export function Badge({ tone, children }: { readonly tone: Tone; readonly children: ComponentChildren }) {
   return <span class={`badge ${tone}`}>{children}</span>;
 }
@@ -18,7 +18,10 @@ export function HostLink({ name }: { readonly name: string }) {
   return <a href={linkTo("hosts", name)}>{name}</a>;
 }
 
-/** How full something is, from 0 to 1. It has a colour only when that is too full, and never where to be full is no harm (`calm`). */
+/**
+ * A usage bar for a value from 0 to 1. It is coloured only when nearly full, and never if `calm` marks that as
+ * harmless.
+ */
 export function Meter(props: {
   readonly label: string;
   readonly share: number | null;
@@ -63,7 +66,7 @@ export function When({ ms }: { readonly ms: number }) {
   );
 }
 
-/** Text for a shell or a program. `shown`: in its place, where it holds a secret. */
+/** Text with a copy button. `shown` is displayed instead if the text contains a secret. */
 export function Copy(props: { readonly text: string; readonly what: string; readonly shown?: string }) {
   const [copied, setCopied] = useState<string | null>(null);
   const copy = () =>
@@ -92,11 +95,11 @@ export function Copy(props: { readonly text: string; readonly what: string; read
   );
 }
 
-/** What a program has printed. It follows the end unless the reader has scrolled away from there. */
+/** Displays program output, auto-scrolling to the end unless the user has scrolled up. */
 export function Output(props: {
   readonly text: ComponentChildren;
   readonly label: string;
-  /** A screen reader reads out what is added. */
+  /** Makes screen readers announce new output. */
   readonly isLive?: true;
 }) {
   const { text, label, isLive } = props;

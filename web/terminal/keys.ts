@@ -1,4 +1,4 @@
-/** What matters of a KeyboardEvent. */
+/** The `KeyboardEvent` fields that the terminal uses. */
 interface Pressed {
   readonly key: string;
   readonly ctrlKey: boolean;
@@ -23,7 +23,10 @@ const NAMED = new Map([
   ["PageDown", "\u001B[6~"],
 ]);
 
-/** What a terminal sends for a key that is no text. Null: it is the browser's, as are text, pasting, and Shift+Tab, which leads out. */
+/**
+ * Returns the terminal sequence for a special key, or null to leave the key to the browser: text input, paste, and
+ * Shift+Tab, which leaves the console.
+ */
 export function sentFor({ key, ctrlKey, shiftKey, altKey, metaKey }: Pressed): string | null {
   // On Windows, AltGr is Ctrl with Alt.
   if (metaKey || altKey || (shiftKey && key === "Tab")) return null;

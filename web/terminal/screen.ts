@@ -1,29 +1,33 @@
-// As much of a VT100 as a login, a shell and an editor use. All other sequences are swallowed, and none is ever answered.
+// A minimal VT100 emulator, enough for a login, a shell and an editor. It ignores other escape sequences and never
+// responds to any.
 
-/** A serial line tells no size, and this is what guests assume. */
+/** A serial line does not report a terminal size, so guests assume 80×24. */
 const COLUMNS = 80;
 const ROWS = 24;
 const PAST_LINES_MAX = 1000;
-/** Of a program's output, which the page wraps by itself. */
+/** Line width for plain program output. Large, because the page does its own wrapping. */
 const OUTPUT_COLUMNS = 1000;
-/** What has not ended by then was no sequence. */
+/** An escape sequence that is still unterminated at this length is discarded. */
 const SEQUENCE_CHARS_MAX = 512;
 
 const ESC = "\u001B";
-/** What follows ESC, once it is whole: a control sequence, a string such as a window's title, or a short one (ECMA-48). */
+/**
+ * Matches a complete sequence after ESC: a control sequence, a string such as a window title, or a short escape
+ * (ECMA-48).
+ */
 const WHOLE = /^(?:\[[0-?]*[ -/]*[^ -?]|[\]PX^_].*\p{Cc}|[ -/]+[^ -/]|[^ -/[\]PX^_])$/su;
 const CONTROL_SEQUENCE = /^\[(\??)([\d;:]*)([@-~])$/;
-/** Red to cyan in the page's own colours, which can be read in both themes. Black and white are plain. */
+/** Maps ANSI colours to dashboard CSS classes that are legible in both themes. Black and white are unstyled. */
 const COLOURS = ["", "bad", "good", "warn", "lead", "lead", "lead", ""];
 
-/** Text of one look: names of classes. */
+/** A span of uniformly styled text. `look` holds its CSS class names. */
 export interface Run {
   readonly text: string;
   readonly look: string;
 }
 
 export interface Line {
-  /** Stays with the line while it scrolls. */
+  /** Rendering key, which stays the same as the line scrolls. */
   readonly key: number;
   readonly runs: readonly Run[];
 }
@@ -37,23 +41,25 @@ const BLANK: Run = { text: " ", look: "" };
 const blanks = (n: number): Run[] => Array.from({ length: n }, () => BLANK);
 const within = (n: number, most: number): number => Math.max(0, Math.min(n, most));
 
-/** What a terminal shows of all that was written to it. */
+/** A terminal's screen and scrollback, built from the text written to it. */
 export class Screen {
-  /** False: no terminal's driver stands between, so a line feed is a return, too. */
+  /** If false, the output has not passed through a TTY driver, so a line feed implies a carriage return. */
   readonly #isSerial: boolean;
   readonly #columns: number;
   readonly #past: Line[] = [];
   #keys = 0;
   readonly #rows = Array.from({ length: ROWS }, () => this.#newRow());
-  /** `x` is one beyond the last column after that was written: the line wraps only if more comes. */
+  /**
+   * Cursor column. After a write to the last column it is one past the end: the line wraps only on the next character.
+   */
   #x = 0;
   #y = 0;
   #saved = { x: 0, y: 0 };
-  /** The rows that scroll. */
+  /** Bounds of the terminal's scrolling region. */
   #top = 0;
   #bottom = ROWS - 1;
   #pen = { colour: "", isBold: false, isInverse: false };
-  /** What has come since ESC; null: no sequence has begun. */
+  /** Characters received since ESC, or null outside an escape sequence. */
   #sequence: string | null = null;
 
   constructor({ isSerial }: { readonly isSerial: boolean }) {
@@ -61,7 +67,7 @@ export class Screen {
     this.#columns = isSerial ? COLUMNS : OUTPUT_COLUMNS;
   }
 
-  /** A piece may end in the middle of a sequence. */
+  /** Processes a chunk of terminal output, which may end in the middle of an escape sequence. */
   write(text: string): void {
     for (const char of text) {
       if (char === ESC) this.#sequence = "";
@@ -71,7 +77,9 @@ export class Screen {
     }
   }
 
-  /** The oldest first. A line that has scrolled away is the same object each time. */
+  /**
+   * Returns the scrollback and screen lines, oldest first. Scrollback lines keep their object identity between calls.
+   */
   lines(): readonly Line[] {
     const last = Math.max(
       this.#y,
@@ -92,7 +100,7 @@ export class Screen {
     return { key: (this.#keys += 1), cells: [] };
   }
 
-  /** Those of the cursor's row, which reach up to the cursor at least. */
+  /** Returns the cells of the cursor's row, padded with blanks up to the cursor. */
   #cells(): Run[] {
     const { cells } = this.#rows[this.#y] as Row;
     if (cells.length < this.#x) cells.push(...blanks(this.#x - cells.length));
@@ -134,7 +142,7 @@ export class Screen {
     this.#past.splice(0, this.#past.length - PAST_LINES_MAX);
   }
 
-  /** Moves the rows from `top` on up, or down if `by` is negative. */
+  /** Scrolls the rows from `top` to the bottom margin up by `by`, or down if it is negative. */
   #scroll(top: number, by: number): void {
     if (top > this.#bottom) return;
     const [out, into] = by > 0 ? [top, this.#bottom] : [this.#bottom, top];
@@ -150,7 +158,7 @@ export class Screen {
     if (!isWhole) return;
     const [, mark, numbers = "", final = ""] = CONTROL_SEQUENCE.exec(sequence) ?? [];
     if (mark === "") this.#obey(final, numbers.split(";").map(Number));
-    // An editor comes or goes: there is no second screen, so it gets an empty one.
+    // The alternate screen that editors use is not implemented, so clear the screen on entering or leaving it.
     else if (mark === "?" && numbers === "1049") {
       this.#obey("J", [2]);
       this.#move(0, 0);
@@ -205,13 +213,16 @@ export class Screen {
     }
   }
 
-  /** 0: from the cursor on; 1: up to it; 2: all. */
+  /** Erases part of the cursor's row: 0 from the cursor, 1 up to the cursor, 2 all of it. */
   #eraseInRow(part: number): void {
     if (part === 1) this.#cells().splice(0, this.#x + 1, ...blanks(this.#x + 1));
     else this.#cells().splice(part === 0 ? this.#x : 0);
   }
 
-  /** What a whole screen had is kept above it: a login prompt clears the messages of the boot. */
+  /**
+   * Erases part or all of the screen. A full clear saves it to the scrollback, because login prompts clear the boot
+   * messages.
+   */
   #eraseRows(part: number): void {
     if (part > 2) return;
     if (part === 2 || (part === 0 && this.#x + this.#y === 0)) {
@@ -231,7 +242,7 @@ export class Screen {
       if (code === 1 || code === 22) this.#pen.isBold = code === 1;
       if (code === 7 || code === 27) this.#pen.isInverse = code === 7;
       if ([3, 9].includes(Math.floor(code / 10))) this.#pen.colour = COLOURS[code % 10] ?? "";
-      // One of 256 colours, or of all: the numbers that follow are no codes.
+      // Skip the arguments of a 256-colour or true-colour code: they are not style codes themselves.
       if (code === 38 || code === 48) at += codes[at + 1] === 5 ? 2 : 4;
     }
   }

@@ -1,8 +1,8 @@
 import { call, NATIVE, path, send } from "#web/data/api.ts";
 
-/** Of one request; the API takes 48 KiB. */
+/** Maximum console input per request. The API accepts up to 48 KiB. */
 const PIECE_BYTES_MAX = 4096;
-/** Typed or pasted, and not sent yet. */
+/** Maximum typed or pasted input waiting to be sent. */
 const WAITING_BYTES_MAX = 64 * 1024;
 
 interface Piece {
@@ -11,9 +11,8 @@ interface Piece {
   readonly ended: string | null;
 }
 
-/** An open console of an instance. */
 export class ConsoleSession {
-  /** False: it shows what a program prints, and takes no keys. */
+  /** If false, the console is read-only and shows a program's output. */
   readonly isSerial: boolean;
   readonly #url: string;
   #waiting: number[] = [];
@@ -33,7 +32,7 @@ export class ConsoleSession {
     return new ConsoleSession(NATIVE + path`/consoles/${session}`, read_only !== true);
   }
 
-  /** Hands on what is printed, and answers with why that has ended. The session is closed then. */
+  /** Streams console output to `onOutput`. When it ends, closes the session and returns the reason. */
   async read(take: (text: string) => void, over: AbortSignal): Promise<string> {
     const decoder = new TextDecoder();
     try {
@@ -47,12 +46,15 @@ export class ConsoleSession {
       }
     } finally {
       this.#waiting = [];
-      // Failing that, it ends within a minute.
+      // If closing fails, the console session expires within a minute anyway.
       await call("DELETE", this.#url).catch(() => null);
     }
   }
 
-  /** One request is under way at a time, or keys would overtake each other. What follows a lost piece is dropped: it may mean something else without it. */
+  /**
+   * Sends console input, one request at a time to preserve order. If a chunk fails, the remaining input is dropped,
+   * because it could mean something else without that chunk.
+   */
   async type(text: string): Promise<void> {
     const bytes = new TextEncoder().encode(text);
     if (this.#waiting.length + bytes.length > WAITING_BYTES_MAX) throw new Error("that is too much at once");

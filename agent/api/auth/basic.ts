@@ -7,9 +7,8 @@ import { USER_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
 const BASIC = /^basic +([a-z0-9+/_-]+={0,2}) *$/i;
 
 /**
- * Reads an Authorization header of the scheme Basic (RFC 7617). What is no UTF-8 comes from a client of the years before, which sends
- * ISO 8859-1. Null for anything else, and for names or
- * passwords longer than any user can have.
+ * Parses a Basic Authorization header (RFC 7617). Invalid UTF-8 is read as ISO 8859-1, which older clients send.
+ * Returns null for any other header, or if the name or password is too long.
  */
 export function parseBasic(header: string): Credentials | null {
   const encoded = BASIC.exec(header)?.[1];

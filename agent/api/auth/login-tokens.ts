@@ -8,7 +8,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 
 const TEXT = /^([\w-]{1,64})\.([\w-]{43})$/;
 
-/** The text of a token, which its owner alone has. */
+/** Formats the full token string, which only its owner holds. */
 export function tokenText({ id, secret }: { readonly id: string; readonly secret: string }): string {
   return `${id}.${secret}`;
 }
@@ -19,13 +19,13 @@ interface Deps {
   readonly guesses: GuessLimit;
   readonly verifier: Pick<Verifier, "stillGood">;
   readonly registry: { readonly state: Readonly<RegistryState> };
-  /** Resolves once `registry` holds all that was committed anywhere before the call, or that cannot be had. */
+  /** Resolves once `registry` has every write committed before the call, or catching up has failed. */
   readonly catchUp: () => Promise<void>;
-  /** How far the leader's clock is ahead of this agent's, as far as that is known. Milliseconds. */
+  /** Best estimate of how far the leader's clock is ahead of this agent's. */
   readonly leaderAheadMs: () => number;
 }
 
-/** Checks tokens that stand for a login. One that any agent has given is good at all of them. */
+/** Validates login tokens. A token issued by one agent is valid on all agents. */
 export class LoginTokens {
   readonly #deps: Deps;
 
@@ -34,10 +34,10 @@ export class LoginTokens {
   }
 
   /**
-   * At once where this agent knows the token. Throws or rejects with AppError unauthenticated, also when it has expired or the user has another
-   * password; too_many_attempts; overloaded.
+   * Validates a token, synchronously if it is in the local registry. Throws or rejects with `unauthenticated` (also
+   * after expiry or a password change), `too_many_attempts` or `overloaded`.
    *
-   * @param source see sourceOf in callers.ts
+   * @param source See `sourceOf`.
    */
   check(text: string, source: string): GoodToken | Promise<GoodToken> {
     const [, id, secret] = TEXT.exec(text) ?? [];
@@ -46,14 +46,14 @@ export class LoginTokens {
     return known === null ? this.#search(id, secret, source) : this.#judged(known);
   }
 
-  /** Who has the token of this id, which was good before. Throws unauthenticated once it has ended. */
+  /** Returns the owner of a previously validated token. Throws `unauthenticated` if it is no longer valid. */
   stillGood(id: string): Principal {
     const token = this.#deps.registry.state.loginTokens.get(id);
     if (token === undefined) throw new AppError("unauthenticated", {});
     return this.#judged(token).principal;
   }
 
-  /** This agent may not have heard of it yet. */
+  /** Retries the token lookup after catching up, since it may not have replicated to this agent yet. */
   async #search(id: string, secret: string, source: string): Promise<GoodToken> {
     const { guesses, catchUp } = this.#deps;
     const look = async (): Promise<LoginToken | null> => {

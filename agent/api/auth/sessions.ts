@@ -8,33 +8,32 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { SESSIONS_MAX } from "#shared/lib/limits.ts";
 import type { Login } from "#shared/registry/records/user.ts";
 
-/** A request with this header is judged by its session alone. */
+/** A request with this header is authenticated only by its session. */
 export const SESSION_HEADER = "x-muster-session";
 
-/** How long a session lasts. Milliseconds. */
 const SESSION_MS = 12 * 3_600_000;
 
 interface Session {
   readonly user: string;
   readonly login: Login;
-  /** Monotonic. */
+  /** Expiry time on the monotonic clock. */
   readonly untilMs: number;
 }
 
 /**
- * Logins of browsers. They are in this agent's memory and not in the registry, so that one can log in while the cluster has no majority.
+ * Browser sessions. Held in memory, not in the registry, so that login works without quorum.
  *
- * A session has two secrets, and neither is of use alone. No script can read the cookie; but browsers send it to all ports of a host,
- * whoever asks. The token is sent only by a page of this very origin.
+ * A session requires two secrets. Scripts cannot read the cookie, but browsers send it to every port of a host,
+ * whichever page made the request. The token is sent only by same-origin pages.
  */
 export class Sessions {
   readonly #clock: Clock;
   readonly #verifier: Pick<Verifier, "stillGood">;
   readonly #cookie: string;
-  /** By the hash of both secrets, so that the time of a look-up tells nothing of them. The oldest first. */
+  /** Sessions, oldest first. Keyed by a hash of both secrets so that lookup timing leaks neither. */
   readonly #open = new Map<string, Session>();
 
-  /** @param options.agent tells this agent's cookie from those of agents at other ports of its host */
+  /** @param options.agent Makes the cookie name unique among agents on different ports of one host. */
   constructor(
     deps: { readonly clock: Clock; readonly verifier: Pick<Verifier, "stillGood"> },
     options: { readonly agent: string },
@@ -44,7 +43,7 @@ export class Sessions {
     this.#cookie = `__Host-muster-${options.agent.slice(-8)}`;
   }
 
-  /** For somebody whose password was right. `cookie`: for the header Set-Cookie. */
+  /** Opens a session for a password-authenticated user. `cookie` is the Set-Cookie value. */
   open({ name: user, login }: Principal): { cookie: string; token: string; expiresAt: number } {
     if (login === undefined) throw new AppError("unauthenticated", {});
     const nowMs = this.#clock.monotonicMs();
@@ -56,13 +55,13 @@ export class Sessions {
     return { cookie: this.#setCookie(secret, SESSION_MS), token, expiresAt: this.#clock.now() + SESSION_MS };
   }
 
-  /** Whose session a request has. Throws unauthenticated. */
+  /** Returns the user of the request's session. Throws `unauthenticated`. */
   check({ cookie = "", [SESSION_HEADER]: token }: IncomingHttpHeaders): Principal {
     const own = cookie.split(/; */).find((pair) => pair.startsWith(`${this.#cookie}=`)) ?? "";
     return this.stillGood(idOf(own.slice(this.#cookie.length + 1), String(token)));
   }
 
-  /** Throws unauthenticated once it has ended, or its user is deleted or has another password. */
+  /** Throws `unauthenticated` if the session ended, or its user was deleted or changed password. */
   stillGood(id: string): Principal {
     const session = this.#open.get(id);
     if (session === undefined || session.untilMs <= this.#clock.monotonicMs())
@@ -70,7 +69,7 @@ export class Sessions {
     return { ...this.#verifier.stillGood(session.user, session.login), session: id };
   }
 
-  /** Answers with the header Set-Cookie that makes a browser forget it. */
+  /** Ends the session and returns the Set-Cookie value that clears its cookie. */
   end({ session = "" }: Principal): string {
     this.#open.delete(session);
     return this.#setCookie("", 0);

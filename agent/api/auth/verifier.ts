@@ -16,20 +16,19 @@ import { userCalled } from "#shared/registry/queries/users.ts";
 import { holds, loginOf } from "#shared/registry/rights.ts";
 import type { Login as UserLogin, User } from "#shared/registry/records/user.ts";
 
-/** How long a password that was checked is believed without a hash. Milliseconds. */
+/** How long a verified password is accepted without hashing it again. */
 const VERIFIED_MS = 5 * 60_000;
 
-/** Wrong passwords that cost no waiting: people mistype. */
+/** Failed logins allowed per address before throttling starts, to tolerate typos. */
 const FREE_PER_SOURCE = 10;
-/** Higher, so that guessing at a user from a few addresses does not delay that user at once. */
+/** Higher than the per-address limit, so that an attack from a few addresses does not throttle the user at once. */
 const FREE_PER_USER = 30;
 
-/** Where credentials come from. */
 export interface Origin {
-  /** See sourceOf in callers.ts. */
+  /** Client address key; see `sourceOf`. */
   readonly source: string;
   readonly connection: object;
-  /** The Authorization header that they were in. */
+  /** The Authorization header that carried the credentials. */
   readonly header: string;
 }
 
@@ -37,15 +36,15 @@ interface Deps {
   readonly clock: Clock;
   readonly passwords: Passwords;
   readonly guesses: GuessLimit;
-  /** The users as they are now; records are replaced, never mutated. */
+  /** Returns the current users. Records are replaced, never mutated. */
   readonly users: () => ReadonlyMap<string, User>;
-  /** Resolves once `users` holds all that was committed anywhere before the call, or that cannot be had. */
+  /** Resolves once `users` has every write committed before the call, or catching up has failed. */
   readonly catchUp: () => Promise<void>;
 }
 
-/** A password that was checked. It is shared by the table and by the connections that use it. */
+/** A successful password check, shared by the cache and the connections that use it. */
 interface Belief {
-  /** Monotonic. */
+  /** Expiry time on the monotonic clock. */
   untilMs: number;
 }
 
@@ -58,26 +57,26 @@ interface Login {
 }
 
 /**
- * Checks names and passwords against the users of the registry. A hash is paid for once per user and password in
- * VERIFIED_MS; everybody who asks meanwhile with the same credentials waits for that one hash.
+ * Verifies credentials against the registry's users. Each user and password is hashed once per `CACHE_TTL_MS`;
+ * concurrent requests with the same credentials share that hash.
  *
- * Invariant: a changed or deleted user is refused from the moment the registry says so, because the cache's key is made
- * of the user's verifier, too, and the login of a connection holds for one record of the user only. An unknown user costs
- * as much as a wrong password. Scripts that keep sending an old password are no guessers: what was wrong once is refused without a hash,
- * and counts no more.
+ * Invariant: a changed or deleted user is rejected as soon as the registry applies the change, because the cache key
+ * includes the stored password verifier and a connection's login is tied to one user record. An unknown user takes as
+ * long as a wrong password. A repeated wrong password, as from an outdated script, is rejected without hashing and
+ * counts only once towards throttling.
  */
 export class Verifier {
   readonly #deps: Deps;
   readonly #secret = randomBytes(32).toString("hex");
-  /** By key, oldest first. */
+  /** Verified credentials by cache key, oldest first. */
   readonly #verified = new Map<string, Belief>();
-  /** Keys that were wrong, with their sources: nobody else learns from a quick answer what was tried. The oldest first. */
+  /** Rejected credentials, oldest first. Keyed per source, so timing does not reveal what other clients tried. */
   readonly #wrong = new Set<string>();
-  /** By connection, and for as long as that is open. */
+  /** The latest login of each open connection. */
   readonly #logins = new WeakMap<object, Login>();
-  /** Where users have logged in, by the names that their wrong passwords count under there. The one longest ago first. */
+  /** Throttle keys of the user and address pairs that have logged in, least recent first. */
   readonly #places = new Set<string>();
-  /** Under way, by key and source: the record of the user whose password it is; null: nobody's. */
+  /** In-flight password checks by source and key. Each resolves to the user, or null on failure. */
   readonly #attempts = new Map<string, Promise<User | null>>();
 
   constructor(deps: Deps) {
@@ -85,8 +84,8 @@ export class Verifier {
   }
 
   /**
-   * Who that is, if this header is the one with which this connection logged in last, the password is still believed, and the user's
-   * record is still the same one. It saves reading the header and making a key. Null says nothing: ask `check`.
+   * Returns the connection's previous principal if the header and user record are unchanged and the cache entry is
+   * live. Avoids parsing and hashing. On null, call `check`.
    */
   recall(connection: object, header: string): Principal | null {
     const login = this.#logins.get(connection);
@@ -96,7 +95,7 @@ export class Verifier {
     return this.#deps.clock.monotonicMs() < belief.untilMs ? principal : null;
   }
 
-  /** Who logged in so, by the user's record as it is now. Throws unauthenticated when the login has ended. */
+  /** Returns the current principal of an earlier login. Throws `unauthenticated` if it is no longer valid. */
   stillGood(name: string, login: UserLogin): Principal {
     const user = this.#deps.users().get(name);
     if (user === undefined || !holds(login, user)) throw new AppError("unauthenticated", {});
@@ -104,27 +103,27 @@ export class Verifier {
   }
 
   /**
-   * Who that is; at once where the password is known to be right. Throws or rejects with AppError unauthenticated,
-   * too_many_attempts, or overloaded.
+   * Authenticates credentials, synchronously on a cache hit. Throws or rejects with `unauthenticated`,
+   * `too_many_attempts` or `overloaded`.
    */
   check(credentials: Credentials, from: Origin): Principal | Promise<Principal> {
     const { users, guesses } = this.#deps;
     const user = userCalled(users(), credentials.username);
     const key = this.#keyOf(credentials, user);
     const belief = this.#beliefIn(key);
-    // Where this user is guessed at, a quick answer would tell the guesser that a password is right.
+    // While the user is throttled, a fast response would show an attacker that the password is correct.
     const isGuessedAt = (): boolean => guesses.slows(this.#guesserOf(credentials, user, from));
     if (user !== null && belief !== null && !isGuessedAt()) return this.#logIn(user, belief, from);
     return this.#checkSlowly(credentials, user, from);
   }
 
-  /** The same, where a file on this host names users, too. What it says counts before the registry. */
+  /** Like `check`, but a users file on this host takes precedence over the registry. */
   async checkBeside(file: FileUsers, credentials: Credentials, from: Origin): Promise<Principal> {
     const found = await file.find(credentials);
     if (found === null) return this.check(credentials, from);
     const { guesses } = this.#deps;
     const guesser = this.#guesserOf(credentials, null, from);
-    // As above, a quick answer would tell a guesser too much.
+    // While the user is throttled, a fast response would reveal that the password is correct.
     if (guesses.slows(guesser))
       await guesses.judge(
         [guesserAt(from.source), guesser],
@@ -136,8 +135,9 @@ export class Verifier {
   }
 
   /**
-   * Under whose name a wrong password for this user counts. Guessers with many addresses would slow down the user, too: so each place where the user
-   * has logged in counts for itself (OWASP, "Slow Down Online Guessing Attacks with Device Cookies"; an address takes the cookie's place).
+   * Returns the key under which this user's failed logins count. Each address the user has logged in from counts
+   * separately, so a distributed attack does not throttle the real user (OWASP, "Slow Down Online Guessing Attacks with
+   * Device Cookies", with the address as the cookie).
    */
   #guesserOf({ username }: Credentials, user: User | null, { source }: Origin): Guesser {
     const name = user?.name ?? username;
@@ -188,7 +188,7 @@ export class Verifier {
     return belief === null || current === undefined ? principal : this.#logIn(current, belief, from);
   }
 
-  /** A password is wrong only by the newest record of the user: this agent may not have it yet. */
+  /** Verifies a password, retrying against the latest user record in case this agent's registry lags. */
   async #judge(credentials: Credentials, user: User | null, source: string): Promise<User | null> {
     if (await this.#isRight(credentials, user, source)) return user;
     const newest = await this.#newest(credentials.username);
@@ -203,7 +203,7 @@ export class Verifier {
 
   async #isRight(credentials: Credentials, user: User | null, source: string): Promise<boolean> {
     const key = this.#keyOf(credentials, user);
-    // Somebody else may have paid for the hash while this one waited.
+    // Another request may have verified these credentials while this one was queued.
     if (this.#beliefIn(key) !== null) return true;
     const right = await this.#deps.passwords.verify(credentials.password, user?.verifier ?? null, source);
     if (!right || user === null) return false;
@@ -235,7 +235,7 @@ export class Verifier {
     if (this.#wrong.size > VERIFIED_CREDENTIALS_MAX && oldest !== undefined) this.#wrong.delete(oldest);
   }
 
-  /** Connections that remember it believe it no longer, either. */
+  /** Removes a cache entry and invalidates it for the connections that hold it. */
   #forget(key: string): void {
     const belief = this.#verified.get(key);
     if (belief !== undefined) belief.untilMs = -Infinity;
@@ -243,8 +243,9 @@ export class Verifier {
   }
 
   /**
-   * No password can be found again from a key: the secret in front is random and never leaves this object, and nor do the keys. That
-   * makes a plain hash in one call enough; an HMAC would guard against who sees some keys and lengthens them, for four times the price.
+   * Derives the cache key. The password cannot be recovered from it: the prefix is a random secret, and neither secret
+   * nor keys leave this object. A plain hash therefore suffices; an HMAC would only prevent length extension of leaked
+   * keys, at four times the cost.
    */
   #keyOf({ username, password }: Credentials, user: User | null): string {
     const { salt = "", stored_key = "" } = user?.verifier ?? {};
@@ -252,7 +253,7 @@ export class Verifier {
   }
 }
 
-/** Everybody who asks from there. */
+/** Returns the throttle key shared by all logins from one address. */
 export function guesserAt(source: string): Guesser {
   return { name: `address ${source}`, free: FREE_PER_SOURCE };
 }
@@ -274,10 +275,7 @@ function principalOf(user: User): Principal {
   return { name: user.name, role: user.role, login: loginOf(user) };
 }
 
-/**
- * Takes equally long wherever texts of one length differ: who sends on a connection knows what was sent there before, but behind a
- * proxy several callers may share one.
- */
+/** Compares equal-length strings in constant time, since clients behind a proxy may share a connection. */
 function isSame(a: string, b: string): boolean {
   if (a.length !== b.length) return false;
   let difference = 0;

@@ -6,8 +6,8 @@ const BUILDER = "../../../packaging/dashboard.ts";
 const BUILD_MS_MAX = 120_000;
 
 /**
- * The files of the dashboard as JSON, each text by its name. An agent that runs from its sources has them made, by a process that takes
- * the bundler's memory with it. In the package this module reads what was made with it (packaging/bundle.ts).
+ * Returns the dashboard assets as a JSON map of name to content. When run from source, builds them in a child process
+ * so that the bundler's memory is freed. The packaged module reads prebuilt assets (packaging/bundle.ts).
  */
 export async function readBuilt(): Promise<string> {
   const builder = fileURLToPath(new URL(BUILDER, import.meta.url));

@@ -4,7 +4,7 @@ import { gzip } from "node:zlib";
 
 import { readBuilt } from "./built.ts";
 
-/** Its own script, style sheet and icon, and requests to this agent. No text can become markup or code. */
+/** Allows only same-origin scripts, styles, images and requests, and no strings as markup or code. */
 const POLICY = [
   "default-src 'none'",
   "script-src 'self'",
@@ -18,7 +18,7 @@ const POLICY = [
   "trusted-types 'none'",
 ].join("; ");
 
-/** All but the page have a hash of their content in their names. */
+/** Every asset except the HTML page has a content hash in its name. */
 const FOR_GOOD = { "cache-control": "public, max-age=31536000, immutable" };
 const HEADERS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
   ".html": {
@@ -37,7 +37,7 @@ export interface ServedFile {
   readonly gzipped: Buffer;
 }
 
-/** By their names. */
+/** Loads the dashboard assets, keyed by file name. */
 export async function loadFiles(): Promise<ReadonlyMap<string, ServedFile>> {
   const files = new Map<string, ServedFile>();
   for (const [name, text] of Object.entries(JSON.parse(await readBuilt()) as Record<string, string>)) {

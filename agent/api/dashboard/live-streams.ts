@@ -15,11 +15,10 @@ import { nextVersion, type Version } from "./version.ts";
 import type { WatchDeps } from "./watch.ts";
 import { Watches } from "./watches.ts";
 
-/** Nobody announces who leads, or that a time has run out: that is looked at so often. Milliseconds. */
+/** Leader changes and timeouts emit no event, so they are polled at this interval. */
 const LOOK_MS = 1000;
-/** Every so many looks, readers hear that the stream is alive. */
 const LOOKS_PER_BEAT = 5;
-/** Changes are gathered for so long, and longer the larger the picture is. Milliseconds. */
+/** Base delay for batching changes; it grows with the number of hosts. */
 const GATHER_MS = 100;
 const GATHER_MS_PER_HOST = 3;
 
@@ -28,13 +27,13 @@ export interface LiveDeps extends WatchDeps {
   readonly issues: Issues;
 }
 
-/** Tells readers what changes in the picture of the cluster, and in the answers that they watch. It does nothing while nobody reads. */
+/** Streams changes of the cluster overview and of watched responses to clients. Idle without clients. */
 export class LiveStreams implements Disposable {
   readonly #deps: LiveDeps;
-  /** With the ids of their streams. */
+  /** Maps each client to its stream id. */
   readonly #readers = new Map<Reader, string>();
   readonly #watches: Watches;
-  /** Of the registry, since the picture was made. */
+  /** Registry topics changed since the last refresh. */
   readonly #topics = new Set<Topic>();
   #picture: Version | null = null;
   #listening: DisposableStack | null = null;
@@ -53,7 +52,7 @@ export class LiveStreams implements Disposable {
     this.#renew();
   }
 
-  /** Null: whoever makes this request has no such stream. */
+  /** Sets a stream's watched URLs and returns the rejected ones; null if the caller owns no such stream. */
   watch(id: string, { principal }: FastifyRequest, urls: readonly string[]): Watching["refused"] | null {
     const reader = this.#readers.entries().find(([, own]) => own === id)?.[0];
     if (reader === undefined) return null;

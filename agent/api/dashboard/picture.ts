@@ -6,7 +6,7 @@ import type { Picture } from "#shared/contract/dashboard.ts";
 import { ISSUES_TOLD_MAX } from "#shared/lib/limits.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 
-/** What this agent has in memory of its cluster; the same for every user. */
+/** Builds the cluster overview from in-memory state. It is the same for every user. */
 export function pictureOf(queries: Queries, issues: Issues): Omit<Picture, "user"> {
   const { registry } = queries;
   const { leader, quorum, config } = queries.status();

@@ -6,21 +6,21 @@ import type { Principal } from "#agent/api/ports.ts";
 
 import type { Version } from "./version.ts";
 
-/** The answer to a path that somebody keeps fresh. Null: there is none yet. */
+/** The latest response of a watched URL. `version` is null until the first fetch. */
 export interface Watched {
   readonly version: Version | null;
 }
 
 /**
- * One live stream, as Server-Sent Events. It keeps no queue, only which versions it has written: while its connection takes nothing it
- * misses versions, and then gets the newest ones whole.
+ * One Server-Sent Events client. It has no queue and only tracks the versions sent: under backpressure it skips
+ * versions, then receives the latest in full.
  */
 export class Reader {
   readonly request: FastifyRequest;
   readonly user: Principal;
-  /** By path. */
+  /** Keyed by URL. */
   readonly watched = new Map<string, Watched>();
-  /** What has changed in the registry since it was last told. */
+  /** Registry topics changed since the client was last notified. */
   readonly topics = new Set<string>();
   readonly #out: ServerResponse;
   readonly #answers = new Map<string, symbol>();
@@ -32,7 +32,7 @@ export class Reader {
     this.#out = out;
   }
 
-  /** Whether its login still holds, with the role that it began with. */
+  /** Whether the client's login is still valid and its role unchanged. */
   get mayRead(): boolean {
     try {
       this.request.server.keeper.admitStill(this.request);
@@ -46,7 +46,7 @@ export class Reader {
     return this.#out.writableNeedDrain;
   }
 
-  /** Writes what it lacks, as far as the connection takes it. */
+  /** Sends pending updates until the connection blocks. */
   catchUp(picture: Version): void {
     this.#sendPicture(picture);
     if (this.topics.size > 0 && this.send("changed", JSON.stringify({ topics: [...this.topics] })))
@@ -57,7 +57,7 @@ export class Reader {
     for (const [url, { version }] of this.watched) if (version !== null) this.#sendAnswer(url, version);
   }
 
-  /** False: the connection takes nothing now. */
+  /** Sends an event. Returns false if the connection is blocked. */
   send(event: string, json: string): boolean {
     if (this.isBlocked) return false;
     this.#out.write(`event: ${event}\ndata: ${json}\n\n`);

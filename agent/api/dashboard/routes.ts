@@ -14,7 +14,7 @@ import type { LiveDeps, LiveStreams } from "./live-streams.ts";
 
 const TAKES_GZIP = /\bgzip\b(?!\s*;\s*q=0(?:\.0*)?\s*(?:,|$))/;
 
-/** The dashboard's files, which tell nothing of the cluster, and its stream. Nothing of either is loaded until somebody asks. */
+/** Serves the dashboard's static files, which hold no cluster data, and its live stream. Both load lazily. */
 export const dashboardRoutes: FastifyPluginAsyncTypebox<LiveDeps> = async (app, deps) => {
   let files: Promise<ReadonlyMap<string, ServedFile>> | null = null;
   const send = async (request: FastifyRequest, reply: FastifyReply, name: string): Promise<FastifyReply> => {

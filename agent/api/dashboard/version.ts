@@ -1,19 +1,19 @@
 import { patchOf } from "#shared/contract/patch.ts";
 
-/** A value as it was at one time. It is compared and spelled out once, for all readers. */
+/** A snapshot of a streamed value, diffed and serialized once for all clients. */
 export interface Version {
   readonly id: symbol;
   readonly value: object;
   readonly text: string;
-  /** From the version before, as JSON; null: there was none, or `text` is shorter. */
+  /** JSON patch from the previous version; null if there is none or the full `text` is shorter. */
   readonly patch: { readonly of: symbol; readonly text: string } | null;
 }
 
-/** `last` itself where nothing has changed. */
+/** Returns a new version, or `last` if the value is unchanged. */
 export function nextVersion(last: Version | null, given: object): Version {
   const text = JSON.stringify(given);
   if (last?.text === text) return last;
-  // As readers have it, and out of reach of whoever made it.
+  // The JSON round trip yields what clients see, in a copy that the producer cannot mutate.
   const value = JSON.parse(text) as object;
   const patch = last && { of: last.id, text: JSON.stringify(patchOf(last.value, value)) };
   return { id: Symbol(), value, text, patch: patch && patch.text.length < text.length ? patch : null };

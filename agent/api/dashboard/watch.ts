@@ -16,7 +16,7 @@ import type { Reader, Watched } from "./reader.ts";
 import { nextVersion, type Version } from "./version.ts";
 import type { Occasions } from "./watchable.ts";
 
-/** From one answer to the next at least, and longer the larger the cluster is. Milliseconds. */
+/** Minimum time between refreshes; it grows with the number of hosts. */
 const REST_MS = 250;
 const REST_MS_PER_HOST = 5;
 const LOGIN_HEADERS = ["authorization", "cookie", SESSION_HEADER];
@@ -29,8 +29,8 @@ export interface WatchDeps {
 }
 
 /**
- * Keeps the answer to one path fresh, for all readers of one role. It makes a GET within this process, with the login of one of them: so
- * gate and handler are those of the plain request. One is under way at a time, and the handler's deadlines are its own.
+ * Keeps one URL's response current for all stream clients of one role. Sends an in-process GET with one client's
+ * credentials, so the usual access checks, handler and deadlines apply. One request runs at a time.
  */
 export class Watch implements Watched, Disposable {
   readonly readers = new Set<Reader>();
@@ -45,7 +45,6 @@ export class Watch implements Watched, Disposable {
   #isStale = false;
   #awaitsLine = false;
 
-  /** @param options.tell is called when there is a new version */
   constructor(deps: WatchDeps, options: { url: string; occasions: Occasions; tell: () => void }) {
     this.#deps = deps;
     this.#url = options.url;
@@ -55,7 +54,7 @@ export class Watch implements Watched, Disposable {
     this.#gathering = new Gathering(deps, () => void this.#renew(), { everyMs });
   }
 
-  /** The answer may be another one now. */
+  /** Schedules a refresh because the response may have changed. */
   stir(): void {
     if (this.#isAsking) this.#isStale = true;
     else this.#gathering.add();
@@ -71,7 +70,7 @@ export class Watch implements Watched, Disposable {
     try {
       await this.#ask();
     } catch (err) {
-      this.#deps.log.error({ err }, "a watched answer cannot be made");
+      this.#deps.log.error({ err }, "failed to refresh a watched response");
     }
     this.#isAsking = false;
     this.#gathering.add(this.#isStale ? 0 : this.occasions.everyMs);
@@ -82,7 +81,7 @@ export class Watch implements Watched, Disposable {
     this.#isStale = asker === undefined;
     if (asker === undefined) return;
     const answer = await getAs(asker.request, this.#url);
-    // What was said to somebody whose login or role has just changed is not what the others would be told.
+    // If the client's login or role changed meanwhile, its response is not valid for the other clients.
     if (!asker.mayRead) this.#isStale = true;
     if (this.#over.signal.aborted || !asker.mayRead) return;
     const last = this.version;
@@ -101,7 +100,7 @@ export class Watch implements Watched, Disposable {
       await agentLogs.beyond(peer, cursor.slice(cursor.indexOf(":") + 1), this.#over.signal);
       this.stir();
     } catch {
-      // The next answer tells why, and comes in its time.
+      // The next periodic refresh reports the error.
     }
     this.#awaitsLine = false;
   }

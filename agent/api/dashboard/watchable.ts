@@ -1,16 +1,16 @@
 import type { Topic } from "#shared/registry/tables.ts";
 
-/** When the answer to a path is made anew. */
+/** Events that refresh a watched URL's response. */
 export interface Occasions {
-  /** When these change in the registry. */
+  /** Refresh when these registry topics change. */
   readonly topics: readonly Topic[];
-  /** When a host tells something new of itself, comes or goes. Not for answers that hosts have to be asked for. */
+  /** Refresh on gossip and membership updates. Not for responses that require querying hosts. */
   readonly gossip?: true;
-  /** When the agent whose log it is has a new line. */
+  /** Refresh when the watched agent logs a line. */
   readonly logged?: true;
   /** An administrator's response has a password. Administrators do not share it, so that the audit names each of them. */
   readonly hasSecret?: true;
-  /** After so long in any case, for figures that no event tells of. Milliseconds. */
+  /** Unconditional refresh interval, for values that change without an event. */
   readonly everyMs: number;
 }
 
@@ -19,17 +19,17 @@ const SERVICES: Occasions = { topics: ["serviceClusters", "members"], gossip: tr
 const INSTANCES: Occasions = { topics: ["instances", "jobs", "members"], gossip: true, everyMs: 5000 };
 
 /**
- * All that a stream may watch; `*` is a name. Readers with the same role share an answer, so none may depend on more than the role, and
- * none may wait or change anything.
+ * URLs that a stream may watch; `*` matches a name. Clients with the same role share a response, so a route must not
+ * depend on the user beyond the role, block, or have side effects.
  */
 const WATCHABLE: Readonly<Record<string, Occasions>> = {
   "/muster/v1/status": { topics: ["cluster", "members"], everyMs: 5000 },
   "/muster/v1/hosts/*": { topics: ["members"], gossip: true, everyMs: 5000 },
   "/muster/v1/hosts/*/changes": { topics: ["members"], gossip: true, everyMs: 60_000 },
-  // As often as a host measures itself.
+  // Matches the hosts' sampling interval.
   "/muster/v1/hosts/*/curves": { topics: [], everyMs: 10_000 },
   "/muster/v1/hosts/*/round-trips": { topics: ["members"], everyMs: 5000 },
-  // Asks every host that has one.
+  // This route queries every host that runs a database.
   "/muster/v1/databases": { topics: DATABASES, everyMs: 5000 },
   "/muster/v1/databases/sets/*": { topics: DATABASES, hasSecret: true, everyMs: 2000 },
   "/muster/v1/services": SERVICES,
@@ -43,14 +43,14 @@ const WATCHABLE: Readonly<Record<string, Occasions>> = {
   "/muster/v1/logs/*?kind=instance&host=*&lines=100": { topics: [], everyMs: 3000 },
 };
 
-/** As encodeURIComponent writes it, and not one of the steps `.` and `..`, which would lead to another route. */
+/** A URL-encoded path segment other than `.` and `..`, which would reach another route. */
 const NAME = String.raw`(?!(?:\.|%2[eE]){1,2}(?:[/?]|$))[\w.~!*'()%-]{1,768}`;
 const PATTERNS = Object.entries(WATCHABLE).map(
   ([path, occasions]) =>
     [new RegExp(`^${path.replace("?", "\\?").replaceAll("*", () => NAME)}$`), occasions] as const,
 );
 
-/** Null: it cannot be watched. */
+/** Returns null if the URL cannot be watched. */
 export function occasionsOf(url: string): Occasions | null {
   return PATTERNS.find(([pattern]) => pattern.test(url))?.[1] ?? null;
 }

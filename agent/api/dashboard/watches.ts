@@ -7,21 +7,21 @@ import type { Reader } from "./reader.ts";
 import { Watch, type WatchDeps } from "./watch.ts";
 import { occasionsOf, type Occasions } from "./watchable.ts";
 
-/** Who watches what. An answer is kept fresh from its first reader's coming to its last one's going. */
+/** Tracks which clients watch which URLs. A URL is refreshed only while it has subscribers. */
 export class Watches {
   readonly #deps: WatchDeps;
   readonly #tell: (readers: Iterable<Reader>) => void;
-  /** By role and path. */
+  /** Keyed by role and URL. */
   readonly #all = new Map<string, { readonly watch: Watch; readonly release: () => void }>();
   readonly #places = new Shares(WATCHED_ANSWERS_MAX);
 
-  /** @param tell is given the readers for whom there is something new */
+  /** @param notify Called with the clients that have pending updates. */
   constructor(deps: WatchDeps, tell: (readers: Iterable<Reader>) => void) {
     this.#deps = deps;
     this.#tell = tell;
   }
 
-  /** From now on the reader watches these and no others. */
+  /** Replaces the client's watched URLs and returns the rejected ones. */
   set(reader: Reader, urls: readonly string[]): Watching["refused"] {
     const wanted = new Set(urls);
     for (const url of reader.watched.keys()) if (!wanted.has(url)) this.#leave(reader, url);
@@ -35,7 +35,7 @@ export class Watches {
     for (const { watch } of this.#all.values()) if (isMeant(watch.occasions)) watch.stir();
   }
 
-  /** Answers with why not. */
+  /** Returns the reason for rejecting the subscription, or null on success. */
   #join(reader: Reader, url: string): string | null {
     const occasions = occasionsOf(url);
     if (occasions === null) return "this cannot be watched";

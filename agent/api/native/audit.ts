@@ -8,10 +8,10 @@ import type { AuditEntry as Kept } from "#shared/registry/records/audit.ts";
 
 const LIMIT_DEFAULT = 100;
 
-/** Not for viewers; also without a majority. */
+/** Not available to viewers. Works without quorum. */
 const READ_AUDIT: FastifyContextConfig = { dialect: "native", gate: { ...READS_REGISTRY, auth: "write" } };
 
-/** Who changed what, through which agent and API. */
+/** Audit log route: who changed what, through which agent and API. */
 export const auditRoutes: FastifyPluginAsyncTypebox<{ queries: Queries }> = async (app, { queries }) => {
   const schema = { querystring: AuditQuery, response: { 200: AuditList } };
   app.get("/audit", { schema, config: READ_AUDIT }, async ({ query }) => {

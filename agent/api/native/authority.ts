@@ -14,7 +14,7 @@ interface Deps {
   readonly authorities?: Authorities;
 }
 
-/** Who issues the certificates of the agents' APIs. Its key is never told. */
+/** Routes for the CA that issues the agents' API certificates. Its private key is never returned. */
 export const authorityRoutes: FastifyPluginAsyncTypebox<Deps> = async (app, deps) => {
   const { commands, queries, authorities } = deps;
   const response = { 200: Authority };

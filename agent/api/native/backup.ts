@@ -7,13 +7,13 @@ import { backupName, type BackupHead } from "#shared/contract/backup.ts";
 import { WITHOUT_MAJORITY } from "./gates.ts";
 
 interface Deps {
-  /** This agent's copy of the registry, as of now, as a backup. Rejects with not_in_cluster. */
+  /** Packs the local registry replica as a backup. Rejects with `not_in_cluster`. */
   readonly packBackup: () => Promise<{ readonly head: BackupHead; readonly bytes: Buffer }>;
 }
 
 /**
- * GET backup: this agent's own copy as a file that a recovery can start from. It holds the users' password verifiers. The digest is that
- * of the file as it is sent (RFC 9530, section 3), beside the one inside it, which stays with it.
+ * `GET backup` returns the local registry replica as a recovery file, including password verifiers. `Repr-Digest`
+ * covers the file as sent (RFC 9530, section 3); the file also embeds its own checksum.
  */
 export const backupRoutes: FastifyPluginAsync<Deps> = async (app, { packBackup }) => {
   app.get("/backup", { config: WITHOUT_MAJORITY }, async (request, reply) => {

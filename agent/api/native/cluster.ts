@@ -11,7 +11,7 @@ import { COPY_AFTER_MS_DEFAULT } from "#shared/registry/records/cluster.ts";
 import { READ_SETTINGS, WITHOUT_MAJORITY, WRITE } from "./gates.ts";
 import { clusterHead } from "./views.ts";
 
-/** The cluster itself: what it is called, and what an administrator may tune. */
+/** Routes for the cluster's identity and settings. */
 export const clusterRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries: Queries }> = async (
   app,
   { commands, queries },

@@ -9,20 +9,20 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { INSTANCE_KINDS } from "#shared/model/instances.ts";
 import { instanceCalled } from "#shared/registry/queries/instances.ts";
 
-/** For administrators: who has a console has the machine. Also without a majority, when one is needed most. */
+/** Administrators only, since a console gives full control of the VM. Works without quorum, for emergencies. */
 const AT_CONSOLE: FastifyContextConfig = {
   dialect: "native",
   gate: { before: "member", auth: "write", needs: "nothing" },
 };
-/** Each key that is pressed is a request. */
+/** Treated as routine traffic, because every keystroke is a request. */
 const IN_SESSION: FastifyContextConfig = { ...AT_CONSOLE, routine: "probe" };
 
 const Named = Type.Object({ instance: Type.String({ minLength: 1, maxLength: 256 }) });
-/** Its host, and what that calls it. */
+/** A console session id: the host's peer id, a dot, and the host-local id. */
 const Session = Type.Object({ session: Type.String({ pattern: "^[\\w-]{1,128}\\.[\\w-]{1,64}$" }) });
 const From = Type.Object({ from: Type.Optional(Type.Integer({ minimum: 0 })) });
 
-/** The serial port and the screen of virtual machines, and what other instances print, through any agent. */
+/** Proxies VM serial and VNC consoles, and other instances' output, through any agent. */
 export const consoleRoutes: FastifyPluginAsyncTypebox<{ queries: Queries; consoles?: Consoles }> = async (
   app,
   { queries, consoles },

@@ -32,24 +32,24 @@ import { READ_CLUSTER, WRITE } from "./gates.ts";
 
 const COPIES = 3;
 const MIB = 2 ** 20;
-/** Driven as Redis is. Hosts tell this name beside that one where Valkey is what they have of it. */
+/** Valkey is managed as Redis. Hosts that use it report both engine names. */
 const VALKEY = "valkey";
-/** Without a last backup, when that is false. */
+/** `backup=false` skips the final backup. */
 const DropQuery = Type.Object({ backup: Type.Optional(Type.Boolean()) });
 const Params = Type.Object({ set: Type.String({ minLength: 1, maxLength: 128 }) });
 
-/** Whether hosts live is in no record. */
+/** Host liveness is not in the registry. */
 const READ_SET: FastifyContextConfig = {
   ...READ_CLUSTER,
   shows: { topics: ["replicaSets", "nodes", "configVersions", "masters", "members"], partly: true },
 };
 
-/** Replica sets that are made and deleted as a whole, and how applications reach them. */
+/** Routes that manage whole replica sets and return their connection details. */
 export const databaseSetRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries: Queries }> = async (
   app,
   { jobs, queries },
 ) => {
-  /** Refused while some host would not know what it is asked to do. */
+  /** Submits the job. Fails while any host's version is too old to run it. */
   const begun = async (
     request: FastifyRequest,
     reply: Pick<FastifyReply, "code">,
@@ -174,7 +174,7 @@ export const databaseSetRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries:
   });
 };
 
-/** Hosts run Redis where they have both. Throws bad_request where some would. */
+/** Throws `bad_request` if any host would run Redis, which hosts prefer when both are installed. */
 function demandValkey({ registry, membership }: Queries): void {
   const others = membersByUid(registry).filter(({ peer }) => {
     const { engines = [] } = membership.view(peer).report ?? {};
@@ -191,13 +191,12 @@ function setCalled({ registry }: Queries, text: string): ReplicaSet | undefined 
   return sets.find(({ uuid }) => uuid === text) ?? sets.find(({ name }) => name === text);
 }
 
-/** Also by one of its nodes, as sets may have no name. */
+/** Also finds a replica set by one of its nodes, since a set may be unnamed. */
 function setWith(queries: Queries, text: string): ReplicaSet | undefined {
   const { registry } = queries;
   return setCalled(queries, text) ?? setOfNode(registry, nodeCalled(registry, text)?.uuid ?? text);
 }
 
-/** Throws not_found. */
 function demand(queries: Queries, text: string): ReplicaSet {
   const found = setWith(queries, text);
   if (found === undefined) throw new AppError("not_found", { what: `the database ${text}` });

@@ -13,14 +13,14 @@ import { watchedSets } from "#shared/sentinel/watched-sets.ts";
 
 type Copy = DatabaseAccess["nodes"][number];
 
-/** A database as its operator sees it, and how applications reach it. Hosts are asked for what only they know. */
+/** Builds a database's status and connection details, querying its hosts for live data. */
 export async function databaseView(
   { registry, membership, logins, engines, databaseBackups }: Queries,
   set: ReplicaSet,
   principal: Principal | null,
 ): Promise<DatabaseAccess> {
   const { uuid, name = uuid, port = null, promise = "fast", copies = null } = set;
-  // What is staged of a node may never be applied.
+  // Prefer the applied configuration: staged node changes may never be applied.
   const applied = new Map(appliedConfiguration(registry)?.nodes.map((node) => [node.uuid, node]));
   const known = set.nodes.flatMap(({ uuid: node, off }) => {
     const found = applied.get(node) ?? registry.nodes.get(node);
@@ -73,7 +73,7 @@ export async function databaseView(
     state === "follows" && lag !== null && heirs.includes(node) ? [lag] : [],
   );
   const backups = backupsTold(known.flatMap(({ node }) => statusOf(node)?.backup ?? []));
-  // Hosts look for them now and then only, and not at all where none are made by themselves.
+  // Hosts refresh their backup status only periodically, and never if automatic backups are off.
   const newest = found.find(({ replicaset }) => replicaset === uuid)?.at ?? null;
   const backupMs = Math.max(newest ?? 0, backups?.newestMs ?? 0) || null;
   const [first] = known;
@@ -138,7 +138,7 @@ function stateOf(of: {
   return of.isLinked ? "follows" : "waits";
 }
 
-/** As clients of that engine take it. */
+/** Formats a connection URL for the engine's clients. */
 function urlOf(
   engine: EngineKind,
   address: string,

@@ -27,7 +27,7 @@ import { placesOf } from "#shared/databases/seats.ts";
 
 import { READ_CLUSTER, WRITE } from "./gates.ts";
 
-/** What hosts tell is in no record. */
+/** Data reported by hosts is not in the registry. */
 const READ_LIVE: FastifyContextConfig = {
   ...READ_CLUSTER,
   shows: { topics: ["configVersions"], partly: true },
@@ -40,7 +40,7 @@ const READ_DATABASES: FastifyContextConfig = {
 
 const Params = Type.Object({ node: Type.String({ minLength: 1, maxLength: 128 }) });
 
-/** Orders to the databases on the hosts. */
+/** Routes that list, reinitialize, back up and restore databases. */
 export const databaseRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries: Queries }> = async (
   app,
   { jobs, queries },
@@ -79,10 +79,10 @@ export const databaseRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries: Qu
     const set = setOf(registry, node);
     if (peer === undefined || set === undefined)
       throw new AppError("not_found", { what: `a replica set with the database ${node}` });
-    // Rather than once the backup was fetched.
+    // Check for version support now, instead of failing after the backup is fetched.
     demandKnown(registry, { type: "master.restore", replicaset: set.uuid, node, job: 0 });
     const pick = (found: readonly FoundBackup[] = []) => found.find(({ id }) => id === backup);
-    // The files of another host come over the mesh.
+    // A backup on another host is transferred over the mesh.
     const { peer: from } = pick(await databaseBackups?.of([peer])) ?? (await picked(queries, backup, pick));
     const job = await jobs.submit(restoreWish(peer, set.uuid, { node, backup, from }), writeContext(request));
     reply.code(202);
@@ -111,7 +111,7 @@ export const databaseRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries: Qu
   });
 };
 
-/** Backs up the data of a node's set, at a replica that is well, and else at the master. Rejects with not_found. */
+/** Builds a backup job for a node's set, on a healthy replica or else the primary. Rejects with `not_found`. */
 export async function backUpAtBest({ registry, engines }: Queries, node: string): Promise<JobWish> {
   const seats = seatsIn(registry, node);
   const said = await engines?.of(seats.map(({ peer }) => peer));
@@ -126,7 +126,7 @@ export async function backUpAtBest({ registry, engines }: Queries, node: string)
   return backUpWish(best.peer, best.uuid);
 }
 
-/** A backup by its id, or the newest one of a database with that name, which may be gone. Rejects with not_found. */
+/** Finds a backup by id, or the newest one of a named, possibly deleted, database. Rejects with `not_found`. */
 export function backupCalled(queries: Queries, text: string): Promise<FoundBackup> {
   const set = setOf(queries.registry, text)?.uuid ?? text;
   return picked(
@@ -135,13 +135,13 @@ export function backupCalled(queries: Queries, text: string): Promise<FoundBacku
     (newestFirst) =>
       newestFirst.find(({ id }) => id === text) ??
       newestFirst.find(({ replicaset }) => replicaset === set) ??
-      // Another cluster in the same store may have a database of that name.
+      // Another cluster that shares the backup store may have a database with the same name.
       newestFirst.find((one) => one.node === text && isOwnBackup(queries.registry, one)) ??
       newestFirst.find(({ node }) => node === text),
   );
 }
 
-/** One of the backups of all hosts. Rejects with not_found, which names the hosts that may have it all the same. */
+/** Selects a backup from all hosts. The `not_found` error lists unreachable hosts, which may have it. */
 async function picked(
   queries: Queries,
   text: string,
@@ -154,7 +154,7 @@ async function picked(
   throw new AppError("not_found", { what: `the backup ${text}${but}` });
 }
 
-/** The backups of all hosts, and the names of those that have not told theirs. Any host may have some: a database leaves them behind. */
+/** Lists backups and the unreachable hosts. Queries all hosts, since backups stay behind when a database moves. */
 async function surveyed(queries: Queries) {
   const asked = allIn(queries);
   const { backups = [], silent = [] } = (await queries.databaseBackups?.survey(asked)) ?? {};
@@ -163,21 +163,21 @@ async function surveyed(queries: Queries) {
   return { backups, unreached: unreached.map(({ name }) => name) };
 }
 
-/** The set with this node, or the one that is called so. */
+/** Finds a replica set by node UUID, set UUID or name. */
 function setOf(registry: Queries["registry"], text: string) {
   const sets = appliedConfiguration(registry)?.replicaSets ?? [];
   const withNode = sets.find(({ nodes }) => nodes.some(({ uuid }) => uuid === text));
   return withNode ?? sets.find(({ uuid }) => uuid === text) ?? sets.find(({ name }) => name === text);
 }
 
-/** Of a set that is called so, the node that takes the writes; any other text stays as it is. */
+/** Resolves a replica set's name or UUID to its primary node. Other input is returned unchanged. */
 function writerOf(registry: Queries["registry"], text: string): string {
   const set = setOf(registry, text);
   if (set === undefined || set.nodes.some(({ uuid }) => uuid === text)) return text;
   return registry.masters.get(set.uuid)?.node ?? set.master;
 }
 
-/** The nodes that replicate in the set of this one, with their hosts. */
+/** Returns the enabled nodes of this node's replica set, with their hosts. */
 function seatsIn(registry: Queries["registry"], node: string) {
   const places = placesOf(registry);
   return (setOf(registry, node)?.nodes ?? []).flatMap(({ uuid, off }) => {
@@ -204,12 +204,10 @@ function toWire(registry: Queries["registry"], found: FoundBackup): BackupList["
   return { ...what, bytes, sha256, checked, found_at: nameOf(registry, peer) };
 }
 
-/** Those that can be asked. */
 function allIn({ registry, membership }: Queries): readonly MemberId[] {
   return [...registry.members.keys()].filter((peer) => membership.isAlive(peer));
 }
 
-/** … and have databases. */
 function hostsIn({ registry, membership }: Queries): readonly MemberId[] {
   const hosts = [...registry.members.values()].filter(({ engines = [] }) => engines.length > 0);
   return hosts.map(({ peer }) => peer).filter((peer) => membership.isAlive(peer));

@@ -4,10 +4,10 @@ import type { AppError } from "#shared/errors/app-error.ts";
 import { classOf } from "#shared/errors/classes.ts";
 import type { ErrorKind } from "#shared/errors/kinds.ts";
 
-/** Kinds whose status is not that of their class. */
+/** Error kinds whose HTTP status differs from their error class's. */
 const STATUS: Partial<Record<ErrorKind, number>> = { path_error: 400, disk_full: 507 };
 
-/** The native form: the kind as the code, a sentence, and the facts as data. */
+/** Builds the native error body: the error kind as `code`, a message and structured details. */
 export function toNativeError(error: AppError): WireError {
   const body: NativeError = {
     error: { code: error.kind, message: error.message, facts: { ...error.facts } },
@@ -15,7 +15,7 @@ export function toNativeError(error: AppError): WireError {
   return { status: STATUS[error.kind] ?? HTTP_STATUS[classOf(error.kind)], body };
 }
 
-/** Where no dialect owns the path: also with the fields that clients of Ganeti's remote API read, which owns all paths of its port. */
+/** Formats errors on paths that no API owns. Adds Ganeti's error fields, which its clients expect on any path. */
 export function toStrayError(error: AppError): WireError {
   const { status, body, ...wire } = toNativeError(error);
   return {

@@ -6,14 +6,14 @@ import type { ChangesEvent, PositionEvent } from "#shared/contract/native.ts";
 
 import type { ChangeFeed } from "./feed.ts";
 
-/** Tells a reader to come back after this long when it loses the connection. Milliseconds. */
+/** Reconnect delay sent to clients. */
 const RETRY_MS = 1000;
-/** A reader that has not taken the end after this long is cut off. Milliseconds. */
+/** Time for an ended stream to flush before its connection is destroyed. */
 const LINGER_MS = 5000;
 
 /**
- * One reader of the change feed, in the form of Server-Sent Events (WHATWG HTML, section 9.2). It writes only what the
- * connection takes; a reader that falls behind the whole feed is told `reset` and closed, so that nothing piles up.
+ * Streams the change feed to one client as Server-Sent Events (WHATWG HTML, section 9.2), with backpressure. A client
+ * that falls behind the feed's buffer gets `reset` and is disconnected.
  */
 export class EventStream {
   readonly #feed: ChangeFeed;
@@ -21,7 +21,7 @@ export class EventStream {
   readonly #clock: Clock;
   readonly #history: Pick<History, "stamp">;
   #position = 0;
-  /** The feed's count of resets when this began; null before. */
+  /** The feed's reset count at `begin`; null before that. */
   #resets: number | null = null;
   #blocked = false;
   #ended = false;
@@ -38,7 +38,7 @@ export class EventStream {
     this.#history = deps.history;
   }
 
-  /** The connection is there for the reader, who may have to wait until this agent has what the reader has. */
+  /** Opens the stream. Events may start later, once this agent has caught up with the client's position. */
   open(): void {
     this.#out.write(`retry: ${RETRY_MS}\n\n`);
     this.#out.on("drain", () => {
@@ -48,8 +48,8 @@ export class EventStream {
   }
 
   /**
-   * Says where it begins, then all that is known from there on: after an index that has been applied here, from now (`now`), or,
-   * because nobody knows what the reader has (`unknown`), from now with a reset.
+   * Sends the start position, then the changes after it. `after` is a locally applied index, `now`, or `unknown`, which
+   * starts from now with a `reset` event.
    */
   begin(after: number | "now" | "unknown"): void {
     if (this.#ended) return;
@@ -60,7 +60,7 @@ export class EventStream {
     this.advance();
   }
 
-  /** Writes what is new, as far as the connection takes it. */
+  /** Writes new events until the connection blocks. */
   advance(): void {
     while (!this.#ended && this.#resets !== null) {
       if (this.#resets !== this.#feed.resets) return this.#reset();
@@ -72,7 +72,7 @@ export class EventStream {
     }
   }
 
-  /** A comment, so that neither side nor anything between them takes the silence for a dead connection. */
+  /** Sends an SSE comment so that clients and proxies do not time out an idle connection. */
   keepAlive(): void {
     if (!this.#ended && !this.#blocked) this.#out.write(": alive\n\n");
   }
@@ -86,11 +86,11 @@ export class EventStream {
 
   async #cutOff(): Promise<void> {
     await this.#clock.sleep(LINGER_MS);
-    // Finished in time, the connection may be serving another request by now.
+    // If the response finished in time, the connection may already serve another request.
     if (!this.#out.writableFinished) this.#out.destroy();
   }
 
-  /** The reader has missed something, or is too slow to be told everything: it reads anew and comes back. */
+  /** Sends `reset` to a client that missed events or is too slow; it must reload its state and reconnect. */
   #reset(): void {
     const position = this.#feed.position;
     this.#write("reset", position, { index: position });

@@ -18,7 +18,7 @@ import { recordName } from "./names.ts";
 
 const KEEP_ALIVE_MS = 15_000;
 
-/** An index, or the id of an event: an index stamped with its history. */
+/** A log index, or an event id: an index prefixed with the cluster id and incarnation. */
 const PositionText = Type.String({
   minLength: 1,
   maxLength: 128,
@@ -30,7 +30,7 @@ const Recent = Type.Object({
   after: Type.Optional(Type.Integer({ minimum: 0 })),
   limit: Type.Optional(Type.Integer({ minimum: 1, maximum: EVENT_QUEUE_MAX })),
 });
-/** Sent by an EventSource that comes back. */
+/** Sent by a reconnecting EventSource. */
 const Headers = Type.Object({ "last-event-id": Type.Optional(PositionText) });
 
 /** GET events: every change of the registry after an index (`from`, or Last-Event-ID), as it is applied here. */
@@ -41,12 +41,12 @@ export const eventRoutes: FastifyPluginAsyncTypebox<{ registry: Registry; clock:
   const feed = new ChangeFeed({ registry });
   const streams = new Map<EventStream, FastifyRequest>();
   const places = new Shares(EVENT_STREAMS_MAX);
-  // Ahead of the feed: who may not read any more is not told even of that.
+  // Subscribed before the feed, so that a user who loses access does not receive that change either.
   const usersChange = registry.onChange((changes) => {
     if (changes.some(({ topic }) => topic === "users" || topic === "loginTokens")) endForbidden();
   });
   feed.start();
-  // Behind the feed, which has told the readers to begin anew.
+  // Subscribed after the feed, so that clients receive their `reset` first.
   const usersReset = registry.onReset(() => endForbidden());
   const subscription = feed.onAdvance(() => {
     for (const stream of streams.keys()) stream.advance();
@@ -95,7 +95,7 @@ export const eventRoutes: FastifyPluginAsyncTypebox<{ registry: Registry; clock:
     reply.type("text/event-stream");
     if (request.method === "HEAD") return reply.send();
     const out = reply.raw;
-    // Hung up while the login was checked.
+    // The client disconnected during authentication.
     if (out.closed) return reply.hijack();
     const release = places.take(holderOf(request));
     if (release === null) throw new AppError("overloaded", { what: "the number of event streams" });
@@ -116,14 +116,14 @@ export const eventRoutes: FastifyPluginAsyncTypebox<{ registry: Registry; clock:
     void begin(stream, asked === null ? "now" : positionOf(asked, app.history), closed.signal);
   });
 
-  /** A reader may come from an agent that is ahead of this one: it goes on here as soon as it misses nothing and sees nothing twice. */
+  /** Waits for the client's position first, as it may come from an agent that is ahead. Avoids gaps and duplicates. */
   async function begin(stream: EventStream, from: Position | "now", signal: AbortSignal): Promise<void> {
     if (from === "now" || from === "unknown") return stream.begin(from);
     const timeoutMs = from.certain ? CATCH_UP_MS_MAX : AHEAD_MS_MAX;
     try {
       await registry.waitForIndex(from.index, { timeoutMs, signal });
     } catch (error) {
-      // A reader that is closed comes back with the position that it has.
+      // A disconnected client reconnects with its last position.
       if (from.certain || !isKind(error, "index_not_reached")) return stream.end();
       return stream.begin("unknown");
     }
@@ -131,12 +131,12 @@ export const eventRoutes: FastifyPluginAsyncTypebox<{ registry: Registry; clock:
   }
 };
 
-/** Longest a reader whose position is certain waits here for this agent to get there. Milliseconds. */
+/** How long to wait for this agent to reach a client's event id. */
 const CATCH_UP_MS_MAX = 60_000;
-/** Longest a bare index, which may be of another history, may be ahead of this agent. Milliseconds. */
+/** How long to wait for a bare index, which may be from another cluster incarnation. */
 const AHEAD_MS_MAX = 2000;
 
-/** What a reader has. Certain: it says in which history. `unknown`: something of another history than this agent's. */
+/** A client's stream position. `isStamped`: it names this cluster incarnation. `unknown`: it names another. */
 type Position = { readonly index: number; readonly certain: boolean } | "unknown";
 
 function positionOf(text: string, history: History): Position {

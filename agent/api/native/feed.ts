@@ -4,13 +4,13 @@ import { EVENT_QUEUE_MAX } from "#shared/lib/limits.ts";
 import type { Change } from "#shared/registry/state.ts";
 
 /**
- * The last EVENT_QUEUE_MAX entries that changed something, for readers that come back and for readers that are slow. A
- * reader keeps no queue of its own: it keeps the index it has, and takes what follows from here.
+ * Buffers the last `EVENT_QUEUE_MAX` registry changes for slow and reconnecting clients. Each client tracks only its
+ * index and has no queue.
  */
 export class ChangeFeed implements Disposable {
   readonly #registry: Registry;
   readonly #batches: ChangesEvent[] = [];
-  /** Changes up to this index are not here (any more). */
+  /** Changes up to this index are not buffered. */
   #forgotten = 0;
   #resets = 0;
   readonly #listeners = new Set<() => void>();
@@ -28,28 +28,28 @@ export class ChangeFeed implements Disposable {
     );
   }
 
-  /** Index of the registry: where a reader that asks for nothing older begins. */
+  /** The current registry index, where new clients start by default. */
   get position(): number {
     return this.#registry.state.index;
   }
 
-  /** How often the whole state was replaced: what was read before cannot be continued by what comes after. */
+  /** Number of full state replacements. A stream cannot continue across one. */
   get resets(): number {
     return this.#resets;
   }
 
-  /** The first change after an index; undefined when there is none yet. Null: some that follow it are forgotten. */
+  /** Returns the first change after an index: undefined if there is none yet, null if changes were dropped. */
   next(after: number): ChangesEvent | undefined | null {
     if (after < this.#forgotten) return null;
     return this.#batches[this.#firstAfter(after)];
   }
 
-  /** The newest ones after an index, so many at most. */
+  /** Returns up to `count` of the newest changes after an index. */
   recent(after: number, count: number): readonly ChangesEvent[] {
     return this.#batches.slice(Math.max(this.#firstAfter(after), this.#batches.length - count));
   }
 
-  /** Called after each addition, and when everything was replaced. */
+  /** Calls `listener` after each change and each reset. */
   onAdvance(listener: () => void): Disposable {
     this.#listeners.add(listener);
     return { [Symbol.dispose]: () => void this.#listeners.delete(listener) };

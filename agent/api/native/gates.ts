@@ -2,16 +2,16 @@ import type { FastifyContextConfig } from "fastify";
 
 import { CHANGES_CLUSTER, CHANGES_REGISTRY, READS_REGISTRY } from "#agent/api/gate.ts";
 
-/** Answered to anybody, always: probes and joiners have no credentials. */
+/** Always public: health probes and joining hosts have no credentials. */
 export const OPEN: FastifyContextConfig = {
   dialect: "native",
   gate: { before: "any", auth: "open", needs: "nothing" },
 };
 
-/** Asked by load balancers and watchdogs every few seconds. */
+/** For routes that load balancers and watchdogs poll every few seconds. */
 export const PROBE: FastifyContextConfig = { ...OPEN, routine: "probe" };
 
-/** About this host alone, with a cluster or without. */
+/** For host-local routes on the unix socket, with or without a cluster. */
 export const ON_SOCKET: FastifyContextConfig = {
   dialect: "native",
   gate: { before: "any", auth: "write", needs: "nothing", callers: "socket" },
@@ -25,23 +25,24 @@ export const READ: FastifyContextConfig = {
 
 export const READ_CLUSTER: FastifyContextConfig = { dialect: "native", gate: READS_REGISTRY };
 export const WRITE: FastifyContextConfig = { dialect: "native", gate: CHANGES_REGISTRY };
-/** What takes a vote or leadership before it is committed. */
+/** For writes that need a vote or the leader before they are committed. */
 export const WRITE_CLUSTER: FastifyContextConfig = { dialect: "native", gate: CHANGES_CLUSTER };
 /**
- * For administrators: a backup, which holds password verifiers, or the end of a split. Without a majority only on the unix socket.
+ * Administrators only: backups, which hold password verifiers, and ending a split brain. Without quorum, only on the
+ * unix socket.
  */
 export const WITHOUT_MAJORITY: FastifyContextConfig = {
   dialect: "native",
   gate: { before: "member", auth: "write", needs: "nothing", certain: true },
 };
 
-/** For administrators, with a majority or without: what hosts are made to read or to measure. Nothing is changed. */
+/** Read-only host diagnostics for administrators. Works without quorum. */
 export const LOOK_INSIDE: FastifyContextConfig = {
   dialect: "native",
   gate: { before: "any", auth: "write", needs: "nothing" },
 };
 
-// Who leads, who lives and what hosts have is not in the registry.
+// Leadership, liveness and host inventory are not in the registry.
 export const READ_MEMBERS: FastifyContextConfig = {
   ...READ_CLUSTER,
   shows: { topics: ["members", "groups"], partly: true },

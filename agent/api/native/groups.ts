@@ -21,7 +21,7 @@ import { READ_CLUSTER, WRITE } from "./gates.ts";
 const READ_GROUPS: FastifyContextConfig = { ...READ_CLUSTER, shows: { topics: ["groups", "members"] } };
 const Params = Type.Object({ name: Type.String({ minLength: 1, maxLength: 128 }) });
 
-/** Hosts that belong together, and their tags. */
+/** Routes for host groups and their tags. */
 export const groupRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries: Queries }> = async (
   app,
   { commands, queries },
@@ -62,7 +62,7 @@ export const groupRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; querie
   });
 };
 
-/** By uuid or name. Throws group_not_found. */
+/** Finds a group by UUID or name. Throws `group_not_found`. */
 export function demandGroup({ registry }: Queries, text: string): NodeGroup {
   const group = registry.groups.get(text) ?? registry.groups.values().find(({ name }) => name === text);
   if (group === undefined) throw new AppError("group_not_found", { group: text });

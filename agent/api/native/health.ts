@@ -10,14 +10,14 @@ import { Health } from "#shared/contract/native.ts";
 import { PROBE } from "./gates.ts";
 
 const live = { response: { 200: Health } };
-/** What a caller needs beside an answer. `writes`: that they can succeed; `max_age`: how old a read may be, such as `10s`. */
+/** Extra readiness conditions. `writes`: writes can succeed. `max_age`: maximum staleness, such as `10s`. */
 const Needs = Type.Object({
   writes: Type.Optional(Type.Boolean()),
   max_age: Type.Optional(Type.String({ maxLength: 16 })),
 });
 const ready = { querystring: Needs, response: { 200: Health, 503: Health } };
 
-/** For probes. Live: the process answers. Ready: send it requests. */
+/** Liveness and readiness probes. */
 export const healthRoutes: FastifyPluginAsyncTypebox<{ queries: Queries }> = async (app, { queries }) => {
   app.get("/health/live", { schema: live, config: PROBE }, async () => ({
     status: "live" as const,
@@ -31,7 +31,7 @@ export const healthRoutes: FastifyPluginAsyncTypebox<{ queries: Queries }> = asy
   });
 };
 
-/** Why this agent, which answers, is not enough for a caller that needs more. */
+/** Returns why the agent fails the probe's extra conditions, or null. */
 function notEnough(queries: Queries, { writes = false, max_age }: Static<typeof Needs>): string | null {
   const maxMs = max_age === undefined ? Infinity : durationMs(max_age);
   if (maxMs === null) {
@@ -50,8 +50,8 @@ function notEnough(queries: Queries, { writes = false, max_age }: Static<typeof 
 }
 
 /**
- * Why this agent should get no requests now; null when it should. An agent without a cluster is ready: it waits for its
- * bootstrap. A member is ready once it holds a registry that is as new as a leader knew it, be it some time ago.
+ * Returns why the agent is not ready, or null. An agent awaiting bootstrap is ready. A member is ready once its
+ * registry has caught up with a leader at least once.
  */
 function notReady(queries: Queries): string | null {
   const { state } = queries.bootstrap;

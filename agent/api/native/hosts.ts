@@ -16,7 +16,7 @@ import { viewOf } from "./views.ts";
 
 const Params = Type.Object({ name: Type.String({ minLength: 1, maxLength: 253 }) });
 
-/** What hosts are, from whichever agent is asked. Before there is a cluster, this host alone. */
+/** Host inventory routes. Before a cluster exists they list only this host. */
 export const hostRoutes: FastifyPluginAsyncTypebox<{ queries: Queries }> = async (app, { queries }) => {
   app.get("/hosts", { schema: { response: { 200: HostList } }, config: READ_HOSTS }, async () => ({
     hosts: knownHosts(queries).map((host) => toSummary(queries, host)),
@@ -28,7 +28,7 @@ export const hostRoutes: FastifyPluginAsyncTypebox<{ queries: Queries }> = async
   );
 };
 
-/** A host by its identity, with its record once the cluster has one. */
+/** A host's identity, and its member record if it has one. */
 interface KnownHost {
   readonly peer: MemberId;
   readonly name: string;

@@ -41,7 +41,7 @@ import { usageRoutes } from "./usage.ts";
 
 const PREFIX = "/muster/v1";
 
-/** What the native API needs beside what every dialect gets. */
+/** Additional dependencies of the native API. */
 export interface NativeDeps extends ApiDeps {
   /** The cluster's incarnation as this agent has it on disk; null before it is in a cluster. */
   readonly incarnation: () => number | null;
@@ -49,17 +49,17 @@ export interface NativeDeps extends ApiDeps {
   readonly services: LocalServices;
   readonly issues: Issues;
   readonly inquiries: Inquiries;
-  /** Absent: no machine has any. */
+  /** If absent, the console routes are disabled. */
   readonly consoles?: Consoles;
-  /** Absent: none can be made. */
+  /** If absent, no CA can be created. */
   readonly authorities?: Authorities;
-  /** Absent: nobody tells. */
+  /** If absent, the instance usage routes are disabled. */
   readonly usages?: Usages;
-  /** Absent: nothing is kept. */
+  /** If absent, the metric history routes are disabled. */
   readonly lastDay?: LastDay;
-  /** Absent: nothing is kept. */
+  /** If absent, agent logs are empty. */
   readonly agentLogs?: AgentLogs;
-  /** This agent's copy of the registry, as of now, as a backup. Throws not_in_cluster. */
+  /** Packs the local registry replica as a backup. Throws `not_in_cluster`. */
   readonly packBackup: () => Promise<{ readonly head: BackupHead; readonly bytes: Buffer }>;
 }
 

@@ -21,7 +21,7 @@ interface Deps {
   readonly inquiries: Inquiries;
 }
 
-/** What is wrong, and what to do. None of it needs a majority. */
+/** Routes that report cluster issues and their remedies. They work without quorum. */
 export const issueRoutes: FastifyPluginAsyncTypebox<Deps> = async (
   app,
   { queries, clock, issues, inquiries },
@@ -46,7 +46,7 @@ export const issueRoutes: FastifyPluginAsyncTypebox<Deps> = async (
   }));
 };
 
-/** In order of uid. */
+/** Returns an overview row per host, sorted by uid. */
 export function hostRows(queries: Queries, lags: ReadonlyMap<MemberId, number>): HostRow[] {
   const { registry } = queries;
   const roles = rolesNow(queries);

@@ -19,7 +19,7 @@ const READ_JOBS: FastifyContextConfig = { ...READ_CLUSTER, shows: { topics: ["jo
 const READ_JOB: FastifyContextConfig = { ...READ_CLUSTER, shows: { record: { topic: "jobs", param: "id" } } };
 const Params = Type.Object({ id: Type.String({ pattern: "^[1-9][0-9]{0,15}$" }) });
 
-/** Work that was answered with a number. */
+/** Routes that list, show and cancel asynchronous jobs. */
 export const jobRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries: Queries }> = async (
   app,
   { jobs, queries },

@@ -14,7 +14,7 @@ const Name = Type.String({ minLength: 1, maxLength: 253 });
 const params = Type.Object({ name: Name });
 const config = { ...READ_CLUSTER, routine: "probe" } as const;
 
-/** What agents have measured and keep in memory, through any of them. */
+/** Serves the agents' in-memory metric history through any agent. */
 export const lastDayRoutes: FastifyPluginAsyncTypebox<{ queries: Queries; lastDay?: LastDay }> = async (
   app,
   { queries, lastDay },

@@ -9,14 +9,14 @@ import { WRITE_CLUSTER } from "./gates.ts";
 import { findMember } from "./names.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 
-/** POST leader: hands leadership to the named voter, or to the one that is best suited. Any agent takes the wish. */
+/** `POST leader` transfers leadership to the named voter, or the best one. Any agent accepts the request. */
 export const leaderRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries: Queries }> = async (
   app,
   { commands, queries },
 ) => {
   const schema = { body: LeaderRequest, response: { 200: Leader } };
   app.post("/leader", { schema, config: WRITE_CLUSTER }, async (request) => {
-    // Who leads is no record and has no version, so a condition is refused rather than ignored.
+    // Leadership has no record version, so a precondition is rejected instead of ignored.
     expectationOf(request, app.history, null);
     const wanted = request.body?.to;
     const to = wanted === undefined ? undefined : findMember(queries, wanted);

@@ -13,7 +13,10 @@ const schema = {
   response: { 200: Left },
 };
 
-/** POST leave: takes this host out of its cluster. Answered when it is `idle`; then the agent starts anew with another key. */
+/**
+ * `POST leave` removes this host from its cluster and responds once it is `idle`. The agent then restarts with a new
+ * key.
+ */
 export const leaveRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries: Queries }> = async (
   app,
   { commands, queries },

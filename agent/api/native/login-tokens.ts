@@ -16,13 +16,13 @@ import { READ_CLUSTER } from "./gates.ts";
 
 const TTL_S_DEFAULT = 90 * 86_400;
 
-/** Every user has tokens of their own. */
+/** Any user may manage their own tokens. */
 const CHANGE_OWN: FastifyContextConfig = { dialect: "native", gate: { ...CHANGES_REGISTRY, auth: "read" } };
-/** A majority says first which there are: it may have been made through another agent a moment ago. */
+/** Syncs with a quorum first: the token may just have been created through another agent. */
 const REVOKE: FastifyContextConfig = { dialect: "native", gate: { ...CHANGES_CLUSTER, auth: "read" } };
 const Params = Type.Object({ id: Type.String({ maxLength: 64 }) });
 
-/** Tokens with which scripts log in as a user. */
+/** Routes for the tokens that scripts use to log in as a user. */
 export const loginTokenRoutes: FastifyPluginAsyncTypebox<
   Pick<ApiDeps, "commands" | "queries" | "clock">
 > = async (app, { commands, queries, clock }) => {
@@ -74,7 +74,7 @@ export const loginTokenRoutes: FastifyPluginAsyncTypebox<
     const token = queries.registry.loginTokens.get(id);
     if (token === undefined || !isShown(token, context.by))
       throw new AppError("not_found", { what: "that login token" });
-    // The right to this is that the token is their own, whatever their role.
+    // Owners may revoke their tokens regardless of role.
     const { login: _login, ...owner } = context.by;
     const by = token.user === owner.name ? owner : context.by;
     await commands.submit({ type: "login_token.revoke", id }, { ...context, by });
@@ -88,8 +88,8 @@ function isShown({ note, user }: LoginToken, to: Principal | null): boolean {
 }
 
 /**
- * Whose token it will be. It takes their password, or the unix socket: a token that could make tokens would never end, and one for somebody else would
- * outlast its maker's password.
+ * Returns the new token's owner. Requires that user's password or the unix socket: tokens that create tokens would
+ * never expire, and a token for another user would survive its creator's password change.
  */
 function ownerOf(request: FastifyRequest, { registry }: Queries, by: Principal, name: string | undefined) {
   if (callerOf(request).kind === "unix") {

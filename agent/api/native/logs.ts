@@ -24,13 +24,16 @@ interface Deps {
   readonly agentLogs?: AgentLogs;
 }
 
-/** GET logs/{name}: what a database, an instance or an agent prints, through any agent. For administrators: programs print secrets. */
+/**
+ * `GET logs/{name}` returns a database, instance or agent log through any agent. Administrators only: logs may contain
+ * secrets.
+ */
 export const logRoutes: FastifyPluginAsyncTypebox<Deps> = async (app, { queries, inquiries, agentLogs }) => {
   const schema = { params: Params, querystring: LogQuery, response: { 200: LogPiece } };
   const config = { ...LOOK_INSIDE, routine: "probe" } as const;
   app.get("/logs/:name", { schema, config }, async ({ params, query }) => {
     const { kind, uuid, member } = programCalled(queries, params.name, query);
-    // A cursor means something on its own host only, and instances move.
+    // A cursor is valid only on the host that issued it, and instances can move.
     const [uid, own = ""] = query.cursor?.split(":") ?? [];
     const part = { lines: query.lines ?? LINES, cursor: Number(uid) === member.uid ? own : "" };
     const piece = await (kind === "agent"
@@ -47,7 +50,7 @@ function programCalled(queries: Queries, name: string, { kind, host }: Static<ty
   const fits = (one: Program): boolean =>
     (kind ?? one.kind) === one.kind && (on ?? one.member) === one.member;
   const all = [...instancesCalled(queries, name), ...copiesCalled(queries, name)].filter(fits);
-  // A host is meant only where no program has that name.
+  // The name refers to a host only if no instance or database has it.
   const first = all[0] ?? agentsCalled(queries, name).find(fits);
   const what = `${kind === undefined ? "a database, an instance or a host" : `the ${kind}`} ${name}`;
   if (first === undefined)
@@ -72,7 +75,7 @@ function instancesCalled({ registry }: Queries, name: string): Program[] {
     : [{ kind: "instance", uuid: instance.uuid, member }];
 }
 
-/** The copies of a set, or the databases that hosts call so: first those whose hosts answer, and of them the one that takes writes. */
+/** Returns a named replica set's nodes, or else nodes with that name. Live hosts sort first, led by the primary. */
 function copiesCalled({ registry, membership }: Queries, text: string): Program[] {
   const set = appliedConfiguration(registry)?.replicaSets.find(
     ({ name, uuid }) => name === text || uuid === text,

@@ -21,7 +21,7 @@ import { viewOf } from "./views.ts";
 
 const Params = Type.Object({ name: Type.String({ minLength: 1, maxLength: 253 }) });
 
-/** `force`: also a member that is alive. */
+/** `force` allows removing a member that is still alive. */
 const Removal = Type.Object({ force: Type.Optional(Type.Boolean()) });
 
 export const memberRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries: Queries }> = async (
@@ -34,7 +34,7 @@ export const memberRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queri
     return { members: records.map((record) => toMember(queries, app.history, record, roles)) };
   });
 
-  /** By name, peer id, uuid or uid. */
+  /** `:name` is a member's name, peer id, UUID or uid. */
   const change = { schema: { params: Params, body: MemberPatch, response: { 200: Member } }, config: WRITE };
   app.patch("/members/:name", change, async (request) => {
     const { peer } = demandMember(queries, request.params.name);
@@ -45,7 +45,7 @@ export const memberRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queri
     return toMember(queries, app.history, demandMember(queries, peer), rolesNow(queries));
   });
 
-  /** Takes a host out for good: its identity is never let in again. By name, peer id, uuid or uid. */
+  /** Removes a host permanently; its identity can never rejoin. Accepts a name, peer id, UUID or uid. */
   const removal = { params: Params, querystring: Removal };
   app.delete("/members/:name", { schema: removal, config: WRITE_CLUSTER }, async (request, reply) => {
     const member = demandMember(queries, request.params.name);

@@ -6,13 +6,13 @@ import { MESH_PROTOCOL_VERSION } from "#shared/lib/version.ts";
 
 import { OPEN } from "./gates.ts";
 
-/** Who answers here on the mesh: a joiner knows only an API address, and asks before it has any credentials proved. */
+/** Returns this agent's mesh identity. Public, since a joining host has only an API address and no login yet. */
 export const meshRoutes: FastifyPluginAsyncTypebox<{
   queries: Queries;
   incarnation: () => number | null;
 }> = async (app, { queries, incarnation }) => {
   app.get("/mesh", { schema: { response: { 200: MeshContact } }, config: OPEN }, async () => {
-    // Halfway through its own join an agent knows the cluster already, but lets nobody in.
+    // An agent that is still joining already has the cluster id, but cannot admit other hosts.
     const member = queries.bootstrap.state.name === "completed";
     return {
       peer_id: queries.agent.peer,

@@ -4,8 +4,8 @@ import { looksLike } from "#shared/lib/same-name.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
 /**
- * Finds a member by name, peer id, uuid or uid, in this order; last by the name that its system has now, which may have changed since it
- * joined. Throws bad_request for a text that is the name of one and the uid of another.
+ * Finds a member by name, peer id, UUID, uid, and finally current OS hostname, which may have changed since it joined.
+ * Throws `bad_request` if the text is one member's name and another's uid.
  */
 export function findMember({ registry, membership }: Queries, text: string): Member | undefined {
   const members = [...registry.members.values()];
@@ -26,7 +26,7 @@ export function findMember({ registry, membership }: Queries, text: string): Mem
   return renamed.length === 1 ? renamed[0] : undefined;
 }
 
-/** What people call a record now; null: it has no name, or is gone. */
+/** Returns a record's display name; null if it is unnamed or deleted. */
 export function recordName(
   registry: Queries["registry"],
   { topic, id }: { readonly topic: string; readonly id: string },

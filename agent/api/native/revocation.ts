@@ -15,7 +15,7 @@ import type { Origin } from "#shared/registry/records/origin.ts";
 
 import { WRITE } from "./gates.ts";
 
-/** For administrators, with a majority or without. */
+/** Administrators only. Works without quorum. */
 const LOOK: FastifyContextConfig = {
   dialect: "native",
   gate: { before: "member", auth: "write", needs: "nothing" },
@@ -28,9 +28,9 @@ interface Deps {
   readonly jobs: Jobs;
 }
 
-/** After a theft: what somebody with this user's login has made since a time, and taking it back. */
+/** Routes for a compromised account: list what it created since a given time, and revoke that. */
 export const revocationRoutes: FastifyPluginAsyncTypebox<Deps> = async (app, { commands, queries, jobs }) => {
-  /** Whoever was deleted may have left something. */
+  /** Also accepts a deleted user, whose resources may remain. */
   const found = (text: string, since: EpochMs) => {
     const user = userCalled(queries.registry.users, text);
     const name = user?.name ?? text;
@@ -60,7 +60,7 @@ export const revocationRoutes: FastifyPluginAsyncTypebox<Deps> = async (app, { c
     if (rule !== null) throw new AppError("bad_request", { field: "password", rule });
     const fresh = password === undefined ? {} : { verifier: await commands.verifierOf(password, context) };
     await commands.submit({ type: "user.revoke", name, since, ...fresh }, context);
-    // It may be the caller's own login that has ended by now: the right to this was judged with the command.
+    // The command may have revoked the caller's own login. It was authorized, so cancel without checking again.
     const { name: by, role } = context.by;
     for (const { kind, id } of deeds)
       if (kind === "job")
@@ -78,14 +78,14 @@ export const revocationRoutes: FastifyPluginAsyncTypebox<Deps> = async (app, { c
 
 function deedsOf({ registry }: Queries, name: string, since: EpochMs): Deed[] {
   const { users, changed, receivers, tokens, jobs, members } = madeBy(registry, name, since);
-  // Who made them was not kept yet.
+  // Users created before creators were recorded.
   const unknown = [...registry.users.values()].filter(
     (user) => user.from === undefined && user.createdAt >= since && user.name !== name,
   );
   const deed = (kind: Deed["kind"], id: string, called: string, by: string | null, at: number): Deed => {
     return { kind, id, name: called, by, at_ms: at };
   };
-  /** Of somebody who was let in. */
+  /** Builds the item for a user or host from the record of who admitted it. */
   const entry = (kind: Deed["kind"], id: string, called: string, [last]: Origin = []): Deed =>
     deed(kind, id, called, last?.by ?? null, last?.at ?? since);
   return [

@@ -3,7 +3,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { rolesOf, type MemberRole } from "#shared/placement/roles.ts";
 import { SETTINGS_DEFAULT } from "#shared/registry/records/cluster.ts";
 
-/** Everybody's role now, as far as this agent knows who leads and who lives. */
+/** Returns each member's role, based on this agent's view of leadership and liveness. */
 export function rolesNow(queries: Queries): ReadonlyMap<MemberId, MemberRole> {
   const { leader, config } = queries.status();
   const { cluster, members } = queries.registry;

@@ -38,7 +38,7 @@ const ClusterParams = Type.Object({ id: Type.Integer({ minimum: 0 }) });
 const LocalParams = Type.Object({ name: Type.String({ minLength: 1, maxLength: 63 }) });
 const Described = Type.Record(Type.String(), Type.Unknown());
 
-/** Services of all hosts, their clusters, and the services that the asked host itself watches. */
+/** Routes for all hosts' services, service clusters, and the services that this host monitors. */
 export const serviceRoutes: FastifyPluginAsyncTypebox<Deps> = async (app, deps) => {
   const { commands, queries, services, clock } = deps;
 
@@ -129,7 +129,7 @@ type Change =
   | CommandOf<"servicecluster.disable">
   | CommandOf<"servicecluster.set">;
 
-/** One command, so that a change takes place as a whole or not at all. */
+/** Maps the patch to a single command, so that it is atomic. */
 function commandOf(id: number, { disabled, disabled_reason: reason, ...replication }: Patch): Change {
   const type = "servicecluster.set";
   if (disabled === undefined && reason === undefined) return { type, id, ...replication };

@@ -17,7 +17,7 @@ const WHO: FastifyContextConfig = {
   routine: "probe",
 };
 
-/** Logins of browsers. None of it needs a majority. */
+/** Browser session routes. They work without quorum. */
 export const sessionRoutes: FastifyPluginAsyncTypebox = async (app) => {
   const logIn = {
     schema: { body: SessionRequest, response: { 201: NewSession } },

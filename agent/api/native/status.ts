@@ -19,7 +19,7 @@ import { clusterHead } from "./views.ts";
 
 type Roles = ReturnType<typeof rolesNow>;
 
-/** How this agent is: its bootstrap, its cluster, its copy of the registry. */
+/** Reports this agent's bootstrap, cluster and registry status. */
 export const statusRoutes: FastifyPluginAsyncTypebox<{ queries: Queries; clock: Clock }> = async (
   app,
   { queries, clock },
@@ -66,7 +66,7 @@ function toBootstrap(state: BootstrapState): AgentStatus["bootstrap"] {
   };
 }
 
-/** Why a host is out of its cluster, or what stays open although it is in one. */
+/** Returns why the host left its cluster, or what a completed bootstrap left unresolved. */
 function reasonOf(state: BootstrapState): string | null {
   if (state.name === "idle") return state.reason ?? null;
   return state.name === "completed" ? (state.doubt ?? null) : null;

@@ -14,7 +14,7 @@ import type { JoinToken as KeptToken } from "#shared/registry/records/token.ts";
 
 import { WRITE } from "./gates.ts";
 
-/** Who may join is an administrator's business; a list needs no majority. What a token is worth also depends on the clock. */
+/** Administrators only; works without quorum. Token state depends on the clock as well as the registry. */
 const READ_TOKENS: FastifyContextConfig = {
   dialect: "native",
   gate: { before: "member", auth: "write", needs: "nothing" },
@@ -27,7 +27,7 @@ interface Deps {
   readonly clock: Clock;
 }
 
-/** Join tokens: making one, which is shown once; what became of them; revoking one. */
+/** Routes that create, list and revoke join tokens. A token's secret is returned only once. */
 export const tokenRoutes: FastifyPluginAsyncTypebox<Deps> = async (app, { commands, queries, clock }) => {
   const create = { schema: { body: TokenRequest, response: { 201: NewJoinToken } }, config: WRITE };
   app.post("/tokens", create, async (request, reply) => {
@@ -38,7 +38,7 @@ export const tokenRoutes: FastifyPluginAsyncTypebox<Deps> = async (app, { comman
       .catch((error: unknown) => {
         throw isKind(error, "idempotency_key_reused") ? madeBefore(error.facts.key) : error;
       });
-    // A secret is kept nowhere on its way.
+    // The response contains a secret and must not be cached.
     reply.code(201).header("cache-control", "no-store");
     return { id: made.id, token: made.token, expires_at_ms: made.expiresAt };
   });
@@ -62,14 +62,14 @@ export const tokenRoutes: FastifyPluginAsyncTypebox<Deps> = async (app, { comman
   });
 };
 
-/** Each token has a secret of its own, so a repeated request never is the same one. */
+/** Each token gets a new secret, so a retry never matches the original command. */
 function madeBefore(key: string): AppError {
   const text =
     "a token was made with this Idempotency-Key, and its text is told only once; if you did not get it, revoke that token and ask with another key";
   return new AppError("idempotency_key_reused", { key }, text);
 }
 
-/** `at`: the log's time, as far as it is known. Keys stay where they are. */
+/** Formats a token without its keys. `at` is the best estimate of the registry log's time. */
 function toWire(token: KeptToken, { registry }: Queries, at: EpochMs): JoinToken {
   const { usedBy } = token;
   return {

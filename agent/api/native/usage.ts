@@ -15,7 +15,7 @@ const Named = Type.Object({ instance: Type.String({ minLength: 1, maxLength: 256
 const SILENT = "its host does not answer";
 const WHY = { silent: SILENT, older: "the agent of its host is too old to tell" } as const;
 
-/** What instances use, through any agent. A host that does not tell fails no request. */
+/** Serves instance resource usage through any agent. An unresponsive host does not fail the request. */
 export const usageRoutes: FastifyPluginAsyncTypebox<{ queries: Queries; usages?: Usages }> = async (
   app,
   { queries, usages },
@@ -45,12 +45,12 @@ export const usageRoutes: FastifyPluginAsyncTypebox<{ queries: Queries; usages?:
   });
 };
 
-/** Nobody waits for a host that is known to be away. */
+/** Returns null unless the instance is running, to avoid waiting for a host that is down. */
 function askedFor(view: InstanceView): string | null {
   return isRunning(view) === true ? (view.host?.peer ?? null) : null;
 }
 
-/** @param told left out: its host was not asked */
+/** @param reported Omitted if the host was not queried. */
 function toUsage(
   { instance: { name, uuid }, host, status }: InstanceView,
   told?: HostUsage,

@@ -4,7 +4,7 @@ import type { Cluster } from "#shared/contract/native.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { ClusterInfo } from "#shared/registry/records/cluster.ts";
 
-/** What is known of a host. Of itself this agent knows the newest, published or not. */
+/** Returns a host's state. The local host's is read directly and may be newer than the gossiped one. */
 export function viewOf(queries: Queries, peer: MemberId): HostView {
   const view = queries.membership.view(peer);
   if (peer !== queries.agent.peer) return view;
@@ -17,7 +17,7 @@ export function viewOf(queries: Queries, peer: MemberId): HostView {
   };
 }
 
-/** What is told of the cluster wherever it is told of. */
+/** Returns the fields common to every cluster response. */
 export function clusterHead(cluster: ClusterInfo): Omit<Cluster, "settings"> {
   return {
     id: cluster.id,

@@ -3,7 +3,7 @@ import type { Route } from "#agent/api/routes.ts";
 
 import type { Json } from "./schemas.ts";
 
-// What all APIs have in common, and which of it a route has: that follows from its gate, and from what it shows.
+// OpenAPI components shared by all APIs. A route's `gate` and `shows` config determine which apply.
 
 export const COMMON_TEXT = `Every agent answers for the whole cluster. Reads come from its own copy of the registry, also without a majority; writes are answered once a majority holds them.
 
@@ -48,7 +48,7 @@ const WHO: Readonly<Record<Gate["auth"], string>> = {
   write: "administrators",
 };
 
-/** Who may call it, and when. */
+/** Describes a route's access requirements in prose. */
 export function accessOf({ auth, callers, before, needs, certain }: Gate): string {
   const who = {
     socket: "callers on the unix socket only",
@@ -114,7 +114,7 @@ export const PARAMETERS = {
   ),
 };
 
-/** The APIs whose writes heed If-Match. */
+/** The APIs whose writes support If-Match. */
 const WITH_VERSIONS: ReadonlySet<unknown> = new Set(["native", "redis", "orchestrator"]);
 
 export function parametersOf({ method, config }: Route): readonly (keyof typeof PARAMETERS)[] {
@@ -162,7 +162,7 @@ export function headersOf({ method, config }: Route): readonly (keyof typeof HEA
   ];
 }
 
-/** By status: its name among the components, and what it means. */
+/** OpenAPI component name and description of each error status. */
 export const REFUSALS = {
   400: ["BadRequest", "A value is missing or wrong."],
   401: ["Unauthorized", "The login is missing or wrong."],

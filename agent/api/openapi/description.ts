@@ -2,56 +2,56 @@ import { Type, type TSchema } from "typebox";
 
 export type Fields = Readonly<Record<string, TSchema>>;
 
-/** An answer that is more than a schema of JSON. Without `body` it has none. */
+/** Documents a response. Omit `body` for an empty one. */
 export interface Answer {
   readonly means?: string;
   readonly body?: TSchema;
-  /** Default: JSON. */
+  /** Media type; JSON by default. */
   readonly media?: string;
-  /** What each one means, by name. */
+  /** Header descriptions by name. */
   readonly headers?: Readonly<Record<string, string>>;
 }
 
-/** What a route does not declare by itself. What is said here takes the place of what it does declare. */
+/** Documentation that extends or overrides what a route declares. */
 export interface Details {
   /** CommonMark: paragraphs, lists and code spans. */
   readonly about?: string;
-  /** What the steps of its path mean, where that is not as in the rest of the API. */
+  /** Path parameter descriptions that override the API-wide ones. */
   readonly steps?: Readonly<Record<string, string>>;
-  /** Optional, but for those in `needs`. */
+  /** Query parameters; optional unless listed in `needs`. */
   readonly query?: Fields;
   readonly headers?: Fields;
   readonly needs?: readonly string[];
-  /** It may be left out where null is among its alternatives. */
+  /** The request body; optional if the schema allows null. */
   readonly body?: TSchema;
   readonly answers?: Readonly<Record<number, Answer>>;
 }
 
-/** `id` names the function of a generated client, so one that was released stays. */
+/** `id` becomes a function name in generated clients, so it must not change once released. */
 export type Operation = readonly [id: string, summary: string, details?: Details];
 
-/** Operations that belong together, each by `METHOD /path/:step`. */
+/** A group of related operations, keyed by `METHOD /path/:param`. */
 export interface Chapter {
   readonly about: string;
   readonly operations: Readonly<Record<string, Operation>>;
 }
 
-/** What has to be said of an API beside its routes. A route that no chapter names is described by its schemas and its gate alone. */
+/** An API's OpenAPI annotations. Routes not listed here are documented from their schemas and access rules. */
 export interface Description {
   readonly title: string;
   readonly about: string;
-  /** What the paths in `chapters` leave out at their start. */
+  /** The prefix omitted from the paths in `chapters`. */
   readonly base: string;
-  /** The path under which a route is told, which several may share; null for one that only refuses. Default: its own. */
+  /** Maps a route to its documented path, which aliases may share; null hides a stub. Default: unchanged. */
   readonly pathOf?: (method: string, url: string) => string | null;
   readonly chapters: Readonly<Record<string, Chapter>>;
-  /** What steps of paths mean, by their names. */
+  /** Path parameter descriptions by name. */
   readonly steps: Readonly<Record<string, string>>;
-  /** Of every request that needs a login. */
+  /** Headers of every authenticated request. */
   readonly headers?: Fields;
-  /** The body of every refusal. */
+  /** Schema of all error responses. */
   readonly error: TSchema;
-  /** Schemas that get a name. Whatever is no schema is passed over, so all exports of a module will do. */
+  /** Named component schemas. Other values are skipped, so a whole module's exports can be passed. */
   readonly named: Readonly<Record<string, unknown>>;
 }
 
@@ -65,22 +65,21 @@ export function orNull(schema: TSchema): TSchema {
   return Type.Union([schema, Type.Null()]);
 }
 
-/** The same schema, with its meaning. */
 export function told(schema: TSchema, description: string): TSchema {
   return { ...schema, description };
 }
 
-/** An object that has all `always` and may have any of `maybe`. */
+/** Returns an object schema with required (`always`) and optional (`maybe`) fields. */
 export function object(always: Fields, maybe: Fields = {}): TSchema {
   return { type: "object", required: Object.keys(always), properties: { ...always, ...maybe } };
 }
 
-/** Fields of one type, named with blanks between them. */
+/** Gives each of the space-separated field names the same schema. */
 export function each(names: string, schema: TSchema): Fields {
   return Object.fromEntries(names.split(" ").map((name) => [name, schema]));
 }
 
-/** Answered with 200 and this. */
+/** Describes a 200 response with this body. */
 export function gives(body: TSchema, more: Details = {}): Details {
   return { ...more, answers: { 200: { body }, ...more.answers } };
 }

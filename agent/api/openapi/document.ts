@@ -18,7 +18,7 @@ import type { Answer, Description, Details, Operation } from "./description.ts";
 import { isJson, mapValues, Schemas, type Json } from "./schemas.ts";
 
 const JSON_MEDIA = "application/json";
-/** For routes that no chapter names. */
+/** The OpenAPI tag for routes that the API description does not list. */
 const OTHERS = { name: "More", description: "Further operations." };
 const MEANINGS: Readonly<Record<string, string>> = {
   201: "Created.",
@@ -36,7 +36,7 @@ export interface Document {
   readonly components: Readonly<Record<string, Readonly<Record<string, Json>>>>;
 }
 
-/** The path of a route as OpenAPI writes it; null for one that is not told. */
+/** Returns a route's OpenAPI path template, or null if the route is hidden. */
 export function templateOf({ pathOf }: Description, { method, url, config }: Route): string | null {
   const path = pathOf === undefined ? url : pathOf(method, url);
   return config.explains === true || path === null ? null : templated(path);
@@ -46,7 +46,7 @@ export function templated(path: string): string {
   return path.replaceAll(/:(\w+)/g, "{$1}").replace(/\*$/, "{path}");
 }
 
-/** The OpenAPI 3.1 document of an API, made of the routes that are served. */
+/** Builds an API's OpenAPI 3.1 document from its registered routes. */
 export function documentOf(description: Description, routes: readonly Route[]): Document {
   const { title, about, base, chapters, named, error } = description;
   const writer = new Writer(description, new Schemas({ ...named, Refusal: error }));
@@ -85,14 +85,14 @@ export function documentOf(description: Description, routes: readonly Route[]): 
   };
 }
 
-/** `GET /instances/{name}/logs` is `getInstancesByNameLogs`. */
+/** Derives an operation id: `GET /instances/{name}/logs` becomes `getInstancesByNameLogs`. */
 function untold(method: string, path: string): Operation {
   const words = path.replaceAll("{", "by-").match(/[a-z\d]+/gi) ?? [];
   const id = words.map((word) => word.charAt(0).toUpperCase() + word.slice(1)).join("");
   return [`${method.toLowerCase()}${id}`, `${method} ${path}`];
 }
 
-/** Writes operations, and keeps what they refer to. */
+/** Builds OpenAPI operations and collects the components they reference. */
 class Writer {
   readonly #description: Description;
   readonly #schemas: Schemas;

@@ -3,7 +3,7 @@ import { hash } from "node:crypto";
 import type { Document } from "./document.ts";
 import { isJson, type Json } from "./schemas.ts";
 
-// Documents as pages for people: plain HTML without scripts, which loads nothing.
+// Renders OpenAPI documents as self-contained HTML without scripts.
 
 const STYLE = `
 :root{color-scheme:light dark;--line:#8884;--soft:#8881;--link:light-dark(#0b57b0,#8ab8ff)}
@@ -18,12 +18,12 @@ ul.fields{list-style:none;margin:.2rem 0;padding-left:1rem;border-left:2px solid
 details>ul.fields{margin-left:1rem}ul.fields>li>code:first-child{font-weight:600}i,small{opacity:.75}i{font-style:normal}:target{background:var(--soft)}
 `;
 
-/** The one style sheet is let in by its hash. */
+/** A Content-Security-Policy that allows only the inline style sheet, by hash. */
 export const PAGE_POLICY = `default-src 'none'; style-src 'sha256-${hash("sha256", STYLE, "base64")}'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'`;
 
 const BOUNDS = ["minimum", "maximum", "minLength", "maxLength", "minItems", "maxItems", "pattern", "default"];
 
-/** `names`: of all APIs, whose pages lie beside this one, in `folder`. */
+/** `names` lists all APIs, for links to their pages under `directory`. */
 export function pageOf(
   document: Document,
   { name, names, folder }: { name: string; names: readonly string[]; folder: string },
@@ -91,7 +91,7 @@ function contentOf(content: unknown): string {
     .join(" ");
 }
 
-/** Its type, its meaning, and below them its fields. */
+/** Renders a schema's type and description, followed by its fields. */
 function schemaOf(schema: unknown): string {
   if (!isJson(schema)) return "";
   const below: string[] = [];
@@ -101,7 +101,7 @@ function schemaOf(schema: unknown): string {
   return `<i>${type}</i>${bounded} ${inline(schema["description"])}${below.join("or")}`;
 }
 
-/** In one line; the fields of the objects in it are added to `below`. */
+/** Renders a type on one line and appends the field lists of nested objects to `below`. */
 function typeOf(schema: unknown, below: string[]): string {
   if (!isJson(schema)) return "anything";
   const { $ref, type, items, prefixItems, properties, additionalProperties: values, required } = schema;
@@ -143,7 +143,7 @@ const fields = (items: readonly string[]): string => `<ul class="fields">${items
 const listOf = (value: unknown): readonly unknown[] => (Array.isArray(value) ? value : []);
 const entriesOf = (value: unknown): [string, Json][] => Object.entries((value ?? {}) as Record<string, Json>);
 
-/** Paragraphs and lists. */
+/** Renders Markdown paragraphs and lists. */
 function prose(text: unknown): string {
   const blocks = typeof text === "string" ? text.split("\n\n") : [];
   const listed = (block: string): string => block.replaceAll(/^- (.*)$/gm, "<li>$1</li>");

@@ -20,14 +20,13 @@ export const DESCRIPTIONS: Readonly<Record<ServerName, Description>> = {
   cinder: CINDER,
 };
 
-/** What is served of one API. `policy`: the Content-Security-Policy of the page. */
+/** An API's OpenAPI document and HTML page. `policy` is the page's Content-Security-Policy. */
 export interface Published {
   readonly json: Buffer;
   readonly page: Buffer;
   readonly policy: string;
 }
 
-/** `folder`: the path below which all pages are served. */
 export function publish(name: ServerName, routes: readonly Route[], folder: string): Published {
   const document = documentOf(DESCRIPTIONS[name], routes);
   const page = pageOf(document, { name, names: Object.keys(DESCRIPTIONS), folder });

@@ -15,8 +15,8 @@ export interface OpenApiDeps {
 }
 
 /**
- * The OpenAPI document of each API, and its page. They tell nothing of the cluster, so anybody may read them. Each is made once, when it
- * is first asked for; until then not even the code that makes it is loaded.
+ * Serves each API's OpenAPI document and HTML page. Public, since they hold no cluster data. The generator is loaded on
+ * first request and its output cached.
  */
 export const openApiRoutes: FastifyPluginAsync<OpenApiDeps> = async (app, { names, routesOf }) => {
   const made = new Map<ServerName, Promise<Published>>();

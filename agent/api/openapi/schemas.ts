@@ -11,12 +11,12 @@ export function mapValues<T, U>(
   return Object.fromEntries(Object.entries(all).map(([key, value]) => [key, change(value, key)]));
 }
 
-/** The pattern of the keys of a TypeBox record that takes any. */
+/** The key pattern of a TypeBox record that accepts any key. */
 const ANY_KEY = "^.*$";
 
-/** Turns schemas as the validator has them (draft 7) into those of OpenAPI 3.1 (draft 2020-12), and refers to those with a name. */
+/** Converts JSON Schema draft 7 to OpenAPI 3.1 (draft 2020-12), replacing named schemas with `$ref`. */
 export class Schemas {
-  /** By their text: TypeBox copies a schema to make it optional. */
+  /** Keyed by serialized schema, because TypeBox copies a schema to make it optional. */
   readonly #names = new Map<string, string>();
   readonly #used = new Map<string, Json>();
 
@@ -27,7 +27,7 @@ export class Schemas {
     }
   }
 
-  /** Those that have been referred to. */
+  /** The named schemas referenced so far. */
   get components(): Readonly<Record<string, Json>> {
     return Object.fromEntries([...this.#used].toSorted(([a], [b]) => (a < b ? -1 : 1)));
   }
@@ -51,7 +51,7 @@ export class Schemas {
     if (Array.isArray(required) && required.length > 0) spelt["required"] = required;
     if (isJson(properties)) spelt["properties"] = mapValues(properties, (one) => this.of(one));
     if (isJson(patternProperties)) {
-      // Generators know maps by `additionalProperties` only.
+      // Client generators recognize maps only by `additionalProperties`.
       const [[pattern, values] = [ANY_KEY, {}]] = Object.entries(patternProperties);
       spelt["additionalProperties"] = this.of(values);
       if (pattern !== ANY_KEY) spelt["propertyNames"] = { type: "string", pattern };

@@ -3,8 +3,8 @@ import type { FastifyRequest } from "fastify";
 import type { AgentInfo } from "#agent/api/ports.ts";
 
 /**
- * This agent's URL without a path, as the caller has it: clients follow the links of a version document, which must lead back the way they
- * came. A caller that does not say whom it called (HTTP/1.0) gets the first address that the agent announces.
+ * Returns this agent's origin as the client sees it, for links that clients follow. Without a Host header (HTTP/1.0),
+ * returns the first advertised URL.
  */
 export function baseUrl(
   { protocol, headers }: Pick<FastifyRequest, "protocol" | "headers">,
@@ -12,7 +12,7 @@ export function baseUrl(
 ): string {
   const { host = "" } = headers;
   if (host === "") return apiUrls[0] ?? "";
-  // A proxy that speaks TLS with its callers says so. It is believed about that alone: no link leads to where passwords can be read.
+  // Trust `X-Forwarded-Proto` only to upgrade to HTTPS, so that it cannot point links at plain HTTP.
   const [outside = ""] = String(headers["x-forwarded-proto"] ?? "").split(",");
   return `${outside.trim().toLowerCase() === "https" ? "https" : protocol}://${host}`;
 }

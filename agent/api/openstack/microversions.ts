@@ -2,37 +2,37 @@ import type { FastifyInstance } from "fastify";
 
 import { AppError } from "#shared/errors/app-error.ts";
 
-/** A version of an OpenStack API. What an API can do grows with the minor number, and a request says up to where its sender knows it. */
+/** An OpenStack API microversion. Features are added by minor number; each request selects a version. */
 export interface Microversion {
   readonly major: number;
   readonly minor: number;
 }
 
-/** A service of OpenStack as a dialect speaks it. */
+/** An emulated OpenStack service. */
 export interface Service {
-  /** Its name in the header OpenStack-API-Version. */
+  /** The service's name in the OpenStack-API-Version header. */
   readonly name: "volume" | "clustering";
-  /** What some clients call it there: by its type in their catalog. */
+  /** Catalog service types that some clients send instead of the name. */
   readonly aliases?: readonly string[];
-  /** What counts as asked for by those who ask for none. */
+  /** Also the default for requests that specify no version. */
   readonly min: Microversion;
   readonly max: Microversion;
 }
 
 declare module "fastify" {
   interface FastifyRequest {
-    /** Version by which the request is answered; null before it is known, and outside OpenStack's dialects. */
+    /** The negotiated microversion; null before negotiation and outside the OpenStack APIs. */
     microversion: Microversion | null;
   }
 }
 
-/** No number of a version; one that is not served; a header that names other services only. */
+/** `not_named`: the version header lists only other services. */
 type Reason = "malformed" | "unsupported" | "not_named";
 
-/** A version that cannot be had. The services tell it in different words. */
+/** A rejected microversion. Each OpenStack service words the error differently. */
 export class VersionRefused extends AppError<"bad_request"> {
   readonly reason: Reason;
-  /** As it was asked for. */
+  /** The version string from the request. */
   readonly wanted: string;
 
   constructor(reason: Reason, wanted: string) {
@@ -49,14 +49,13 @@ export function versionText({ major, minor }: Microversion): string {
   return `${major}.${minor}`;
 }
 
-/** Whether a version is that one or a later one. */
 export function reaches(version: Microversion, since: Microversion): boolean {
   return version.major > since.major || (version.major === since.major && version.minor >= since.minor);
 }
 
 /**
- * The text that the header has for a service: `3.7` of `compute 2.1, volume 3.7`. Null without a header.
- * Throws VersionRefused where only other services are named.
+ * Extracts a service's version from the header: `3.7` from `compute 2.1, volume 3.7`. Null without a header. Throws
+ * `MicroversionError` if it lists only other services.
  */
 function wantedOf(header: string | undefined, { name, aliases = [] }: Service): string | null {
   if (header === undefined) return null;
@@ -68,7 +67,7 @@ function wantedOf(header: string | undefined, { name, aliases = [] }: Service): 
   throw new VersionRefused("not_named", header);
 }
 
-/** Reads the version that a header asks for, served or not. Throws VersionRefused for what is none. */
+/** Parses the requested version without a range check. Throws `MicroversionError` if it is malformed. */
 function readVersion(header: string | undefined, service: Service): Microversion {
   const wanted = wantedOf(header, service);
   if (wanted === null) return service.min;
@@ -82,11 +81,11 @@ function isServed(version: Microversion, { min, max }: Service): boolean {
   return reaches(version, min) && reaches(max, version);
 }
 
-/** Has all routes of this plugin answered by the version that each request asks for; what cannot be had is refused. */
+/** Negotiates the microversion for all routes of this plugin and rejects unsupported ones. */
 export function negotiateVersions(app: FastifyInstance, service: Service): void {
   app.addHook("onRequest", (request, _reply, done) => {
     const version = readVersion(headerOf(request.headers), service);
-    // A later version of the same API is named in its refusal.
+    // An unsupported minor version is still echoed in the error response's header.
     if (version.major === service.max.major) request.microversion = version;
     if (!isServed(version, service)) throw new VersionRefused("unsupported", versionText(version));
     done();
@@ -94,10 +93,10 @@ export function negotiateVersions(app: FastifyInstance, service: Service): void 
 }
 
 /**
- * Marks every answer of this plugin, errors too, as OpenStack's clients expect it: with the version it was made by, and the request's id, by
- * which its line in the log is found.
+ * Adds the microversion and request id headers that OpenStack clients expect to every response, including errors. The
+ * id also appears in the log.
  *
- * @param idHeaders under which names the id is given
+ * @param idHeaders Header names for the request id.
  */
 export function markAnswers(app: FastifyInstance, service: Service, idHeaders: readonly string[]): void {
   app.decorateRequest("microversion", null);

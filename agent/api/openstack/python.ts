@@ -1,19 +1,19 @@
-/** Longest part of a value that is repeated to its sender. Characters. */
+/** Maximum length of a value echoed in an error message. */
 const SHOWN_CHARS_MAX = 1024;
 
-/** What Python's `repr` writes as an escape: all that is not visible, save the plain space. */
+/** Characters that Python's `repr` escapes: all invisible ones except the space. */
 const INVISIBLE = /[\p{C}\p{Zl}\p{Zp}]|(?! )\p{Zs}/gu;
 const SHORT: Readonly<Record<string, string>> = { "\n": "\\n", "\r": "\\r", "\t": "\\t" };
 
 /**
- * A value of JSON as Python's `repr` writes it: `{'name': None}`. The messages of OpenStack's services quote values so, and there are callers
- * that compare messages.
+ * Formats a JSON value like Python's `repr`: `{'name': None}`. OpenStack errors quote values this way, and some clients
+ * compare the messages.
  */
 export function repr(value: unknown): string {
   return cut(whole(value));
 }
 
-/** The same by `str`: a text is itself. */
+/** Formats a value like Python's `str`: strings are not quoted. */
 export function str(value: unknown): string {
   return typeof value === "string" ? cut(value) : repr(value);
 }

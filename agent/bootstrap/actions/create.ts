@@ -11,7 +11,7 @@ import type { CommandOf } from "#shared/registry/commands.ts";
 import { POLICY_DEFAULT } from "#shared/registry/records/cluster.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
-/** Longest wait for the first commit; this agent is the only voter. Milliseconds. */
+/** Timeout for the new cluster's first commit, for which this agent is the only voter. */
 const COMMIT_MS_MAX = 15_000;
 
 /**
@@ -69,7 +69,7 @@ export async function createCluster(
   }
 }
 
-/** A new cluster has no older members: whatever this program knows can be used at once. */
+/** Raises the rules level to the highest this version supports; a new cluster has no older members. */
 async function raiseLevel(registry: Registry, signal: AbortSignal): Promise<void> {
   for (let to = registry.state.level + 1; to <= LEVEL_KNOWN; to += 1) {
     await registry.submit({ type: "level.raise", to }, { by: "agent", timeoutMs: COMMIT_MS_MAX, signal });

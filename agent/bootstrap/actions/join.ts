@@ -18,29 +18,33 @@ import type { BootstrapRequest } from "#shared/bootstrap/config.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { NewMember } from "#shared/registry/records/member.ts";
 
-// A join, from `POST /v1/bootstrap/join_cluster` on:
-// 1. agent/api/bootstrap-door.ts lets the caller in. The driver has the state `initiated` on disk before the caller gets its 200.
-// 2. preflight/ tests paths and addresses. discovery/ asks the request's API addresses for a peer id; a token names peers by itself.
-// 3. Over agent/mesh/join-channel.ts, joining/join-client.ts and admission/sponsor.ts prove themselves to each other. The sponsor does so
-//    before it tells anything of the cluster, and refuses only by a copy that it has just brought up to date. It compares clocks, refuses a
-//    host with a member's key but not its store, which would break what it once promised, and applies
-//    shared/registry/reducers/admission.ts.
-// 4. The sponsor commits `member.add`, and answers with the cluster's identity, the uid and the peers. A rehearsal stops before that.
-// 5. agent/cluster.ts saves the identity and pulls the log. Once that holds the own joining, joining/announcer.ts makes the member
-//    `active`.
+// Steps of a join, starting at `POST /v1/bootstrap/join_cluster`:
+// 1. agent/api/bootstrap-door.ts authorizes the caller. The driver persists the state `initiated` before the 200
+//   response.
+// 2. preflight/ checks paths and addresses. discovery/ resolves the request's API addresses to peer ids; a token
+//   already contains them.
+// 3. agent/bootstrap/joining/join-client.ts and the sponsor (the admitting member,
+//   agent/bootstrap/admission/sponsor.ts) authenticate each other over agent/mesh/join-channel.ts;
+//   agent/bootstrap/admission/proof-checker.ts verifies the join token, password or certificate. The sponsor
+//   authenticates before it reveals cluster data, and refuses only after refreshing its registry. It compares clocks,
+//   refuses a host that has a member's key without its store (it would have lost its votes and acknowledged entries),
+//   and applies shared/registry/reducers/admission.ts.
+// 4. The sponsor commits `member.add` and returns the cluster identity, the uid and the peers. A dry run stops before
+//   this step.
+// 5. agent/cluster.ts saves the identity and pulls the log. Once the log contains this host's join,
+//   agent/bootstrap/joining/announcer.ts marks the member `active`.
 
-/** Longest wait for the registry to arrive up to this host's own joining. Milliseconds. */
+/** Timeout for replicating the registry up to the entry that added this host. */
 const CATCH_UP_MS_MAX = 60_000;
 
-/** The cluster has admitted this host. */
 interface Admitted extends ProvenCluster {
   readonly verdict: JoinVerdict;
 }
 
 /**
- * Makes this host a member of the cluster at one of the named addresses. Resolves once this host holds the registry up to its own
- * joining. Undoes its changes on this host when it fails. The member record that the cluster may have committed by then does no harm:
- * the host gets the same uid next time, and has no vote until its bootstrap is completed (see Announcer).
+ * Joins the cluster at one of the requested addresses. Resolves once the local registry includes this host's join.
+ * Rolls back local changes on failure. A member record that was already committed is harmless: the host gets the same
+ * uid next time and cannot vote until its bootstrap completes (see `Announcer`).
  */
 export async function joinCluster(
   deps: BootstrapDeps,
@@ -63,7 +67,7 @@ export async function joinCluster(
   });
 }
 
-/** Asks the cluster whether it would admit this host now. Changes nothing. Rejects with the reason when it would not. */
+/** Checks, without changing anything, whether the cluster would admit this host. Rejects with the reason if not. */
 export async function rehearseJoin(
   deps: BootstrapDeps,
   request: BootstrapRequest,
@@ -93,7 +97,7 @@ function applicationOf(
   };
 }
 
-/** Becomes a follower in the cluster and waits for the registry. */
+/** Starts following the cluster's log and waits for the local registry to catch up. */
 async function follow(
   deps: BootstrapDeps,
   { clusterId, incarnation, verdict }: Admitted,

@@ -11,16 +11,19 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { recovered } from "#shared/registry/recovery.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-// A recovery, from `POST /v1/bootstrap/recover_cluster` on:
-// 1. recovery/survey.ts asks all agents that it knows for their copies. These travel by the join protocol, after a proof of an
-//    administrator's password: on the mesh, incarnations refuse each other, and the REST API would show verifiers to whoever ends TLS.
-// 2. shared/bootstrap/recovery.ts chooses one. A copy is its whole log, applied, known to be committed or not. A backup is written.
-// 3. shared/registry/recovery.ts makes the new state. agent/registry/replica.ts writes it with identity, term and an empty log in one
-//    batch.
-// 4. Only then agent/cluster.ts says hello in the new incarnation. Former members learn of it by a refused hello, or by asking
-//    (leaving/membership-check.ts), and shared/bootstrap/split.ts decides whether they give way.
+// Steps of a recovery, starting at `POST /v1/bootstrap/recover_cluster`:
+// 1. agent/bootstrap/recovery/survey.ts queries all known agents for their registry copies. Copies are sent over the
+//   join protocol after proof of an administrator's password, because the mesh refuses links between incarnations and
+//   the REST API would expose password verifiers to a TLS terminator.
+// 2. shared/bootstrap/recovery.ts chooses a copy. A copy has its whole log applied, including entries not known to be
+//   committed. A backup is written.
+// 3. shared/registry/recovery.ts builds the new state. agent/registry/replica.ts writes it with the identity, the term
+//   and an empty log in one batch.
+// 4. Only then does agent/cluster.ts use the new incarnation on the mesh. Former members detect it through a refused
+//   handshake or by polling (agent/bootstrap/leaving/membership-check.ts), and shared/bootstrap/split.ts decides
+//   whether they yield to it.
 
-/** Longest wait for the recovered registry to answer; this agent is the only voter. Milliseconds. */
+/** Timeout for the first read of the recovered registry, in which this agent is the only voter. */
 const START_MS_MAX = 15_000;
 
 /** Everything that a recovery decides before it changes anything. */
@@ -32,11 +35,11 @@ interface Prepared extends Found {
 }
 
 /**
- * Restarts a cluster that has lost its majority, from the best copy of its registry that is left. The new incarnation has this host as
- * its only voter. Resolves once it is on the disk; until then nothing about this host has changed.
+ * Restarts a cluster that has lost quorum from the best remaining copy of its registry, with this host as the only
+ * voter of the new incarnation. Resolves once that is persisted; until then the host is unchanged.
  *
- * Rejects as `survey` does, with path_error when this host's own copy cannot be backed up first, and with access_denied when the
- * request has credentials that are not those of an administrator of the cluster.
+ * Rejects like `survey`, with `path_error` if the local copy cannot be backed up first, and with `access_denied` if the
+ * request carries credentials that are not a cluster administrator's.
  */
 export async function recoverCluster(
   deps: BootstrapDeps,
@@ -66,7 +69,7 @@ export async function recoverCluster(
   const { where, index } = plan.chosen;
   log.warn(
     { clusterId, incarnation, uid, from: where, index, losses: plan.losses },
-    "the cluster is recovered",
+    "recovering the cluster",
   );
   try {
     await step("write", () => runtime.recover(identity, after));
@@ -74,18 +77,18 @@ export async function recoverCluster(
     // The write is atomic: the disk holds either the former cluster or the recovered one.
     const held = await deps.identity.cluster().catch(() => null);
     if (held?.lineage !== identity.lineage) throw error;
-    log.warn({ err: error }, "the recovery is on the disk, but did not go on from there at once");
+    log.warn({ err: error }, "recovery was persisted but the cluster did not start immediately");
   }
   // The recovery cannot be undone any more, so nothing after this point makes the attempt fail.
   try {
     await step("start", () => runtime.registry.readBarrier({ timeoutMs: START_MS_MAX, signal }));
   } catch (error) {
-    log.warn({ err: error }, "the recovered registry does not answer yet");
+    log.warn({ err: error }, "recovered registry is not responding yet");
   }
   return identity;
 }
 
-/** The plan of the recovery. Asks the same agents, changes nothing, and rejects as the recovery would. */
+/** Returns the recovery plan without changing anything. Queries agents and rejects as a real recovery would. */
 export async function rehearseRecovery(
   deps: BootstrapDeps,
   request: BootstrapRequest,
@@ -113,7 +116,7 @@ async function prepare(
   return { ...found, plan, after, chosen };
 }
 
-/** Recovering this host's own copy needs no credentials. Those that are given must be correct all the same. */
+/** Verifies the credentials, if any are given. Recovering from the local registry copy requires none. */
 async function refuseWrongCredentials(
   { passwords }: Pick<BootstrapDeps, "passwords">,
   { credentials: { username, password } }: BootstrapRequest,
@@ -126,7 +129,7 @@ async function refuseWrongCredentials(
   throw new AppError("access_denied", {}, text);
 }
 
-/** This host must not take the uid of a node that answers: that node is not lost and could recover the cluster itself. */
+/** Refuses to take the uid of a responding member, which is not lost and could run the recovery itself. */
 function refuseToReplaceAlive(
   { answered, state }: Found,
   after: Readonly<RegistryState>,
@@ -147,23 +150,24 @@ async function backUp(
 ): Promise<void> {
   if (own !== null) {
     const { path } = await backups.save(own.state, own.identity);
-    log.info({ path }, "what this host held was backed up");
+    log.info({ path }, "backed up the local registry");
   }
   const { source, clusterId, incarnation, lineage } = choice.chosen;
-  if (source !== "agent") return; // The own copy was backed up above, and a file is a backup already.
+  if (source !== "agent") return; // The local copy was backed up above, and a recovery file is already a backup.
   const history = lineage === undefined ? {} : { lineage };
   try {
     const { path } = await backups.save(state, { clusterId, incarnation, ...history, uid: 1, contacts: [] });
-    log.info({ path }, "the copy that is recovered from was backed up");
+    log.info({ path }, "backed up the recovery source");
   } catch (error) {
     // Not fatal: the agent that sent the copy still has it.
-    log.warn({ err: error }, "the copy that is recovered from could not be backed up here");
+    log.warn({ err: error }, "failed to back up the recovery source locally");
   }
 }
 
 /**
- * A last check before the point of no return: has the cluster had a leader since the survey? What that leader acknowledged must not be
- * lost. Entries that the chosen copy has as well do not count, because members without a leader still pull from each other.
+ * Aborts the recovery, just before it becomes irreversible, if the cluster has had a leader since the survey: writes
+ * acknowledged by that leader must not be lost. New entries that the chosen copy also has are ignored, because
+ * leaderless members still pull from each other.
  */
 async function refuseIfResumed(
   { runtime }: Pick<BootstrapDeps, "runtime">,

@@ -10,7 +10,7 @@ import type { Validation } from "#agent/ports/bootstrap.ts";
 import type { BootstrapRequest } from "#shared/bootstrap/config.ts";
 import type { BootstrapAction } from "#shared/bootstrap/machine.ts";
 
-/** Longest rehearsal; a caller waits for its result. Milliseconds. */
+/** A dry run is time-limited because an API caller waits for its result. */
 const REHEARSAL_MS_MAX = 60_000;
 
 const TOO_LONG = new AttemptFailed({
@@ -21,8 +21,8 @@ const TOO_LONG = new AttemptFailed({
 });
 
 /**
- * Makes every check that the action would make, on this host and on others, and changes nothing. A failed check is a result; the only
- * rejection is the signal's reason.
+ * Runs all local and remote checks of a bootstrap action without changing anything. A failed check is returned as a
+ * result; rejects only when the signal aborts.
  */
 export async function rehearse(
   given: Omit<BootstrapDeps, "step">,

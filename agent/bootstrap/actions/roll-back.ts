@@ -1,10 +1,10 @@
 import type { BootstrapDeps } from "#agent/bootstrap/attempt/deps.ts";
 
-/** Undoes what an attempt did on this host. Never rejects: the next attempt or the next start repeats what fails here. */
+/** Undoes a bootstrap attempt's local changes. Never rejects: the next attempt or start retries a failed rollback. */
 export async function rollBack({ runtime, log }: Pick<BootstrapDeps, "runtime" | "log">): Promise<void> {
   try {
     await runtime.forget();
   } catch (error) {
-    log.error({ err: error }, "a failed bootstrap could not be undone yet");
+    log.error({ err: error }, "failed to roll back the bootstrap attempt");
   }
 }

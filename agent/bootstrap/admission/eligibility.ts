@@ -10,15 +10,14 @@ import type { Member } from "#shared/registry/records/member.ts";
 import type { JoinToken } from "#shared/registry/records/token.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** The cluster as this agent sees it. */
 export interface ClusterView {
   readonly state: Readonly<RegistryState>;
   readonly isAlive: (peer: MemberId) => boolean;
 }
 
 /**
- * Checks what the registry's own rules (reducers/admission.ts) cannot: what the joiner expects of the cluster, and whether the
- * member that it replaces is alive. Throws config_error or node_config_mismatch.
+ * Checks the join conditions that shared/registry/reducers/admission.ts cannot: the cluster name and version that the
+ * joiner expects, and whether a member to be replaced is alive. Throws `config_error` or `node_config_mismatch`.
  */
 export function refuseIneligible(
   { state, isAlive }: ClusterView,
@@ -34,7 +33,7 @@ export function refuseIneligible(
   if (required_version !== undefined && !isVendorsVersion(required_version))
     refuseOldMembers(state, required_version);
   const replaced = membersByUid(state).find(({ uid, peer }) => uid === want_uid && peer !== member.peer);
-  // A host that returns under a new key, as after a recovery without it, may still look alive under its former one.
+  // A host that rejoins with a new key, e.g. after missing a recovery, may still appear alive under its old key.
   const isSameHost = replaced?.uuid === member.uuid;
   if (replaced !== undefined && replaced.failedAt === null && !state.members.has(member.peer)) {
     const silentS = Math.ceil((state.cluster?.settings.failedAfterMs ?? 0) / 1000);
@@ -47,13 +46,16 @@ export function refuseIneligible(
   }
 }
 
-/** The name of the joiner belongs to a member that does not answer: most often the same host, installed anew. */
+/**
+ * Returns the error for a joiner whose name belongs to an unresponsive member, usually the same host before a
+ * reinstall.
+ */
 export function silentNamesake({ name, uid }: Pick<Member, "name" | "uid">): AppError<"config_error"> {
   const rule = `${name} is the node ${uid} of the cluster, which does not answer; if this host takes its place, as after it was installed anew, join with node.identity.uid ${uid} (\`muster join HOST --uid ${uid}\`) once \`muster members\` calls it failed, or take it out first (\`muster remove ${name}\`)`;
   return new AppError("config_error", { field: "node.identity.uid", rule });
 }
 
-/** Why this token does not admit this peer any more; null when it does. */
+/** Returns an error if the join token is revoked, expired or used by another peer, otherwise null. */
 export function tokenRefusal(
   state: Readonly<RegistryState>,
   token: JoinToken | undefined,
@@ -73,7 +75,7 @@ export function tokenRefusal(
     : null;
 }
 
-/** The time that the log would give to an entry written now. It never goes back. */
+/** Returns the timestamp that a log entry written now would get. Log time never decreases. */
 export function logTime(state: Readonly<RegistryState>, now: EpochMs): EpochMs {
   return epochMs(Math.max(state.at, now));
 }

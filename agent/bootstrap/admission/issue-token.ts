@@ -11,13 +11,13 @@ import { epochMs, type EpochMs } from "#shared/lib/time.ts";
 export interface IssuedToken {
   readonly id: string;
   readonly token: string;
-  /** In log time. */
+  /** Expiry time, by the clock of the replicated log. */
   readonly expiresAt: EpochMs;
 }
 
 /**
- * Creates a join token for one host. Resolves once it is committed. The token names this agent, the voters and further members as
- * possible sponsors. Rejects as Registry.submit does, and with limit_reached.
+ * Creates a single-use join token and resolves once it is committed. The token lists this agent, the voters and other
+ * members as contacts. Rejects like `Registry.submit`, or with `limit_reached`.
  */
 export async function issueToken(
   {

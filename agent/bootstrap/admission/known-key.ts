@@ -4,7 +4,7 @@ import type { Transport } from "#agent/ports/transport.ts";
 import { knownKeyRefusal } from "#shared/bootstrap/known-key.ts";
 import type { Member, NewMember } from "#shared/registry/records/member.ts";
 
-/** How long a host that was admitted a moment ago may take to connect to this agent as a member. Milliseconds. */
+/** Time allowed for a newly admitted host to connect to this agent as a member. */
 const CONNECT_MS_MAX = 3000;
 
 export interface KnownKeyDeps {
@@ -13,7 +13,7 @@ export interface KnownKeyDeps {
   readonly clock: Clock;
 }
 
-/** Refuses a host that asks to join with the key of a member, unless its own first join broke off. Rejects with config_error. */
+/** Rejects with `config_error` if a joiner uses an existing member's key, unless it is retrying an interrupted join. */
 export async function refuseKnownKey(deps: KnownKeyDeps, joiner: NewMember): Promise<void> {
   const { registry } = deps;
   const owner = registry.state.members.get(joiner.peer) ?? null;
@@ -27,9 +27,9 @@ export async function refuseKnownKey(deps: KnownKeyDeps, joiner: NewMember): Pro
 }
 
 /**
- * Whether the owner of the key is another host than the joiner: it answers as a member, and the joiner is none yet. A host that repeats
- * its own join has closed its links before. Of two copies that join at once, the first may not have connected yet: it is waited for when
- * the other one has other addresses.
+ * Returns whether another host is responding as a member with the joiner's key. A host retrying its own join has
+ * already closed its links. If two clones join concurrently the first may not be connected yet, so this waits for it
+ * when the addresses differ.
  */
 async function answersElsewhere(
   { transport, clock }: KnownKeyDeps,

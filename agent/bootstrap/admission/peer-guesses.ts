@@ -2,14 +2,18 @@ import type { JoinHello } from "#agent/bootstrap/protocol/join-messages.ts";
 import type { Guesser } from "#agent/ports/credentials.ts";
 import type { StrangerChannel } from "#agent/ports/transport.ts";
 
-/** Enough for an operator who mistypes. */
+/** Failed authentications allowed per peer before throttling; enough for an operator's typos. */
 const FREE_PER_PEER = 10;
-/** This is what limits guessing, because new peer ids cost nothing. A hundred hosts that join at once stay below it. */
+/**
+ * Failed authentications allowed across all peers. This is the effective limit, as peer ids are free to generate. A
+ * hundred concurrent joins stay below it.
+ */
 const FREE_OF_ALL = 120;
 
 /**
- * Under whose names a wrong proof of this peer counts. The address comes first: where many wait, who is at another one than the guessers
- * goes before them. Tokens and certificates cannot be guessed: their holders do not wait for those who try passwords.
+ * Returns the rate-limit keys charged for a peer's failed authentication. The source address comes first, so that
+ * clients at other addresses are queued ahead of an attacker. Tokens and certificates cannot be guessed, so they do not
+ * share the password limits.
  */
 export function peerGuesses(
   { remote, source }: Pick<StrangerChannel, "remote" | "source">,

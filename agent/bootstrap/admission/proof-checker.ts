@@ -6,36 +6,36 @@ import { userCalled, usersByUid } from "#shared/registry/queries/users.ts";
 import { loginOf } from "#shared/registry/rights.ts";
 import type { Login, User } from "#shared/registry/records/user.ts";
 
-/** Longest wait for an up-to-date copy before a token counts as unknown. Milliseconds. */
+/** Timeout for refreshing the local registry before a join token is treated as unknown. */
 const BARRIER_MS_MAX = 3000;
 
-/** The outcome of a valid proof. */
+/** Result of successfully authenticating a joining host. */
 export interface Authenticated {
   /** The administrator in whose name the host joins. */
   readonly by: string;
-  /** Absent for a token, which ends with its maker's rights. */
+  /** The authorizing user's login. Absent for a join token, which lapses with its creator's permissions. */
   readonly login?: Login;
-  /** Id of the token, which the join uses up. */
+  /** Id of the join token that this join consumes. */
   readonly token?: string;
-  /** Proves this agent to the joiner; absent for a joiner with a certificate. */
+  /** Signature that authenticates this agent to the joiner. Absent for a join by certificate. */
   readonly signature?: string;
 }
 
-/** Checks the proof of one joiner. */
+/** Verifies that a joining host holds a password, join token or certificate. */
 interface ProofChecker {
-  /** This agent's part of the challenge. */
+  /** Server-side fields of the authentication challenge. */
   readonly challenge: { nonce: string; salt?: string; n?: number; r?: number; p?: number };
   /**
-   * Rejects with WrongProof, or with access_denied when the proof is valid but does not entitle to a join. Does not check whether a token is still
-   * valid: the registry does, when it applies the command.
+   * Verifies the proof. Rejects with `WrongProof`, or with `access_denied` if the credentials are valid but may not
+   * authorize a join. Token expiry and reuse are checked later, in shared/registry/reducers/admission.ts.
    */
   check(proof: string, binding: ScramBinding): Promise<Authenticated>;
 }
 
-/** The joiner did not prove what it claims to have. It may be guessing, so this counts against its limit. */
+/** The joiner failed to authenticate. This may be a brute-force attempt, so it counts against the rate limit. */
 export class WrongProof extends Error {
   override readonly name = "WrongProof";
-  /** The error for the joiner. */
+  /** Error to send to the joining host. */
   readonly refusal: AppError;
 
   constructor(refusal = new AppError("access_denied", {})) {
@@ -124,7 +124,7 @@ function forCertificate({ proofs, registry }: Deps, chain: string): ProofChecker
   };
 }
 
-/** A wrong signature and a certificate that is refused count as wrong proofs. */
+/** Converts `access_denied` (bad signature or rejected certificate) to the rate-limited `WrongProof`. */
 async function countedAsGuess(work: () => Promise<string>): Promise<string> {
   try {
     return await work();
@@ -134,13 +134,12 @@ async function countedAsGuess(work: () => Promise<string>): Promise<string> {
   }
 }
 
-/** Throws access_denied for anybody else. */
 function administrator(user: User | null, prefix = ""): User {
   if (user?.role === "admin") return user;
   throw new AppError("access_denied", {}, `${prefix}only an administrator may let a host join`);
 }
 
-/** Brings this agent's copy up to date, because a token may have been created a moment ago. Without a majority the copy is used as it is. */
+/** Refreshes the local registry, as the token may be brand new. Without quorum the local state is used as is. */
 async function refresh(registry: Registry): Promise<void> {
   await registry.readBarrier({ timeoutMs: BARRIER_MS_MAX }).catch(() => undefined);
 }

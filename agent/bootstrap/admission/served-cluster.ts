@@ -5,13 +5,13 @@ import { AppError } from "#shared/errors/app-error.ts";
 export interface ServedClusterDeps {
   readonly registry: Registry;
   readonly identity: Pick<IdentityStore, "cluster">;
-  /** Whether this agent's own bootstrap is completed: until then it may be undone. */
+  /** Whether this agent's bootstrap has completed; until then it can be rolled back. */
   readonly isMember: () => boolean;
 }
 
 /**
- * The cluster in whose name this agent may answer. Rejects with not_in_cluster, and with overloaded while its copy of the registry is
- * in quarantine.
+ * Returns the identity of the cluster that this agent serves. Rejects with `not_in_cluster`, or with `overloaded` while
+ * the local registry is quarantined.
  */
 export async function servedCluster({
   registry,

@@ -35,21 +35,20 @@ import { NewMember } from "#shared/registry/records/member.ts";
 import { admission } from "#shared/registry/reducers/admission.ts";
 import { versionOf } from "#shared/registry/versions.ts";
 
-/** Longest wait for the joiner's proof, which costs it a password hash. Milliseconds. */
+/** Timeout for the joiner's authentication proof, which requires computing a password hash. */
 const PROOF_MS_MAX = 10_000;
 /**
- * Longest time from acceptance to verdict, a commit included. Shorter than the joiner waits, and long enough for a change of leader.
- * Milliseconds.
+ * Timeout from authentication to the admission result, including the commit. Shorter than the joiner's timeout, but
+ * long enough for a leader change.
  */
 const VERDICT_MS_MAX = 12_000;
 
-/** What a sponsor needs of the rest of the agent. */
 export interface SponsorDeps extends ServedClusterDeps, KnownKeyDeps {
   /** This agent's own peer id. */
   readonly self: MemberId;
   readonly scram: Scram;
   readonly proofs: JoinProofs;
-  /** Of secrets at the door for strangers. */
+  /** Rate limiter for failed authentications by non-members. */
   readonly guesses: GuessLimit;
   readonly clock: Clock;
   readonly log: Log;
@@ -58,11 +57,11 @@ export interface SponsorDeps extends ServedClusterDeps, KnownKeyDeps {
 }
 
 export interface SponsorOptions {
-  /** Largest allowed difference between the joiner's clock and this host's. Milliseconds. */
+  /** Maximum allowed clock offset between the joining host and this host. */
   readonly clockLimitMs?: number;
 }
 
-/** The member's side of a join: admits hosts that prove a password, a token or a certificate. */
+/** Server side of the join protocol (the sponsor): admits hosts that hold a password, join token or certificate. */
 export class Sponsor {
   readonly #deps: SponsorDeps;
   readonly #clockLimitMs: number;
@@ -72,7 +71,10 @@ export class Sponsor {
     this.#clockLimitMs = clockLimitMs;
   }
 
-  /** Holds the conversation after its first message. Resolves when the host is admitted, or would be; rejects with the reason to refuse. */
+  /**
+   * Handles a join from its first message. Resolves when the host is admitted or passes a dry run; rejects with the
+   * refusal.
+   */
   async answer(channel: StrangerChannel, opening: unknown): Promise<void> {
     const { clock, registry, log } = this.#deps;
     const heardAt = clock.now();
@@ -93,7 +95,7 @@ export class Sponsor {
     if (hello.rehearse === true) {
       await this.#checkAdmission(hello, command, until);
       await channel.send({ rehearsed: true } satisfies JoinRehearsed);
-      log.info({ joiner: channel.remote, by }, "a host would be let in");
+      log.info({ joiner: channel.remote, by }, "join dry run passed");
       return;
     }
     const as = { by, ...(login === undefined ? {} : { login }) };
@@ -106,7 +108,7 @@ export class Sponsor {
       contacts: this.#contactsFor(channel.remote),
       join_index: index,
     } satisfies JoinVerdict);
-    log.info({ joiner: channel.remote, uid, index, by, tokenId: token }, "a host joins");
+    log.info({ joiner: channel.remote, uid, index, by, tokenId: token }, "admitted a joining host");
   }
 
   /** Checks the joiner's proof. `offset`: how far its clock is ahead of this host's, in milliseconds. */
@@ -134,9 +136,8 @@ export class Sponsor {
   }
 
   /**
-   * Checks whether the cluster would admit the host, by the same rules that apply to the command when it is committed. This agent's copy
-   * may be behind, so a refusal, and the result of a rehearsal, are only given by a copy that is up to date. Resolves with the version of
-   * the host's member record that was judged.
+   * Checks admission with the same rules that apply at commit. The local registry may lag, so it is refreshed before a
+   * refusal or a dry-run result. Resolves with the version of the member record that was checked.
    */
   async #checkAdmission(
     hello: JoinHello,
@@ -158,14 +159,17 @@ export class Sponsor {
       try {
         return await check();
       } catch {
-        // Decided below, by an up-to-date copy.
+        // Checked again below, after the registry is refreshed.
       }
     }
     await registry.readBarrier({ timeoutMs: until - clock.monotonicMs() });
     return check();
   }
 
-  /** Makes the host a member, unless its record changes after it was judged: two copies of one host may join at the same moment. */
+  /**
+   * Commits `member.add`, checking again if the member record changed meanwhile: two clones of a host may join
+   * concurrently.
+   */
   async #admit(
     hello: JoinHello,
     command: CommandOf<"member.add">,
@@ -182,7 +186,7 @@ export class Sponsor {
     }
   }
 
-  /** The registry's refusal as an error. Says what is wrong with a token, or whose name it is, which the registry does not. */
+  /** Converts a registry refusal to an error, adding why a token is invalid or which member holds the name. */
   async #explained(refusal: Refusal, { token, member }: CommandOf<"member.add">): Promise<AppError> {
     const { registry, clock, transport, self } = this.#deps;
     const { state } = registry;
@@ -214,13 +218,15 @@ export class Sponsor {
   }
 }
 
-/** Rethrows anything else. */
 function wrongProof(error: unknown): WrongProof {
   if (error instanceof WrongProof) return error;
   throw error;
 }
 
-/** The opening as a hello of the peer that sent it. Throws peer_refused, node_config_mismatch or access_denied. */
+/**
+ * Validates the first message and its claimed peer id. Throws `peer_refused`, `node_config_mismatch` or
+ * `access_denied`.
+ */
 function helloIn(channel: StrangerChannel, opening: unknown): JoinHello {
   if (!Value.Check(JoinHello, opening)) {
     const version = Value.Check(AnyVersion, opening) ? opening.v : JOIN_PROTOCOL_VERSION;

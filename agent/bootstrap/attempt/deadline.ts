@@ -49,7 +49,7 @@ export interface TimeLimit extends AsyncDisposable {
   readonly signal: AbortSignal;
 }
 
-/** Limits work that obeys a signal to `ms` milliseconds. `reason` is what the signal aborts with then. Dispose of it after the work. */
+/** Creates a signal that aborts with `reason` after `ms` milliseconds. Dispose of it when the work is done. */
 export function timeLimit(clock: Clock, ms: number, signal: AbortSignal, reason?: Error): TimeLimit {
   const over = new AbortController();
   const either = AbortSignal.any([signal, over.signal]);

@@ -13,17 +13,16 @@ import type { MemberId } from "#shared/lib/ids.ts";
 
 /** What identifies this host, whether it is in a cluster or not. */
 interface HostSelf {
-  /** Its peer id, derived from its own key. */
+  /** Peer id, derived from the host's key. */
   readonly peer: MemberId;
   readonly uuid: string;
   readonly name: string;
-  /** Of the program that runs here. */
   readonly softwareVersion: string;
 }
 
 /**
- * Tests a storage folder. `mayMake`: one that is missing is made. Resolves with the size of its file system in bytes, null when it is
- * unknown; rejects with path_error.
+ * Checks a storage directory, creating a missing one if `mayCreate` is set. Resolves with the file system size in bytes
+ * (null if unknown); rejects with `path_error`.
  */
 export type CheckFolder = (
   path: string,
@@ -37,7 +36,6 @@ export interface CopyPacking {
   unpack(packed: Uint8Array, bytes: number): Promise<Uint8Array>;
 }
 
-/** What an attempt needs of the rest of the agent. */
 export interface BootstrapDeps {
   readonly store: BootstrapStore;
   readonly identity: IdentityStore;
@@ -52,17 +50,17 @@ export interface BootstrapDeps {
   readonly log: Log;
   readonly host: HostSelf;
   readonly resolvePeer: ResolvePeer;
-  /** Absent: a name leads to one agent. */
+  /** Resolves a host name to all its IP addresses. If absent, each name is treated as one agent. */
   readonly lookUp?: LookUp;
   /** URLs of this agent's REST API at this moment: `https://10.0.0.1:9443`. */
   readonly apiUrls: () => readonly string[];
-  /** Default: checks on the real file system. */
+  /** Storage directory check. Defaults to checking the real file system. */
   readonly checkFolder?: CheckFolder;
-  /** The agent's own data folder: storage folders elsewhere must be there already. Absent: all may be made. */
+  /** The agent's data directory. Storage directories outside it must already exist. If absent, any may be created. */
   readonly dataDir?: string;
-  /** Folder of the API's unix socket. Absent when there is none, or when it lies in the agent's own data folder. */
+  /** Directory of the API's Unix socket. Absent if there is no socket or it is inside the data directory. */
   readonly socketDirectory?: string;
-  /** Default: zstd. */
+  /** Compression for registry transfers. Defaults to zstd. */
   readonly packing?: CopyPacking;
   /** Generates the id of a new cluster. Default: a random UUID. */
   readonly newClusterId?: () => string;
@@ -73,5 +71,5 @@ export interface BootstrapDeps {
   readonly step: RunStep;
 }
 
-/** What the driver is given; it adds the rest for each attempt. */
+/** Dependencies of the bootstrap driver, which supplies the omitted ones for each attempt. */
 export type DriverDeps = Omit<BootstrapDeps, "resolvePeer" | "lookUp" | "step">;

@@ -5,7 +5,7 @@ import { toFailure } from "#shared/bootstrap/failure.ts";
 import type { BootstrapFailure, BootstrapState } from "#shared/bootstrap/machine.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
-/** Carries a failure that already has a code and a message of the bootstrap requests: another agent refused, or the attempt was stopped. */
+/** Error carrying a failure already in bootstrap API form, such as another agent's refusal or a stopped attempt. */
 export class AttemptFailed extends Error {
   override readonly name = "AttemptFailed";
   readonly failure: BootstrapFailure;
@@ -21,13 +21,13 @@ export function failureOf(error: unknown, log: Log): BootstrapFailure {
   if (error instanceof AttemptFailed) return error.failure;
   if (error instanceof AppError) return toFailure(error);
   const incident = randomUUID();
-  log.error({ incident, err: error }, "bootstrap failed in a way nobody expected");
+  log.error({ incident, err: error }, "bootstrap failed unexpectedly");
   return toFailure(new AppError("internal_error", { incident }));
 }
 
 /**
- * The state with an incident id in every internal error, so that an operator finds it in the log. An attempt that was cut off by a
- * restart has none before this.
+ * Adds an incident id to each internal error in the state, so that operators can find it in the log. An attempt
+ * interrupted by a restart has no id yet.
  */
 export function withIncident(state: BootstrapState, log: Log): BootstrapState {
   if (state.name === "error") return { ...state, failure: identified(state.failure, log) };

@@ -4,7 +4,7 @@ import type { Log } from "#agent/ports/log.ts";
 import type { BootstrapRequest } from "#shared/bootstrap/config.ts";
 import { mayPass } from "#shared/bootstrap/failure.ts";
 
-/** Wait before the second try; doubles, up to the request's `retry_time`. Milliseconds. */
+/** Delay before the first retry. Doubles each time, up to the request's `retry_time`. */
 const FIRST_WAIT_MS = 1000;
 
 /**
@@ -26,7 +26,7 @@ export async function withRetries<T>(
       const failure = failureOf(error, log);
       if (!mayPass(failure) || tries >= maxRetries) throw new AttemptFailed(failure);
       const { code, details } = failure;
-      log.warn({ code, details, tries: tries + 1 }, "the bootstrap failed; trying again");
+      log.warn({ code, details, tries: tries + 1 }, "bootstrap failed; retrying");
     }
     await clock.sleep(Math.min(retryTimeS * 1000, FIRST_WAIT_MS * 2 ** tries), signal);
   }

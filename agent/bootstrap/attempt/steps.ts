@@ -5,7 +5,7 @@ import { BOOTSTRAP_STEPS_MAX } from "#shared/lib/limits.ts";
 /** Runs one step of an attempt and records it under the name that users see in the progress. Rejects as the work does. */
 export type RunStep = <T>(name: string, work: () => Promise<T>) => Promise<T>;
 
-/** For rehearsals, which are no attempts: runs the step and records nothing. */
+/** Runs a bootstrap step without recording it, for dry runs. */
 export const unrecorded: RunStep = (_name, work) => work();
 
 /**
@@ -23,7 +23,7 @@ export class StepRecorder {
     this.#onChange = deps.onChange;
   }
 
-  /** In the order in which they began. Every change makes a new array. */
+  /** The recorded steps in start order. Every change creates a new array. */
   get steps(): readonly BootstrapStepRecord[] {
     return this.#steps;
   }

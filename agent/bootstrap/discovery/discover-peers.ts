@@ -13,31 +13,30 @@ export interface Discovered {
 /** Cause to report when an address leads to this host. */
 export const IS_SELF = "that is this host itself";
 
-/** Addresses asked at once. */
 const AT_ONCE_MAX = 8;
 
 /**
- * How long an agent without a cluster is asked again. Scripts often start all hosts at once, one to create the cluster and the others
- * to join it, and creating takes a moment. Milliseconds.
+ * How long to retry an agent that is not in a cluster yet. Scripts often start the creating host and the joining hosts
+ * at the same time.
  */
 const NO_CLUSTER_MS_MAX = 5000;
 const ASK_AGAIN_MS = 200;
 
-/** A name that leads to several places is answered with these. */
+/** Either a discovery result or the endpoints that a host name resolved to. */
 type Told = { readonly key: string } & (Discovered | { readonly places: readonly Place[] });
 
 interface Deps {
   readonly resolvePeer: ResolvePeer;
-  /** Absent: a name is asked as it is, and leads to one agent. */
+  /** Resolves a host name to all its IP addresses. If absent, each name is treated as one agent. */
   readonly lookUp?: LookUp | undefined;
   readonly clock: Clock;
-  /** This host. It is never asked twice. */
+  /** This host's peer id. An address that leads to this host is not retried. */
   readonly self?: MemberId;
 }
 
 /**
- * Asks all addresses, and all that are behind a name, up to AT_ONCE_MAX in parallel and in the given order, and yields results as they
- * arrive, so that dead addresses delay nobody. Stops when the caller leaves the loop.
+ * Queries every address, expanding host names, in order and up to `CONCURRENCY_MAX` at a time. Yields results as they
+ * arrive, so dead addresses cause no delay. Stops when the caller exits the loop.
  */
 export async function* discoverPeers(
   deps: Deps,
@@ -92,6 +91,6 @@ async function discover(
       const again = error instanceof NoClusterYet && clock.monotonicMs() < until;
       if (!again) return { address, found: error instanceof Error ? error : new Error(String(error)) };
     }
-    await clock.sleep(ASK_AGAIN_MS, signal).catch(() => undefined); // Aborted: the next request reports it.
+    await clock.sleep(ASK_AGAIN_MS, signal).catch(() => undefined); // The next request reports the abort.
   }
 }

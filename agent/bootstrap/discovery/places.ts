@@ -3,21 +3,19 @@ import { lookup } from "node:dns/promises";
 
 import { parseNodeAddress } from "./node-address.ts";
 
-/** Addresses behind one name that are asked. */
+/** Maximum number of IP addresses tried per host name. */
 const ADDRESSES_MAX = 16;
-/** Longest for a resolver to answer. Milliseconds. */
 const LOOK_UP_MS_MAX = 5000;
 
-/** All IP addresses behind a host name. */
+/** Resolves a host name to all its IP addresses. */
 export type LookUp = (host: string, signal: AbortSignal) => Promise<readonly string[]>;
 
-/** One place where an agent may answer. */
 export interface Place {
-  /** As it is told to users: `all.example`, `all.example (10.0.0.1)`. */
+  /** Label shown to users, e.g. `all.example` or `all.example (10.0.0.1)`. */
   readonly where: string;
-  /** As it was named. */
+  /** The address as given in the request. */
   readonly address: string;
-  /** Which of the addresses behind the name is meant. Absent: it is an address itself, or has only one. */
+  /** The resolved IP address to use. Absent if `address` is an IP address or resolves to only one. */
   readonly ip?: string;
 }
 
@@ -35,8 +33,8 @@ export const lookUp: LookUp = async (host, signal) => {
 };
 
 /**
- * Every place that one entry of `cluster.nodes` leads to. Never rejects: what cannot be resolved is one place, and whoever asks there
- * learns why.
+ * Expands one entry of `cluster.nodes` into endpoints. Never rejects: an unresolvable entry is returned as is, and the
+ * error surfaces when connecting.
  */
 export async function placesOf(
   address: string,

@@ -10,7 +10,7 @@ import { MeshContact } from "#shared/contract/native.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { CONTACT_BYTES_MAX } from "#shared/lib/limits.ts";
 
-/** Longest wait for a machine to take the connection, and for its agent to answer then: it may be busy with many that join at once. Milliseconds. */
+/** Timeouts for connecting and then for the response; the agent may be busy with many concurrent joins. */
 const CONNECT_MS_MAX = 5000;
 const ANSWER_MS_MAX = 15_000;
 
@@ -20,7 +20,7 @@ const Identity = Type.Pick(MeshContact, ["peer_id", "mesh_addrs", "cluster_id"])
 /** The agent at the address is in no cluster. It may be creating one at this moment. */
 export class NoClusterYet extends Error {
   override readonly name = "NoClusterYet";
-  /** The agent that answered. */
+  /** Peer id of the responding agent. */
   readonly peer: MemberId;
 
   constructor(message: string, peer: MemberId) {
@@ -30,9 +30,12 @@ export class NoClusterYet extends Error {
 }
 
 interface How {
-  /** Authorities in PEM, one of which must have issued the agent's certificate for the address. Empty or absent: any certificate will do. */
+  /**
+   * PEM CAs, one of which must have issued the agent's certificate for this address. If empty or absent, any
+   * certificate is accepted.
+   */
   readonly trustedCa?: string;
-  /** Which of the addresses behind a name to ask. Absent: the first one that answers. */
+  /** Which of the host name's IP addresses to query. Defaults to the first that responds. */
   readonly ip?: string;
 }
 
@@ -48,12 +51,12 @@ export type ResolvePeer = (
 ) => Promise<PeerAddresses>;
 
 /**
- * Asks the agent's REST API. Most agents have a self-signed certificate, which proves nothing. For a password or a token that is
- * enough: an impostor cannot prove on the mesh that it knows the password's verifier or the token's keys.
+ * Fetches an agent's mesh identity from its REST API. Most agents use a self-signed certificate, which suffices for a
+ * password or token join: an impostor cannot prove on the mesh that it holds the verifier or token keys.
  *
- * For a join by certificate the cluster has nothing to prove itself with on the mesh, so this answer is all the joiner can rely on. With
- * `trustedCa` the API's certificate must come from one of these authorities and be for the address or name that is asked (RFC 6125): the
- * authority may have other servers. Without it the joiner trusts whatever agent it reaches (see doubtOf).
+ * In a certificate join the cluster does not authenticate on the mesh, so the joiner relies on this response alone.
+ * With `trustedCa`, the API certificate must come from one of those CAs and match the queried address or name (RFC
+ * 6125), since the CA may certify other servers. Without it, any agent reached is trusted (see `doubtOf`).
  */
 export const resolvePeer: ResolvePeer = async (address, apiPort, signal, how = {}) => {
   const { host, port } = parseNodeAddress(address, apiPort);
@@ -157,7 +160,7 @@ const CAUSES: Readonly<Record<string, string>> = {
 };
 
 function causeOf(error: unknown): string {
-  // A name with several addresses, all tried: report the first failure.
+  // If all addresses of a host name failed, report the first failure.
   const one: unknown = error instanceof AggregateError ? (error.errors[0] ?? error) : error;
   if (one instanceof SyntaxError) return "what answers there is no muster agent (its answer is no JSON)";
   if (!(one instanceof Error)) return String(one);

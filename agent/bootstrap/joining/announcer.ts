@@ -5,18 +5,16 @@ import { announcement, renaming, type OwnFacts } from "#shared/bootstrap/announc
 import { AppError } from "#shared/errors/app-error.ts";
 import type { CommandOf } from "#shared/registry/commands.ts";
 
-/** Longest wait for the commit of one command. Milliseconds. */
 const COMMIT_MS_MAX = 15_000;
-/** Wait after the first failure; doubles up to the longest. Milliseconds. */
+/** Retry delay after the first failure; doubles up to `LONGEST_WAIT_MS`. */
 const FIRST_WAIT_MS = 250;
 const LONGEST_WAIT_MS = 30_000;
 
-/** What an announcer needs of the rest of the agent. */
 export interface AnnouncerDeps {
   readonly registry: Registry;
   readonly clock: Clock;
   readonly log: Log;
-  /** What the record should say; null while this host's bootstrap is not `completed`. */
+  /** Returns the desired contents of this host's member record, or null until bootstrap is `completed`. */
   readonly own: () => OwnFacts | null;
 }
 
@@ -31,18 +29,18 @@ export class Announcer implements AsyncDisposable {
   readonly #watches: Disposable[] = [];
   #work: Promise<void> | null = null;
   #again = false;
-  /** The name that another member has, once that was logged. */
+  /** The conflicting host name that was last logged, to avoid repeating the warning. */
   #taken: string | null = null;
 
   constructor(deps: AnnouncerDeps) {
     this.#deps = deps;
   }
 
-  /** Checks now, and whenever the record changes: after a start the registry may not contain it yet. */
+  /** Checks the member record now and on every change, as the registry may not contain it right after startup. */
   start(): void {
     const { registry, own } = this.#deps;
     this.#watches.push(
-      // A change of the cluster may have raised the level, so that there is more to say.
+      // A cluster change may raise the rules level, which enables more member fields.
       registry.watch(["cluster"], () => this.check()),
       registry.watch(["members"], (changes) => {
         const peer = own()?.peer;
@@ -52,7 +50,7 @@ export class Announcer implements AsyncDisposable {
     this.check();
   }
 
-  /** Updates the record if need be, in the background. Call it whenever something about this host may have changed. */
+  /** Updates the member record in the background if needed. Call whenever this host's details may have changed. */
   check(): void {
     this.#again = true;
     this.#work ??= this.#run().finally(() => {
@@ -66,7 +64,7 @@ export class Announcer implements AsyncDisposable {
     await this.#work;
   }
 
-  /** Never rejects. */
+  /** Updates the member record, retrying with backoff. Never rejects. */
   async #run(): Promise<void> {
     const { clock, log } = this.#deps;
     const { signal } = this.#stop;
@@ -79,7 +77,7 @@ export class Announcer implements AsyncDisposable {
       } catch (error) {
         if (signal.aborted) return;
         this.#again = true;
-        log.warn({ err: error, waitMs }, "this host's record among the members could not be renewed yet");
+        log.warn({ err: error, waitMs }, "failed to update this host's member record; retrying");
         await clock.sleep(waitMs, signal).catch(() => undefined);
         waitMs = Math.min(2 * waitMs, LONGEST_WAIT_MS);
       }
@@ -112,7 +110,7 @@ export class Announcer implements AsyncDisposable {
       if (command === null) return;
       const { result } = await registry.submit(command, { by: "agent", timeoutMs: COMMIT_MS_MAX, signal });
       if (!result.ok) throw AppError.of(result.refusal);
-      log.info({ command: command.type }, "this host's record among the members is renewed");
+      log.info({ command: command.type }, "updated this host's member record");
     }
   }
 }

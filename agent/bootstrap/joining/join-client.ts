@@ -14,22 +14,22 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { StrangerChannel } from "#agent/ports/transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
-/** Longest wait for one answer of the sponsor; its verdict includes a commit. Milliseconds. */
+/** Timeout for each response of the admitting member; the last one includes a commit. */
 const ANSWER_MS_MAX = 15_000;
 
-/** What the joiner asks for: the hello without the fields that each conversation fills in. */
+/** The join request: a `JoinHello` without the per-connection fields. */
 export type Application = Omit<JoinHello, "v" | "means" | "client_nonce" | "clock_ms">;
 
-/** The cluster that the sponsor speaks for. It is proven as far as the joiner's credentials can prove it. */
+/** The admitting member's cluster, authenticated as far as the joiner's credential type allows. */
 export interface ProvenCluster {
   readonly clusterId: string;
   readonly incarnation: number;
 }
 
 /**
- * The first part of a join: joiner and sponsor prove themselves to each other. Rejects with AttemptFailed when refused, with AppError
- * peer_unreachable, peer_timeout or peer_refused when the conversation breaks, and with access_denied when the sponsor's proof is
- * wrong.
+ * Runs the first phase of a join, mutual authentication. Rejects with `AttemptFailed` if refused, with
+ * `peer_unreachable`, `peer_timeout` or `peer_refused` if the exchange breaks, and with `access_denied` if the server's
+ * proof is wrong.
  */
 export async function authenticate(
   { prover, clock }: { readonly prover: Prover; readonly clock: Clock },
@@ -62,12 +62,12 @@ export async function authenticate(
   return { clusterId: challenge.cluster_id, incarnation: challenge.incarnation };
 }
 
-/** The second part of a join: the sponsor commits this host's membership. Rejects as `authenticate` does. */
+/** Waits for the admitting member to commit this host's membership. Rejects like `authenticate`. */
 export function receiveVerdict(channel: StrangerChannel, signal: AbortSignal): Promise<JoinVerdict> {
   return answer(channel, JoinVerdict, signal);
 }
 
-/** The second part of a rehearsal. Resolves when the cluster would admit this host. Rejects as `authenticate` does. */
+/** Resolves if the dry run shows that the cluster would admit this host. Rejects like `authenticate`. */
 export async function receiveRehearsed(channel: StrangerChannel, signal: AbortSignal): Promise<void> {
   await answer(channel, JoinRehearsed, signal);
 }

@@ -10,17 +10,17 @@ import type { JoinCredentials } from "#shared/bootstrap/config.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** What the joiner sends, and how it checks the sponsor's proof in return. */
+/** The joiner's authentication proof, and a function that verifies the server's signature. */
 interface Proof {
   readonly proof: string;
   readonly confirmedBy: (serverSignature: string | undefined) => boolean;
 }
 
-/** The joiner's side of the authentication in one conversation. */
+/** Client-side state of one authentication exchange. */
 interface Handshake {
   readonly means: JoinMeans;
   readonly nonce: string;
-  /** Schema of the challenge that the sponsor must send. */
+  /** Schema of the challenge expected from the admitting member. */
   readonly challenge: typeof JoinChallenge | typeof PasswordChallenge;
   /** Rejects with access_denied when these credentials are for another cluster. */
   prove(challenge: JoinChallenge | PasswordChallenge, binding: ScramBinding): Promise<Proof>;
@@ -28,9 +28,9 @@ interface Handshake {
 
 /** Proves the right to join, by a token, a certificate or a password. */
 export interface Prover {
-  /** Null without a token. With one, only the peers that it names may be contacted. */
+  /** The decoded join token, or null for other credentials. With a token, only its listed peers may be contacted. */
   readonly token: TokenContent | null;
-  /** Call it anew for each conversation. */
+  /** Starts an authentication exchange. Call once per connection. */
   begin(): Handshake;
 }
 
@@ -46,7 +46,7 @@ export function proverOf(
   return { token: null, begin: () => byPassword(deps, credentials) };
 }
 
-/** Whether the credentials allow a conversation with this peer. */
+/** Returns whether the join credentials allow contacting this peer. */
 export function mayContact({ token }: Prover, peer: MemberId): boolean {
   return token === null || token.peers.some((one) => one.peer === peer);
 }
@@ -105,7 +105,7 @@ function byCertificate(
     challenge: JoinChallenge,
     prove: async (_challenge, binding) => ({
       proof: holder.sign(binding),
-      // Only the certificate of the API can prove the cluster: see resolvePeer.
+      // In a certificate join, only the API's TLS certificate authenticates the cluster; see `resolvePeer`.
       confirmedBy: () => true,
     }),
   });

@@ -10,10 +10,9 @@ import { mayPass } from "#shared/bootstrap/failure.ts";
 import { NEW_KEY } from "#shared/bootstrap/ways-out.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 
-/** Longest wait for a connection to one agent: it may be busy with many that join at once. Milliseconds. */
+/** Timeout for connecting to one agent, which may be busy with many concurrent joins. */
 const REACH_MS_MAX = 20_000;
 
-/** An address that was tried, and why it did not lead to a sponsor. */
 type Tried = { readonly address: string; readonly cause: string };
 
 const IS_COPY = `the host there has the same key as this one: one data folder is a copy of the other; ${NEW_KEY}, then join again`;
@@ -21,8 +20,8 @@ const IS_COPY = `the host there has the same key as this one: one data folder is
 type Deps = Pick<BootstrapDeps, "transport" | "clock" | "log" | "host" | "resolvePeer" | "lookUp" | "step">;
 
 /**
- * Runs the conversation with one member after the other, in the order in which they are found, until one succeeds or refuses for good.
- * Rejects with connect_error when no address is left.
+ * Runs the join protocol against each member in discovery order until one succeeds or refuses permanently. Rejects with
+ * `connect_error` when no address is left.
  */
 export async function trySponsors<T>(
   deps: Deps,
@@ -100,7 +99,7 @@ async function nextReached(
   }
 }
 
-/** Why the agent that has this host's own key is no sponsor: it is this host, or a copy of it, which listens elsewhere. */
+/** Explains why an agent has this host's key: it is either this host or a clone listening at other addresses. */
 function ownKeyCause({ transport }: Pick<Deps, "transport">, { meshAddrs }: PeerAddresses): string {
   const own = transport.listenAddrs();
   return meshAddrs.some((address) => own.includes(address)) ? IS_SELF : IS_COPY;

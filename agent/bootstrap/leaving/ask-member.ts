@@ -5,7 +5,6 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { PeerAddresses, StrangerTransport } from "#agent/ports/transport.ts";
 
-/** Longest wait for one member. Milliseconds. */
 const ANSWER_MS_MAX = 4000;
 
 export interface AskMemberDeps {
@@ -14,7 +13,10 @@ export interface AskMemberDeps {
   readonly log: Log;
 }
 
-/** Asks a member over the protocol for strangers whether this host belongs to its cluster. Null without a valid answer. */
+/**
+ * Queries a member, over the join channel, whether this host belongs to its cluster. Returns null without a valid
+ * response.
+ */
 export async function askMember(
   { transport, clock, log }: AskMemberDeps,
   target: PeerAddresses,

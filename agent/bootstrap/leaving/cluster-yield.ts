@@ -14,9 +14,12 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 
 const METHOD = "split.yield";
-/** Longest that a host may take to write its backup. Milliseconds. */
+/** Time allowed for a host to write its backup before leaving the cluster. */
 const GIVE_WAY_MS_MAX = 15_000;
-/** Time for the answer to get out before the host leaves the mesh, and between two tries to save that it is out. Milliseconds. */
+/**
+ * Delay that lets the response be sent before this host leaves the mesh. Also the retry interval for persisting the
+ * removal.
+ */
 const GOODBYE_MS = 400;
 
 export interface ClusterYieldDeps extends GiveWayDeps {
@@ -28,7 +31,7 @@ export interface ClusterYieldDeps extends GiveWayDeps {
   readonly clock: Clock;
 }
 
-/** Ends this incarnation of the cluster in favour of another one that lives, on all its hosts. A person has decided so. */
+/** Resolves a split brain at an operator's request by shutting down this side of the cluster on all its hosts. */
 export class ClusterYield implements AsyncDisposable {
   readonly #deps: ClusterYieldDeps;
   readonly #stop = new AbortController();
@@ -38,7 +41,7 @@ export class ClusterYield implements AsyncDisposable {
     this.#deps = deps;
   }
 
-  /** Does what another member's administrator asks for, from now on. Call it once. */
+  /** Registers the handler for `split.yield` requests from other members. Call once. */
   start(): void {
     this.#deps.transport.onRequest(METHOD, async (_from, body) => {
       if (!Value.Check(SplitMessage, body)) {
@@ -57,7 +60,7 @@ export class ClusterYield implements AsyncDisposable {
     await this.#leaving;
   }
 
-  /** See Departure.giveWay; resolves before this host is `idle`. */
+  /** Implements `Departure.giveWay`, but resolves before this host is `idle`. */
   async yield(): Promise<Yielded> {
     const { registry, split, self } = this.#deps;
     if (split.givesWay) throw refused("it gives way already");
@@ -68,14 +71,14 @@ export class ClusterYield implements AsyncDisposable {
       await this.#demandAlive(other);
       const members = membersByUid(registry.state).filter(({ peer }) => peer !== self && peer !== other.peer);
       const name = nameOf(registry.state, self);
-      // First, for when it cannot, nobody has given way yet.
+      // Stop and back up this host first, so that a local failure leaves all other members untouched.
       const remains = await this.#giveWay(other);
       const hosts = [{ host: name, backup: remains.backup, onlyHere: remains.onlyHere }];
       const notReached: string[] = [];
       const ask = async ({ peer, name: host, failedAt }: (typeof members)[number]): Promise<void> => {
         const answer = await this.#ask(peer, other);
         if (answer !== null) hosts.push({ host, backup: answer.backup, onlyHere: answer.only_here });
-        // One that had failed may be a host of the other incarnation.
+        // Do not report a failed member as unreached: it may belong to the other side of the split.
         else if (failedAt === null) notReached.push(host);
       };
       await Promise.all(members.map(ask));
@@ -86,7 +89,7 @@ export class ClusterYield implements AsyncDisposable {
     }
   }
 
-  /** Both sides must never give way to each other. */
+  /** Verifies that the other side of the split is live, so that both sides never shut down in favor of each other. */
   async #demandAlive({ peer, incarnation }: Split): Promise<void> {
     const { registry, participation } = this.#deps;
     const own = participation.identity;
@@ -103,7 +106,7 @@ export class ClusterYield implements AsyncDisposable {
     if (reply?.cluster_id !== own.clusterId || reply.incarnation !== incarnation) {
       throw refused(`${where} does not answer; make sure that it lives, and try again`);
     }
-    // Version 0.1.0 does not say.
+    // Version 0.1.0 does not send `lives`.
     if (reply.lives === false) throw refused(`${where} has no leader, or gives way itself; look there first`);
   }
 
@@ -114,7 +117,7 @@ export class ClusterYield implements AsyncDisposable {
       const answer: unknown = await transport.request(peer, "control", METHOD, messageOf(other), options);
       if (Value.Check(GaveWay, answer)) return answer;
     } catch (error) {
-      log.warn({ peer, err: error }, "a member could not be told to give way");
+      log.warn({ peer, err: error }, "failed to request that a member yield");
     }
     return null;
   }
@@ -130,7 +133,7 @@ export class ClusterYield implements AsyncDisposable {
     this.#leaving ??= this.#untilOut(reason);
   }
 
-  /** Never rejects. */
+  /** Persists this host's removal, retrying on failure. Never rejects. */
   async #untilOut(reason: string): Promise<void> {
     const { bootstrap, clock, log } = this.#deps;
     const { signal } = this.#stop;
@@ -140,7 +143,7 @@ export class ClusterYield implements AsyncDisposable {
       try {
         await bootstrap.removed(reason);
       } catch (error) {
-        log.error({ err: error }, "this host gave way, but its disk could not be told; it tries again");
+        log.error({ err: error }, "this host yielded but failed to persist its removal; retrying");
       }
     }
   }

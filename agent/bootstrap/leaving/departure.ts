@@ -17,11 +17,10 @@ import { REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";
 import { instancesByName, isIrreplaceable, placeOf } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 
-/** Longest wait for this host to return to `idle` after the cluster has removed it. Milliseconds. */
+/** Timeout for this host to return to `idle` after its removal from the cluster. */
 const IDLE_MS_MAX = 10_000;
-/** Time for the other members to learn that this host leaves before it is removed. Milliseconds. */
+/** Time for this host's leave announcement to reach the other members before it is removed. */
 const GOODBYE_MS = 400;
-/** Longest wait for the commit of a removal. Milliseconds. */
 const COMMIT_MS_MAX = 10_000;
 
 const REASONS = {
@@ -49,9 +48,9 @@ export interface DepartureDeps {
 }
 
 /**
- * All ways out of a cluster: this host leaves, removes another member, is removed itself, learns that the cluster was recovered
- * without it (Fence), or gives way with its whole incarnation (ClusterYield). A member that leaves or is removed loses its vote first, so
- * that no majority ever depends on a host that is gone.
+ * Handles every way of leaving a cluster: leaving voluntarily, removing a member, being removed, missing a recovery
+ * (`Fence`), and resolving a split brain (`ClusterYield`). A member that leaves or is removed loses its vote first, so
+ * quorum never depends on a departed host.
  */
 export class Departure implements DeparturePort, AsyncDisposable {
   readonly #deps: DepartureDeps;
@@ -79,7 +78,7 @@ export class Departure implements DeparturePort, AsyncDisposable {
     const { registry, self } = this.#deps;
     this.#watches.push(
       registry.watch(["members"], (changes) => {
-        // A copy of the registry, or what was caught up with at the start, may hold the removal already.
+        // A snapshot, or the entries replayed at startup, may already contain this host's removal.
         if (changes === null) this.#lookForRemoval();
         else if (changes.some(({ op, id }) => op === "delete" && id === self)) this.#removed(REASONS.removed);
       }),
@@ -117,9 +116,10 @@ export class Departure implements DeparturePort, AsyncDisposable {
       membership.leave();
       await clock.sleep(GOODBYE_MS);
       await this.#removeMember(self, options).catch((error: unknown) => {
-        // Removed all the same: the others hung up before they could answer.
+        // The removal succeeded, but the other members disconnected before responding.
         if (bootstrap.state.name === "idle") return;
-        // Withdraw the announcement, or this member would never get a vote again. If the removal is committed later, this does no harm.
+        // Withdraw the leave announcement, or this member could never be a voter again. Harmless if the removal commits
+        // later.
         membership.stay();
         throw error;
       });
@@ -141,7 +141,7 @@ export class Departure implements DeparturePort, AsyncDisposable {
       throw new AppError("change_refused", { what: `remove ${name}`, reason });
     }
     if (members.size > 1) {
-      // Also for this host itself: every agent must give the same answer, wherever the request is sent.
+      // Check even when the target is this host, so that the response is the same on every agent.
       if ((peer === self || membership.isAlive(peer)) && !force) {
         const reason = "it is alive; let it leave by itself, or force its removal";
         throw new AppError("change_refused", { what: `remove ${name}`, reason });
@@ -160,7 +160,7 @@ export class Departure implements DeparturePort, AsyncDisposable {
     return yielded;
   }
 
-  /** Instances whose disks only this member has would be lost with it. */
+  /** Throws if the member holds the only copy of any instance's disks. */
   #demandNoDisks(peer: MemberId, what: string): void {
     const instances = instancesByName(this.#deps.registry.state);
     const bound = instances.filter((one) => isIrreplaceable(one) && placeOf(one) === peer);
@@ -174,11 +174,11 @@ export class Departure implements DeparturePort, AsyncDisposable {
     throw new AppError("change_refused", { what, reason });
   }
 
-  /** Ends the cluster, of which this host is all that there is. */
+  /** Dissolves a cluster whose only member is this host. */
   async #giveUp(): Promise<void> {
     const { participation, bootstrap, log } = this.#deps;
     const { identity, path } = await endPart(this.#deps);
-    log.warn({ backup: path }, "this host gives its cluster up");
+    log.warn({ backup: path }, "dissolving the cluster; this host is its last member");
     try {
       await bootstrap.removed(`this host gave its cluster up; what it held is in the backup ${path}`);
     } catch (error) {
@@ -206,9 +206,9 @@ export class Departure implements DeparturePort, AsyncDisposable {
   #removed(how: string): void {
     const { bootstrap, log } = this.#deps;
     const reason = this.#leaving ? REASONS.left : how;
-    log.warn({ reason }, "out of the cluster");
+    log.warn({ reason }, "no longer a cluster member");
     bootstrap.removed(reason, { clusterGoesOn: true }).catch((error: unknown) => {
-      log.error({ err: error }, "out of the cluster, but the disk could not be told; restart the agent");
+      log.error({ err: error }, "failed to persist the removal from the cluster; restart the agent");
     });
   }
 

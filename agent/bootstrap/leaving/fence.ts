@@ -12,11 +12,11 @@ import { stanceOf, type LaterIncarnation, type Leadership, type Stance } from "#
 import type { MemberId } from "#shared/lib/ids.ts";
 import { RECOVERY_INDEX_GAP } from "#shared/lib/limits.ts";
 
-/** Until the later incarnation is asked again, while this host has not decided. Milliseconds. */
+/** Interval between queries of the recovered cluster while this host has not decided whether to leave. */
 const LOOK_MS = 1000;
-/** And while its own incarnation stands, or this host can write no backup. Milliseconds. */
+/** Query interval while both sides of the split stay active, or while this host cannot write a backup. */
 const SETTLED_MS = 30_000;
-/** Questions without an answer after which this host decides by what it knows itself. */
+/** Number of consecutive failed queries after which this host decides from local information alone. */
 const UNANSWERED_MAX = 5;
 
 export interface FenceDeps extends GiveWayDeps {
@@ -34,12 +34,12 @@ interface Later {
 }
 
 /**
- * Decides what becomes of this host when its cluster was recovered without it (shared/bootstrap/split.ts). What was left of a lost cluster
- * gives way by itself. A member of an incarnation that lives stands, and names the other one for as long as that is there. So do two
- * recoveries that were made apart.
+ * Decides what this host does when its cluster was recovered without it (see shared/bootstrap/split.ts). A remnant of a
+ * lost cluster leaves automatically. A member of a still-working incarnation stays and reports a split brain for as
+ * long as the other exists, as do two independent recoveries.
  *
- * Only peers that this host's own registry lists as members are believed. Their peer ids are proven, and nobody else can have recovered
- * the cluster.
+ * Only members listed in the local registry are trusted: their peer ids are authenticated, and no other host can have
+ * recovered the cluster.
  */
 export class Fence implements AsyncDisposable {
   readonly #deps: FenceDeps;
@@ -47,9 +47,9 @@ export class Fence implements AsyncDisposable {
   #watch: Disposable | null = null;
   #later: Later | null = null;
   #meeting: Promise<void> | null = null;
-  /** Whether the later incarnation was heard of since it was last named. */
+  /** Whether the newer cluster incarnation has been seen since the split was last reported. */
   #heard = false;
-  /** The recovery of that member's incarnation was no later than this. Monotonic. */
+  /** Latest monotonic time at which the recovery that superseded `own` can have happened. */
   #recovery: { readonly own: ClusterIdentity; readonly byMs: number } | null = null;
 
   constructor(deps: FenceDeps) {
@@ -69,7 +69,7 @@ export class Fence implements AsyncDisposable {
     await this.#meeting;
   }
 
-  /** A peer with a proven id belongs to this incarnation of the cluster. */
+  /** Handles an authenticated peer that belongs to a newer incarnation of the cluster. */
   outlived(peer: MemberId, incarnation: number): void {
     const later = { peer, incarnation };
     const own = this.#ownBefore(later);
@@ -82,23 +82,24 @@ export class Fence implements AsyncDisposable {
     });
   }
 
-  /** Two recoveries that were made apart are of one rank: neither gives way by itself. */
+  /** Reports a split between two independent recoveries. They rank equally, so neither shuts down automatically. */
   #standBeside(peer: MemberId, incarnation: number): void {
     const { participation, split } = this.#deps;
     const made = participation.identity?.recoveries?.at(-1);
     split.met({ incarnation, peer, partedAt: made === undefined ? null : made.index + RECOVERY_INDEX_GAP });
   }
 
-  /** The cluster that this host is a member of, if that peer can have recovered it; else null. */
+  /** Returns this host's cluster identity if the peer could have recovered that cluster, otherwise null. */
   #ownBefore({ peer, incarnation }: Later): ClusterIdentity | null {
     const { registry, participation, bootstrap } = this.#deps;
     const own = participation.identity;
-    // Not during a recovery on this host, which replaces the membership itself. If it fails, the peer reports again.
+    // Ignore the peer during a local recovery, which replaces the membership. If that fails, the peer is reported
+    // again.
     if (bootstrap.state.name !== "completed" || own === null || incarnation <= own.incarnation) return null;
     return registry.state.members.has(peer) ? own : null;
   }
 
-  /** How long ago this host's cluster was recovered without it, at least, now that so much is known. Milliseconds. */
+  /** Updates and returns the lower bound on the time since the cluster was recovered without this host. */
   #recoveredMsAgo(own: ClusterIdentity, knownMsAgo: number): number {
     const nowMs = this.#deps.clock.monotonicMs();
     const before = this.#recovery?.own === own ? this.#recovery.byMs : nowMs;
@@ -107,7 +108,7 @@ export class Fence implements AsyncDisposable {
     return nowMs - byMs;
   }
 
-  /** Until there is nothing more to decide. Never rejects. */
+  /** Polls the newer cluster incarnation until this host has left or the conflict is gone. Never rejects. */
   async #meet(first: Later): Promise<void> {
     const { clock, log } = this.#deps;
     const { signal } = this.#stop;
@@ -122,14 +123,14 @@ export class Fence implements AsyncDisposable {
         const decides = reply !== null || unanswered >= UNANSWERED_MAX;
         waitMs = decides ? await this.#decide(later, reply, leaders) : LOOK_MS;
       } catch (error) {
-        log.error({ err: error }, "the cluster was recovered without this host, which cannot give way yet");
+        log.error({ err: error }, "the cluster was recovered without this host, which cannot yield yet");
         waitMs = SETTLED_MS;
       }
       if (waitMs !== null) await clock.sleep(waitMs, signal).catch(() => undefined);
     }
   }
 
-  /** Null without an answer from a later incarnation. */
+  /** Queries the peer. Returns null unless it responds as a member of a newer cluster incarnation. */
   async #ask(later: Later, { ledMsAgo }: Leadership): Promise<MembershipReply | null> {
     const own = this.#ownBefore(later);
     if (own === null) return null;
@@ -142,7 +143,7 @@ export class Fence implements AsyncDisposable {
     return reply?.cluster_id === clusterId && reply.incarnation > incarnation ? reply : null;
   }
 
-  /** Milliseconds until the next look; null when there is nothing more to decide. */
+  /** Decides whether to wait, stay or leave. Returns the milliseconds until the next poll, or null when done. */
   async #decide(later: Later, reply: MembershipReply | null, leaders: LeaderWatch): Promise<number | null> {
     const { split, bootstrap } = this.#deps;
     const own = this.#ownBefore(later);

@@ -6,15 +6,15 @@ import type { Split } from "#shared/bootstrap/split.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { changesSince, type RecentChanges } from "#shared/registry/queries/changes.ts";
 
-/** This host's membership in its cluster, which can be stopped. */
+/** Stops and resumes this host's participation in its cluster. */
 export interface Participation {
-  /** Null outside of a cluster. */
+  /** The cluster identity, or null if this host is not in a cluster. */
   readonly identity: ClusterIdentity | null;
-  /** What this host holds of it, read from its disk. */
+  /** Reads this host's copy of the registry from disk. */
   copy(): Promise<HeldCopy | null>;
   /** Stops consensus at once. The data on the disk stays. */
   stop(): Promise<void>;
-  /** Goes on with what the disk holds. */
+  /** Restarts consensus from the data on disk. */
   resume(cluster: ClusterIdentity): Promise<void>;
 }
 
@@ -27,29 +27,29 @@ export interface GiveWayDeps extends EndPartDeps {
   readonly log: Log;
 }
 
-/** What is left of a host's part in an incarnation that gave way. */
+/** Result of a host leaving its side of a split cluster. */
 export interface Remains {
-  /** Path of the backup of all that the host held. */
+  /** Path of the backup of the host's registry. */
   readonly backup: string;
-  /** What it had that the other incarnation has not; null when that is not known. */
+  /** Changes on this host that the other side of the split lacks, or null if unknown. */
   readonly onlyHere: RecentChanges | null;
-  /** Why the host is out of its cluster, how it comes back, and what is in the backup. */
+  /** Message for operators: why the host left, how to rejoin, and what the backup contains. */
   readonly reason: string;
 }
 
 /**
- * Ends this host's part in its incarnation, in favour of another one, with a backup of all that it holds. The disk still has it: the caller
- * makes the host `idle`. Rejects when no backup can be written; the host goes on then as before.
+ * Stops participating in favor of another cluster incarnation and backs up the registry. The data stays on disk until
+ * the caller makes the host `idle`. If the backup fails, resumes participation and rejects.
  */
 export async function giveWay(deps: GiveWayDeps, other: Split): Promise<Remains> {
   const { identity, held, path } = await endPart(deps);
   const onlyHere = other.partedAt === null ? null : changesSince(held.state, other.partedAt);
   const fields = { own: identity.incarnation, incarnation: other.incarnation, backup: path, onlyHere };
-  deps.log.warn(fields, "this host gives way to another incarnation of its cluster");
+  deps.log.warn(fields, "this host is yielding to another incarnation of its cluster");
   return { backup: path, onlyHere, reason: reasonFor(identity, other, { path, onlyHere }) };
 }
 
-/** Stops taking part in the cluster, and backs up all that this host holds of it. Rejects like giveWay. */
+/** Stops participating in the cluster and backs up the registry. If the backup fails, resumes and rejects. */
 export async function endPart({ participation, backups }: EndPartDeps): Promise<{
   readonly identity: ClusterIdentity;
   readonly held: HeldCopy;

@@ -10,36 +10,36 @@ import type { Split } from "#shared/bootstrap/split.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 
 const TOPIC = "split";
-/** Members told at once; the next ones are told the next time. */
+/** Maximum members notified per split-brain report; the next report continues with the others. */
 const TOLD_MAX = 16;
-/** Without news for this long the other incarnation counts as gone. Those who meet it tell of it every half minute. Milliseconds. */
+/** A split brain is considered over after this long without a report. Members that detect it report every 30 s. */
 const FORGET_MS = 120_000;
 
 interface Deps {
   readonly transport: Pick<Transport, "send" | "onMessage" | "connected">;
   readonly registry: Pick<Registry, "state">;
-  /** The cluster of this host; null outside of one. */
+  /** Returns this host's cluster identity, or null if it is not in a cluster. */
   readonly identity: () => ClusterIdentity | null;
   readonly clock: Clock;
   readonly log: Log;
 }
 
 /**
- * The other incarnation of this cluster, while one is known to live. A member that meets it tells the others of its own incarnation,
- * because not every one of them can: hosts that joined after the two parted are strangers to it.
+ * Tracks another live incarnation of this cluster (a split brain). A member that detects it notifies its own side,
+ * because hosts that joined after the split are unknown to the other side and cannot detect it.
  */
 export class KnownSplit {
   readonly #deps: Deps;
   #known: { readonly split: Split; readonly own: ClusterIdentity; readonly heardMs: number } | null = null;
   #turn = 0;
-  /** Set while this host lets its own incarnation give way: nobody may give way to it meanwhile. */
+  /** True while this host is shutting down its side of a split; the other side must not do the same meanwhile. */
   givesWay = false;
 
   constructor(deps: Deps) {
     this.#deps = deps;
   }
 
-  /** Listens to the other members from now on. Call it once. */
+  /** Subscribes to split-brain reports from other members. Call once. */
   start(): void {
     this.#deps.transport.onMessage(TOPIC, (_from, body) => {
       if (!Value.Check(SplitMessage, body)) return;
@@ -47,7 +47,7 @@ export class KnownSplit {
     });
   }
 
-  /** Null when none is known, or when the member that spoke for it has been replaced or removed here. */
+  /** The current split brain. Null if none is known, or if the other side's member was replaced or removed here. */
   get current(): Split | null {
     const { clock, registry, identity } = this.#deps;
     const known = this.#known;
@@ -59,7 +59,7 @@ export class KnownSplit {
     return valid ? known.split : null;
   }
 
-  /** This host has met the other incarnation itself. */
+  /** Records a split brain that this host detected directly, and notifies other members. */
   met(split: Split): void {
     this.#note(split);
     if (this.current === null) return;
@@ -82,7 +82,7 @@ export class KnownSplit {
     if (before?.incarnation === incarnation) return;
     log.error(
       { own: own.incarnation, incarnation, peer, host: nameOf(registry.state, peer) },
-      "the cluster is split, it lives a second time; run `muster cluster yield` on the side that is to give way",
+      "the cluster is split into two live incarnations; run `muster cluster yield` on the side to discard",
     );
   }
 }

@@ -10,12 +10,12 @@ interface Deps {
   readonly clock: Clock;
 }
 
-/** What this host knows of the leaders of its incarnation, from a meeting with a later one on. */
+/** Tracks when this host's cluster last had a leader, starting when a newer incarnation is detected. */
 export class LeaderWatch {
   readonly #deps: Deps;
-  /** Monotonic. */
+  /** Monotonic time since which there has been no leader. */
   #leaderlessSinceMs: number | null = null;
-  /** When the newest entry of the own log was made, once it was read. */
+  /** Timestamp of the newest local log entry; null until the log has been read. */
   #newestEntryAt: EpochMs | null = null;
 
   constructor(deps: Deps) {
@@ -37,7 +37,9 @@ export class LeaderWatch {
     };
   }
 
-  /** After a restart only the log tells whether the incarnation went on after the recovery. Reads it once. */
+  /**
+   * Like `check`, but also reads the log once: after a restart it is the only evidence of a leader since the recovery.
+   */
   async lookAtLog(): Promise<Leadership> {
     this.#newestEntryAt ??= (await this.#deps.participation.copy())?.state.at ?? null;
     return this.look();

@@ -9,15 +9,18 @@ import { isRemoved, outlivedBy, type MembershipAnswer } from "#shared/bootstrap/
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
-/** How often it is looked whether contact is lost, and the first pause between two rounds of questions. Milliseconds. */
+/** Interval between checks for lost cluster contact, and the initial delay between membership queries. */
 const LOOK_EVERY_MS = 3000;
-/** Pauses double up to this: all agents of a cluster without a leader ask, and must leave it the strength to elect one. Milliseconds. */
+/**
+ * Maximum backoff between queries. Every agent of a leaderless cluster queries, and the load must not hinder an
+ * election.
+ */
 const PAUSE_MS_MAX = 12_000;
-/** Age of this host's registry from which on the cluster counts as lost. Milliseconds. */
+/** Staleness of the local registry beyond which contact with the cluster counts as lost. */
 const STALE_MS = 5000;
-/** Members asked in one round. The next round continues with others. */
+/** Members queried per iteration. The next iteration continues with others. */
 const SOUNDED_MAX = 4;
-/** Members whose answers count once one of them says that this host is out. */
+/** Members queried for confirmation once one of them reports that this host was removed. */
 const ASKED_MAX = 16;
 
 interface Deps {
@@ -27,21 +30,21 @@ interface Deps {
   readonly identity: Pick<IdentityStore, "cluster">;
   readonly clock: Clock;
   readonly log: Log;
-  /** Whether this host is a member, as far as it knows. */
+  /** Whether this host is a member according to its local state. */
   readonly isMember: () => boolean;
-  /** Called when enough members say that this host was removed. */
+  /** Called when enough members report that this host was removed. */
   readonly onRemoved: () => Promise<void>;
-  /** Called when a member says that the cluster was recovered without this host. */
+  /** Called when a member reports that the cluster was recovered without this host. */
   readonly onOutlived: (peer: MemberId, incarnation: number) => void;
 }
 
 /**
- * Finds out whether this host is still a member. A host that was away while it was removed, or while the cluster was recovered, is a
- * stranger to the others, and nobody sends it the log entry that says so. When it has had no contact with its cluster for a while, it
- * asks the members over the protocol for strangers. Which answers suffice is decided in shared/bootstrap/removal.ts.
+ * Detects that this host was removed, or the cluster recovered, while it was offline. Such a host never receives the
+ * relevant log entry, so after losing contact for a while it queries members over the join channel.
+ * shared/bootstrap/removal.ts decides which responses suffice.
  *
- * Asked are those that are there and let no link come up. Links are among members of one incarnation only, so one that has a link to this host
- * still counts it in.
+ * It probes members that are reachable but refuse a mesh link. Links exist only within one incarnation, so a linked
+ * peer still regards this host as a member.
  */
 export class MembershipCheck implements AsyncDisposable {
   readonly #deps: Deps;
@@ -52,7 +55,7 @@ export class MembershipCheck implements AsyncDisposable {
   /** When contact with the cluster was lost. Monotonic. */
   #lostSinceMs: number | null = null;
   #pauseMs = LOOK_EVERY_MS;
-  /** When the next round may begin. Monotonic. */
+  /** Earliest monotonic time for the next membership queries. */
   #nextMs = 0;
 
   constructor(deps: Deps) {
@@ -75,7 +78,8 @@ export class MembershipCheck implements AsyncDisposable {
       this.#pauseMs = Math.min(2 * this.#pauseMs, PAUSE_MS_MAX);
       this.#round = this.#ask()
         .catch((error: unknown) => {
-          if (!this.#stop.signal.aborted) this.#deps.log.warn({ err: error }, "could not ask for membership");
+          if (!this.#stop.signal.aborted)
+            this.#deps.log.warn({ err: error }, "failed to query this host's membership");
         })
         .finally(() => {
           this.#round = null;
@@ -128,17 +132,17 @@ export class MembershipCheck implements AsyncDisposable {
       return;
     }
     if (!isRemoved(own, heard)) return;
-    log.warn({ cluster: clusterId, witnesses: heard.length }, "the members say that this host was removed");
+    log.warn({ cluster: clusterId, witnesses: heard.length }, "members report that this host was removed");
     await onRemoved();
   }
 
-  /** All of them, beginning with those who were not asked in the last round. */
+  /** Rotates the member list to start with those not queried last time. */
   #inTurn(others: readonly Member[]): readonly Member[] {
     const from = this.#turn % others.length;
     return [...others.slice(from), ...others.slice(0, from)];
   }
 
-  /** The first few that let no link come up. */
+  /** Returns the first few members that refuse a mesh link. */
   #sound(inTurn: readonly Member[]): readonly Member[] {
     const refusing = new Set(this.#deps.transport.refusing());
     const sounded = inTurn.filter(({ peer }) => refusing.has(peer)).slice(0, SOUNDED_MAX);
@@ -147,7 +151,7 @@ export class MembershipCheck implements AsyncDisposable {
     return sounded;
   }
 
-  /** Null without a valid answer. */
+  /** Queries one member. Returns null without a valid response. */
   async #askOne(
     { peer, mesh_addrs: meshAddrs }: Member,
     question: MembershipQuestion,

@@ -14,8 +14,9 @@ export interface MembershipServerDeps extends ServedClusterDeps {
 }
 
 /**
- * Tells hosts whether they still belong to this cluster. One that lives in an earlier incarnation hears how this one parted from it, and
- * says by its question whether that one lives as well: then this side knows of the split, too.
+ * Responds to hosts that query whether they are still members. A host of an earlier incarnation also gets the point
+ * where the logs diverged, and its query shows whether that incarnation is still live, so this side detects the split
+ * brain too.
  */
 export class MembershipServer {
   readonly #deps: MembershipServerDeps;
@@ -24,7 +25,7 @@ export class MembershipServer {
     this.#deps = deps;
   }
 
-  /** Rejects as servedCluster does. */
+  /** Responds to a membership query. Rejects like `servedCluster`. */
   async answer(channel: StrangerChannel, question: MembershipQuestion): Promise<void> {
     const { registry, split } = this.#deps;
     const asker = channel.remote;
@@ -50,7 +51,7 @@ export class MembershipServer {
     const parting = partingFrom(incarnation, recoveries);
     const recoveredAt = parting?.at ?? registry.state.cluster?.recoveredAt ?? null;
     const recoveredMsAgo = recoveredAt === null ? null : Math.max(0, clock.now() - recoveredAt);
-    // What a later recovery started from says nothing about the log of this one.
+    // The index is meaningful only if the recovery started from the client's own incarnation.
     const index = parting?.incarnation === incarnation ? parting.index : null;
     if (recoveredMsAgo !== null && hasOutlived(ledMsAgo ?? null, recoveredMsAgo)) {
       split.met({ incarnation, peer: asker, partedAt: index === null ? null : index + RECOVERY_INDEX_GAP });

@@ -7,12 +7,12 @@ import { spaceUnder } from "#agent/files/space.ts";
 import type { CheckFolder } from "#agent/bootstrap/attempt/deps.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
-/** Least free space; the log alone needs that much. */
+/** Minimum free disk space; the registry log alone needs this much. */
 const FREE_BYTES_MIN = 16 * 1024 * 1024;
 /** Access for the agent and its group only. */
 const FOLDER_MODE = 0o750;
 
-/** Creates the folder if it may, writes, syncs and removes a file in it, and checks the free space. */
+/** Creates the directory if allowed, writes, syncs and deletes a test file in it, and checks the free space. */
 export const probeFolder: CheckFolder = (path, { mayMake }) =>
   withPathError(path, async () => {
     if (mayMake) await makeFolder(path, FOLDER_MODE);
@@ -28,7 +28,7 @@ export const probeFolder: CheckFolder = (path, { mayMake }) =>
     return checkSpace(path);
   });
 
-/** For rehearsals: checks permissions and free space where the folder is or would be created. Writes nothing. */
+/** Checks permissions and free space where the directory is or would be, without writing. Used for dry runs. */
 export const inspectFolder: CheckFolder = (path, { mayMake }) =>
   withPathError(path, async () => {
     if (!mayMake) await demandFolder(path);
@@ -37,12 +37,15 @@ export const inspectFolder: CheckFolder = (path, { mayMake }) =>
     return checkSpace(folder);
   });
 
-/** A folder that is missing may lie on a disk that is not mounted: made, it would fill the one below. */
+/**
+ * Throws unless the directory exists. It may be on an unmounted disk, and creating it would fill the parent file
+ * system.
+ */
 async function demandFolder(path: string): Promise<void> {
   if (!(await stat(path)).isDirectory()) throw new PathProblem("ENOTDIR", `${path} is no folder`);
 }
 
-/** The folder itself, or its nearest existing ancestor. */
+/** Returns the directory itself or its nearest existing ancestor. */
 async function nearestFolder(path: string): Promise<string> {
   try {
     const found = await stat(path);
@@ -96,7 +99,7 @@ function errnoOf(error: unknown): string | null {
 
 function causeOf(error: unknown): string {
   if (!(error instanceof Error)) return String(error);
-  // `EACCES: permission denied, mkdir '/x/y'`: the message names the path already, and the system call tells an operator nothing.
+  // Strip the system call and path from `EACCES: permission denied, mkdir '/x/y'`; the message already has the path.
   return error.message.replace(/, \w+ '.*$/s, "");
 }
 
@@ -104,7 +107,7 @@ const OTHER_USER = "give it to the user that the agent runs as, or choose anothe
 const MAKE_ROOM = "make room there, or choose another path";
 const IN_THE_WAY = "a file is in the way: choose another path";
 
-/** What an operator can do, by error code. */
+/** Advice for the operator, by errno. */
 const ADVICE: Readonly<Record<string, string>> = {
   ENOENT: "mount its disk or make the folder, or choose another path",
   EACCES: OTHER_USER,

@@ -26,7 +26,7 @@ export function checkRequest(
       throw new AppError("config_error", { field: "cluster.nodes", rule });
     }
   }
-  // These throw when the request contradicts the host.
+  // Called only for validation: both throw if the request does not match this host.
   memberRecordOf(deps, request);
   storagePathsOf(deps, request);
 }

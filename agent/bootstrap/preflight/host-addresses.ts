@@ -17,7 +17,7 @@ export function addressOfMultiaddr(multiaddr: string): string | null {
   return canonicalAddress(value);
 }
 
-/** Candidates among the addresses that the inventory has found on this host. */
+/** Converts the host inventory's addresses to candidates for the member address. */
 export function hostCandidates(addresses: readonly HostAddress[]): readonly Candidate[] {
   return addresses.flatMap((one) => {
     const candidate = candidateOf(one.address);
@@ -25,7 +25,7 @@ export function hostCandidates(addresses: readonly HostAddress[]): readonly Cand
   });
 }
 
-/** Candidates among the addresses on which the mesh listens. */
+/** Converts the mesh listen addresses to candidates for the member address. */
 export function meshCandidates(multiaddrs: readonly string[]): readonly Candidate[] {
   return multiaddrs.flatMap((multiaddr) => {
     const address = addressOfMultiaddr(multiaddr);

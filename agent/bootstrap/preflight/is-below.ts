@@ -1,6 +1,6 @@
 import { relative, sep } from "node:path";
 
-/** Whether a path lies in this folder, by its text. */
+/** Returns whether the path is inside the directory, by lexical comparison only. */
 export function isBelow(folder: string, path: string): boolean {
   const way = relative(folder, path);
   return way !== "" && way.split(sep)[0] !== "..";

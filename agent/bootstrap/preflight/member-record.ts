@@ -11,7 +11,7 @@ export type MemberRecordDeps = Pick<
   "inventory" | "transport" | "host" | "apiUrls" | "socketDirectory"
 >;
 
-/** This host as the cluster will record it, without the size of its flash. Throws config_error when an address cannot be used. */
+/** Builds this host's member record, except `flash_bytes`. Throws `config_error` if an address is unusable. */
 export function memberRecordOf(
   deps: MemberRecordDeps,
   { identity, limits, bigstore }: BootstrapRequest,
@@ -40,7 +40,7 @@ export function memberRecordOf(
     ...defined({
       second_rack_id: identity.secondRackId,
       accept_servers: identity.acceptServers,
-      // When absent, the cluster's setting applies.
+      // If `use_internal_ipv6` is absent, the cluster's setting applies.
       use_internal_ipv6: identity.useInternalIpv6,
       max_listeners: limits.maxListeners,
       max_redis_servers: limits.maxRedisServers,
@@ -51,7 +51,6 @@ export function memberRecordOf(
   };
 }
 
-/** Drops the fields that are undefined. */
 function defined<T extends object>(fields: T): { [K in keyof T]?: Exclude<T[K], undefined> } {
   const entries = Object.entries(fields).filter(([, value]) => value !== undefined);
   return Object.fromEntries(entries) as { [K in keyof T]?: Exclude<T[K], undefined> };

@@ -5,16 +5,16 @@ import type { StoragePaths } from "#agent/ports/inventory.ts";
 import type { BootstrapRequest } from "#shared/bootstrap/config.ts";
 import type { NewMember } from "#shared/registry/records/member.ts";
 
-/** This host as a member of the cluster, after every check has passed. */
+/** Result of the preflight checks: this host's member record and storage paths. */
 export interface Preflight {
   readonly member: NewMember;
-  /** Empty when the request chose no storage folders: then the configured ones apply, and follow changes of the configuration. */
+  /** Storage paths from the request. If empty, the configured paths apply and follow configuration changes. */
   readonly chosen: { readonly paths?: StoragePaths };
 }
 
 /**
- * Checks whether this host can do what is asked. Rejects with config_error (the field and what would be right) or path_error.
- * Creates storage folders (in the agent's own data folder) and nothing else; in a rehearsal not even these.
+ * Checks that this host can carry out the bootstrap request. Rejects with `config_error` or `path_error`. Its only side
+ * effect, skipped in a dry run, is creating storage directories under the agent's data directory.
  */
 export async function preflight(
   deps: BootstrapDeps,
@@ -25,7 +25,7 @@ export async function preflight(
   const paths = storagePathsOf(deps, request);
   const flashBytes = await checkStoragePaths(deps, request, paths, signal);
   if (deps.inventory.current().live.clock.synchronized === false) {
-    deps.log.warn({}, "the clock of this host is not synchronised; run chrony or another NTP client");
+    deps.log.warn({}, "this host's clock is not synchronised; run chrony or another NTP client");
   }
   return {
     member: flashBytes === null ? member : { ...member, flash_bytes: flashBytes },

@@ -8,12 +8,11 @@ import type { StoragePaths } from "#agent/ports/inventory.ts";
 import type { BootstrapRequest } from "#shared/bootstrap/config.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
-/** Longest check of one storage folder. Milliseconds. */
 const CHECK_MS_MAX = 5000;
 
 const KINDS = ["persistent", "ephemeral", "bigstore"] as const;
 
-/** The storage folders of the request, completed by the configured ones. Throws config_error when two of them are the same. */
+/** Returns the request's storage paths, defaulting to the configured ones. Throws `config_error` if two are equal. */
 export function storagePathsOf(
   deps: Pick<BootstrapDeps, "inventory">,
   request: BootstrapRequest,
@@ -39,14 +38,14 @@ export function storagePathsOf(
   return paths;
 }
 
-/** Public scripts enable the bigstore without naming a folder. Redis Enterprise then uses one beside the persistent folder. */
+/** Public scripts enable bigstore without a path. Redis Enterprise then uses a sibling of the persistent directory. */
 function defaultBigstore({ bigstore }: BootstrapRequest, persistent: string): string | null {
   return bigstore.enabled === true ? join(dirname(persistent), "flash") : null;
 }
 
 /**
- * Tests every storage folder. Resolves with the size of the file system under the bigstore in bytes, null when there is no bigstore or
- * its size is unknown. Rejects with path_error.
+ * Checks every storage directory. Resolves with the size in bytes of the bigstore's file system, or null if there is no
+ * bigstore or the size is unknown. Rejects with `path_error`.
  */
 export async function checkStoragePaths(
   deps: Pick<BootstrapDeps, "checkFolder" | "clock" | "dataDir" | "inventory">,
@@ -59,7 +58,7 @@ export async function checkStoragePaths(
   for (const kind of KINDS) {
     const path = paths[kind];
     if (path === null) continue;
-    // What nobody has named is no disk that somebody forgot to mount.
+    // A path that was neither configured nor requested cannot be a forgotten mount, so it may be created.
     const mayMake = deps.dataDir === undefined || named[kind] === null || isBelow(deps.dataDir, path);
     const { totalBytes } = await within((deps.checkFolder ?? probeFolder)(path, { mayMake }), {
       clock: deps.clock,

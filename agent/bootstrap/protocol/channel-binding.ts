@@ -4,11 +4,11 @@ import type { ScramBinding } from "#agent/ports/credentials.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { canonicalJson } from "#shared/lib/order.ts";
 
-// What a proof covers beside the SCRAM exchange itself: the peer ids that the channel has proven, and every word of hello and
-// challenge. A proof that a man in the middle relays names his peer id and is valid nowhere. The label in front keeps a proof made for
-// a join from being used to get a copy, and the other way round.
+// Channel binding: besides the SCRAM exchange, a proof covers the authenticated peer ids and the full hello and
+// challenge, so a proof relayed by a man in the middle is invalid. The leading label prevents reusing a join proof for
+// a registry download, or vice versa.
 
-/** What joiner and sponsor sign. */
+/** Returns the data that both sides sign in a join. */
 export function joinBinding(
   joiner: MemberId,
   sponsor: MemberId,
@@ -18,7 +18,7 @@ export function joinBinding(
   return binding("muster join", joiner, sponsor, hello, challenge);
 }
 
-/** What asker and holder of a copy sign. */
+/** Returns the data that both sides sign in a registry download. */
 export function copyBinding(
   asker: MemberId,
   holder: MemberId,

@@ -4,50 +4,50 @@ import { Base64, ClusterId, Incarnation, KEY_PARAMETERS, Lineage, Version } from
 import { SNAPSHOT_BYTES_MAX } from "#shared/lib/limits.ts";
 import { USER_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
 
-// A host that recovers a cluster asks agents for their copy of the registry. The conversation between asker and holder has three parts,
-// and the asker may hang up after each: question and reply; hello, challenge, proof and head; then any number of pulls, each answered
-// by a piece. Everybody gets the reply. Head and pieces are for those who prove an administrator's password. The holder may refuse in
-// place of any answer.
+// Protocol by which a recovering host downloads another agent's registry. It has three phases, and the client may
+// disconnect after each: query and reply; hello, challenge, proof and head; then any number of pulls, each returning a
+// chunk. The reply is public; head and chunks require an administrator's password. The server may send a refusal
+// instead of any response.
 
-/** Incremented when a message changes. */
+/** Protocol version; increment it when a message format changes. */
 export const COPY_PROTOCOL_VERSION = 1;
 
 /**
- * Size of a piece before it is encoded. In base64, with the rest of the message, it is below JOIN_FRAME_BYTES_MAX. A multiple of 3, so
- * that only the last piece needs padding.
+ * Chunk size before base64 encoding, chosen so that the message fits `JOIN_FRAME_BYTES_MAX`. A multiple of 3, so only
+ * the last chunk needs padding.
  */
 export const COPY_PIECE_BYTES = 45 * 1024;
-/** A state that barely compresses is a little larger when packed. */
+/** Includes headroom because compression slightly enlarges incompressible data. */
 const PACKED_BYTES_MAX = SNAPSHOT_BYTES_MAX + 1024 * 1024;
 
 const Count = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 
-/** Asker: which cluster do you belong to, and does it have a leader? */
+/** Client query for the server's cluster and whether it has a leader. */
 export const CopyQuestion = Type.Object({ v: Version, ask: Type.Literal("copy") });
 export type CopyQuestion = Static<typeof CopyQuestion>;
 
-/** Holder: what everybody may know. */
+/** Server reply with the cluster status that requires no authentication. */
 export const CopyReply = Type.Object({
   cluster_id: ClusterId,
   incarnation: Incarnation,
   lineage: Type.Optional(Lineage),
-  /** Whether the holder knows a leader now. */
+  /** Whether the responding agent currently has a leader. */
   leader: Type.Boolean(),
-  /** Whether the holder itself is recovering the cluster at this moment. */
+  /** Whether the responding agent is itself running a recovery. */
   recovering: Type.Boolean(),
-  /** How long ago the holder last knew that it had every committed entry; null when it never did. Milliseconds. */
+  /** Time since the responding agent last confirmed that it had every committed entry; null if it never has. */
   age_ms: Type.Union([Type.Number({ minimum: 0 }), Type.Null()]),
 });
 export type CopyReply = Static<typeof CopyReply>;
 
-/** Asker: the user whose password it will prove. */
+/** Client message naming the user to authenticate as. */
 export const CopyHello = Type.Object({
   username: Type.String({ minLength: 1, maxLength: USER_NAME_CHARS_MAX }),
   client_nonce: Base64(64),
 });
 export type CopyHello = Static<typeof CopyHello>;
 
-/** Holder: its nonce, and what the key is derived with. */
+/** Server challenge: a nonce and the key derivation parameters. */
 export const CopyChallenge = Type.Object({
   nonce: Base64(64),
   ...KEY_PARAMETERS,
@@ -56,10 +56,9 @@ export const CopyChallenge = Type.Object({
 });
 export type CopyChallenge = Static<typeof CopyChallenge>;
 
-/** Asker: the proof. */
 export const CopyProof = Type.Object({ proof: Base64(64) });
 
-/** Holder: describes its copy. The signature proves that the holder knows the user's verifier. */
+/** Server's description of its registry copy. The signature proves that it holds the user's password verifier. */
 export const CopyHead = Type.Object({
   server_signature: Base64(64),
   cluster_name: Type.String({ maxLength: 64 }),
@@ -70,12 +69,12 @@ export const CopyHead = Type.Object({
 });
 export type CopyHead = Static<typeof CopyHead>;
 
-/** Asker: send the packed copy from this byte on. */
+/** Client request for the compressed registry from this byte offset. */
 export const CopyPull = Type.Object({ offset: Type.Integer({ minimum: 0, maximum: PACKED_BYTES_MAX }) });
 
-/** Holder: the next COPY_PIECE_BYTES of the packed copy, or what is left of it. */
+/** Server response with up to `COPY_CHUNK_BYTES` of the compressed registry. */
 export const CopyPiece = Type.Object({
-  /** Size and SHA-256 (hex) of the unpacked state, and the size of the packed copy. */
+  /** Size and SHA-256 (hex) of the uncompressed state, and its compressed size. */
   bytes: Type.Integer({ minimum: 1, maximum: SNAPSHOT_BYTES_MAX }),
   sha256: Type.String({ minLength: 64, maxLength: 64 }),
   packed_bytes: Type.Integer({ minimum: 1, maximum: PACKED_BYTES_MAX }),

@@ -19,7 +19,7 @@ export const ZSTD: CopyPacking = {
   unpack: (packed, bytes) => decompress(packed, { maxOutputLength: bytes }),
 };
 
-/** A copy ready for transfer. */
+/** A compressed registry copy, ready for transfer. */
 export interface PackedCopy {
   /** Size and SHA-256 (hex) of the unpacked state. */
   readonly bytes: number;
@@ -41,14 +41,14 @@ export async function packCopy(
   return { bytes: text.length, sha256: sha256(text), packed: await packing.pack(text) };
 }
 
-/** The piece that begins at this byte of the packed copy; null beyond its end. */
+/** Returns the chunk at this byte offset of the compressed registry, or null past the end. */
 export function pieceAt({ bytes, sha256: hash, packed }: PackedCopy, offset: number): CopyPiece | null {
   if (offset >= packed.length) return null;
   const data = Buffer.from(packed.subarray(offset, offset + COPY_PIECE_BYTES)).toString("base64");
   return { bytes, sha256: hash, packed_bytes: packed.length, data };
 }
 
-/** Rejects with an Error that says what is wrong with the copy. */
+/** Decompresses, verifies and parses a registry copy. Rejects with an Error describing any damage. */
 export async function unpackCopy(
   { bytes, sha256: hash, packed }: PackedCopy,
   packing: CopyPacking,

@@ -4,7 +4,7 @@ import { HOST_ADDRESSES_MAX } from "#shared/lib/limits.ts";
 
 // Schemas of the fields that several messages have.
 
-/** Binary data of at most so many bytes. */
+/** Returns a schema for base64 data that decodes to at most `bytes` bytes. */
 export const Base64 = (bytes: number) =>
   Type.String({ minLength: 1, maxLength: Math.ceil(bytes / 3) * 4, pattern: "^[A-Za-z0-9+/]+={0,2}$" });
 
@@ -12,7 +12,7 @@ export const Base64 = (bytes: number) =>
 export const Version = Type.Integer({ minimum: 1 });
 export const ClusterId = Type.String({ minLength: 1, maxLength: 128 });
 export const Incarnation = Type.Integer({ minimum: 1 });
-/** See ClusterIdentity.lineage. */
+/** Identifies the recovery that created a cluster incarnation; see `ClusterIdentity.lineage`. */
 export const Lineage = Type.String({ minLength: 1, maxLength: 128 });
 export const Uid = Type.Integer({ minimum: 1 });
 /** An index of the registry's log. */

@@ -16,10 +16,11 @@ import { MEMBERS_MAX } from "#shared/lib/limits.ts";
 import { USER_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
 import { NewMember } from "#shared/registry/records/member.ts";
 
-// A join is a conversation between the joiner and its sponsor, a member: hello, challenge, proof, acceptance, verdict. The sponsor may
-// refuse in place of any answer. No message holds a secret: passwords, tokens and keys are proven, never sent.
+// Join protocol between a joining host and its sponsor (the admitting member): hello, challenge, proof, acceptance,
+// result. The sponsor may send a refusal instead of any response. Passwords, tokens and keys are never sent, only
+// proofs of possession.
 
-/** Incremented when a message changes. A sponsor refuses every other version. */
+/** Join protocol version; increment it when a message format changes. Servers refuse all other versions. */
 export const JOIN_PROTOCOL_VERSION = 2;
 
 /** Longest certificate chain in PEM, in characters: it shares one frame with the rest of the hello. */
@@ -28,7 +29,6 @@ export const CHAIN_CHARS_MAX = 32 * 1024;
 /** Milliseconds since the epoch, by the sender's clock when it sent the message. */
 const WallClockMs = Type.Integer({ minimum: 0 });
 
-/** By what the joiner proves that it may join. */
 export const JoinMeans = Type.Union([
   Type.Object({
     by: Type.Literal("password"),
@@ -42,14 +42,14 @@ export const JoinMeans = Type.Union([
 ]);
 export type JoinMeans = Static<typeof JoinMeans>;
 
-/** Joiner: who it is, by what it proves that it may join, and what it expects of the cluster. */
+/** The joiner's first message: its identity, authentication method and requirements for the cluster. */
 export const JoinHello = Type.Object({
   v: Type.Literal(JOIN_PROTOCOL_VERSION),
   means: JoinMeans,
   client_nonce: Base64(64),
   clock_ms: WallClockMs,
   member: NewMember,
-  /** The sponsor makes every check of a join and commits nothing. */
+  /** Dry run: the admitting member runs all join checks but commits nothing. */
   rehearse: Type.Optional(Type.Literal(true)),
   /** The uid that this host had before, or that of the failed member it replaces. */
   want_uid: Type.Optional(Uid),
@@ -61,10 +61,10 @@ export const JoinHello = Type.Object({
 });
 export type JoinHello = Static<typeof JoinHello>;
 
-/** Matches the hello of any version, so that a sponsor can refuse an unsupported one with a reason. */
+/** Matches a hello of any protocol version, so that an unsupported version can be refused with a reason. */
 export const AnyVersion = Type.Object({ v: Version, ask: Type.Optional(Type.Never()) });
 
-/** Sponsor: the cluster it speaks for, and its nonce. */
+/** The admitting member's challenge: its cluster identity and a nonce. */
 export const JoinChallenge = Type.Object({
   nonce: Base64(64),
   cluster_id: ClusterId,
@@ -72,16 +72,16 @@ export const JoinChallenge = Type.Object({
 });
 export type JoinChallenge = Static<typeof JoinChallenge>;
 
-/** Sponsor, to a joiner with a password. */
+/** Challenge for a password join, which adds the key derivation parameters. */
 export const PasswordChallenge = Type.Object({ ...JoinChallenge.properties, ...KEY_PARAMETERS });
 export type PasswordChallenge = Static<typeof PasswordChallenge>;
 
-/** Joiner: the proof (an RSA signature is the longest), and its clock when the challenge arrived. */
+/** The joiner's proof (sized for an RSA signature) and its clock reading when the challenge arrived. */
 export const JoinProof = Type.Object({ proof: Base64(1024), clock_ms: WallClockMs });
 
 /**
- * Sponsor: the proof is valid. The signature proves in turn that the sponsor knows the password's verifier or the token's keys. A joiner
- * with a certificate gets none.
+ * Confirms that the joiner's proof is valid. The signature proves that the server holds the password verifier or token
+ * keys; it is absent in a certificate join.
  */
 export const JoinAcceptance = Type.Object({
   accepted: Type.Literal(true),
@@ -89,7 +89,7 @@ export const JoinAcceptance = Type.Object({
 });
 export type JoinAcceptance = Static<typeof JoinAcceptance>;
 
-/** Sponsor: the host is a member now. */
+/** Final message of a successful join: the host is now a member. */
 export const JoinVerdict = Type.Object({
   uid: Uid,
   cluster_name: Type.String({ maxLength: 64 }),
@@ -104,6 +104,6 @@ export const JoinVerdict = Type.Object({
 });
 export type JoinVerdict = Static<typeof JoinVerdict>;
 
-/** Sponsor, in a rehearsal: the host would be admitted. */
+/** Final message of a successful dry run: the host would be admitted. */
 export const JoinRehearsed = Type.Object({ rehearsed: Type.Literal(true) });
 export type JoinRehearsed = Static<typeof JoinRehearsed>;

@@ -2,34 +2,35 @@ import { Type, type Static } from "typebox";
 
 import { ClusterId, Incarnation, LogIndex, Version } from "./fields.ts";
 
-// Asked over the join protocol by a host that is, or was, a member. Optional fields are absent in version 0.1.0.
+// Membership query that a current or former member sends over the join protocol. Version 0.1.0 omits the optional
+// fields.
 
-/** From a host that does not know whether it still belongs to the cluster. */
+/** Query from a host checking whether it is still a cluster member. */
 export const MembershipQuestion = Type.Object({
   v: Version,
   ask: Type.Literal("membership"),
   cluster_id: ClusterId,
   incarnation: Incarnation,
-  /** How long ago the host last had proof of a leader with a majority. Absent when it never had. */
+  /** Time since the host last had evidence of a leader with quorum. Absent if it never had any. */
   led_ms_ago: Type.Optional(Type.Number({ minimum: 0 })),
 });
 export type MembershipQuestion = Static<typeof MembershipQuestion>;
 
-/** What the member knows. `removed_at`: null while the host is a member, or was never one. */
+/** Response to a membership query. `removed_at` is null if the host is still a member or never was one. */
 export const MembershipReply = Type.Object({
   cluster_id: ClusterId,
   incarnation: Incarnation,
   removed_at: Type.Union([LogIndex, Type.Null()]),
-  /** Whether this incarnation has a leader and does not give way to another one. */
+  /** Whether the responder's cluster has a leader and is not shutting down in favor of another incarnation. */
   lives: Type.Optional(Type.Boolean()),
-  /** To a host of an earlier incarnation: how this one parted from it. */
+  /** When and where the recovered cluster diverged. Sent only to hosts of an earlier incarnation. */
   parting: Type.Optional(
     Type.Object({
-      /** Null when that is not known. Milliseconds. */
+      /** Time since the cluster was recovered, or null if unknown. */
       recovered_ms_ago: Type.Union([Type.Number({ minimum: 0 }), Type.Null()]),
-      /** Last index of the host's log that this incarnation has as well; null when that is not known. */
+      /** Last index of the querying host's log that the recovered cluster shares, or null if unknown. */
       index: Type.Union([Type.Integer({ minimum: 0 }), Type.Null()]),
-      /** Whether the host's own incarnation is known to live as well. */
+      /** Whether the responder has detected that the querying host's side of the split is also live. */
       knows_split: Type.Boolean(),
     }),
   ),

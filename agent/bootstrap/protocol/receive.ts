@@ -6,7 +6,7 @@ import type { StrangerChannel } from "#agent/ports/transport.ts";
 import { BOOTSTRAP_ERROR_CODES } from "#shared/bootstrap/machine.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
-/** A member refuses: the reason, in the codes of the bootstrap requests. It may send this in place of any answer, and then hangs up. */
+/** Refusal with a bootstrap error code. A member may send it instead of any response, then disconnects. */
 const Refused = Type.Object({
   refused: Type.Object({
     code: Type.Enum([...BOOTSTRAP_ERROR_CODES]),
@@ -29,8 +29,8 @@ export async function receive<T extends TSchema>(
 }
 
 /**
- * A member's next answer. Rejects with AttemptFailed when the member refuses, and with AppError peer_unreachable, peer_timeout or
- * peer_refused when the conversation breaks.
+ * Receives a member's next response. Rejects with `AttemptFailed` on a refusal, and with `peer_unreachable`,
+ * `peer_timeout` or `peer_refused` if the exchange breaks.
  */
 export async function receiveAnswer<T extends TSchema>(
   channel: StrangerChannel,

@@ -2,9 +2,11 @@ import { Type, type Static } from "typebox";
 
 import { Incarnation, Peer, Version } from "./fields.ts";
 
-// Between members of one incarnation, about another one of their cluster that lives: see shared/bootstrap/split.ts.
+// Messages between members on one side of a split brain; see shared/bootstrap/split.ts.
 
-/** As a message: the other incarnation lives. As a request: give way to it, here and now. */
+/**
+ * Describes the other side of a split brain. Sent as a notification, or as a request to leave in its favor immediately.
+ */
 export const SplitMessage = Type.Object({
   v: Version,
   incarnation: Incarnation,
@@ -13,7 +15,7 @@ export const SplitMessage = Type.Object({
 });
 export type SplitMessage = Static<typeof SplitMessage>;
 
-/** Answer of a host that gives way. */
+/** Response of a host that leaves its side of a split brain. */
 export const GaveWay = Type.Object({
   backup: Type.String({ minLength: 1, maxLength: 4096 }),
   only_here: Type.Union([

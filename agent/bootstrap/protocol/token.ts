@@ -6,12 +6,12 @@ import { checked } from "#shared/contract/check.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { TOKEN_CHARS_MAX, TOKEN_PEERS_MAX } from "#shared/lib/limits.ts";
 
-/** Addresses listed for one member. */
+/** Maximum addresses per member in a join token. */
 const ADDRESSES_MAX = 8;
 
 const Content = Type.Object({
   id: Type.String({ minLength: 1, maxLength: 64 }),
-  /** At least 128 bits; this agent draws 256. */
+  /** The token secret: at least 128 bits; this agent generates 256. */
   secret: Type.String({ minLength: 22, maxLength: 128, pattern: "^[A-Za-z0-9_-]+$" }),
   cluster_id: Type.String({ minLength: 1, maxLength: 128 }),
   peers: Type.Array(
@@ -24,8 +24,8 @@ const Content = Type.Object({
 });
 
 /**
- * The content of a join token: a cluster, a secret that proves the right to join it, and the members that may be asked. The token pins
- * their peer ids, so the joiner never talks to any other agent.
+ * Contents of a join token: the cluster id, the secret, and the members to contact. Their peer ids are pinned, so the
+ * joiner never uses any other agent.
  */
 export interface TokenContent {
   readonly id: string;
@@ -34,7 +34,7 @@ export interface TokenContent {
   readonly peers: readonly PeerAddresses[];
 }
 
-/** The token as text. Peers at the end of the list are left out as long as it exceeds TOKEN_CHARS_MAX. */
+/** Encodes a join token, dropping peers from the end of the list until it fits `TOKEN_CHARS_MAX`. */
 export function encodeToken({ id, secret, clusterId, peers }: TokenContent): string {
   const listed = peers.slice(0, TOKEN_PEERS_MAX).map(({ peer, meshAddrs }) => ({
     peer,

@@ -14,19 +14,22 @@ import type { StrangerChannel } from "#agent/ports/transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-// The asker's side of the conversation in copy-messages.ts: one function for each part, in this order. All reject with AttemptFailed
-// when refused, and with AppError peer_unreachable, peer_timeout or peer_refused when the conversation breaks.
+// Client side of agent/bootstrap/protocol/copy-messages.ts, one function per phase. All reject with `AttemptFailed` on
+// a refusal, and with `peer_unreachable`, `peer_timeout` or `peer_refused` if the exchange breaks.
 
-/** Longest wait for one answer of the holder, which may have to read its whole log. Milliseconds. */
+/** Timeout for each response of the remote agent, which may have to read its whole log. */
 const HOLDER_MS_MAX = 15_000;
 
-/** Asks which cluster the holder belongs to, and whether it has a leader. */
+/** Queries which cluster the remote agent belongs to and whether it has a leader. */
 export async function askForCopy(channel: StrangerChannel, signal: AbortSignal): Promise<CopyReply> {
   await channel.send({ v: COPY_PROTOCOL_VERSION, ask: "copy" } satisfies CopyQuestion);
   return receiveAnswer(channel, CopyReply, inTime(signal));
 }
 
-/** Proves the password to the holder and gets a description of its copy. Rejects with access_denied when the holder's own proof is wrong. */
+/**
+ * Authenticates by password and returns a description of the agent's registry copy. Rejects with `access_denied` if the
+ * server's proof is wrong.
+ */
 export async function proveToHolder(
   deps: { readonly scram: Scram; readonly self: MemberId },
   channel: StrangerChannel,
@@ -52,7 +55,7 @@ export async function proveToHolder(
   return head;
 }
 
-/** Gets the piece of the packed copy that begins at this byte. */
+/** Fetches the chunk of the compressed registry at this byte offset. */
 export async function pullPiece(
   channel: StrangerChannel,
   offset: number,
@@ -62,7 +65,6 @@ export async function pullPiece(
   return receiveAnswer(channel, CopyPiece, inTime(signal));
 }
 
-/** The holder sent something that cannot be used. */
 export function unusable(peer: MemberId, what: string): AppError<"peer_refused"> {
   return new AppError("peer_refused", { peer, reason: `it sent ${what}` });
 }

@@ -26,7 +26,7 @@ import type { ClusterInfo } from "#shared/registry/records/cluster.ts";
 import type { User } from "#shared/registry/records/user.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** Longest wait for one message of the asker; its proof costs it a password hash. Milliseconds. */
+/** Timeout for each client message; the proof requires computing a password hash. */
 const ASKER_MS_MAX = 10_000;
 /** How long the users are cached before they are read from the disk again. Milliseconds. */
 const USERS_CACHED_MS = 60_000;
@@ -37,11 +37,11 @@ interface Deps {
   readonly runtime: Pick<ClusterRuntime, "copy" | "registry">;
   readonly identity: Pick<IdentityStore, "cluster">;
   readonly scram: Scram;
-  /** Of passwords at the door for strangers. */
+  /** Rate limiter for failed password attempts by non-members. */
   readonly guesses: GuessLimit;
   readonly clock: Clock;
   readonly log: Log;
-  /** Whether this host is a member. While it joins or creates a cluster that may still be undone. */
+  /** Whether this host is a member. A join or create in progress can still be rolled back. */
   readonly isMember: () => boolean;
   /** Whether this host itself is recovering the cluster now. */
   readonly isRecovering: () => boolean;
@@ -49,12 +49,10 @@ interface Deps {
 }
 
 /**
- * Gives this host's copy of the registry to a host that recovers the cluster. Everybody may ask which cluster it is and whether it has
- * a leader. The copy itself holds password verifiers, so it is only for administrators of that cluster, and only while there is no
- * leader.
+ * Serves the local registry to a host that is recovering the cluster. The cluster id and leader status are public. The
+ * registry contains password verifiers, so it is sent only to administrators, and only while there is no leader.
  *
- * Strangers cannot cause much load: without a valid proof they make this host read its disk at most once a minute, and wrong proofs are
- * limited.
+ * Unauthenticated clients cause at most one disk read per minute, and failed proofs are rate-limited.
  */
 export class CopyServer {
   readonly #deps: Deps;
@@ -65,7 +63,9 @@ export class CopyServer {
     this.#deps = deps;
   }
 
-  /** Holds the conversation after its first message. Resolves when the asker hangs up; rejects with the reason to refuse. */
+  /**
+   * Handles a registry download from its first message. Resolves when the client disconnects; rejects with the refusal.
+   */
   async answer(channel: StrangerChannel, question: CopyQuestion): Promise<void> {
     if (question.v !== COPY_PROTOCOL_VERSION) {
       throw new AppError("node_config_mismatch", {
@@ -86,17 +86,14 @@ export class CopyServer {
       const bytes = await this.#sendPieces(channel, copy);
       if (bytes === 0) return;
       const tookMs = Math.round(clock.monotonicMs() - began);
-      log.warn(
-        { asker: channel.remote, bytes, tookMs },
-        "a copy of the registry was handed out for a recovery",
-      );
+      log.warn({ asker: channel.remote, bytes, tookMs }, "sent a copy of the registry for a recovery");
     } catch (error) {
-      // The asker hung up because it needs no more.
+      // A disconnect only means that the client needs nothing more.
       if (!isKind(error, "peer_unreachable")) throw error;
     }
   }
 
-  /** The cluster in whose name this agent may answer. Rejects with not_in_cluster. */
+  /** Returns this host's cluster identity. Rejects with `not_in_cluster` if it is not a member. */
   async #cluster(): Promise<ClusterIdentity> {
     const { isMember, identity } = this.#deps;
     const cluster = isMember() ? await identity.cluster() : null;
@@ -117,7 +114,7 @@ export class CopyServer {
     };
   }
 
-  /** Checks that the asker knows an administrator's password, and describes the copy to it. */
+  /** Verifies the client's administrator password and sends it a description of the registry copy. */
   async #authenticate(
     channel: StrangerChannel,
     { clusterId, incarnation }: ClusterIdentity,
@@ -145,7 +142,7 @@ export class CopyServer {
     if (user?.role !== "admin") {
       throw new AppError("access_denied", {}, "only an administrator may have a copy of the registry");
     }
-    // Not from the cache: a leader that is gone again may have written since.
+    // Read from disk, not the cache: a short-lived leader may have written entries since.
     const copy = await this.#read();
     this.#refuseWhileLed();
     const { term, index, at } = copy.state;
@@ -160,7 +157,7 @@ export class CopyServer {
     return copy;
   }
 
-  /** Answers pulls until the asker hangs up. Resolves with the number of bytes sent. */
+  /** Serves chunk requests until the client disconnects. Resolves with the number of bytes sent. */
   async #sendPieces(channel: StrangerChannel, copy: HeldCopy): Promise<number> {
     const { packing = ZSTD, clock } = this.#deps;
     let packed: PackedCopy | null = null;
@@ -190,7 +187,10 @@ export class CopyServer {
     return this.#users.users;
   }
 
-  /** Reads the disk once for all who ask at the same time. Rejects with not_in_cluster when there is no copy. */
+  /**
+   * Reads the registry from disk, sharing one read among concurrent callers. Rejects with `not_in_cluster` if there is
+   * none.
+   */
   #read(): Promise<HeldCopy> {
     this.#reading ??= this.#readOnce().finally(() => {
       this.#reading = null;

@@ -19,8 +19,9 @@ export interface FetchDeps {
 }
 
 /**
- * Downloads the copy that its holder described in the survey. A conversation has a time limit, so a long download resumes in another
- * one. Rejects when a conversation brings no new piece, and with peer_refused when the result is not the described copy.
+ * Downloads the registry copy that an agent described earlier. Connections are time-limited, so a long download resumes
+ * on a new one. Rejects if a connection yields no new chunk, and with `peer_refused` if the result does not match the
+ * description.
  */
 export async function fetchCopy(
   deps: FetchDeps,
@@ -55,7 +56,7 @@ export async function fetchCopy(
   return state;
 }
 
-/** Begins a conversation, up to the point where pieces can be pulled. */
+/** Runs the status query and authentication, after which chunks can be pulled. */
 async function openCopy(
   deps: FetchDeps,
   channel: StrangerChannel,
@@ -69,7 +70,7 @@ async function openCopy(
   throw unusable(channel.remote, "another copy than it had told of");
 }
 
-/** The pieces of one packed copy, in order. */
+/** Collects the chunks of a compressed registry copy in order. */
 class Pieces {
   readonly #from: MemberId;
   readonly #pieces: Buffer[] = [];
@@ -84,7 +85,7 @@ class Pieces {
     return this.#first !== null && this.bytes === this.#first.packed_bytes;
   }
 
-  /** Throws peer_refused when the piece does not continue the former ones, or is shorter than it must be. */
+  /** Appends a chunk. Throws `peer_refused` if it belongs to a different copy or has the wrong length. */
   add(piece: CopyPiece): void {
     this.#first ??= piece;
     const { sha256, packed_bytes } = this.#first;

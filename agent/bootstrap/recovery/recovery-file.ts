@@ -7,8 +7,8 @@ import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /**
- * Reads the backup that the request names. A relative path is first looked up in the storage folders of the request: on a fresh host
- * these are where the old storage is mounted. Rejects as Backups.read does.
+ * Reads the backup named in the request. A relative path is tried first in the request's storage directories, where a
+ * fresh host has the old storage mounted. Rejects like `Backups.read`.
  */
 export async function readRecoveryFile(
   backups: Backups,

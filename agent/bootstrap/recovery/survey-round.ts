@@ -10,15 +10,13 @@ import type { Unseen } from "#shared/bootstrap/recovery.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** Agents asked at once. */
 const AT_ONCE_MAX = 8;
-/** Longest wait for each step before the proof: to resolve an address, to connect, and to get the reply. Milliseconds. */
+/** Timeout for each step before authentication: resolving the address, connecting and receiving the reply. */
 const ASK_MS_MAX = 5000;
-/** Longest wait for the proof and the description of the copy: a password hash here, a read of the log there. Milliseconds. */
+/** Timeout for authentication, which includes a local password hash and a remote log read. */
 const PROVE_MS_MAX = 10_000;
-/** Longest round. Milliseconds. */
 const ROUND_MS_MAX = 20_000;
-/** Long enough for an election. A cluster that had a leader within this time may be about to elect the next one. Milliseconds. */
+/** Time allowed for an election. A cluster that had a leader this recently may be about to elect another. */
 export const ELECTION_MS = 5000;
 
 const NO_CREDENTIALS = "it shows its copy only to an administrator of the cluster; give credentials";
@@ -31,42 +29,40 @@ interface Deps {
   readonly self: MemberId;
 }
 
-/** An agent to ask. */
 export interface Target {
-  /** Its name and address for operators. */
+  /** The agent's name and address, for display. */
   readonly where: string;
-  /** Null until `find` has resolved its address. */
+  /** The agent's peer id, or null if `find` must resolve it. */
   readonly peer: MemberId | null;
   readonly find: (signal: AbortSignal) => Promise<PeerAddresses>;
 }
 
-/** One agent's answer. */
 export interface Answer {
   readonly where: string;
   readonly holder: PeerAddresses;
   readonly reply: CopyReply;
-  /** Describes its copy; null when it was not asked for, or refused. */
+  /** Description of the agent's registry copy; null if it was not requested or was refused. */
   readonly head: CopyHead | null;
-  /** Why the agent refused its copy; null when it did not. */
+  /** Why the agent refused access to its registry copy, or null. */
   readonly refusal: unknown;
 }
 
-/** The results of one round. An agent that answered but refused its copy is in both lists. */
+/** Results of querying agents. An agent that responded but refused its registry copy is in both lists. */
 export interface Round {
   readonly answers: readonly Answer[];
   readonly unseen: readonly Unseen[];
 }
 
 interface Options {
-  /** Null: no agent is asked for its copy. */
+  /** Administrator credentials. If null, no registry copies are requested. */
   readonly credentials: Credentials | null;
-  /** The cluster whose copies are asked for; null for any. */
+  /** Request only registry copies of this cluster; null accepts any. */
   readonly clusterId: string | null;
-  /** Agents that were asked before, this host included. The round adds its own. */
+  /** Agents already queried, including this host. `queryAgents` adds to the set. */
   readonly asked: Set<MemberId>;
 }
 
-/** Asks all targets, up to AT_ONCE_MAX in parallel. Failures are part of the result; the only rejection is the signal's reason. */
+/** Queries all targets, up to `CONCURRENCY_MAX` at a time. Failures are part of the result; rejects only on abort. */
 export async function askAgents(
   deps: Deps,
   targets: readonly Target[],
@@ -89,7 +85,7 @@ export async function askAgents(
         if (answer.refusal !== null) unseen.push(unseenAt(where, answer.refusal));
       } catch (error) {
         const reason: unknown = limit.signal.aborted ? limit.signal.reason : error;
-        deps.log.info({ where, err: reason }, "an agent was not heard about its copy of the registry");
+        deps.log.info({ where, err: reason }, "failed to query an agent for its registry copy");
         unseen.push(unseenAt(where, reason));
       }
     }
@@ -99,7 +95,7 @@ export async function askAgents(
   return { answers, unseen };
 }
 
-/** Reports why the copy at this address was not seen. */
+/** Describes why the registry copy at this address is unavailable. */
 export function unseenAt(address: string, error: unknown): Unseen {
   const denied =
     isKind(error, "access_denied") ||
@@ -108,8 +104,8 @@ export function unseenAt(address: string, error: unknown): Unseen {
 }
 
 /**
- * Null when the agent was asked before under another address. An agent that had a leader a moment ago is asked a second time, after an
- * election may have ended.
+ * Queries one agent, or returns null if it was already queried at another address. If it recently had a leader, waits
+ * for a possible election and queries again.
  */
 async function askOne(
   deps: Deps,

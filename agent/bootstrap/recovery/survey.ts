@@ -22,7 +22,6 @@ import { epochMs } from "#shared/lib/time.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** Longest download of one copy. Milliseconds. */
 const FETCH_MS_MAX = 60_000;
 
 export type SurveyDeps = Pick<
@@ -40,22 +39,21 @@ export type SurveyDeps = Pick<
   | "lookUp"
 >;
 
-/** What a recovery starts from. */
 export interface Found {
   readonly choice: Choice;
-  /** Of the chosen copy. */
+  /** State of the chosen registry copy. */
   readonly state: RegistryState;
-  /** This host's own copy; null when it is no member, or its copy is unreadable. */
+  /** The local registry copy; null if this host is not a member or the copy is unreadable. */
   readonly own: HeldCopy | null;
-  /** The agents that answered, with or without a copy, and their addresses. */
+  /** Addresses of the agents that responded, with or without a registry copy. */
   readonly answered: ReadonlyMap<MemberId, string>;
   readonly unseen: readonly Unseen[];
 }
 
 /**
- * Finds the copies of the registry that are left, and chooses the one to recover from. Reads this host's own copy and the named backup.
- * Asks the agents at the named addresses, and all members that the copies list. Changes nothing. Rejects as chooseCopy throws, and as
- * Backups.read does.
+ * Finds the remaining registry copies and chooses one to recover from. Reads the local copy and the named backup, and
+ * queries the given addresses and all members that the copies list. Changes nothing. Rejects like `chooseCopy` and
+ * `Backups.read`.
  */
 export function survey(deps: SurveyDeps, request: BootstrapRequest, signal: AbortSignal): Promise<Found> {
   return new Surveyor(deps, request, signal).run();
@@ -95,7 +93,7 @@ class Surveyor {
       this.#signal.throwIfAborted();
       const choice = this.#choose();
       const state = await this.#stateOf(choice.chosen);
-      if (state === null) continue; // That copy was dropped.
+      if (state === null) continue; // The download failed; choose another copy.
       const more = membersOf(state).filter(({ peer }) => !this.#asked.has(peer));
       if (more.length === 0 && this.#mayElect(state)) {
         await this.#waitForElection();
@@ -133,7 +131,7 @@ class Surveyor {
       this.#unseen.push({ address: host.name, cause, denied: false });
     } catch (error) {
       if (!(error instanceof StoreDamaged)) throw error;
-      log.warn({ err: error }, "the own copy of the registry cannot be recovered from");
+      log.warn({ err: error }, "local registry copy is unusable for recovery");
       this.#unseen.push(unseenAt(host.name, error));
     }
     return null;
@@ -187,15 +185,15 @@ class Surveyor {
     const deps = { ...this.#deps, self: this.#deps.host.peer };
     const options = { credentials: this.#credentials, clusterId: this.#clusterId, asked: this.#asked };
     const { answers, unseen } = await askAgents(deps, targets, options, this.#signal);
-    // Those that did not answer count as asked, too: each is tried once.
+    // Mark unresponsive agents as queried too, so that each is tried only once.
     for (const { peer } of targets) if (peer !== null) this.#asked.add(peer);
     for (const answer of answers) this.#add(answer);
     this.#unseen.push(...unseen);
   }
 
   /**
-   * Whether a majority answers and may have started only just now, as after a power cut. Then it is about to elect a leader, and the
-   * cluster is not lost.
+   * Returns whether a majority of members responds and may have just started, e.g. after a power outage. Such a cluster
+   * is about to elect a leader and is not lost.
    */
   #mayElect({ members }: Readonly<RegistryState>): boolean {
     if (this.#waitedForElection || this.#answered.size === 0) return false;
@@ -205,7 +203,7 @@ class Surveyor {
     return ages.includes(null) && 2 * ages.length > members.size;
   }
 
-  /** Waits as long as an election takes, then asks everybody again whether there is a leader. */
+  /** Waits long enough for an election, then queries all responding agents again for a leader. */
   async #waitForElection(): Promise<void> {
     const { clock, host, runtime } = this.#deps;
     this.#waitedForElection = true;
@@ -255,7 +253,7 @@ class Surveyor {
       return state;
     } catch (error) {
       this.#signal.throwIfAborted();
-      log.warn({ where: info.where, err: error }, "a copy of the registry could not be fetched");
+      log.warn({ where: info.where, err: error }, "failed to download a registry copy");
       this.#copies.delete(info);
       this.#unseen.push(unseenAt(info.where, error));
       return null;
@@ -263,7 +261,7 @@ class Surveyor {
   }
 }
 
-/** All members that this copy lists, at the addresses that it has of them. */
+/** Returns a query target for each member in the registry state, at its recorded addresses. */
 function membersOf(state: Readonly<RegistryState>): (Target & { readonly peer: MemberId })[] {
   return membersByUid(state).map(({ peer, name, addr, mesh_addrs }) => ({
     where: `${name} (${addr})`,

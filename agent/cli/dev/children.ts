@@ -8,10 +8,10 @@ import { DevRefused, type DevAgent } from "./layout.ts";
 
 const MAIN = fileURLToPath(new URL("../../main.ts", import.meta.url));
 
-/** An agent stops within 5 s by itself; then it is killed. */
+/** Grace period before SIGKILL. An agent normally shuts down within 5 s. */
 const STOP_MS_MAX = 7000;
 
-/** How one agent ended: `signal SIGKILL`, `exit code 1`, with its last words when they were meant for people. */
+/** How an agent exited, such as `signal SIGKILL` or `exit code 1`, followed by its final error message if any. */
 export type Ending = string;
 
 /** The running agents of one development cluster. */
@@ -19,8 +19,8 @@ export class Children {
   readonly #running = new Map<string, { readonly process: ChildProcess; readonly ended: Promise<null> }>();
 
   /**
-   * Starts one agent with its log going to its folder. It is in a process group of its own: Ctrl-C reaches only this program. It stops when the channel between
-   * them is closed, however this program ends.
+   * Starts an agent that logs to its own directory. The agent gets its own process group, so Ctrl-C reaches only the
+   * parent. It stops when the IPC channel closes, however the parent exits.
    */
   async start(agent: DevAgent, onEnd: (ending: Ending) => void): Promise<void> {
     const log = await open(agent.logFile, "a", 0o600);
@@ -47,7 +47,7 @@ export class Children {
     return this.#running.size;
   }
 
-  /** Stops all in order; whoever does not end in time is killed. */
+  /** Stops all agents gracefully and kills those that do not exit in time. */
   async stop(): Promise<void> {
     const all = [...this.#running.values()];
     for (const { process: child } of all) child.kill("SIGTERM");
@@ -61,13 +61,13 @@ export class Children {
   }
 }
 
-/** The last line of a log when it is a sentence rather than an event. */
+/** Returns the log's last line if it is a plain error message rather than a JSON event. */
 async function lastWords(logFile: string): Promise<string> {
   const last = (await readFile(logFile, "utf8").catch(() => "")).trimEnd().split("\n").at(-1) ?? "";
   return last.startsWith("muster: ") ? `, ${last.slice("muster: ".length, 500)}` : "";
 }
 
-/** The process numbers of a development cluster on disk, for the next one on the same folder. */
+/** Stores a development cluster's process ids, so that the next run in the same directory can clean up. */
 export class RunRecord {
   readonly #file: string;
   readonly #dir: string;
@@ -78,8 +78,8 @@ export class RunRecord {
   }
 
   /**
-   * Makes sure that nobody else works on the folder. Agents whose own `npm start` was killed are stopped; a process is
-   * taken for one of ours only when its command line names this very folder.
+   * Ensures that no other cluster uses the directory, and stops agents orphaned by a killed `npm start`. A process is
+   * signalled only if its command line contains this directory.
    */
   async takeOver(tell: (line: string) => void): Promise<void> {
     const former = await this.#load();
@@ -113,12 +113,12 @@ export class RunRecord {
       const agents = Array.isArray(read.agents) ? read.agents.filter((pid) => Number.isInteger(pid)) : [];
       return { parent: Number(read.parent), agents: agents as number[] };
     } catch {
-      return null; // No earlier run, or its record is torn: nothing to take over.
+      return null; // The PID file is missing or corrupt: nothing to clean up.
     }
   }
 }
 
-/** The command line of a process; empty when there is none (also for a zombie). */
+/** Returns a process's command line, or an empty string if it has exited or is a zombie. */
 async function commandOf(pid: number): Promise<string> {
   const text = await readFile(`/proc/${pid}/cmdline`, "utf8").catch(() => "");
   return text.replaceAll("\0", " ").trim();

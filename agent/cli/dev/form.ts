@@ -2,17 +2,17 @@ import { call, NoAnswer, type Answer, type Credentials, type Target } from "#age
 
 import { DevRefused, type DevAgent } from "./layout.ts";
 
-/** Longest the whole forming may take before we give up; on a quiet machine it takes a few seconds. */
+/** Timeout for bootstrapping the whole development cluster, which takes a few seconds on an idle machine. */
 const FORM_MS_MAX = 90_000;
 const POLL_MS = 100;
 
-/** The part of `GET /v1/bootstrap` (bootstrap requests) that matters here. */
+/** The fields used from the `GET /v1/bootstrap` response. */
 interface BootstrapStatus {
   readonly state: string;
   readonly reason: string;
 }
 
-/** Forms the cluster through the public bootstrap API, or finds it formed. Answers whether it was new. */
+/** Bootstraps the cluster through the public API unless it already exists. Returns whether it is new. */
 export async function form(
   agents: readonly DevAgent[],
   credentials: Credentials,
@@ -36,7 +36,7 @@ export async function form(
     strangers = others;
   }
   const nodes = members.map(({ address, apiPort }) => `${address}:${apiPort}`);
-  // One after the other, so that a new cluster numbers its members in the order of their names.
+  // Join sequentially, so that a new cluster assigns member uids in name order.
   for (const agent of strangers) {
     await post(agent, "join_cluster", { action: "join_cluster", cluster: { nodes }, credentials });
     await untilState(agent, credentials, limit, ({ state }) => state === "completed");
@@ -44,7 +44,7 @@ export async function form(
   return { isNew };
 }
 
-/** Waits until an agent answers at all; a process that ends meanwhile aborts the signal. */
+/** Polls until the agent's bootstrap status satisfies `isExpected`. `signal` aborts if an agent process exits. */
 async function untilState(
   agent: DevAgent,
   credentials: Credentials,
@@ -66,7 +66,7 @@ async function untilState(
     : new DevRefused(`${agent.name}: ${last}; see ${agent.logFile}`);
 }
 
-/** Null while the agent does not answer yet. */
+/** Returns the agent's bootstrap status, or null if it does not respond yet. */
 async function bootstrapStatus(agent: DevAgent, credentials: Credentials): Promise<BootstrapStatus | null> {
   let answer: Answer;
   try {
@@ -94,12 +94,12 @@ async function post(agent: DevAgent, action: string, body: object): Promise<void
   if (status !== 200) throw new DevRefused(`${agent.name} refused ${action}: ${text.slice(0, 500)}`);
 }
 
-/** Nothing is under way: a POST will be taken, or the agent is a member. */
+/** Returns true if no bootstrap is in progress: the agent will accept one or is already a member. */
 function isSettled({ state }: BootstrapStatus): boolean {
   return state === "idle" || state === "error" || state === "completed";
 }
 
-/** The agent as its neighbours reach it. Its certificate is its own work, made on first start. */
+/** Returns the agent's HTTPS endpoint. TLS verification is off because its first certificate is self-signed. */
 export function targetOf(agent: DevAgent, credentials: Credentials | null): Target {
   return { url: agent.url, credentials, insecure: true };
 }

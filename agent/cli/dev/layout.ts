@@ -6,7 +6,7 @@ import { join, resolve } from "node:path";
 import type { Credentials } from "#agent/cli/client.ts";
 import { UNIX_PATH_BYTES_MAX } from "#shared/lib/limits.ts";
 
-/** One agent of the development cluster: its own address, folder and ports. */
+/** One agent of the development cluster, with its own address, directory and ports. */
 export interface DevAgent {
   readonly name: string;
   readonly address: string;
@@ -18,12 +18,12 @@ export interface DevAgent {
   readonly logFile: string;
 }
 
-/** A request that cannot be met; the message is one sentence for the person at the terminal. */
+/** An expected failure of the development cluster. The message is one sentence for the user. */
 export class DevRefused extends Error {
   override readonly name = "DevRefused";
 }
 
-/** Agent N lives on 127.0.0.N, so that all use the same two ports, as on hosts of their own. */
+/** Assigns agent N the address 127.0.0.N, so that all agents can use the same two ports, as on separate hosts. */
 export function layOut(options: {
   readonly dir: string;
   readonly agents: number;
@@ -46,7 +46,7 @@ export function layOut(options: {
   });
 }
 
-/** Writes the agent's folder and its muster.json, with which it can also be started by hand. */
+/** Creates the agent's directory and its muster.json, which can also be used to start it manually. */
 export async function prepare(agent: DevAgent): Promise<void> {
   await mkdir(agent.dir, { recursive: true, mode: 0o700 });
   const socket = join(agent.dir, "muster.sock");
@@ -55,14 +55,14 @@ export async function prepare(agent: DevAgent): Promise<void> {
     data_dir: join(agent.dir, "data"),
     api_listen: [agent.url, ...(Buffer.byteLength(socket) > UNIX_PATH_BYTES_MAX ? [] : [`unix:${socket}`])],
     mesh_listen: [`${agent.address}:${agent.meshPort}`],
-    // Whoever ends the cluster wants nothing to be left.
+    // Stopping the development cluster must not leave database processes behind.
     "database.end_with_agent": "on",
   };
   await writeFile(agent.configFile, `${JSON.stringify(settings, null, 2)}\n`);
-  await rename(agent.logFile, `${agent.logFile}.1`).catch(() => undefined); // None yet at the first start.
+  await rename(agent.logFile, `${agent.logFile}.1`).catch(() => undefined); // There is no log to rotate on the first start.
 }
 
-/** Throws DevRefused when an agent's ports are taken. */
+/** Throws `DevClusterError` if an agent's ports are in use. */
 export async function checkPorts(agents: readonly DevAgent[]): Promise<void> {
   for (const { address, apiPort, meshPort } of agents) {
     for (const port of [apiPort, meshPort]) {
@@ -85,7 +85,7 @@ function tryListen(address: string, port: number): Promise<string | null> {
   });
 }
 
-/** The cluster's first user: read from the folder, or made and kept there, readable by its owner alone. */
+/** Reads the initial administrator's credentials from the directory, or generates them into an owner-only file. */
 export async function loadCredentials(dir: string): Promise<Credentials> {
   const file = join(resolve(dir), "credentials.json");
   const text = await readFile(file, "utf8").catch(() => null);

@@ -19,17 +19,17 @@ export interface DevOptions {
   readonly basePort: number;
 }
 
-/** npm and the terminal both pass on one Ctrl-C: signals this close together count as one. */
+/** npm and the terminal both forward a Ctrl-C, so signals within this interval count as one. */
 const SAME_KEY_MS = 1000;
-/** Longest we wait for the agents to find their roles before the table is printed. */
+/** Maximum wait for agents to get their Raft roles before the member table is printed. */
 const ROLES_MS_MAX = 20_000;
 const POLL_MS = 100;
-/** The file that proves all agents to curl. */
+/** Certificate bundle with which curl can verify all agents. */
 const TRUSTED = "ca.pem";
 
 /**
- * A cluster on one machine, for trying things out: each agent its own process, bootstrapped through the public API, until
- * Ctrl-C. Answers with the exit code. Throws DevRefused for what the person at the terminal can mend.
+ * Runs a local development cluster until Ctrl-C, with one process per agent, bootstrapped through the public API.
+ * Returns the exit code. Throws `DevRefused` for errors that the user can fix.
  */
 export async function runDev(options: DevOptions): Promise<number> {
   const dir = resolve(options.dir);
@@ -91,7 +91,7 @@ function startAgain(agent: DevAgent): string {
   return `npm run agent -- --config ${agent.configFile}`;
 }
 
-/** The members once each has told what it is and as many vote as should, or as far as they are when the time is up. */
+/** Returns the members once all have reported their facts and the expected number are voters, or on timeout. */
 async function untilRoles(
   agents: readonly DevAgent[],
   credentials: Credentials,
@@ -111,7 +111,10 @@ async function untilRoles(
   }
 }
 
-/** Those of a new cluster get their certificates from its authority in a moment; each file has that one's, too. */
+/**
+ * Writes the agents' certificate chains, which include the CA's, to one file. For a new cluster, first waits for the CA
+ * to issue them.
+ */
 async function writeTrusted(
   agents: readonly DevAgent[],
   path: string,
@@ -154,7 +157,7 @@ function instructions(
   ].join("\n");
 }
 
-/** A second signal counts only later than one key press explains. */
+/** Calls `first` on the first termination signal and `second` on later ones, ignoring duplicates from one key press. */
 function onSignal(first: () => void, second: () => void): void {
   let firstAt: number | null = null;
   for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) {

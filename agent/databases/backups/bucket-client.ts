@@ -11,14 +11,13 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { BucketSetting } from "#agent/ports/database-backups.ts";
 import { bucketKeyIn, type BucketKey } from "#shared/lib/bucket-key.ts";
 
-/** How long a request may take in all, and how long nothing may come or go. Milliseconds. */
+/** Total timeout and idle timeout of an S3 request. */
 const REQUEST_MS_MAX = 900_000;
 const SILENT_MS_MAX = 30_000;
-/** Largest answer. Bytes. */
 const ANSWER_BYTES_MAX = 8 * 2 ** 20;
-/** Waits before a request is repeated that has failed for a reason that may pass. Milliseconds. */
+/** Delays before each retry of a request after a transient failure. */
 const WAITS_MS = [500, 2000, 8000] as const;
-/** Answers that say so: too many requests, and failures of the store. */
+/** HTTP statuses to retry: throttling and server errors. */
 const PASSING = new Set([429, 500, 502, 503, 504]);
 /** Error codes of transient failures, which may come with status 200 or 400. */
 const TRANSIENT_CODES = new Set(["InternalError", "RequestTimeout", "ServiceUnavailable", "SlowDown"]);
@@ -37,7 +36,7 @@ interface Answer {
   readonly body: Buffer;
 }
 
-/** The store has answered, and does not do what it was asked for. */
+/** An error response from the S3 server. */
 export class BucketRefused extends Error {
   override readonly name = "BucketRefused";
   readonly status: number;
@@ -52,8 +51,8 @@ export class BucketRefused extends Error {
 }
 
 /**
- * Asks a store that speaks the protocol of S3 about one bucket. Each request is signed with the checksum of what it carries, which the store has to
- * compare. No redirect is followed.
+ * Client for one bucket of an S3-compatible store. Each request's signature covers the payload checksum, which the
+ * server must verify. Redirects are not followed.
  */
 export class BucketClient {
   readonly #clock: Clock;
@@ -64,7 +63,7 @@ export class BucketClient {
     this.#setting = setting;
   }
 
-  /** Rejects with BucketRefused, or because there was no answer in time. */
+  /** Sends a request, retrying transient failures. Rejects with `BucketError` or on timeout. */
   async ask(method: Method, key: string, wish: Wish, signal: AbortSignal): Promise<Answer> {
     const access = await this.#key();
     for (let tries = 0; ; tries += 1) {
@@ -150,7 +149,7 @@ export class BucketClient {
     return new BucketRefused(reason.slice(0, TEXT_CHARS_MAX), status, code);
   }
 
-  /** Read each time, so that another one counts at once. */
+  /** Reads the access key for each request, so that a rotated key takes effect immediately. */
   async #key(): Promise<BucketKey> {
     const { keyFile } = this.#setting;
     const key = bucketKeyIn(await readFile(keyFile));
@@ -161,7 +160,7 @@ export class BucketClient {
 
 const ENTITIES: Readonly<Record<string, string>> = { lt: "<", gt: ">", quot: '"', apos: "'", amp: "&" };
 
-/** What elements of that name hold, which have no others in them. */
+/** Returns the decoded text of all XML leaf elements called `name`. */
 export function textsIn(xml: string, name: string): readonly string[] {
   return [...xml.matchAll(new RegExp(`<${name}>([^<]*)</${name}>`, "g"))].map(([, text = ""]) =>
     text.replaceAll(
@@ -174,7 +173,7 @@ export function textsIn(xml: string, name: string): readonly string[] {
   );
 }
 
-/** RFC 3986, as the signature wants it. */
+/** Percent-encodes per RFC 3986, as the AWS signature requires. */
 function escaped(text: string): string {
   return encodeURIComponent(text).replaceAll(
     /[!'()*]/g,

@@ -11,31 +11,31 @@ import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import { BucketClient, BucketRefused, textsIn } from "./bucket-client.ts";
 import { ABOUT, aboutIn, withFiles, type BackupStore, type NewBackup } from "./store.ts";
 
-/** What is sent at once, and held in memory for that; larger only where a file would have too many parts. Bytes. */
+/** Size of an upload part, which is buffered in memory. Increased if a file would exceed `PARTS_MAX`. */
 const PART_BYTES = 16 * 2 ** 20;
 const PARTS_MAX = 9000;
-/** What is read at once: it also has to fit into an answer to another host. Bytes. */
+/** Size of a download chunk, which must fit into one response to another host. */
 const PIECE_BYTES = 2 * 2 ** 20;
-/** How long it is tried to take back what is of no use: else it goes later. Milliseconds. */
+/** Timeout for cleaning up a failed upload. Any remainder is deleted later. */
 const CLEAN_MS_MAX = 5000;
-/** Descriptions of backups that are read at once. */
+/** Maximum number of backup manifests read concurrently. */
 const READS_MAX = 8;
 
 interface Upload {
-  /** The key without the prefix. */
+  /** The object key without the configured prefix. */
   readonly name: string;
   readonly uploadId: string;
   /** When the upload started; 0 if the store does not report that. */
   readonly atMs: number;
 }
 
-/** Backups in a bucket of a store that speaks the protocol of S3, each under its id. */
+/** Stores backups in an S3-compatible bucket, each under its id. */
 export class BucketStore implements BackupStore {
   readonly place: string;
   readonly #clock: Clock;
   readonly #client: BucketClient;
   readonly #prefix: string;
-  /** They never change. */
+  /** Manifests by backup id. Safe to cache because they are immutable. */
   readonly #known = new Map<string, DatabaseBackup>();
 
   constructor(deps: { readonly clock: Clock }, setting: BucketSetting) {
@@ -87,13 +87,13 @@ export class BucketStore implements BackupStore {
   }
 
   async remove(id: string, signal: AbortSignal): Promise<void> {
-    // Without this one it is none any more, whatever becomes of the rest.
+    // Delete the manifest first, so that a partly deleted backup is never listed.
     await this.#ask("DELETE", `${id}/${ABOUT}`, {}, signal);
     for (const { name } of await this.#objects(`${id}/`, signal)) await this.#ask("DELETE", name, {}, signal);
     this.#known.delete(id);
   }
 
-  /** Nobody can tell. */
+  /** Returns 0, because a bucket does not report its free space. */
   async lacksFor(): Promise<number> {
     return 0;
   }
@@ -170,7 +170,7 @@ export class BucketStore implements BackupStore {
     return pages;
   }
 
-  /** Resolves once the store has all of it. */
+  /** Uploads a file, in parts if it is large, and verifies the stored checksum. */
   async #upload(
     path: string,
     name: string,
@@ -209,7 +209,7 @@ export class BucketStore implements BackupStore {
       }
     }
     const sha256 = hash.digest("hex");
-    // One that encrypts tells another checksum, or none.
+    // With server-side encryption the ETag may not be the MD5 hash, so verify by reading the object back.
     if (!isKept && (await this.#hashOf(name, bytes, signal)) !== sha256)
       throw new Error(`${this.place} does not keep what is sent there`);
     return { bytes, sha256 };
@@ -249,7 +249,7 @@ export class BucketStore implements BackupStore {
     return found.length > 0 || this.#prefix === "" ? found : this.#listUploads({}, signal);
   }
 
-  /** Empty if the store does not allow the call. */
+  /** Lists multipart uploads. Returns an empty list if the store rejects the call. */
   async #listUploads(
     query: Readonly<Record<string, string>>,
     signal: AbortSignal,

@@ -14,10 +14,10 @@ import type { NewBackup } from "./store.ts";
 
 const SETTING = "database.backup_encryption_key_file";
 const SUFFIX = ".age";
-/** Deadline for one file. Milliseconds. */
+/** Timeout for encrypting or decrypting one file. */
 const FILE_MS_MAX = 7_200_000;
 
-/** The keys of the operator's file. It is read for each backup and restore, so a new key needs no restart. */
+/** Reads the encryption keys. Called for each backup and restore, so a new key needs no restart. */
 export async function readKeys(keyFile: string | undefined): Promise<readonly string[]> {
   if (keyFile === undefined) throw new Error(`the backup is encrypted: set ${SETTING} on this host`);
   const keys = await readFile(keyFile).then(

@@ -10,10 +10,10 @@ import type { BackupSource } from "./store.ts";
 
 const METHOD = "databases.backups";
 const PIECE = "databases.backups.piece";
-/** How long a piece of a file may take to come. Milliseconds. */
+/** Timeout for fetching one file chunk from a peer. */
 const PIECE_MS_MAX = 60_000;
 const ANSWER_MS_MAX = 4000;
-/** The newest ones, so that they fit into one answer. */
+/** Only this many of the newest backups are listed, so that they fit into one response. */
 const BACKUPS_MAX = 2000;
 
 const Head = Type.Omit(DatabaseBackup, ["files"]);
@@ -23,21 +23,20 @@ const { id: BackupId, files: Files } = DatabaseBackup.properties;
 const questions = checkerOf(
   Type.Object({ id: BackupId, file: Files.items.properties.name, at: Type.Integer({ minimum: 0 }) }),
 );
-/** In Base64. */
+/** The chunk is Base64-encoded. */
 const pieces = checkerOf(Type.Object({ piece: Type.String() }));
 
-/** What an agent serves of backups. */
 interface Served {
-  /** All that it can reach. */
+  /** Lists all backups that this host can access. */
   readonly list: () => Promise<readonly DatabaseBackup[]>;
   readonly source: BackupSource;
-  /** Of the replica sets that it has a part of. */
+  /** Returns the backup status of each replica set with a node on this host. */
   readonly told: () => ReadonlyMap<string, SetBackupTold>;
-  /** Whether it answers the agents of other hosts. */
+  /** Whether this host lists its backups when another host requests them. */
   readonly tellsOthers: () => boolean;
 }
 
-/** Asks the agents of other hosts which backups of databases they can reach, and answers them. */
+/** Mesh client and server for listing and downloading database backups between hosts. */
 export class MeshDatabaseBackups implements DatabaseBackups {
   readonly #transport: Pick<Transport, "self" | "request">;
   #served: Served | null = null;
@@ -56,7 +55,7 @@ export class MeshDatabaseBackups implements DatabaseBackups {
     });
   }
 
-  /** Until disposed of. */
+  /** Serves this host's backups until the result is disposed. */
   serve(served: Served): Disposable {
     this.#served = served;
     return { [Symbol.dispose]: () => void (this.#served = null) };
@@ -66,7 +65,7 @@ export class MeshDatabaseBackups implements DatabaseBackups {
     return this.#served?.told() ?? new Map();
   }
 
-  /** What that host can reach. */
+  /** Returns a reader for the backups that `peer` can access. */
   sourceAt(peer: MemberId): BackupSource {
     if (peer === this.#transport.self) return this.#source();
     return {
@@ -90,7 +89,7 @@ export class MeshDatabaseBackups implements DatabaseBackups {
 
   async survey(peers: readonly MemberId[]): ReturnType<DatabaseBackups["survey"]> {
     const found = new Map<string, FoundBackup>();
-    // What this host can reach itself is told as its own.
+    // This host goes last, so that a backup it can access itself is attributed to it and not to a peer.
     const selfLast = peers.toSorted(
       (a, b) => Number(a === this.#transport.self) - Number(b === this.#transport.self),
     );
@@ -105,7 +104,7 @@ export class MeshDatabaseBackups implements DatabaseBackups {
     };
   }
 
-  /** Null: it does not tell. */
+  /** Lists a host's backups. Returns null if the request fails. */
   async #ask(peer: MemberId): Promise<readonly Omit<DatabaseBackup, "files">[] | null> {
     if (peer === this.#transport.self) return this.#heads().catch(() => null);
     const said: unknown = await this.#transport

@@ -7,7 +7,7 @@ import { makeFolder } from "#agent/files/make-folder.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import type { BackupSource } from "./store.ts";
 
-/** Brings the files of a backup into a folder. Resolves once they are on the disk; rejects when they are not what was saved. */
+/** Downloads a backup's files into a directory and syncs them. Rejects on a checksum mismatch. */
 export async function fetchBackup(
   source: BackupSource,
   { id, files }: DatabaseBackup,

@@ -15,13 +15,13 @@ import { errorCode } from "#shared/lib/error-code.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import { ABOUT, aboutIn, withFiles, type BackupStore, type NewBackup } from "./store.ts";
 
-/** Ends the name of a backup that is on its way. */
+/** Directory name suffix of a backup that is still being written. */
 const UNFINISHED = ".unfinished";
 const PIECE_BYTES = 1024 * 1024;
-/** What stays free on the disk, which may be the agent's own: a part of it. */
+/** Fraction of the backup disk to leave free, because the agent's own data may be on it. */
 const RESERVE = 0.1;
 
-/** Backups as folders in a folder of this host, which may be a mounted one that others have, too. */
+/** Stores each backup as a subdirectory of a local directory, which may be a shared mount. */
 export class FolderStore implements BackupStore {
   readonly place: string;
   readonly #directory: BackupDirectory;
@@ -59,7 +59,7 @@ export class FolderStore implements BackupStore {
         await makeFolder(dirname(to), 0o700);
         saved.push({ name, ...(await copyHashed(join(folder, name), to, signal)) });
       }
-      // What the disk has, not what was sent there.
+      // Read the files back to verify what was actually stored.
       for (const { name, sha256 } of saved)
         if ((await hashOf(join(unfinished, name), signal)) !== sha256)
           throw new Error(`${this.place} does not keep what is written to it`);
@@ -84,7 +84,7 @@ export class FolderStore implements BackupStore {
   }
 
   async remove(id: string): Promise<void> {
-    // Without this file it is none any more, whatever becomes of the rest.
+    // Delete the manifest first, so that a partly deleted backup is never listed.
     await rm(join(this.place, id, ABOUT), { force: true });
     await rm(join(this.place, id), { recursive: true, force: true });
   }
@@ -106,7 +106,7 @@ export class FolderStore implements BackupStore {
   }
 }
 
-/** Resolves once the copy is on the disk. */
+/** Copies and syncs a file, and returns its size and checksum. */
 async function copyHashed(
   from: string,
   to: string,

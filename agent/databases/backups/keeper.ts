@@ -21,33 +21,37 @@ import { openDump } from "./opening.ts";
 import { stageFor, stageIn, type StagingSource } from "./staging.ts";
 import type { BackupStore } from "./store.ts";
 
-// A backup is made at a replica where there is one: first at nodes with `replica-priority` 0, last at the master. When that host fails,
-// another one makes it a quarter of an hour later. It has all data as of one moment, and counts once an engine of its own has loaded it
-// (`opened`); where memory is short, once every record was read (`read`). In a bucket it counts once the store has told the right checksum
-// of each part, or all was read back. Its backup.json has set, node, host, engine and version, time, position, sizes and checksums.
-// Databases in no replica set are not backed up. The files of one that is not managed have to be readable by the agent's user.
+// Backups prefer replicas: nodes with `replica-priority` 0 first, the primary last. If the chosen host fails, another
+// takes over 15 minutes later.
+//
+// A backup is a point-in-time snapshot. It is valid once a temporary engine has loaded it (`opened`) or, if memory is
+// short, every record has been read (`read`). An S3 upload is verified by each part's checksum or by reading it back.
+// backup.json records the set, node, host, engine and version, time, position, sizes and checksums.
+//
+// Databases outside a replica set are not backed up. An unmanaged database's files must be readable by the agent's
+// user.
 
-/** How often it is looked whether a backup is due. Milliseconds. */
+/** Interval between checks for due backups. */
 const LOOK_EVERY_MS = 60_000;
-/** … while no database of a set is well, as at the start. Milliseconds. */
+/** Shorter check interval while a replica set has no healthy database, as at startup. */
 const SOON_MS = 5000;
-/** How often it is looked which backups there are. Milliseconds. */
+/** Interval between refreshes of the cached backup list. */
 const LIST_EVERY_MS = 600_000;
-/** After a failure. Milliseconds. */
+/** Delay before retrying a failed backup. */
 const RETRY_MS = 900_000;
-/** What a host has said of its backups counts for so long after it was heard last. Milliseconds. */
+/** How long another host's last report of its newest backup stays valid. */
 const HEARD_MS = 3_600_000;
-/** How often an engine is asked whether its files are whole, and how long that may take. Milliseconds. */
+/** Poll interval and timeout while waiting for an engine to finish its dump. */
 const DUMPED_EVERY_MS = 200;
 const DUMP_MS_MAX = 3_600_000;
-/** How long a replica may take to get what its master had when the backup began. Milliseconds. */
+/** Time allowed for a replica to reach the position its primary had when the backup started. */
 const CATCH_UP_MS_MAX = 60_000;
-/** Deadline for deleting unfinished backups; the next backup continues. Milliseconds. */
+/** Timeout for deleting unfinished backups; the next backup continues the cleanup. */
 const SWEEP_MS_MAX = 60_000;
-/** How long an agent that stops waits for a backup to be given up. Milliseconds. */
+/** How long agent shutdown waits for a running backup to abort. */
 const STOP_MS_MAX = 500;
 
-/** A database of this host. */
+/** A local database to back up. */
 export interface BackupSource extends StagingSource {
   readonly uuid: string;
   readonly name: string;
@@ -61,12 +65,12 @@ interface Deps {
   readonly clock: Clock;
   readonly log: Log;
   readonly store: BackupStore;
-  /** What the agent of its host says of a node; null: it does not answer. */
+  /** Returns a node's status from its host's agent, or null if the agent does not respond. */
   readonly statusOf: (uuid: string) => Promise<EngineStatus | null>;
 }
 
 interface Options {
-  /** Between two backups of a set; 0: none are made but by order. */
+  /** Interval between backups of a replica set. 0 disables scheduled backups. */
   readonly intervalMs: number;
   readonly keepMs: number;
   readonly encryptionKeyFile?: string;
@@ -74,7 +78,7 @@ interface Options {
 
 type Told = NonNullable<EngineStatus["backup"]>;
 
-/** Backs up the data of the replica sets that this host has a part of, one after the other, when it is this host's turn or somebody asks for it. */
+/** Backs up the replica sets with a node on this host, one at a time, on schedule or on request. */
 export class BackupKeeper implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #options: Options;
@@ -84,11 +88,11 @@ export class BackupKeeper implements AsyncDisposable {
   #turn: Promise<unknown> = Promise.resolve();
   #known: readonly DatabaseBackup[] = [];
   #listedMs = -Infinity;
-  /** Whether the last look found a set in which no database is well. */
+  /** Whether the last check found a replica set without a healthy database. */
   #awaits = false;
-  /** By node: when the newest backup was made that its host knows of, and when that was heard. */
+  /** By remote node: the time of its host's newest backup, and when that report was received. */
   readonly #heard = new Map<string, { readonly newestMs: number | null; readonly atMs: number }>();
-  /** By node of this host. */
+  /** Backup status by local node. */
   readonly #told = new Map<string, Told>();
   readonly #failedMs = new Map<string, number>();
   readonly #sinceMs = new Map<string, number>();
@@ -108,7 +112,7 @@ export class BackupKeeper implements AsyncDisposable {
     if (this.#sources.length > 0) this.#rounds.start();
   }
 
-  /** Others wait for an agent that stops, as its databases hand on their writes: a place that hangs must not hold it up. */
+  /** Stops with a timeout: a hung backup store must not delay the handover of primaries at shutdown. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#stop.abort();
     const over = new AbortController();
@@ -117,12 +121,12 @@ export class BackupKeeper implements AsyncDisposable {
     over.abort();
   }
 
-  /** What is told of the backups of a node's set; absent: it needs none. */
+  /** Returns the backup status of a node's replica set, or undefined if the set needs no backups. */
   toldOf(node: string): Told | undefined {
     return this.#told.get(node);
   }
 
-  /** The same by replica set, of those that have a node here. */
+  /** Backup status of each replica set with a node on this host. */
   get toldOfSets(): ReadonlyMap<string, Told> {
     return new Map(
       this.#sources.flatMap(({ uuid }) => {
@@ -132,14 +136,14 @@ export class BackupKeeper implements AsyncDisposable {
     );
   }
 
-  /** All that this host can reach. */
+  /** Lists all backups in this host's store and refreshes the cache. */
   async list(): Promise<readonly DatabaseBackup[]> {
     this.#known = await this.#deps.store.list(this.#stop.signal);
     this.#listedMs = this.#deps.clock.monotonicMs();
     return this.#known;
   }
 
-  /** Backs up a set at this node of it, once for each job. */
+  /** Backs up a replica set from the given local node. Idempotent per job. */
   take(node: string, job: number | null, signal: AbortSignal): Promise<DatabaseBackup> {
     const turn = this.#turn.then(async () => {
       const source = this.#sources.find(({ uuid }) => uuid === node);
@@ -167,7 +171,7 @@ export class BackupKeeper implements AsyncDisposable {
       } catch (err) {
         if (this.#stop.signal.aborted) return;
         const error = err instanceof Error ? err.message : String(err);
-        log.warn({ err, node: source.name }, "the data of a replica set could not be backed up");
+        log.warn({ err, node: source.name }, "failed to back up a replica set");
         this.#failedMs.set(source.uuid, clock.monotonicMs());
         const told = this.#told.get(source.uuid) ?? { newestMs: null, ownMs: null, isLate: false };
         this.#told.set(source.uuid, { ...told, error, failedMs: clock.now() });
@@ -175,7 +179,7 @@ export class BackupKeeper implements AsyncDisposable {
     }
   }
 
-  /** Notes down what is told of the set, too. */
+  /** Returns whether this node should take a backup now, and updates its backup status. */
   async #isDue({ uuid }: BackupSource): Promise<boolean> {
     const { clock } = this.#deps;
     const { intervalMs } = this.#options;
@@ -203,7 +207,7 @@ export class BackupKeeper implements AsyncDisposable {
     this.#sinceMs.set(set.uuid, sinceMs);
     const isLate = isBackupLate(nowMs, { newestMs, sinceMs, intervalMs });
     const { error = null, failedMs: lastMs = 0 } = this.#told.get(uuid) ?? {};
-    // Another host may have made one since.
+    // Clear the error if a backup has succeeded since, possibly on another host.
     const failure =
       error === null || lastMs < (newestMs ?? 0) ? { error: null } : { error, failedMs: lastMs };
     this.#told.set(uuid, { newestMs, ownMs, isLate, ...failure });
@@ -223,7 +227,7 @@ export class BackupKeeper implements AsyncDisposable {
     const cfg = appliedConfiguration(registry.state)?.nodes.find(({ uuid }) => uuid === node)?.cfg;
     return {
       node,
-      // Whatever it does in this moment.
+      // Use the role recorded in the registry, whatever the node's current state.
       isMaster: (master?.node ?? master?.former) === node,
       isWell: (report?.history ?? []).length > 0 && status?.error === null,
       isSpare: Number(cfg?.["replica-priority"] ?? 100) === 0,
@@ -270,10 +274,7 @@ export class BackupKeeper implements AsyncDisposable {
       await this.#makeRoom(of.replicaset, await bytesOf(final.folder, final.files));
       const backup = await store.save(final, signal);
       const tookMs = clock.monotonicMs() - fromMs;
-      log.info(
-        { id, bytes: backup.bytes, place: store.place, tookMs },
-        "the data of a replica set is backed up",
-      );
+      log.info({ id, bytes: backup.bytes, place: store.place, tookMs }, "backed up a replica set");
       await this.#makeRoom(of.replicaset, 0);
       const told = this.#told.get(uuid);
       if (told !== undefined) this.#told.set(uuid, { newestMs: at, ownMs: at, isLate: false, error: null });
@@ -285,8 +286,9 @@ export class BackupKeeper implements AsyncDisposable {
   }
 
   /**
-   * A backup has all that was written before it was asked for, also at a replica that gets that a moment later. One that does not get it leaves the
-   * backup to others. Where no master answers, what a replica has may be all that is left.
+   * Waits for a replica to catch up, so that the backup has every write made before it was requested. Rejects on
+   * timeout, leaving the backup to other nodes. Does not wait if no primary responds, because the replica's data may be
+   * all that is left.
    */
   async #catchUp(
     { uuid, kind, engine }: BackupSource,
@@ -311,13 +313,13 @@ export class BackupKeeper implements AsyncDisposable {
     );
   }
 
-  /** Never rejects: a failed cleanup must not prevent a backup. */
+  /** Deletes abandoned partial backups. Never rejects: a failed cleanup must not prevent a backup. */
   async #sweep(signal: AbortSignal): Promise<void> {
     const { registry, store, clock, log } = this.#deps;
     const deadline = AbortSignal.any([signal, AbortSignal.timeout(SWEEP_MS_MAX)]);
     await store
       .sweep((id) => isAbandonedBackup(registry.state, id, clock.now()), deadline)
-      .catch((err: unknown) => log.warn({ err }, "unfinished backups could not be deleted"));
+      .catch((err: unknown) => log.warn({ err }, "failed to delete unfinished backups"));
   }
 
   async #dump(engine: BackupSource["engine"], signal: AbortSignal): Promise<EngineDump> {
@@ -331,7 +333,7 @@ export class BackupKeeper implements AsyncDisposable {
     }
   }
 
-  /** Removes what is too old, and what is in the way. Rejects when that is not enough. */
+  /** Deletes expired backups, and more if needed to fit `bytes`. Rejects if space is still short. */
   async #makeRoom(replicaset: string, bytes: number): Promise<void> {
     const { store, clock, log } = this.#deps;
     const backups = this.#own(await this.list(), replicaset);
@@ -340,8 +342,8 @@ export class BackupKeeper implements AsyncDisposable {
     for (const id of backupsToRemove(backups, { beforeMs, lacksBytes })) {
       // A locked backup must not prevent new ones.
       await store.remove(id, this.#stop.signal).then(
-        () => log.info({ id }, "an older backup is removed"),
-        (err: unknown) => log.warn({ err, id }, "an older backup could not be deleted"),
+        () => log.info({ id }, "deleted an old backup"),
+        (err: unknown) => log.warn({ err, id }, "failed to delete an old backup"),
       );
     }
     await this.list();

@@ -7,9 +7,9 @@ import { isLinkable } from "#agent/supervision/sandbox.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 
-/** What has to be left of the memory while it is loaded beside everything else. Bytes. */
+/** Host memory that must stay free while a dump is loaded for verification. */
 const MEMORY_LEFT = 256 * 1024 ** 2;
-/** See memoryFor: a multiple of that, and no less than the least that an engine starts with. */
+/** Loading a dump takes this multiple of its data size, and at least `MEMORY_BYTES_MIN`. */
 const SPREAD = 1.3;
 const MEMORY_MIN = 64 * 1024 ** 2;
 
@@ -21,10 +21,10 @@ interface Dump {
 }
 
 /**
- * Has an engine of its own load the data of a dump, in links to its files, and resolves with how it was checked. Rejects when it is damaged. Where
- * the memory is not enough for that, it is read record by record.
+ * Verifies a dump by loading links to its files in a temporary engine or, if memory is short, by reading each record.
+ * Returns the method used. Rejects if the dump is corrupt.
  *
- * @param scratch a folder on the same disk that is not there
+ * @param scratch An unused directory path on the same disk.
  */
 export async function openDump(
   dump: Dump,
@@ -37,7 +37,7 @@ export async function openDump(
     for (const name of dump.files) {
       const to = join(scratch, name);
       await mkdir(dirname(to), { recursive: true, mode: 0o700 });
-      // Only this kind of file is ever written to once it is there.
+      // Only .vylog files are modified in place, so they are copied instead of hard-linked.
       if (name.endsWith(".vylog")) await copyFile(join(dump.folder, name), to);
       else await linkOrCopy(join(dump.folder, name), to);
     }
@@ -59,7 +59,7 @@ async function linkOrCopy(from: string, to: string): Promise<void> {
   await link(from, to).catch(() => copyFile(from, to));
 }
 
-/** What an engine needs to load data that takes so much. Bytes. */
+/** Returns the memory, in bytes, that an engine needs to load `dataBytes` of data. */
 export function memoryFor(dataBytes: number): number {
   return Math.max(MEMORY_MIN, Math.ceil(dataBytes * SPREAD));
 }

@@ -7,7 +7,7 @@ import { spaceUnder } from "#agent/files/space.ts";
 import { WorkloadPath } from "#agent/files/workload-path.ts";
 
 const STAGE = "muster-backup";
-/** Stays free after a backup has been staged. */
+/** Disk space that must stay free after a backup has been staged. */
 const SPARE_BYTES = 64 * 2 ** 20;
 const [STICKY, WRITABLE_BY_OTHERS] = [0o1000, 0o022];
 

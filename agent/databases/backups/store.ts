@@ -4,35 +4,35 @@ import { Value } from "typebox/value";
 
 import { DatabaseBackup } from "#shared/model/database-backups.ts";
 
-/** Files of a backup that was just taken, and what is known of it without them. */
+/** The files and metadata of a backup that is ready to be stored. */
 export interface NewBackup {
   readonly folder: string;
-  /** Paths in it. */
+  /** File paths relative to the backup's directory. */
   readonly files: readonly string[];
   readonly about: Omit<DatabaseBackup, "files" | "bytes" | "sha256">;
 }
 
-/** Says what a backup is. It is one of its files, and comes last. */
+/** The file that describes a backup. It is written last. */
 export const ABOUT = "backup.json";
 
-/** From where backups can be read. */
+/** Read access to the files of stored backups. */
 export interface BackupSource {
-  /** The next piece of a file from there on, of whatever size suits; none at its end. */
+  /** Reads a chunk of unspecified size at offset `at`. Returns an empty chunk at the end of the file. */
   piece(id: string, file: string, at: number, signal: AbortSignal): Promise<Uint8Array>;
 }
 
-/** Where backups of databases are kept. Each is there whole or not at all. */
+/** Storage for database backups. A backup is visible either completely or not at all. */
 export interface BackupStore extends BackupSource {
-  /** As people call it. */
+  /** The store's path or URL, for messages. */
   readonly place: string;
-  /** All that can be read. */
+  /** Lists all readable backups. */
   list(signal: AbortSignal): Promise<readonly DatabaseBackup[]>;
-  /** Resolves once it is there to stay. Rejects when there is no room for it. */
+  /** Uploads a backup and resolves once it is durable. Rejects if the store is full. */
   save(backup: NewBackup, signal: AbortSignal): Promise<DatabaseBackup>;
   remove(id: string, signal: AbortSignal): Promise<void>;
   /** Deletes the files of unfinished backups whose ids `isAbandoned` accepts, and nothing else. */
   sweep(isAbandoned: (id: string) => boolean, signal: AbortSignal): Promise<void>;
-  /** How much more room it needs for so many bytes; 0: it has enough, or nobody can tell. */
+  /** Returns how much more free space is needed to store `bytes`; 0 if there is enough or it is unknown. */
   lacksFor(bytes: number): Promise<number>;
 }
 
@@ -42,7 +42,7 @@ export function withFiles(about: NewBackup["about"], files: DatabaseBackup["file
   return { ...about, bytes, sha256, files };
 }
 
-/** Null for what is no backup, or one of a later version. */
+/** Parses a backup manifest. Returns null if it is invalid or has a newer format version. */
 export function aboutIn(text: string): DatabaseBackup | null {
   try {
     return Value.Parse(DatabaseBackup, JSON.parse(text));

@@ -1,21 +1,21 @@
 import type { WorkloadPath } from "#agent/files/workload-path.ts";
 
-/** What a database loads when it starts, and would have nothing without. */
+/** The files from which a database loads its data at startup. */
 export interface DataFiles {
   readonly folder: WorkloadPath;
-  /** Of files and folders in it; those that are there. */
+  /** Names of the data files and subdirectories that currently exist. */
   readonly names: readonly string[];
-  /** How much room its data may take at most while it is copied from the master, as a multiple of what it takes then. */
+  /** Peak disk usage during a full sync from the primary, as a multiple of the data size. */
   readonly spread: number;
-  /** Why its process cannot begin without them, or with others; absent: it can. */
+  /** Why the process cannot start if its data files are removed or replaced. Absent if it can. */
   readonly bound?: string;
-  /** Of an engine that reads a dump of all its data under one name: that name, and why it would not read it; null: it does. */
+  /** For engines that load a single dump file: its name, and why it would be ignored (null if it is read). */
   readonly dump?: { readonly name: string; readonly obstacle: string | null };
 }
 
 /**
- * Puts on the disk what a process has left to the system that was ended by force. The next one takes all that it loads for safe, and may write nothing
- * more: a power cut within half a minute would take it away.
+ * Flushes the data files that a killed process left in the page cache. The next process treats what it loads as durable
+ * and may never write again, so a power loss within 30 s would lose that data.
  */
 export async function syncData({ folder, names }: DataFiles): Promise<void> {
   for (const name of names) await folder.below(name).syncFiles();

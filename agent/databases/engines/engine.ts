@@ -4,59 +4,62 @@ import type { WantedEngine } from "#shared/databases/wanted-engine.ts";
 export type { EngineReport, Position, ReplicationLink } from "#shared/model/engines.ts";
 export type { Login, Peer, WantedEngine } from "#shared/databases/wanted-engine.ts";
 
-/** For how long a database may take writes. */
+/** A database's time-limited permission to accept writes. */
 export interface Lease {
-  /** That of its mastership: see Master in the registry. */
+  /** The primary's term. See `Master` in the registry. */
   readonly term: number;
-  /** Milliseconds since the machine has started, as in /proc/uptime: the one clock that all its processes share. */
+  /** Expiry as time since boot (/proc/uptime), the one clock that all processes on a host share. */
   readonly untilMs: number;
 }
 
-/** All data of a database as of one moment, in files that do not change until `releaseDump`. */
+/** A point-in-time snapshot of a database, in files that do not change until `releaseDump`. */
 export interface EngineDump {
-  /** As the database reports it, like `files`: see Locate. */
+  /** Reported by the database and therefore untrusted, like `files`. See `Locate`. */
   readonly folder: string;
-  /** Paths in it. */
+  /** File paths relative to the dump's directory. */
   readonly files: readonly string[];
-  /** How far the data in them goes. */
+  /** The replication position of the dumped data. */
   readonly position: Position;
-  /** Of the engine. */
+  /** The engine version. */
   readonly version: string;
-  /** How much memory the data takes where it is loaded, about. */
+  /** Approximate memory use of the data once loaded. */
   readonly memoryBytes: number;
 }
 
 /**
- * One running database on this host. Each call has a deadline of its own and rejects with EngineUnreachable when the
- * database does not answer; calls on one driver are carried out one after another.
+ * Driver for one running local database. Calls are serialized. Each has its own deadline and rejects with
+ * `EngineUnreachable` if the database does not respond.
  */
 export interface Engine extends AsyncDisposable {
-  /** Whether a replica needs no `configure` to become the master. */
+  /** Whether a replica can be promoted without calling `configure` first. */
   readonly promotesAsItIs?: true;
   report(): Promise<EngineReport>;
   /**
-   * Changes what differs from what is wanted, and answers with the names of what it has changed; nothing for a database that is as wanted.
-   * Throws CfgRefused when the engine cannot take an option, and leaves everything as it was: an option that would end the process is
-   * refused before it gets there. Never makes a database that replicates take writes; `promote` does,
-   * also after each restart of the database.
+   * Applies the desired configuration and returns the names of the settings that changed.
    *
-   * @param outdated given once it was meant for a former process: an engine that is started by its first options rejects with the reason then
+   * Throws `CfgRefused`, changing nothing, if an option is invalid; options that would crash the process are rejected
+   * beforehand. Never makes a replicating database writable: that takes `promote`, also after each database restart.
+   *
+   * @param outdated Aborted if the call was meant for an earlier process. An engine that is started by its first
+   *   options then rejects with the abort reason.
    */
   configure(wanted: WantedEngine, outdated?: AbortSignal): Promise<readonly string[]>;
-  /** Throws CfgRefused for options of the operator that it would not take, as far as it can tell without setting any. */
+  /** Throws `CfgRefused` for invalid operator options, as far as detectable without applying them. */
   judge(cfg: WantedEngine["cfg"]): Promise<void>;
   /**
-   * Loads the data that it has, so that it can tell what that is. It makes none where there is none, joins nobody, and takes no writes.
+   * Loads existing data so that the database can report on it. Does not create data, join a replica set or accept
+   * writes.
    */
   load(wanted: WantedEngine): Promise<void>;
   /**
-   * Takes no writes from now on, whoever asks, also after a restart of the agent. Resolves with how far its data goes then; null: it has
-   * restarted since it took writes, and cannot tell any more.
+   * Makes the database read-only for all clients, even across agent restarts. Resolves with its final position, or null
+   * if that is unknown because it has restarted since it accepted writes.
    */
   seal(): Promise<Position | null>;
   /**
-   * Takes writes once its data reaches that far (null: at once). Rejects with Behind, and stays sealed, when it does not in time. With a
-   * lease it takes them until that ends: then it seals itself, whether or not the agent still lives.
+   * Makes the database writable once it reaches position `after` (null: immediately). On timeout, rejects with
+   * `NotCaughtUp` and stays read-only. When a given lease expires, the database fences itself, even if the agent is
+   * dead.
    */
   promote(options: {
     readonly after: Position | null;
@@ -64,29 +67,32 @@ export interface Engine extends AsyncDisposable {
     readonly lease?: Lease;
   }): Promise<void>;
   /**
-   * Takes writes until then, also when the lease before has run out. False, and nothing has changed, unless it was promoted with a lease of
-   * this term and neither sealed nor restarted since.
+   * Extends the write lease, even an expired one. Returns false and changes nothing unless the database was promoted
+   * with a lease of this term and has not been fenced or restarted since.
    */
   prolong(lease: Lease): Promise<boolean>;
-  /** Ends the connections of clients that wrote here before it was sealed, for another one takes the writes now. Without it, `configure` does. */
+  /**
+   * Disconnects a fenced former primary's clients once another node accepts writes. If an engine lacks this method,
+   * `configure` does so.
+   */
   dismissWriters?(): Promise<void>;
   /**
-   * Writes everything that it has only in memory to its files, for its process is about to be ended. False: it is still at it, ask again. Sealed
-   * before, it has nothing left to write afterwards. Rejects when its disk does not take it.
+   * Flushes in-memory data before the process is stopped. Returns false while in progress; call again. A database
+   * fenced beforehand has nothing left to write afterwards. Rejects on a disk error.
    */
   writeOut(): Promise<boolean>;
-  /** Writes all its data to files. Null: it is still at it, ask again. Rejects when its disk does not take it. */
+  /** Dumps all data to files. Returns null while in progress; call again. Rejects on a disk error. */
   dump(): Promise<EngineDump | null>;
-  /** Nobody needs the files of the last dump any more. */
+  /** Signals that the last dump's files are no longer needed. */
   releaseDump(): Promise<void>;
-  /** Its data files go: whatever this driver has noted of them counts no more. The process has ended. */
+  /** Discards the driver's state about data files that are being removed. The process must be stopped. */
   forget(): Promise<void>;
 }
 
-/** The database does not answer, or not in time; or one that it needs for this does not. */
+/** The database, or a peer that the operation needs, did not respond in time. */
 export class EngineUnreachable extends Error {
   override readonly name = "EngineUnreachable";
-  /** It stays so until somebody does what the message says. The database itself may be well. */
+  /** The error persists until an operator acts on its message. The database itself may be healthy. */
   readonly isLasting: boolean;
 
   constructor(message: string, { isLasting = false }: { readonly isLasting?: boolean } = {}) {
@@ -95,12 +101,12 @@ export class EngineUnreachable extends Error {
   }
 }
 
-/** For what may fail as long as the database answers. */
+/** Error handler for best-effort calls: ignores everything except `EngineUnreachable`. */
 export function unlessUnreachable(error: unknown): void {
   if (error instanceof EngineUnreachable) throw error;
 }
 
-/** An option that the engine does not take. */
+/** The engine rejected a configuration option. */
 export class CfgRefused extends Error {
   override readonly name = "CfgRefused";
   readonly option: string;
@@ -112,14 +118,14 @@ export class CfgRefused extends Error {
 }
 
 /**
- * Its data has writes that its master lacks, or may have. Nothing has changed: to follow that master, it has to give up its data for that
- * of the master.
+ * The database has, or may have, writes that its primary lacks. Nothing was changed: to replicate from that primary, it
+ * must discard its data and resync.
  */
 export class Diverged extends Error {
   override readonly name = "Diverged";
 }
 
-/** The data does not reach as far as it must. */
+/** The database has not reached the required replication position. */
 export class Behind extends Error {
   override readonly name = "Behind";
 }

@@ -13,14 +13,14 @@ const FIRST_UNPRIVILEGED_PORT = 1024;
 interface Options {
   /** The agent's directory for this database. */
   readonly folder: string;
-  /** What the unit writes besides its working directory. */
+  /** Directories that the systemd unit may write besides its working directory. */
   readonly shared?: readonly SharedFolder[];
-  /** For an operator's command: see IsolationTrial. */
+  /** Where to probe whether a custom command works in isolation. See `IsolationTrial`. */
   readonly endpoint: NetConnectOpts;
   readonly obstacle?: () => Promise<string | null>;
 }
 
-/** How a managed database is isolated from the agent. */
+/** Returns the options that isolate a managed database's process from the agent. */
 export function isolationOf(
   deps: { readonly clock: Clock },
   { name, workDir, listen, command, isolated = true }: EngineSetting,

@@ -12,7 +12,7 @@ export interface HostingDeps {
 
 export interface HostingOptions {
   readonly uuid: string;
-  /** Where the agent keeps what belongs to this database; it is there. */
+  /** The agent's state directory for this database. Already exists. */
   readonly folder: string;
   readonly locate: Locate;
   readonly watcher: ProcessWatcher;
@@ -21,46 +21,46 @@ export interface HostingOptions {
 /** The process of one database and its driver. */
 export interface HostedEngine {
   readonly engine: Engine;
-  /** Starts the process, and keeps it running; null: somebody else does. */
+  /** Starts and supervises the process. Null for an unmanaged database. */
   readonly run: (() => void) | null;
   readonly data: () => Promise<DataFiles>;
-  /** Its process has ended: when it starts again, it follows nobody until it is told to. */
+  /** Makes a stopped database start without a replication source, until one is configured. */
   readonly startAlone: () => Promise<void>;
-  /** Starts what has to run beside it while it may take writes. */
+  /** Starts the lease watchdog, if the engine needs one while it accepts writes. */
   guard(): void;
-  /** See TarantoolEngine; null: the engine knows no sharding. */
+  /** Applies a sharding configuration (see `TarantoolEngine`). Null if the engine has no sharding. */
   readonly shard: ((sharding: object) => Promise<boolean>) | null;
-  /** Makes of what an older program has left in its data what this one has there; null: there is no such thing. Only the one that takes writes can. */
+  /** Upgrades stored data to the running version's format; primary only. Null if the engine needs no such step. */
   readonly completeUpgrade: (() => Promise<void>) | null;
 }
 
-/** Files with all data of a database, in a folder where nobody else needs them. */
+/** The files of a full database dump, in a scratch directory. */
 interface DumpedData {
   readonly folder: string;
-  /** Paths in it. */
+  /** File paths relative to the dump's directory. */
   readonly files: readonly string[];
-  /** What an engine needs to load them. Bytes. */
+  /** Memory that an engine needs to load the dump. */
   readonly memoryBytes: number;
   readonly signal: AbortSignal;
 }
 
-/** What this agent does for databases of one kind of engine. */
+/** The operations that each kind of database engine must implement. */
 export interface EngineDriver {
-  /** The version in what its program prints when it is asked for that, as databases tell it; null: it cannot be read. */
+  /** Parses the binary's version output into the form that databases report. Null if unparsable. */
   readonly versionIn: (text: string) => string | null;
-  /** Loads what takes long, for others may wait for this host later. */
+  /** Preloads slow modules, so that loading does not block the agent while other hosts wait for it. */
   readonly load: () => Promise<unknown>;
-  /** The uuid that the data in a folder belongs to; null: it belongs to nobody in particular. */
+  /** Returns the database uuid recorded in a directory's data, or null if there is none. */
   readonly uuidOf: (workDir: string) => Promise<string | null>;
-  /** Nothing is started yet. */
+  /** Creates the driver and process controls for a database, without starting anything. */
   readonly host: (
     deps: HostingDeps,
     setting: EngineSetting,
     options: HostingOptions,
   ) => Promise<HostedEngine>;
-  /** Has an engine of its own load the data, or where `fits` is false read all of it. Rejects when it is damaged. */
+  /** Loads a dump in a temporary engine, or only reads it if memory is short. Rejects if it is corrupt. */
   readonly open: (data: DumpedData, fits: boolean) => Promise<void>;
-  /** Makes the data that of another database and its set. */
+  /** Rewrites a dump so that it belongs to another database and replica set. */
   readonly rename: (
     data: DumpedData,
     to: { readonly uuid: string; readonly replicaset: string },

@@ -6,7 +6,10 @@ import { UnsafePath, WorkloadPath } from "#agent/files/workload-path.ts";
 import type { EngineSetting } from "#agent/ports/engines.ts";
 import { isUnder } from "#shared/lib/paths.ts";
 
-/** Checks a path that a database names, in a reply or in a configuration file that it can write. Rejects with UnsafePath, or if the path is missing. */
+/**
+ * Validates an untrusted path from a database's reply or from a configuration file that it can write. Rejects with
+ * `UnsafePath`, or if the path does not exist.
+ */
 export type Locate = (path: string, purpose?: "include") => Promise<WorkloadPath>;
 
 /** The agent's own entries in its data directory. Operators keep declared databases beside them. */
@@ -15,10 +18,10 @@ const AGENT_ENTRIES =
 const AGENT_SECRETS = /^\/(?:proc|run\/credentials|run\/muster)\/|^\/etc\/muster\/(?!.*\.conf$)/;
 
 /**
- * A database with muster's command has all its files in its directory. With the operator's command they may be anywhere but among the agent's,
- * and so may configuration files that it includes.
+ * Returns a database's path validator. With muster's default command, all files must be in the database's directory. A
+ * custom command's files, and included configuration files, may be anywhere except among the agent's files.
  *
- * @param foreign further forbidden paths: other databases, backups and keys
+ * @param forbidden Further forbidden paths: other databases, backups and keys.
  */
 export function locatorOf(
   { workDir, managed, command }: Pick<EngineSetting, "workDir" | "managed" | "command">,
@@ -27,7 +30,7 @@ export function locatorOf(
 ): Locate {
   return async (path, purpose) => {
     const [real, root] = await Promise.all([realpath(resolve(workDir, path)), resolved(workDir)]);
-    // `real` holds no link now, and a WorkloadPath follows none that appears later.
+    // `real` contains no symlinks now, and a `WorkloadPath` does not follow any that appear later.
     if (isUnder(real, root)) return new WorkloadPath(workDir).below(relative(root, real));
     const isAgents = AGENT_SECRETS.test(real) || AGENT_ENTRIES.test(relative(await realpath(dataDir), real));
     const isForeign = (await Promise.all(foreign.map(resolved))).some((other) => isUnder(real, other));

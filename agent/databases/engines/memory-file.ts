@@ -9,7 +9,10 @@ import { makeFolder } from "#agent/files/make-folder.ts";
 import { writeWhole } from "#agent/files/whole-file.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 
-/** What the agent must know of a database after a restart, as one record in a file that only the agent may read: it may hold passwords. */
+/**
+ * Persists the agent's state for a database as one JSON record. Only the agent can read the file, because it may hold
+ * passwords.
+ */
 export class MemoryFile<S extends TObject> {
   readonly #path: string;
   readonly #schema: S;
@@ -19,7 +22,7 @@ export class MemoryFile<S extends TObject> {
   #stored: Readonly<Static<S>> | null = null;
   #saved: Promise<void> = Promise.resolve();
 
-  /** @param nothing what is known as long as there is no file, and of fields that it lacks */
+  /** @param defaults Used while the file does not exist, and for fields that it lacks. */
   constructor(
     path: string,
     { schema, nothing }: { readonly schema: S; readonly nothing: Readonly<Static<S>> },
@@ -29,28 +32,32 @@ export class MemoryFile<S extends TObject> {
     this.#nothing = nothing;
   }
 
-  /** Rejects when the file cannot be read, without a word of what is in it. */
+  /** Returns the state. If the file is unreadable, rejects with an error that reveals none of its content. */
   async read(): Promise<Readonly<Static<S>>> {
     if (this.#known !== null) return this.#known;
     const loaded = await this.#load();
-    // It may have been changed meanwhile.
+    // A concurrent update may have set the state during the load.
     this.#known ??= loaded;
     return this.#known;
   }
 
-  /** Resolves once it is on the disk. What is read meanwhile is new already. @param changes may be made of what is known then: others may change it, too */
+  /**
+   * Updates the state and resolves once it is on disk. Reads see the new state immediately.
+   *
+   * @param changes May be a function of the current state, to be safe against concurrent updates.
+   */
   async change(
     changes: Partial<Static<S>> | ((known: Readonly<Static<S>>) => Partial<Static<S>>),
   ): Promise<void> {
     const first = await this.read();
     const known = this.#known ?? first;
     this.#known = { ...known, ...(typeof changes === "function" ? changes(known) : changes) };
-    // One after the other, and each as new as can be.
+    // Saves are serialized, and each writes the latest state.
     this.#saved = this.#saved.catch(() => {}).then(() => this.#save());
     await this.#saved;
   }
 
-  /** Resolves once no change is on its way to the disk any more. */
+  /** Resolves once all pending writes have finished. */
   async written(): Promise<void> {
     await this.#saved.catch(() => {});
   }

@@ -8,20 +8,23 @@ import { WorkloadPath } from "#agent/files/workload-path.ts";
 import { IDS } from "#agent/privileged/containers.ts";
 import { runTool, whyFailed } from "#agent/programs/tool.ts";
 
-// Each disk of a container is a file with ext4 in it: so it has its size, and is moved and exported as any other one.
+// A container disk is an ext4 image file, so it has a fixed size and is moved and exported like any disk.
 
 const UNPACK_FILE = fileURLToPath(new URL("./unpack.sh", import.meta.url));
-/** So much of a disk is read to see whether anything is on it: Btrfs begins at 64 KiB. Bytes. */
+/** How much of a disk is read to decide whether it is blank. The Btrfs superblock starts at 64 KiB. */
 const HEAD_BYTES = 68 * 1024;
-/** Less at the end of a disk may be of no use to a file system. Bytes. */
+/** Minimum unused space that triggers a resize. A file system may be unable to use a smaller remainder. */
 const UNUSED_BYTES_MIN = 8 * 1024 * 1024;
-/** An exit code of e2fsck(8). */
 const MENDED = 1;
-/** Longest that the kernel may take to write what a container has left, and how often it is looked. Milliseconds. */
+/** Time limit for the kernel to flush a stopped container's writes. */
 const RELEASE_MS_MAX = 60_000;
 const RELEASE_EVERY_MS = 20;
 
-/** Gives an empty disk the files of an archive. @param scratch a folder that it makes and removes */
+/**
+ * Populates an empty disk with the files of an archive.
+ *
+ * @param scratch Temporary directory, created and removed by this function.
+ */
 export async function unpack(
   archive: string,
   disk: string,
@@ -45,7 +48,7 @@ export async function unpack(
   }
 }
 
-/** Makes a file system on one that has nothing on it, and lets one grow with its disk. Whatever else is there stays, also what is damaged. */
+/** Formats a blank disk, or grows its ext4 file system to fill it. Other content, even if damaged, is preserved. */
 export async function prepare(disk: string): Promise<void> {
   const { head, bytes } = await headOf(disk);
   try {
@@ -77,7 +80,10 @@ async function headOf(disk: string): Promise<{ readonly head: Buffer; readonly b
   return { head: buffer, bytes: (await file.stat()).size };
 }
 
-/** Of the file system that begins so, in bytes; null: it is no ext4. Kernel documentation: filesystems/ext4/super. */
+/**
+ * Returns the file system size in bytes from the superblock, or null if it is not ext4. Kernel documentation:
+ * filesystems/ext4/super.
+ */
 function sizeIn(head: Buffer): number | null {
   const block = head.subarray(1024);
   if (block.readUInt16LE(0x38) !== 0xef_53) return null;
@@ -85,7 +91,7 @@ function sizeIn(head: Buffer): number | null {
   return count * 2 ** (10 + block.readUInt32LE(0x18));
 }
 
-/** Resolves once the kernel has let go of these: only then do they hold all that was written. */
+/** Waits until no loop device uses these disk files. Only then do they contain all writes. */
 export async function untilReleased(disks: readonly string[]): Promise<void> {
   const names = disks.map((disk) => basename(disk));
   const lateMs = performance.now() + RELEASE_MS_MAX;

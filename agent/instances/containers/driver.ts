@@ -11,27 +11,30 @@ import type { Container, ContainerCard } from "#agent/ports/privileged.ts";
 import { fixedAddressOf, nameServersOf } from "#shared/instances/cards.ts";
 import { prepare, unpack, untilReleased } from "./disks.ts";
 
-/** Of sethostname(2). */
+/** The limit of sethostname(2). */
 const HOSTNAME_CHARS_MAX = 64;
 
-/** What the next life of the agent has to know of one that runs. */
+/** State of a running container that must survive an agent restart. */
 const Note = Type.Object({
   disks: Type.Array(Type.String()),
   cards: Type.Array(Type.Object({ uuid: Type.String() })),
 });
 
 interface Deps {
-  /** Runs the runtime as it does any program: finds it again, limits it, and ends it with its lease. */
+  /**
+   * Runs the container runtime like any program: adopts it after a restart, applies limits, and kills it when its lease
+   * expires.
+   */
   readonly runner: Runner;
   readonly images: Pick<Images, "find" | "scratchFor">;
   readonly taps: Taps;
 }
 
 interface Options {
-  /** It has a folder below it for each instance. */
+  /** Contains one subdirectory per instance. */
   readonly folder: string;
   readonly systems: readonly SystemSetting[];
-  /** Or why this host runs no containers. */
+  /** The container runtime, or the error that explains why this host cannot run containers. */
   readonly runtime: Container["runtime"] | Error;
 }
 
@@ -121,7 +124,7 @@ export class ContainerDriver implements Driver {
     return this.#deps.runner.limit(uuid, limits);
   }
 
-  /** Their runner counts memory and processors, as of all its programs. */
+  /** Returns network usage only. The runner reports memory and CPU usage, as for all its programs. */
   async usage(): Promise<readonly InstanceUsage[]> {
     const told = [];
     for (const [uuid, { cards }] of await this.#noted())
@@ -141,7 +144,7 @@ export class ContainerDriver implements Driver {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    // They go on.
+    // Containers keep running when the agent stops.
   }
 
   async #noted(): Promise<readonly (readonly [uuid: string, note: Static<typeof Note>])[]> {

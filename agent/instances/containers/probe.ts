@@ -9,16 +9,16 @@ import { currentBoot } from "#agent/supervision/identity.ts";
 import { prepare, untilReleased } from "./disks.ts";
 
 const DISK_MIB = 4;
-/** Longest that it may take, and how often it is looked. Milliseconds. */
 const RUN_MS_MAX = 15_000;
 const RUN_EVERY_MS = 20;
 
 /**
- * The first of these runtimes that does run a container here: that one is installed says little. Rejects with what the first one has said.
+ * Returns the first runtime that can actually run a container on this host. If none can, rejects with the first
+ * runtime's error.
  *
- * @param uuid no instance has it, here or of another agent on this machine
- * @param local where the disks of instances are
- * @param memo a file for the answer, which holds until the host boots again: an agent that restarts is in a hurry
+ * @param uuid An ID that no instance of any agent on this machine uses.
+ * @param local The directory of instance disks.
+ * @param memo File that caches the result until the next reboot, to keep agent restarts fast.
  */
 export async function workingRuntime(
   runner: Runner,
@@ -57,7 +57,7 @@ export async function workingRuntime(
   throw new Error(faults[0]);
 }
 
-/** It has no files but its first process, which tells its version. */
+/** Describes a probe container that holds only its init program, which prints its version. */
 function launchOf(
   runtime: Container["runtime"],
   { uuid, home, path }: Readonly<Record<"uuid" | "home" | "path", string>>,

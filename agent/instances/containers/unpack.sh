@@ -1,6 +1,6 @@
 #!/bin/bash
-# Makes a file system of an archive. It runs under fakeroot, and so needs no rights. Its arguments: the archive, an empty folder, the disk, and the host's first
-# number for the users of containers with their count.
+# Builds a file system from an archive. Runs under fakeroot, so it needs no privileges.
+# Arguments: archive, empty directory, disk, first host ID for container users, number of IDs.
 set -euo pipefail
 archive=$1 tree=$2 disk=$3 first=$4 count=$5
 tar --extract --numeric-owner --same-owner --same-permissions --anchored --exclude='./dev/*' --exclude='dev/*' --file "$archive" --directory "$tree"

@@ -20,9 +20,9 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Variant } from "./offer.ts";
 import { runScripts } from "./scripts.ts";
 
-/** Until what has failed is tried again unasked: scripts may fetch a whole system each time. Milliseconds. */
+/** Delay before a failed installation is retried automatically. Each attempt may download a whole OS. */
 const AGAIN_AFTER_MS = 600_000;
-/** Each time that a job is told lines is a write of the cluster. Milliseconds. */
+/** Script output is batched because every append to a job's log is a registry write. */
 const TELL_EVERY_MS = 1000;
 
 const Asked = Type.Object({ system: Type.String(), params: Type.Record(Type.String(), Type.String()) });
@@ -35,21 +35,21 @@ interface Deps {
 
 interface Options {
   readonly variants: ReadonlyMap<string, Variant>;
-  /** The agent has the part with root's rights. */
+  /** Whether the root helper is available. */
   readonly isService: boolean;
 }
 
-/** The last time that a system was put on the disks of an instance, or was to be. */
+/** The latest attempt to install an OS on an instance's disks. */
 interface Attempt {
-  /** What was wanted. */
+  /** The installation inputs as JSON, used to detect changes. */
   readonly wish: string;
   readonly canceled: AbortController;
-  /** The newest that no job was told yet. */
+  /** The latest output lines not yet sent to a job's log. */
   readonly lines: string[];
   failed?: { readonly error: Error; readonly untilMs: number };
 }
 
-/** Has Ganeti's OS definitions put systems on the disks of virtual machines. */
+/** Installs operating systems on VM disks by running Ganeti OS definitions. */
 export class Definitions {
   readonly #deps: Deps;
   readonly #options: Options;
@@ -61,7 +61,9 @@ export class Definitions {
     this.#options = options;
   }
 
-  /** Resolves once these empty disks have its system, and would after a power cut; at once where that is no definition. */
+  /**
+   * Installs the instance's OS on these empty disks and syncs them. Does nothing if the system is not an OS definition.
+   */
   async install(
     instance: Instance,
     {
@@ -104,7 +106,10 @@ export class Definitions {
     }
   }
 
-  /** Until that is disposed of, a task that waits for an instance is told what scripts print for it, and ends them when it is canceled. */
+  /**
+   * Forwards an instance's install script output to a waiting task until disposed. Canceling the task stops the
+   * scripts.
+   */
   follow(uuid: string, { signal, tell }: Pick<HostTask, "signal" | "tell">): Disposable {
     const pass = (): void => {
       for (const line of this.#attempts.get(uuid)?.lines.splice(0) ?? []) tell(line);
@@ -125,7 +130,7 @@ export class Definitions {
     };
   }
 
-  /** Rejects when a definition does not take these parameters. */
+  /** Rejects if the OS definition does not accept these parameters. */
   async verify({ params: asked, signal, tell }: HostTask): Promise<null> {
     const { system, params } = Value.Parse(Asked, asked);
     const lines: string[] = [];
@@ -142,7 +147,7 @@ export class Definitions {
     }
   }
 
-  /** One that only verifies. */
+  /** Builds an install request without disks, which only verifies the parameters. */
   #orderFor(system: string, given: Instance["params"]): InstallOrder {
     const found = this.#options.variants.get(system);
     if (found === undefined) throw new Error("its host does not offer that");
@@ -158,7 +163,7 @@ export class Definitions {
     const { state } = registry;
     const cards = instance.nics.map((nic) => connected(state, state.members.get(self) ?? null, nic));
     const all = factsOf(instance, { host: nameOf(state, self), cards });
-    // Scripts can do without free texts that root would refuse, and not without the name.
+    // Omit free-text variables that the root helper would reject, except the name, which scripts require.
     return Object.fromEntries(
       Object.entries(all).filter(([name, value]) => name === "INSTANCE_NAME" || isFact(name, value)),
     );

@@ -8,21 +8,21 @@ import { systemsOfDefinition } from "#shared/instances/os-definitions.ts";
 import { SYSTEMS_PER_HOST_MAX } from "#shared/model/instances.ts";
 import { INSTANCE_FIELDS } from "#shared/registry/records/instance.ts";
 
-/** One variant of a definition. */
+/** One variant of an OS definition. */
 export interface Variant extends DefinitionSetting {
   readonly variant: string;
-  /** False: machines that have it start, and no others come here. */
+  /** If false, VMs already installed with this variant still start, but no new ones are placed on this host. */
   readonly isRunnable: boolean;
 }
 
 export interface Systems {
-  /** With one for each variant in place of a definition. */
+  /** The configured systems, with each OS definition replaced by one entry per variant. */
   readonly systems: readonly SystemSetting[];
-  /** By the names of these. */
+  /** Keyed by system name. */
   readonly variants: ReadonlyMap<string, Variant>;
 }
 
-/** Reads the definitions that the settings name. */
+/** Reads the configured OS definitions and expands each into its variants. */
 export async function withVariants(
   settings: readonly SystemSetting[],
   { isService, log }: { readonly isService: boolean; readonly log: Log },
@@ -33,7 +33,7 @@ export async function withVariants(
     const { definition } = setting;
     if (definition === undefined) continue;
     const warn = (reason: string): void =>
-      log.warn({ system: setting.name, reason }, "an OS definition is not offered");
+      log.warn({ system: setting.name, reason }, "cannot offer an OS definition");
     const isRunnable = await demandRunnable(definition.folder, isService, setting.name).then(
       () => true,
       (error: unknown) => {
@@ -42,7 +42,7 @@ export async function withVariants(
       },
     );
     for (const { name, variant } of systemsOfDefinition(setting.name, variantsIn(definition.folder))) {
-      // That variant has an entry of its own.
+      // Skip a variant that already has its own entry.
       if (variants.has(name) || settings.some((one) => one !== setting && one.name === name)) continue;
       if (!isName(name)) warn(`no system can be called ${name}`);
       else if (systems.length >= SYSTEMS_PER_HOST_MAX) warn(`with ${name} there would be too many systems`);
@@ -61,6 +61,6 @@ function variantsIn(folder: string): readonly string[] {
   try {
     return readDefinition(folder).variants;
   } catch {
-    return []; // It is not runnable either, and the log says why.
+    return []; // An unreadable definition is not runnable either, and that reason is already logged.
   }
 }

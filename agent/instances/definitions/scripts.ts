@@ -6,28 +6,31 @@ import type { InstallOrder, PrivilegedAnswer } from "#agent/ports/privileged.ts"
 import { installationOf } from "#agent/privileged/definitions.ts";
 import { sendPrivileged } from "#agent/supervision/privileged.ts";
 
-/** What is kept of a line that a script prints. */
+/** Longer lines of script output are truncated. */
 const LINE_CHARS_MAX = 400;
-/** Longest that root may take to remove what scripts have left. Milliseconds. */
+/** Time limit for the root helper to clean up after the scripts. */
 const TIDY_MS_MAX = 60_000;
-/** The last line: see definition.sh. */
+/** Matches the JSON result that definition.sh prints as its last line. */
 const ANSWER = /^\{"(?:error|ended)":/;
 
-/** Scripts that run; they are ended with their input. */
+/** Streams of the running scripts. Closing `input` stops them. */
 interface Running {
   readonly input: Writable;
   readonly output: Readable;
 }
 
 interface Options {
-  /** The agent has the part with root's rights; else it is root. */
+  /** Whether the root helper is available. If not, the agent itself runs as root. */
   readonly isService: boolean;
   readonly signal: AbortSignal;
-  /** Is told each line that they print. */
+  /** Called with each line of script output. */
   readonly tell: (line: string) => void;
 }
 
-/** Carries out that order. Ends once nothing of its scripts is left; rejects with the reason and their last words, or with the signal's. */
+/**
+ * Runs the scripts of an install request and settles after their cleanup. Rejects with the error and the last output
+ * line, or with the abort reason.
+ */
 export async function runScripts(order: InstallOrder, { isService, signal, tell }: Options): Promise<void> {
   signal.throwIfAborted();
   const { input, output } = isService ? byService(order) : asRoot(order);
@@ -37,7 +40,7 @@ export async function runScripts(order: InstallOrder, { isService, signal, tell 
     input.end();
     timers.push(setTimeout(giveUp, TIDY_MS_MAX));
   };
-  input.on("error", () => undefined); // They have ended already.
+  input.on("error", () => undefined); // The scripts have already exited.
   signal.addEventListener("abort", stop, { once: true });
   let [answer, last] = ["", ""];
   try {
@@ -70,7 +73,7 @@ function asRoot(order: InstallOrder): Running {
   const [program, ...args] = command;
   const child = spawn(program, args, {
     cwd: "/",
-    detached: true, // It tidies up, whatever becomes of the agent.
+    detached: true, // The script must finish its cleanup even if the agent dies.
     stdio: ["pipe", "pipe", "ignore"],
     env: variables,
   });
@@ -86,7 +89,7 @@ function answerIn(line: string): PrivilegedAnswer {
   }
 }
 
-/** Those with anything on them, as plain text. */
+/** Yields the non-empty output lines as plain text. */
 async function* linesOf(output: Readable): AsyncGenerator<string> {
   let rest = "";
   for await (const chunk of output.setEncoding("utf8")) {

@@ -8,19 +8,22 @@ import { disksIn, rawFileOf, takenBy } from "./raw-files.ts";
 import { SCRATCH, type DiskStore, type Holder } from "./store.ts";
 
 const MIB = 1024 * 1024;
-/** No archive can have a file of such a name: see Unpacking. */
+/** An imported archive cannot contain a file with this extension; see `Unpacking`. */
 const ENDING = ".qcow2";
-/** Where its header has what: QEMU's docs/interop/qcow2.txt. */
+/** Length and field offsets of the qcow2 header, from QEMU's docs/interop/qcow2.txt. */
 const HEADER = { bytes: 104, version: 4, backingFile: 8, size: 24, incompatible: 72 };
 const MAGIC = 0x51_46_49_fb;
-/** Of the incompatible features. */
+/** The "external data file" bit in the header's incompatible features. */
 const DATA_FILE = 0b100n;
 
 const pathOf = ({ folder }: Holder, disk: string): string => `${rawFileOf(folder, disk)}${ENDING}`;
 
-/** A disk is a file in QEMU's own format, which is as long as what was written to it. Each was made on this host, or on one that shares its folder. */
+/**
+ * Stores disks as qcow2 files, which grow as they are written. Every file was created by this host or by one that
+ * shares its directory.
+ */
 export function qcow2Files(stopped: AbortSignal): DiskStore {
-  /** Half of one never has the name of a disk. */
+  /** Writes to a temporary file first, so that a partial disk never appears under its final name. */
   const makeBy = async (path: string, write: (unfinished: string) => Promise<unknown>): Promise<void> => {
     const scratch = await mkdtemp(join(dirname(path), SCRATCH));
     const unfinished = join(scratch, "disk");
@@ -42,7 +45,7 @@ export function qcow2Files(stopped: AbortSignal): DiskStore {
     pathOf,
     async list(of) {
       const found = new Map<string, number>();
-      // What is wrong with one is told when it is to be made.
+      // An invalid disk is listed with size 0. Its error surfaces when the disk is next prepared.
       for (const disk of await disksIn(of.folder, ENDING))
         found.set(disk, await sizeOf(pathOf(of, disk)).catch(() => 0));
       return found;
@@ -50,7 +53,7 @@ export function qcow2Files(stopped: AbortSignal): DiskStore {
     async make(of, { uuid, size }, { isNew, isInUse }) {
       const path = pathOf(of, uuid);
       if (isNew) await makeBy(path, (file) => qemuImg(["create", "-f", "qcow2", file, `${size}M`]));
-      // Only who has it open may write to it.
+      // While a VM has the file open, only its QEMU process may resize it.
       else if (!isInUse) await grow(path, size);
     },
     remove: (of, disk) => WorkloadPath.entry(pathOf(of, disk)).remove(),
@@ -69,7 +72,10 @@ export function qcow2Files(stopped: AbortSignal): DiskStore {
   };
 }
 
-/** As its guest sees it; MiB. Rejects when its header names another file, as a guest that has broken out of its machine could make it: QEMU would open that. */
+/**
+ * Returns the guest-visible disk size in MiB. Rejects if the header references another file: a guest that escaped its
+ * VM could forge that, and QEMU would open the file.
+ */
 async function sizeOf(path: string): Promise<number> {
   await using file = await WorkloadPath.entry(path).open();
   const { buffer: header } = await file.read(Buffer.alloc(HEADER.bytes), 0, HEADER.bytes, 0);

@@ -7,12 +7,11 @@ import { errorCode } from "#shared/lib/error-code.ts";
 import type { DiskStore } from "./store.ts";
 
 const MIB = 1024 * 1024;
-/** Of a block, as files are measured. Bytes. */
+/** The unit of the block count in stat(2). */
 const BLOCK_BYTES = 512;
-/** With this begins the name of each file that is a disk. */
 export const DISK = "disk-";
 
-/** A disk is a file with its bytes, which takes room as it fills. */
+/** Stores disks as sparse raw files, which take up space as they are written. */
 export const RAW_FILES: DiskStore = {
   pathOf: ({ folder }, disk) => rawFileOf(folder, disk),
 
@@ -38,7 +37,7 @@ export function rawFileOf(folder: string, disk: string): string {
   return join(folder, `${DISK}${plainUuid(disk)}`);
 }
 
-/** Uuids of those whose files end so. */
+/** Returns the UUIDs of the disks whose files have this extension. */
 export async function disksIn(folder: string, ending: string): Promise<readonly string[]> {
   const names = await readdir(folder).catch((error: unknown) => {
     if (errorCode(error) === "ENOENT") return [];
@@ -50,7 +49,7 @@ export async function disksIn(folder: string, ending: string): Promise<readonly 
     .filter(isPlainUuid);
 }
 
-/** What a file with holes in it takes. Bytes. */
+/** Returns the space that a sparse file actually occupies. */
 export function takenBy(path: string): Promise<number> {
   return lstat(path).then(
     ({ blocks }) => blocks * BLOCK_BYTES,

@@ -1,45 +1,48 @@
 import type { Instance } from "#shared/registry/records/instance.ts";
 
-/** With this begins a folder of the agent's, in that of an instance, for what is unfinished. What a guest's user plants beside it cannot get in there. */
+/**
+ * Prefix of agent-owned temporary directories inside an instance's directory. The guest's user cannot plant files in
+ * them.
+ */
 export const SCRATCH = "scratch-";
 
 /** Size in MiB. */
 export type Disk = Pick<Instance["disks"][number], "uuid" | "size">;
 
-/** Whose disks they are. */
+/** The instance that the disks belong to. */
 export interface Holder {
   readonly uuid: string;
-  /** Has its home, and all else of it that is a file. */
+  /** Contains the instance's home directory and all its other files. */
   readonly folder: string;
 }
 
 /**
- * Where disks lie, and in which form. Whatever that is, a disk is installed, and travels at rest, as a raw file (`rawFileOf`): so nothing that came from
- * elsewhere is ever taken for more than the bytes that a guest sees.
+ * A storage backend for disks. With every backend, disks are installed and transferred offline as raw files
+ * (`rawFileOf`), so foreign data is only ever treated as guest-visible bytes.
  */
 export interface DiskStore {
-  /** What a program opens. */
+  /** Returns the path at which a program opens the disk. */
   pathOf(of: Holder, disk: string): string;
-  /** Those that are there by their uuids, each with how much of it can be used as it is. MiB. */
+  /** Returns the usable size in MiB of each existing disk, by UUID. */
   list(of: Holder): Promise<ReadonlyMap<string, number>>;
-  /** Makes one that is not there, or larger one that is. What is new reads as zeros. */
+  /** Creates a missing disk or grows an existing one. New space reads as zeros. */
   make(of: Holder, disk: Disk, how: Making): Promise<void>;
-  /** Also where there is none. */
+  /** Succeeds even if the disk does not exist. */
   remove(of: Holder, disk: string): Promise<void>;
-  /** What one takes of the file system of that folder. Bytes. */
+  /** Returns the space that a disk occupies on the file system of the instance's directory. */
   taken(of: Holder, disk: string): Promise<number>;
-  /** Left out: its disks are those raw files. */
+  /** Conversion from and to raw files. Omitted if the store's disks already are raw files. */
   readonly raw?: {
-    /** Makes a disk anew, with what the file has; it would be there after a power cut. */
+    /** Recreates a disk from a raw file and syncs it to storage. */
     read(of: Holder, disk: Disk, file: string): Promise<void>;
-    /** Makes the file, with holes for zeros. Nobody may write to the disk meanwhile. */
+    /** Dumps a disk to a sparse raw file. The disk must not be written to meanwhile. */
     write(of: Holder, disk: string, file: string, signal: AbortSignal): Promise<void>;
   };
 }
 
 export interface Making {
-  /** False: it is there, and if it goes just now, nobody gets an empty one in its place. */
+  /** If false, the disk must exist. One that has just been deleted is not replaced by an empty disk. */
   readonly isNew: boolean;
-  /** A machine has it open, and is told of its new size afterwards. */
+  /** Whether a VM has the disk open. The VM is notified of the new size afterwards. */
   readonly isInUse: boolean;
 }

@@ -8,29 +8,31 @@ import { findPrivileged } from "#agent/supervision/privileged.ts";
 import type { HostInstances } from "#shared/model/instances.ts";
 import type { Disk, DiskStore, Holder, Making } from "./store.ts";
 
-/** Its room changes only by what others do to the group. Milliseconds. */
+/** The volume group's capacity changes only through outside actions, so it is measured rarely. */
 const MEASURE_EVERY_MS = 60_000;
 
 interface Deps {
   readonly orders: VolumeOrders;
   readonly clock: Pick<Clock, "monotonicMs">;
   readonly log: Log;
-  /** Is given when the agent stops. */
+  /** Aborted when the agent stops. */
   readonly stopped: AbortSignal;
 }
 
 interface Options {
   readonly group: string;
-  /** Where root puts their devices. */
+  /** Directory in which the root helper creates the volumes' device nodes. */
   readonly nodes?: string;
 }
 
-/** A disk is a logical volume of LVM, which takes all of its room at once. The agent opens none: root's part does all (agent/privileged/volume.sh). */
+/**
+ * Stores disks as fully allocated LVM logical volumes. Only the root helper opens them (agent/privileged/volume.sh).
+ */
 export class Volumes implements DiskStore {
   readonly #deps: Deps;
   readonly #group: string;
   readonly #nodes: string;
-  /** What they may take together, MiB: what is free, and what they take already. Or why there can be none. */
+  /** Total capacity for volumes in MiB (free plus already allocated), or why the group is unusable. */
   #room: number | string | null = null;
   #dueMs = 0;
 
@@ -40,12 +42,12 @@ export class Volumes implements DiskStore {
     this.#nodes = nodes;
   }
 
-  /** What its host tells of it: nothing while the group cannot be used. */
+  /** The volume capacity that the host advertises. Empty while the volume group is unusable. */
   get offer(): Pick<HostInstances, "volumes"> {
     return typeof this.#room === "number" ? { volumes: this.#room } : {};
   }
 
-  /** Resolves with whether there is news of that. Never rejects. */
+  /** Measures the group's capacity when due and returns whether it changed. Never rejects. */
   async measure(): Promise<boolean> {
     const { orders, clock, log } = this.#deps;
     if (clock.monotonicMs() < this.#dueMs) return false;
@@ -56,7 +58,10 @@ export class Volumes implements DiskStore {
     if (room === this.#room) return false;
     this.#room = room;
     if (typeof room === "string")
-      log.warn({ reason: room }, "the volume group cannot be used; no instance that needs it comes here");
+      log.warn(
+        { reason: room },
+        "volume group is unusable; instances that need it will not be placed on this host",
+      );
     return true;
   }
 
@@ -87,7 +92,7 @@ export class Volumes implements DiskStore {
 
   readonly raw = {
     read: async (of: Holder, disk: Disk, file: string): Promise<void> => {
-      // Holes are left out, so it has to be all zeros.
+      // The copy skips holes, so the target volume must be all zeros.
       await this.remove(of, disk.uuid);
       await this.make(of, disk, { isNew: true });
       await this.#copy(of, { to: "fill", disk: disk.uuid, file }, this.#deps.stopped);
@@ -114,7 +119,7 @@ export class Volumes implements DiskStore {
   }
 }
 
-/** Those of this host; undefined: its settings name no group. */
+/** Returns this host's LVM store, or undefined if no volume group is configured. */
 export function openVolumes(deps: Omit<Deps, "orders">, group: string | null): Volumes | undefined {
   const orders: VolumeOrders = async (order) => volumeOrders(await findPrivileged())(order);
   return group === null ? undefined : new Volumes({ ...deps, orders }, { group });

@@ -23,13 +23,11 @@ import { usageOf, type Measured } from "./usage.ts";
 
 const BEGIN_FILE = fileURLToPath(new URL("./begin.sh", import.meta.url));
 const GROUPS = "/sys/fs/cgroup";
-/** How often it is looked whether one still runs. Milliseconds. */
 const LOOK_EVERY_MS = 250;
-/** Longest that one may take to be gone after it was killed, and how often it is looked. Milliseconds. */
 const KILL_MS_MAX = 10_000;
 const KILLED_EVERY_MS = 50;
 
-/** How it was started. */
+/** Persisted record of how an instance's unit was started. */
 const Started = Type.Object({
   run: Type.Integer(),
   memory: Type.Integer(),
@@ -45,30 +43,33 @@ type Started = Readonly<Static<typeof Started>>;
 
 interface Deps {
   readonly privileged: Privileged;
-  /** Runs those that cannot run apart, and has those that ran before. */
+  /** Fallback runner for instances that cannot be isolated or that were already running without isolation. */
   readonly beside: Runner;
   readonly ports: Ports;
   readonly onEnd: (uuid: string) => void;
 }
 
 interface Options {
-  /** It has a folder below it for each instance. */
+  /** Contains one subdirectory per instance. */
   readonly folder: string;
-  /** Where homes and disks are that only this host has. */
+  /** Directory for the home directories and disks that are local to this host. */
   readonly local: string;
   readonly systems: readonly SystemSetting[];
-  /** What each may keep beside its disks. MiB; 0, or left out: as much as there is. */
+  /** Per-instance quota in MiB for files other than disks. Unlimited if 0 or omitted. */
   readonly homeMb?: number;
 }
 
-/** Runs programs of this host as units of systemd, each with a user of its own that sees its own folder and nothing of the agent's. */
+/**
+ * Runs programs as systemd units, each under its own user, with access to its own directory and none of the agent's
+ * files.
+ */
 export class ApartDriver implements Runner {
   readonly kind = "process";
   readonly #deps: Deps;
   readonly #options: Options;
   readonly #known = new Map<string, Started>();
   readonly #ended = new Map<string, Ended>();
-  /** Those that have given their folders back. */
+  /** Instances whose directories the agent has reclaimed from the unit's user. */
   readonly #cleared = new Set<string>();
   readonly #traffic = new UnitTraffic();
   readonly #over = new AbortController();
@@ -126,10 +127,10 @@ export class ApartDriver implements Runner {
       ...(volumes.length > 0 && { volumes: volumes.map(({ path }) => path) }),
       room: homeMb === 0 || !isLocal ? 0 : files.reduce((sum, { size }) => sum + size, homeMb),
     });
-    // It may have ended already.
+    // The process may already have exited.
     const boot = currentBoot();
     const identity = identify(pid) ?? { pid, startTicks: "", bootId: boot };
-    // What hosts share is never taken back: it may be running on another one by then, as the same user.
+    // Never reclaim shared directories: by then the instance may be running on another host as the same user.
     const started = { run, memory, vcpus, port, ...identity, boot, folders: isLocal ? folders : [] };
     await this.#note(uuid, started);
     this.#watch(uuid, started);
@@ -142,7 +143,10 @@ export class ApartDriver implements Runner {
       : this.#deps.beside.ownerOf(of, user);
   }
 
-  /** In a folder that hosts share, programs have always run as the agent's user; guests never have. */
+  /**
+   * Returns whether to isolate an instance. On shared storage, plain programs run as the agent's user for
+   * compatibility; VMs and containers do not.
+   */
   async #runsApart(home: string, user: string | null, isGuest: boolean): Promise<boolean> {
     const own = dirname(home);
     return (
@@ -174,7 +178,7 @@ export class ApartDriver implements Runner {
     const started = await this.#find(uuid);
     if (started === null) return beside.kill(uuid);
     if (this.#cleared.has(uuid)) return;
-    // How it has ended is forgotten with what is left of it.
+    // Record the exit status first, because cleaning up the unit discards it.
     if (isAlive(started)) mark(this.#path(uuid, "asked"));
     else await this.see(uuid);
     const unit = unitOf(uuid);
@@ -245,7 +249,7 @@ export class ApartDriver implements Runner {
     for (const name of ["apart.json", "reason"]) await rm(this.#path(uuid, name), { force: true });
   }
 
-  /** They go on. */
+  /** Stops monitoring and leaves the instances running. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#over.abort();
     await this.#deps.beside[Symbol.asyncDispose]();
@@ -272,7 +276,7 @@ export class ApartDriver implements Runner {
       this.#watch(uuid, found);
       return found;
     } catch {
-      // What a bad disk has made of it says nothing. What runs ends with its lease, and is started again.
+      // Ignore a corrupt record. If the instance is running, it is killed when its lease expires and then restarted.
       return null;
     }
   }
@@ -295,14 +299,14 @@ export class ApartDriver implements Runner {
     return { well: code === "0", why: `it ended with ${how}`, code: Number(code), at, said };
   }
 
-  /** No child of this process: the system does not tell of its end. */
+  /** Polls for the process's exit. It is not a child of the agent, so there is no exit event. */
   #watch(uuid: string, started: Started): void {
     const { signal } = this.#over;
     const watch = async (): Promise<void> => {
       while (isAlive(started)) await sleep(LOOK_EVERY_MS, undefined, { signal, ref: false });
       this.#deps.onEnd(uuid);
     };
-    watch().catch(() => undefined); // The agent stops.
+    watch().catch(() => undefined); // Aborted at agent shutdown.
   }
 }
 

@@ -5,11 +5,11 @@ import { ASIDE, delegate } from "./delegation.ts";
 import type { Limits } from "./driver.ts";
 
 const MIB = 1024 * 1024;
-/** The time in which the processors' share is measured. Microseconds. */
+/** The period over which the CPU quota is enforced. */
 const PERIOD_US = 100_000;
 const NAME = "muster-instances";
 
-/** Where control groups are, and in which this process is; tests have others. */
+/** The cgroup mount point and this process's own cgroup. Overridden in tests. */
 interface Place {
   readonly mount: string;
   readonly own: string;
@@ -26,7 +26,7 @@ export class ControlGroups {
     this.#folders = folders;
   }
 
-  /** Null where this agent may make none. */
+  /** Returns null if the agent is not permitted to create cgroups. */
   static async open(place: Partial<Place> = {}): Promise<ControlGroups | null> {
     const { mount = "/sys/fs/cgroup", own = await readFile("/proc/self/cgroup", "utf8").catch(() => "") } =
       place;
@@ -37,7 +37,7 @@ export class ControlGroups {
     return null;
   }
 
-  /** Makes the groups of an instance, or gives them other limits. Answers with their folders. */
+  /** Creates an instance's cgroups or updates their limits. Returns their directories. */
   async make(uuid: string, { memory, vcpus }: Limits): Promise<readonly string[]> {
     const folders = this.#folders.map((folder) => join(folder, uuid));
     for (const folder of folders) {
@@ -56,12 +56,12 @@ export class ControlGroups {
     return folders;
   }
 
-  /** Tries it out: that a folder is there says nothing. */
+  /** Creates a probe cgroup, because an existing directory does not prove that limits work. */
   async #isUsable(): Promise<boolean> {
     try {
       for (const folder of this.#folders) {
         await mkdir(folder, { recursive: true });
-        // Version 1 has no such file.
+        // cgroup v1 has no `cgroup.subtree_control`.
         for (const above of [dirname(folder), folder])
           if (await isThere(join(above, "cgroup.subtree_control"))) await delegate(above, "+memory +cpu");
       }
@@ -75,7 +75,7 @@ export class ControlGroups {
   }
 }
 
-/** What the processes in a group use together, without cached files that they have not used lately. Bytes; null when it is gone. */
+/** Returns a cgroup's memory usage excluding inactive file cache, or null if the cgroup is gone. */
 export async function memoryIn(folders: readonly string[]): Promise<number | null> {
   for (const folder of folders) {
     for (const file of ["memory.current", "memory.usage_in_bytes"]) {
@@ -89,7 +89,10 @@ export async function memoryIn(folders: readonly string[]): Promise<number | nul
   return null;
 }
 
-/** Bytes; null: none of them counts that. Devices that lie on each other, as with LVM and loop devices, count the same bytes each: so the busiest one is told. */
+/**
+ * Returns the bytes read and written, or null if no cgroup tracks I/O. Stacked devices (LVM, loop) each count the same
+ * bytes, so only the busiest is reported.
+ */
 export async function diskTrafficIn(
   folders: readonly string[],
 ): Promise<{ readonly read: number; readonly written: number } | null> {
@@ -102,7 +105,7 @@ export async function diskTrafficIn(
   return null;
 }
 
-/** Whether the kernel has ended a process in them for lack of memory. */
+/** Returns whether the OOM killer has killed a process in these cgroups. */
 export async function hasKilledIn(folders: readonly string[]): Promise<boolean> {
   for (const folder of folders)
     for (const file of ["memory.events", "memory.oom_control"])
@@ -116,7 +119,7 @@ export async function processesIn([folder]: readonly string[]): Promise<readonly
   return text.match(/\d+/g)?.map(Number) ?? [];
 }
 
-/** Seconds; null: none of them counts that. */
+/** Returns null if none of the cgroups tracks CPU time. */
 export async function processorTimeIn(folders: readonly string[]): Promise<number | null> {
   for (const folder of folders) {
     const [, us] =
@@ -130,12 +133,15 @@ export async function joinGroups(folders: readonly string[], pid: number): Promi
   for (const folder of folders) await writeFile(join(folder, "cgroup.procs"), String(pid));
 }
 
-/** Those in which something still ends are left. */
+/** Removes the cgroups, except those in which a process is still exiting. */
 export async function removeGroups(folders: readonly string[]): Promise<void> {
   for (const folder of folders) await rmdir(folder).catch(() => undefined);
 }
 
-/** Where groups might be made: version 2 below this process's own, or version 1, which may stand beside an idle version 2. */
+/**
+ * Returns where cgroups might be created: below this process's own v2 cgroup, or in v1, which may coexist with an
+ * unused v2.
+ */
 function foldersOf(mount: string, own: string): readonly (readonly string[])[] {
   const paths = new Map(
     own.split("\n").flatMap((line) => {
@@ -145,7 +151,7 @@ function foldersOf(mount: string, own: string): readonly (readonly string[])[] {
   );
   const at = (name: string): string[] => {
     const path = paths.get(name);
-    // A former life in this process may have moved it aside.
+    // An earlier agent run in this process may have moved it into the agent's leaf cgroup.
     return path === undefined ? [] : [join(mount, name, path.replace(`/${ASIDE}`, ""), NAME)];
   };
   const first = [...at("memory"), ...at("cpu")];

@@ -3,13 +3,13 @@ import { join } from "node:path";
 
 import { errorCode } from "#shared/lib/error-code.ts";
 
-/** Where the processes of a service stand aside, so that there can be groups with limits beside them. */
+/** The leaf cgroup that the service's processes move into, so that sibling cgroups can have limits. */
 export const ASIDE = "muster-agent";
 
 /**
- * Lets the groups below this one have controllers (`+memory +cpu`). The kernel gives them only to groups whose parent has no processes of its own
- * ("no internal process constraint", admin-guide/cgroup-v2), and a service begins with all of them there: they move into a group below. A group that is
- * no service's, such as that of a login, may hold processes of others: it is left alone, and this rejects.
+ * Enables controllers (`+memory +cpu`) for a cgroup's children. The kernel requires the parent to have no processes
+ * ("no internal process constraint", admin-guide/cgroup-v2), so a service's processes are moved into a leaf cgroup.
+ * Rejects for a busy non-service cgroup, such as a login session's, which may hold unrelated processes.
  */
 export async function delegate(folder: string, controllers: string): Promise<void> {
   const enable = (): Promise<void> => writeFile(join(folder, "cgroup.subtree_control"), controllers);
@@ -22,7 +22,7 @@ export async function delegate(folder: string, controllers: string): Promise<voi
     const pids = (await readFile(join(folder, "cgroup.procs"), "utf8"))
       .split("\n")
       .filter((pid) => pid !== "");
-    // One that cannot be moved has ended; or the next line says so.
+    // A process that cannot be moved has usually exited. Otherwise `enable` fails below.
     for (const pid of pids) await writeFile(join(aside, "cgroup.procs"), pid).catch(() => undefined);
     await enable();
   }

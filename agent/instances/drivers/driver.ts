@@ -5,147 +5,150 @@ import type { MigrationPart } from "#shared/instances/migration.ts";
 import type { DiskForm, InstanceKind } from "#shared/model/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
-/** What an instance may use. Memory in MiB. */
+/** An instance's resource limits. Memory is in MiB. */
 export interface Limits {
   readonly memory: number;
   readonly vcpus: number;
 }
 
-/** What an instance finds on its host. */
+/** Locations of an instance's files on its host. */
 export interface Place {
-  /** The folder that it works in. */
+  /** The instance's working directory. */
   readonly home: string;
   readonly disks: readonly { readonly uuid: string; readonly path: string; readonly size: number }[];
-  /** Left out: they are raw files. */
+  /** The disk format. Raw files if omitted. */
   readonly form?: DiskForm;
 }
 
-/** What the registry says of an instance. */
+/** An instance's desired configuration, from the registry. */
 export interface Wanted
   extends Limits, Pick<Instance, "uuid" | "name" | "system" | "nics" | "params" | "installed" | "hvparams"> {
-  /** Index of the order by which it runs: see Instance. */
+  /** Log index of the command that requested this run; see `Instance`. */
   readonly run: number;
-  /** Its `nics` on this host. */
+  /** The instance's `nics`, resolved against this host's networks. */
   readonly cards: readonly ConnectedCard[];
-  /** Its disks have a replica, or may get one: it is started, but waits until it is let go. */
+  /** Set if the disks have or may get a replica. The VM then starts paused until it is released. */
   readonly isMirrored?: true;
 }
 
-/** A program that another driver has put together. */
+/** A program that the VM or container driver passes to a runner. */
 interface Program {
-  /** @param port see Up */
+  /** @param port The port assigned to the instance. */
   readonly command: (port: number) => readonly [string, ...string[]];
-  /** See SystemSetting. */
+  /** The system user to run as; see `SystemSetting`. */
   readonly user: string | null;
-  /** It needs the devices for virtual machines. */
+  /** Set if the program needs access to the virtualization devices. */
   readonly isMachine?: true;
-  /** It runs in there. */
+  /** The container to run the program in. */
   readonly container?: Container;
 }
 
-/** An instance that is to start. */
+/** Everything a driver needs to start an instance. */
 export interface Launch extends Wanted, Place {
-  /** Left out: the one that the settings name for its system. */
+  /** Defaults to the program configured for the instance's system. */
   readonly program?: Program;
   /**
-   * When its lease ends, in milliseconds since the machine has started: it must not begin later than that, however long its start is held up. Null:
-   * it needs none.
+   * Lease expiry in milliseconds since boot. The instance must not start later, however long the start is delayed. Null
+   * if it needs no lease.
    */
   readonly untilMs: number | null;
 }
 
-/** An instance that runs. */
 export interface Up extends Limits {
   readonly state: "up";
   readonly run: number;
-  /** Where it is told to answer; left out: it was told nothing. */
+  /** The port assigned to the instance to listen on, if any. */
   readonly port?: number;
-  /** It is being sent or awaited, or was: it may be standing still. */
+  /** Set if the VM is or was the source or target of a migration, in which case it may be paused. */
   readonly migration?: MigrationPart;
-  /** It is no guest, but takes the writes to its replica of that epoch. */
+  /** Set if the process runs no guest and only receives writes for the disk replica of this epoch. */
   readonly replicaEpoch?: number;
 }
 
-/** How an instance is on this host, whoever has started it. */
+/** An instance's actual state on this host, regardless of which agent run started it. */
 export type Seen = { readonly state: "absent" } | Up | Ended;
 
-/** `well`: by itself, and with success. */
+/** Status of an exited instance. `well` means that it exited on its own and successfully. */
 export interface Ended {
   readonly state: "ended";
   readonly run: number;
   readonly well: boolean;
   readonly why: string;
-  /** Left out: a signal has ended it, or nobody knows. */
+  /** The exit code. Omitted if unknown or if a signal killed the process. */
   readonly code?: number;
-  /** Milliseconds since 1970. Left out: nobody has noted it down. */
+  /** Exit time in Unix milliseconds, if it was recorded. */
   readonly at?: number;
-  /** The end of what it has printed. */
   readonly said?: string;
 }
 
 /**
- * Runs instances of one kind on this host. They do not depend on the agent: a driver of its next life finds them by what this one has left in the
- * folder of each. Every process that it starts for an instance has MUSTER_INSTANCE, with that folder, among its variables: by that the fence finds it.
+ * Runs instances of one kind on this host. Instances outlive the agent, which adopts them after a restart from the
+ * state in their directories. Every instance process has `MUSTER_INSTANCE` set to that directory, so that the fence
+ * script can find it.
  */
 export interface Driver extends AsyncDisposable {
   readonly kind: InstanceKind;
-  /** Uuids of all that it has anything of. */
+  /** Returns the UUIDs of all instances for which the driver has state. */
   known(): Promise<readonly string[]>;
   see(uuid: string): Promise<Seen>;
-  /** Resolves once it runs and would be found again. Rejects with the reason, in words for an operator. It must not run yet. */
+  /**
+   * Starts a stopped instance. Resolves once it runs and could be adopted after an agent restart. Rejects with a
+   * message meant for operators.
+   */
   start(launch: Launch): Promise<Up>;
-  /** Asks it to end. It takes its time, or does not. */
+  /** Requests a graceful stop, which the instance may delay or ignore. */
   ask(uuid: string): Promise<void>;
-  /** Ends it by force, with all that it has started. Resolves once nothing of it is left, also when nothing was there. */
+  /** Kills the instance and its child processes, and resolves once all are gone. Idempotent. */
   kill(uuid: string): Promise<void>;
-  /** The same, and it stays so until it is started anew: that is the reason that is told. */
+  /** Kills the instance, which stays down until it is explicitly started. `why` is reported as the reason. */
   end(uuid: string, why: string): Promise<void>;
-  /** What its program has written to this host's disks, its own disks among it, which are in that folder. Bytes. */
+  /** Returns the host disk space that the instance uses in `directory`, including its own disks. */
   taken(uuid: string, folder: string): Promise<number>;
-  /** False: what runs keeps the limits that it has until its next start. */
+  /** Returns false if the new limits only take effect at the next start. */
   limit(uuid: string, limits: Limits): Promise<boolean>;
-  /** What it knows of those that run. */
+  /** Returns the available usage figures of the running instances. */
   usage(): Promise<readonly InstanceUsage[]>;
-  /** Removes what it has noted down of one that does not run. */
+  /** Removes the driver's recorded state of a stopped instance. */
   forget(uuid: string): Promise<void>;
-  /** The same for good, with what it has printed. */
+  /** Permanently removes a stopped instance's recorded state and output. */
   remove(uuid: string): Promise<void>;
-  /** Puts its system on disks that are new. Left out: they stay empty. */
+  /** Installs the instance's system on new disks. If a driver omits this, the disks stay empty. */
   install?(wanted: Pick<Wanted, "system">, place: Place, signal: AbortSignal): Promise<void>;
   /**
-   * Gives one that runs these disks and cards. Rejects with the reason; it goes on all the same. Left out: they count from its next start.
+   * Applies disk and NIC changes to a running instance, which keeps running if this rejects. If a driver omits this,
+   * changes take effect at the next start.
    */
   adjust?(wanted: Wanted, disks: Instance["disks"], adjusting: Adjusting): Promise<void>;
-  /** Lets one go on here whose migration has ended so. */
+  /** Resumes a VM on this host after its migration has ended with this host as the owner. */
   conclude?(uuid: string): Promise<void>;
-  /** See MachineDriver. */
+  /** See `MachineDriver` for the implementation. */
   drainReplica?(uuid: string): Promise<void>;
 }
 
-/** As whom a program runs: the user of a unit, or one by his number. */
+/** The user that a program runs as: a systemd unit's user, or a numeric UID. */
 export type Owner = { readonly unit: string } | { readonly uid: number };
 
-/** A piece of what a program has printed, and the place after it. */
+/** A chunk of program output and the cursor that follows it. */
 export interface Printed {
   readonly data: Buffer;
   readonly next: string;
 }
 
-/** One that runs programs, also those of other drivers. */
+/** A driver that runs programs, including those of the VM and container drivers. */
 export interface Runner extends Driver {
-  /** @param user see SystemSetting */
+  /** Returns the user that the instance will run as, given the `user` of its `SystemSetting`. */
   ownerOf(of: Pick<Launch, "uuid" | "home">, user: string | null): Promise<Owner>;
-  /** @param after a place that it has told; null: a little before the end */
+  /** @param after A cursor from an earlier call, or null to start shortly before the end of the output. */
   printed(uuid: string, after: string | null): Promise<Printed>;
 }
 
-/** No kind is without one. */
+/** One driver per instance kind. */
 export type Drivers = Readonly<Record<InstanceKind, Driver>>;
 
-/** What the keeper does for a driver that changes the devices of one that runs. */
+/** Callbacks that the reconciler provides to a driver that hot-plugs devices. */
 export interface Adjusting {
-  /** Makes the disks on the host what they are to be. */
+  /** Brings the instance's disks on this host in line with the registry. */
   readonly makeDisks: () => Promise<Place>;
-  /** Comes before a device is taken away, and rejects unless that is what the cluster says now. */
+  /** Called before a device is removed. Rejects unless the current registry still requires the removal. */
   readonly confirm: () => Promise<void>;
 }

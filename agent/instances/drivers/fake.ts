@@ -2,13 +2,12 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import type { Driver, Launch, Limits, Seen, Up } from "./driver.ts";
 
-/** What "runs" on a host, whatever becomes of its agent. */
+/** A host's simulated instances. The map outlives the agent. */
 export type FakeRuns = Map<string, Seen>;
 
-/** Longest that one may take to start. Milliseconds. */
 const START_MS_MAX = 60_000;
 
-/** Runs nothing, but behaves as if it did: for clusters that are tried out, and for thousands of instances in a test. */
+/** Simulates instances without running anything, for trial clusters and tests with thousands of instances. */
 export class FakeDriver implements Driver {
   readonly kind = "fake";
   readonly #runs: FakeRuns;
@@ -25,7 +24,7 @@ export class FakeDriver implements Driver {
     return this.#runs.get(uuid) ?? { state: "absent" };
   }
 
-  /** Takes as many seconds as `simulated_wait_time` among its parameters says: by that name OpenStack's tests tell it to servers that do not exist. */
+  /** Delays the start by `simulated_wait_time` seconds, the parameter that OpenStack's tests use for fake servers. */
   async start({ uuid, run, memory, vcpus, params }: Launch): Promise<Up> {
     const waitMs = 1000 * Number(params["simulated_wait_time"] ?? 0);
     if (waitMs > 0) await sleep(Math.min(waitMs, START_MS_MAX), undefined, { ref: false });
@@ -72,6 +71,6 @@ export class FakeDriver implements Driver {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    // There is nothing to leave alone.
+    // The fake driver holds no resources.
   }
 }

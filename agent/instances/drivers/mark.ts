@@ -1,10 +1,10 @@
 import { writeFileSync } from "node:fs";
 
-/** Notes down beside an instance why it is about to end. It ends also where the disk has no room for that. */
+/** Records why an instance is about to be stopped. Never throws, so that a full disk cannot prevent the stop. */
 export function mark(path: string, text = ""): void {
   try {
     writeFileSync(path, text, { mode: 0o600 });
   } catch {
-    // Then it seems to have ended by itself.
+    // Without the marker, the instance appears to have exited on its own.
   }
 }

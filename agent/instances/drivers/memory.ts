@@ -1,19 +1,22 @@
 import { readdir, readFile } from "node:fs/promises";
 
-/** Of memory, in /proc/PID/stat; the same on all machines that Node runs on but for some ARM kernels, where too little is told. */
+/** Page size assumed for /proc/PID/stat. Some ARM kernels use larger pages, so memory is under-reported there. */
 const PAGE_BYTES = 4096;
 const TICKS_PER_S = 100;
 
 interface Resident {
   readonly pid: number;
-  /** By its first process. */
+  /** PID of the session leader. */
   readonly session: number;
   readonly bytes: number;
-  /** Of a processor, with those that it has waited for. */
+  /** CPU time, including that of reaped children. */
   readonly seconds: number;
 }
 
-/** Processes that have more memory of their own than those of their session may. What is only reserved, as for the stacks of threads, is none. */
+/**
+ * Returns the processes whose private memory exceeds their session's limit. Memory that is only reserved, such as
+ * thread stacks, does not count.
+ */
 export async function greedyIn(
   bytesMax: ReadonlyMap<number, number>,
 ): Promise<readonly Pick<Resident, "pid" | "session">[]> {
@@ -23,7 +26,7 @@ export async function greedyIn(
   return greedy;
 }
 
-/** With their descendants that have made sessions of their own. */
+/** Returns the processes of these sessions, including descendants that started their own sessions. */
 export async function processesOf(
   sessions: Pick<ReadonlySet<number>, "size" | "has">,
 ): Promise<readonly Resident[]> {
@@ -39,7 +42,7 @@ export async function processesOf(
   }
   return [...all.values()].flatMap((one) => {
     let above = all.get(one.pid);
-    // Parents were read at other moments: they may seem to go round.
+    // The parent links were read at different times and may form a cycle, so the walk is bounded.
     for (let left = all.size; above !== undefined && left > 0; left -= 1) {
       if (sessions.has(above.session)) return { ...one, session: above.session };
       above = all.get(above.parent);
@@ -48,7 +51,10 @@ export async function processesOf(
   });
 }
 
-/** proc(5), `/proc/PID/io`: with those that they have waited for. Bytes; null: they are another user's. */
+/**
+ * Returns the bytes read and written, including by reaped children (proc(5), `/proc/PID/io`). Null if the processes
+ * belong to another user.
+ */
 export async function diskTrafficOf(
   pids: readonly number[],
 ): Promise<{ readonly read: number; readonly written: number } | null> {
@@ -58,7 +64,7 @@ export async function diskTrafficOf(
   return text === "" ? null : { read: sum(/^read_bytes: (\d+)$/gm), written: sum(/^write_bytes: (\d+)$/gm) };
 }
 
-/** proc(5), `/proc/PID/status`: without files and what others have, too, and with what is swapped out. Bytes. */
+/** Returns anonymous plus swapped memory, excluding file-backed and shared pages (proc(5), `/proc/PID/status`). */
 async function ownOf(pid: number): Promise<number> {
   const status = await readFile(`/proc/${pid}/status`, "utf8").catch(() => "");
   const sizes = [...status.matchAll(/^(?:RssAnon|VmSwap):\s+(\d+) kB$/gm)].map(([, kib]) => Number(kib));

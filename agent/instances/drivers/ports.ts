@@ -1,15 +1,15 @@
 import { whyTaken } from "#agent/supervision/free-port.ts";
 import { fnv1a52 } from "#shared/registry/digest.ts";
 
-/** From here on, so many ports are for instances. Linux gives others to connections that go out. */
+/** The port range for instances lies outside Linux's ephemeral range. */
 const FIRST = 15_000;
 const COUNT = 5000;
 
-/** Ports of this host on which its instances are told to answer: each has one that nobody else listens on, and the same one as long as it can. */
+/** Assigns each instance a free port to listen on, and the same port again where possible. */
 export class Ports {
   readonly #taken = new Map<string, number>();
 
-  /** That of an instance which runs already. */
+  /** Records the port of an instance that is already running. */
   keep(uuid: string, port: number): void {
     this.#taken.set(uuid, port);
   }
@@ -18,14 +18,14 @@ export class Ports {
     this.#taken.delete(uuid);
   }
 
-  /** Rejects when all are in use. */
+  /** Rejects if no port is free. */
   async take(uuid: string): Promise<number> {
     this.#taken.delete(uuid);
     const from = fnv1a52(uuid) % COUNT;
     for (let i = 0; i < COUNT; i += 1) {
       const port = FIRST + ((from + i) % COUNT);
       if (this.#taken.values().some((other) => other === port)) continue;
-      // Before anybody else asks.
+      // Reserve the port before the asynchronous check, so that a concurrent call cannot pick it.
       this.#taken.set(uuid, port);
       if ((await whyTaken(port)) === null) return port;
     }

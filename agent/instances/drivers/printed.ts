@@ -3,16 +3,16 @@ import { open } from "node:fs/promises";
 import { outputIn } from "#agent/supervision/output.ts";
 import type { Printed } from "./driver.ts";
 
-/** What is told of before, and at once of each file: who prints faster than that is not kept up with. Bytes. */
+/** Limits on the first read and on each later read per file. Output that arrives faster is skipped. */
 const BEFORE_BYTES = 8 * 1024;
 const PIECE_BYTES_MAX = 128 * 1024;
 
-/** What keep-output.sh has kept in a folder. A place is the number of a file's inode, and how much of that was told. */
+/** Reads the log that keep-output.sh writes. A cursor consists of a file's inode number and an offset. */
 export async function printedIn(folder: string, after: string | null): Promise<Printed> {
   const [inode, told] = after?.split(" ") ?? [];
   const pieces: Buffer[] = [];
   let next = after ?? "";
-  // It may have become the older file meanwhile.
+  // The cursor's file may have been rotated since the last read.
   for (const path of [outputIn(folder), `${outputIn(folder)}.1`]) {
     await using file = await open(path, "r").catch(() => null);
     if (file === null) break;

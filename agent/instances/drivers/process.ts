@@ -40,23 +40,25 @@ import { usageOf } from "./usage.ts";
 const LAUNCH_FILE = fileURLToPath(new URL("./launch.sh", import.meta.url));
 const KEEP_FILE = "keep-output.sh";
 const MIB = 1024 * 1024;
-/** How often it is looked how much memory those have that are in no control group. Milliseconds. */
+/** Interval between memory checks of instances that have no cgroup. */
 const WATCH_EVERY_MS = 1000;
-/** What each of their processes may reserve beyond that, as for the stacks of 500 threads: the kernel refuses more at once. KiB. */
+/**
+ * Memory that a process without a cgroup may reserve beyond its limit, e.g. for 500 thread stacks. The kernel refuses
+ * larger allocations.
+ */
 const RESERVE_KIB = 4 * 1024 * 1024;
-/** How often it is looked whether a program has begun, and how many times. Milliseconds. */
 const BEGUN_EVERY_MS = 10;
 const BEGUN_TRIES = 200;
 
-/** How it was started. */
+/** Persisted record of how an instance's process was started. */
 const Started = Type.Object({
   run: Type.Integer(),
   memory: Type.Integer(),
   vcpus: Type.Integer(),
   port: Type.Integer(),
-  /** Folders of its control groups; empty: it has none. */
+  /** The instance's cgroup directories, if any. */
   groups: Type.Array(Type.String()),
-  /** Agents before 0.3.0 do not say. */
+  /** Not recorded by agents before 0.3.0. */
   boot: Type.Optional(Type.String()),
 });
 type Started = Readonly<Static<typeof Started>>;
@@ -69,22 +71,22 @@ interface Known {
 interface Deps {
   readonly log: Log;
   readonly uptimeMs: () => number;
-  /** Ends all processes of an instance: see fence.sh. */
+  /** Kills all processes of an instance; see fence.sh. */
   readonly end: (uuid: string) => Promise<void>;
-  /** An instance has ended; told at once of those that this agent has started. */
+  /** Called when an instance exits; immediately if this agent run started it. */
   readonly onEnd: (uuid: string) => void;
 }
 
 interface Options {
-  /** It has a folder below it for each instance. */
+  /** Contains one subdirectory per instance. */
   readonly folder: string;
   readonly systems: readonly SystemSetting[];
   readonly ports?: Ports;
-  /** Null: only the memory of each process is limited. */
+  /** Null if cgroups are unavailable, in which case only per-process memory is limited. */
   readonly groups: ControlGroups | null;
 }
 
-/** Runs programs of this host, each in a session of its own, with the user, the folder and the limits that are meant for it. */
+/** Runs programs on this host, each in its own session with its configured user, directory and limits. */
 export class ProcessDriver implements Runner {
   readonly kind = "process";
   readonly #deps: Deps;
@@ -110,7 +112,7 @@ export class ProcessDriver implements Runner {
     if (known === null) return { state: "absent" };
     const { run: ran, memory, vcpus, port, boot = known.identity.bootId } = known.started;
     if (isAlive(known.identity)) return { state: "up", run: ran, memory, vcpus, port };
-    // Whoever shuts a host down asks all programs to end, and most do so with success.
+    // Ignore the exit code after a reboot: a host shutdown stops all programs, and most then exit with 0.
     if (!isThisBoot(boot)) return { state: "ended", run: ran, well: false, why: "its host was restarted" };
     const code = (await readFile(this.#path(uuid, "exit"), "utf8").catch(() => "")).trim();
     const isAsked = await access(this.#path(uuid, "asked")).then(
@@ -142,7 +144,7 @@ export class ProcessDriver implements Runner {
     await mkdir(join(folder, uuid), { recursive: true, mode: 0o700 });
     const limits = { memory, vcpus };
     const port = wishedPort(launch) ?? (await this.#ports.take(uuid));
-    // While a machine migrates, another agent on this host may have it, too.
+    // During a migration another agent on this host may run the same VM, so the cgroup name is per agent.
     const group = launch.program === undefined ? uuid : `${uuid}.${fnv1a52(folder).toString(36)}`;
     const made = groups === null ? [] : await groups.make(group, limits);
     await using output = await openOutput(join(folder, uuid));
@@ -162,7 +164,7 @@ export class ProcessDriver implements Runner {
       env: variablesFor("hosted", { ...variables, MUSTER_INSTANCE: join(folder, uuid) }),
     });
     const go = child.stdio[4] as Writable;
-    go.on("error", () => undefined); // It has ended already: that is seen.
+    go.on("error", () => undefined); // The child has already exited, which `inspect` detects.
     child.unref();
     child.once("exit", () => this.#deps.onEnd(uuid));
     const identity = await identityOf(child);
@@ -175,7 +177,7 @@ export class ProcessDriver implements Runner {
       writeFileSync(this.#path(uuid, "started.json"), JSON.stringify(started), { mode: 0o600 });
       writePidFile(join(folder, uuid), identity);
     } catch (error) {
-      go.destroy(); // Without a word it ends by itself.
+      go.destroy(); // The launcher exits when the pipe closes without a start signal.
       throw error;
     }
     this.#known.set(uuid, { identity, started });
@@ -200,7 +202,7 @@ export class ProcessDriver implements Runner {
     try {
       process.kill(-known.identity.pid, "SIGTERM");
     } catch {
-      // It has ended meanwhile.
+      // The process has already exited.
     }
   }
 
@@ -236,10 +238,10 @@ export class ProcessDriver implements Runner {
 
   async usage(): Promise<readonly InstanceUsage[]> {
     const running = [...this.#known].filter(([, { identity }]) => isAlive(identity));
-    // Those that an agent before 0.3.0 has started write to the file themselves.
+    // Instances started by an agent before 0.3.0 write directly to the log file, so its size is capped here.
     for (const [uuid] of running)
       await boundOutput(join(this.#options.folder, uuid)).catch((err: unknown) =>
-        this.#deps.log.warn({ err, instance: uuid }, "the output of an instance cannot be bounded"),
+        this.#deps.log.warn({ err, instance: uuid }, "failed to cap the output log of an instance"),
       );
     return usageOf(
       running.map(([uuid, { identity, started }]) => ({ uuid, pid: identity.pid, groups: started.groups })),
@@ -261,11 +263,11 @@ export class ProcessDriver implements Runner {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    // They go on.
+    // Instances keep running when the agent stops.
     if (this.#watching !== null) clearInterval(this.#watching);
   }
 
-  /** Control groups hold to their limits by themselves. */
+  /** Starts polling memory usage if the instance has no cgroup to enforce its limit. */
   #watch({ groups }: Started): void {
     if (groups.length === 0)
       this.#watching ??= setInterval(
@@ -303,13 +305,13 @@ export class ProcessDriver implements Runner {
       this.#watch(found.started);
       return found;
     } catch {
-      // Torn by a power cut: nothing of before runs any more, and what does is found by its mark.
+      // The record was torn by a power loss, so the process is gone. Any survivor is found by `MUSTER_INSTANCE`.
       return null;
     }
   }
 }
 
-/** A signal that comes while the shell is still about to become the program would be lost. Waits a moment at most. */
+/** Waits briefly for the launcher to execute the program, because a signal sent earlier would be lost. */
 async function untilBegun(pid: number): Promise<void> {
   for (let tries = 0; tries < BEGUN_TRIES; tries += 1) {
     const children = await readFile(`/proc/${pid}/task/${pid}/children`, "utf8").catch(() => null);
@@ -322,7 +324,7 @@ async function untilBegun(pid: number): Promise<void> {
   }
 }
 
-/** Rejects with the reason when it could not be started. */
+/** Rejects with the spawn error if the process could not be started. */
 async function identityOf(child: ChildProcess): Promise<ProcessIdentity> {
   if (child.pid === undefined) {
     const [error] = (await once(child, "error")) as [Error];
@@ -333,7 +335,7 @@ async function identityOf(child: ChildProcess): Promise<ProcessIdentity> {
   return identity;
 }
 
-/** Makes its folder and its disks the user's. Rejects when the user cannot get there. */
+/** Gives the user ownership of the instance's home and disks. Rejects if the user cannot write to the home. */
 async function give(user: SystemUser, name: string, { home, disks }: Launch): Promise<void> {
   for (const path of [home, ...disks.map((disk) => disk.path)]) await chown(path, user.uid, user.gid);
   await runTool([...asUser(user), "test", "-w", home]).catch(() => {
@@ -343,7 +345,7 @@ async function give(user: SystemUser, name: string, { home, disks }: Launch): Pr
   });
 }
 
-/** What the exit code says; a shell adds 128 to the number of a signal. */
+/** Interprets a shell exit code, in which 128 + N means signal N. */
 function endOf(code: number): Pick<Ended, "why" | "code"> {
   const signal = Object.entries(system.signals).find(([, number]) => number === code - 128)?.[0];
   return signal === undefined

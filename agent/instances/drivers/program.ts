@@ -6,7 +6,7 @@ import type { Launch } from "./driver.ts";
 
 type Offered = Pick<NonNullable<Launch["program"]>, "command" | "user">;
 
-/** What this host runs for it. Rejects with the reason when that is nothing. */
+/** Returns the command and user for an instance. Rejects if this host cannot run its system. */
 export async function offeredFor(
   { system: wanted, program: given }: Launch,
   systems: readonly SystemSetting[],
@@ -20,18 +20,21 @@ export async function offeredFor(
   return { command: (port) => [program, ...args.map((word) => withPort(word, port))], user };
 }
 
-/** An argument with a blank may be a script, which expands its own variables. No other variable is expanded: its value could be run as code. */
+/**
+ * Expands `$PORT`, except in an argument with whitespace, which may be a script that expands its own variables. No
+ * other variable is expanded, because its value could be run as code.
+ */
 function withPort(word: string, port: number): string {
   return /\s/.test(word) ? word : word.replaceAll(/^\$PORT$|\$\{PORT\}/g, String(port));
 }
 
-/** A program that listens on a port of its own choice has it as its parameter `port`. */
+/** Returns the fixed port from the instance's `port` parameter, or null if it has no valid one. */
 export function wishedPort({ params }: Launch): number | null {
   const port = Number(params["port"] ?? "");
   return Number.isInteger(port) && port > 0 && port <= 65_535 ? port : null;
 }
 
-/** What a program is told of its instance, by the names that Ganeti has for its OS scripts. */
+/** Returns the environment variables that describe an instance, named as for Ganeti's OS scripts. */
 export function variablesOf(
   { uuid, name, system: os, home, disks, nics, params, program }: Launch,
   { folder, port }: { readonly folder: string; readonly port: number },

@@ -1,9 +1,9 @@
 import { runTool } from "#agent/programs/tool.ts";
 
-/** What all files in a folder take on its disk. */
+/** Returns the disk space that a directory tree occupies. */
 export async function bytesUnder(folder: string): Promise<number> {
   const asked = ["du", "--summarize", "--one-file-system", "--block-size=1", "--", folder] as const;
-  // Files that go meanwhile are complained about; the sum is told all the same.
+  // `du` fails if files disappear while it runs, but still prints the total.
   const { stdout } = await runTool(asked).catch((error: unknown) => error as { readonly stdout?: string });
   return Number.parseInt(stdout ?? "", 10) || 0;
 }

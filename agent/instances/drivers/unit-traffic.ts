@@ -1,18 +1,21 @@
 import type { InstanceUsage } from "#agent/ports/instances.ts";
 import { runTool } from "#agent/programs/tool.ts";
 
-/** Each takes systemd some milliseconds: on a host with more, they take turns. */
+/** systemd takes several milliseconds per unit, so a host with more units queries them in rotation. */
 const ASKED_MAX = 16;
 const ANSWER_MS_MAX = 2000;
 
 type Traffic = Pick<InstanceUsage, "received" | "sent">;
 
-/** What the sockets of units have received and sent: `IPAccounting` in systemd.resource-control(5). */
+/** Reads the network traffic of systemd units; see `IPAccounting` in systemd.resource-control(5). */
 export class UnitTraffic {
-  /** By the name of the service; the one that was asked for longest ago comes first. */
+  /** Keyed by service name, least recently queried first. */
   readonly #known = new Map<string, Traffic>();
 
-  /** Of these services, as it was told last; nothing where systemd does not count, or does not answer. All others are forgotten. */
+  /**
+   * Returns the latest known traffic of these services and evicts all others. An entry is empty if systemd has no data
+   * or does not respond.
+   */
   async of(services: readonly string[]): Promise<ReadonlyMap<string, Traffic>> {
     for (const service of this.#known.keys()) if (!services.includes(service)) this.#known.delete(service);
     const asked = [...services.filter((one) => !this.#known.has(one)), ...this.#known.keys()];
@@ -39,7 +42,7 @@ async function shown(services: readonly string[]): Promise<readonly string[]> {
   return stdout.split("\n\n");
 }
 
-/** What is not counted is `[no data]`, or the greatest number of 64 bits. */
+/** systemd prints a missing counter as `[no data]` or as the largest 64-bit integer. */
 function trafficIn(text: string): Traffic {
   const bytes = (way: string): number => Number(new RegExp(`^IP${way}Bytes=(\\d+)$`, "m").exec(text)?.[1]);
   const [received, sent] = [bytes("Ingress"), bytes("Egress")];

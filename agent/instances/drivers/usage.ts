@@ -2,14 +2,14 @@ import type { InstanceUsage } from "#agent/ports/instances.ts";
 import { diskTrafficIn, memoryIn, processesIn, processorTimeIn } from "./control-groups.ts";
 import { diskTrafficOf, processesOf } from "./memory.ts";
 
-/** A program by its first process, and the folders of its control groups. */
+/** A program to measure, identified by its main PID and cgroup directories. */
 export interface Measured {
   readonly uuid: string;
   readonly pid: number;
   readonly groups: readonly string[];
 }
 
-/** What its groups do not tell, its processes do. */
+/** Measures resource usage from cgroups, falling back to per-process statistics. */
 export async function usageOf(programs: readonly Measured[]): Promise<readonly InstanceUsage[]> {
   const told = [];
   for (const one of programs)

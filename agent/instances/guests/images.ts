@@ -14,11 +14,11 @@ import { errorCode } from "#shared/lib/error-code.ts";
 import { ROOM_LEFT_BYTES, ROOM_LEFT_SHARE } from "#shared/lib/limits.ts";
 
 const MIB = 1024 * 1024;
-/** A download fails when it makes less progress than this in this time. */
+/** A download fails if it receives less than `PROGRESS_BYTES_MIN` within `STALLED_MS_MAX`. */
 const PROGRESS_BYTES_MIN = 64 * 1024;
 const STALLED_MS_MAX = 60_000;
 const SPACE_CHECK_BYTES = 8 * MIB;
-/** Until an image that could not be had is asked for again. Milliseconds. */
+/** Delay before a failed image download is retried. */
 const RETRY_MS = 10_000;
 
 /** Names that the cache creates: a checksum, or an unfinished download or disk. */
@@ -26,13 +26,16 @@ const CACHED = /^(?:[\da-f]{64}|[\da-f]{128}|[\da-f-]{36,128}\.coming)$/;
 
 type SpaceUnder = (path: string) => Promise<Space>;
 
-/** The images that this host's settings name. One from a server is fetched when it is first needed, and kept for as long as they name it. */
+/**
+ * Provides this host's configured images. A remote image is downloaded on first use and cached while it stays
+ * configured.
+ */
 export class Images implements Disposable {
   readonly #clock: Clock;
   readonly #space: SpaceUnder;
   readonly #folder: string;
   readonly #over = new AbortController();
-  /** By their checksums. */
+  /** Downloads in progress, keyed by checksum. */
   readonly #coming = new Map<string, Promise<string>>();
 
   constructor(
@@ -52,7 +55,7 @@ export class Images implements Disposable {
         await rm(join(this.#folder, name), { force: true, recursive: true });
   }
 
-  /** A path for what is made of an image on its way to that disk. What is left there goes at the next start. */
+  /** Returns a temporary path for converting an image to a disk. Leftovers are removed at the next agent start. */
   scratchFor(disk: string): string {
     return join(this.#folder, `${disk}.coming`);
   }
@@ -61,7 +64,7 @@ export class Images implements Disposable {
     this.#over.abort(new Error("the agent stops"));
   }
 
-  /** Its file, once that is here and has its checksum. Rejects with the reason. */
+  /** Returns the path of an image once it is available locally and its checksum is verified. */
   async find(image: Image, signal: AbortSignal): Promise<string> {
     const { source, checksum } = image;
     if (source.startsWith("/")) {
@@ -80,7 +83,7 @@ export class Images implements Disposable {
       );
       void rested.then(() => this.#coming.delete(key));
     }
-    // It goes on for others that need it.
+    // Aborting cancels only this caller's wait. The download continues for other callers.
     const given = Promise.withResolvers<never>();
     signal.throwIfAborted();
     using _listening = addAbortListener(signal, () => given.reject(signal.reason as Error));
@@ -101,7 +104,7 @@ export class Images implements Disposable {
     }
   }
 
-  /** Writes it to a file, and hands on what it writes. */
+  /** Downloads a URL to a file and yields each chunk written. */
   async *#download(url: string, path: string): AsyncGenerator<Uint8Array> {
     const stop = new AbortController();
     const stalled = new Error(
@@ -135,7 +138,10 @@ export class Images implements Disposable {
     }
   }
 
-  /** An image must leave the host its reserve. One of undeclared size may never end, so it gets half of the usable space. */
+  /**
+   * Rejects if the download would use up the host's disk reserve. One of undeclared size may never end, so it is
+   * limited to half of the usable space.
+   */
   async #requireSpace(written: number, declared: number | null): Promise<void> {
     const { freeBytes, totalBytes } = await this.#space(this.#folder);
     const usable = written + freeBytes - Math.min(totalBytes * ROOM_LEFT_SHARE, ROOM_LEFT_BYTES);
@@ -148,12 +154,12 @@ export class Images implements Disposable {
   }
 }
 
-/** Without what may be a password. */
+/** Strips the query string, which may contain a password. */
 export function shown(source: string): string {
   return source.replace(/\?.*/, "");
 }
 
-/** The same way as this one was made: by its length. */
+/** Hashes the chunks with the SHA variant implied by the length of `expected`. */
 async function sumOf(like: string, pieces: AsyncIterable<Uint8Array>): Promise<string> {
   const hash = createHash(`sha${like.length * 4}`);
   for await (const piece of pieces) hash.update(piece);

@@ -7,14 +7,14 @@ import { Value } from "typebox/value";
 import { makeFolder } from "#agent/files/make-folder.ts";
 import { writeWhole } from "#agent/files/whole-file.ts";
 
-/** What the next life of the agent has to know of the guests that run. */
+/** Persists the state of running guests, so that it survives an agent restart. */
 export class Notes<S extends TSchema> {
   readonly #folder: string;
   readonly #file: string;
   readonly #schema: S;
   readonly #known = new Map<string, Static<S>>();
 
-  /** @param folder has one for each instance, with such a file in it */
+  /** @param directory Contains one subdirectory per instance, each holding a state file named `file`. */
   constructor(folder: string, file: string, schema: S) {
     this.#folder = folder;
     this.#file = file;
@@ -27,7 +27,7 @@ export class Notes<S extends TSchema> {
     try {
       const text = await readFile(join(this.#folder, uuid, this.#file), "utf8");
       const found = Value.Parse(this.#schema, JSON.parse(text));
-      // It may have been written meanwhile.
+      // A concurrent `put` may have cached a newer value during the read.
       if (!this.#known.has(uuid)) this.#known.set(uuid, found);
       return this.#known.get(uuid) ?? null;
     } catch {
@@ -35,13 +35,13 @@ export class Notes<S extends TSchema> {
     }
   }
 
-  /** Those of these that have one. */
+  /** Skips instances that have no state file. */
   async among(uuids: readonly string[]): Promise<readonly (readonly [uuid: string, note: Static<S>])[]> {
     const found = await Promise.all(uuids.map(async (uuid) => [uuid, await this.of(uuid)] as const));
     return found.flatMap(([uuid, note]) => (note === null ? [] : [[uuid, note] as const]));
   }
 
-  /** Rejects when there is none. */
+  /** Rejects if the instance has no state file. */
   async demand(uuid: string): Promise<Static<S>> {
     const note = await this.of(uuid);
     if (note === null) throw new Error("it does not run here");

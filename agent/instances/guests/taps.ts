@@ -11,12 +11,14 @@ import type { ConnectedCard } from "#shared/instances/cards.ts";
 
 const ANSWER_MS_MAX = 20_000;
 
-/** Connects cards of guests to the bridges of this host. */
+/** Connects guest NICs to this host's bridges. */
 export class Taps {
   readonly #privileged: Privileged | null;
   readonly #host: string;
 
-  /** @param options `host`: tells this agent from others that share its network */
+  /**
+   * @param options `host` distinguishes this agent's devices from those of other agents in the same network namespace.
+   */
   constructor(deps: { readonly privileged: Privileged | null }, options: { readonly host: string }) {
     this.#privileged = deps.privileged;
     this.#host = options.host;
@@ -26,7 +28,7 @@ export class Taps {
     return `muster${createHash("sha256").update(`${this.#host} ${card.uuid}`).digest("hex").slice(0, 9)}`;
   }
 
-  /** Where a card leads on this host. Rejects with the reason why it cannot. */
+  /** Returns the bridge and VLAN for a NIC. Rejects if it cannot be connected on this host. */
   async bridgeOf({ mode, link: bridge, vlan }: ConnectedCard): Promise<BridgePort> {
     if (mode !== "bridged") throw new Error(`its card is ${mode}; those of guests are bridged`);
     if (!/^(?:\.?\d{1,4})?$/.test(vlan)) throw new Error(`its card has the VLANs ${vlan}; it can have one`);
@@ -34,7 +36,7 @@ export class Taps {
     return { bridge, vlan: vlan === "" ? null : Number(vlan.replace(".", "")) };
   }
 
-  /** In place of one that is left. Rejects with the reason. */
+  /** Creates a NIC's tap device, replacing any leftover one. */
   async make(card: ConnectedCard, owner: Owner): Promise<void> {
     const to = await this.bridgeOf(card);
     await this.remove(card);
@@ -50,12 +52,12 @@ export class Taps {
     const name = this.nameOf(card);
     if (!(await hasDevice(name))) return;
     await this.#order({ name, to: null }, { uid: 0 }).catch(async (error: unknown) => {
-      // That of a container goes by itself.
+      // A container's network device disappears on its own.
       if (await hasDevice(name)) throw error;
     });
   }
 
-  /** Of these cards together; nothing without any. What the host receives on a tap device, its guest has sent. */
+  /** Returns the total traffic of these NICs, if any. Bytes that the host receives on a tap were sent by the guest. */
   async trafficOf(
     cards: readonly { readonly uuid: string }[],
   ): Promise<Pick<InstanceUsage, "received" | "sent">> {
@@ -78,7 +80,7 @@ export class Taps {
   }
 }
 
-/** Those of the agent's own network, which /sys may not show, with their columns of proc_net(5). */
+/** Returns the devices in the agent's network namespace, which /sys may not show, with their proc_net(5) counters. */
 async function devices(): Promise<ReadonlyMap<string, readonly number[]>> {
   const lines = (await readFile("/proc/self/net/dev", "utf8")).matchAll(/^ *([^\s:]+): *(.*)$/gm);
   return new Map(lines.map(([, name = "", columns = ""]) => [name, columns.split(/ +/).map(Number)]));

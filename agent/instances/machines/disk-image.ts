@@ -9,7 +9,7 @@ import { shown } from "#agent/instances/guests/images.ts";
 import { runTool, whyFailed } from "#agent/programs/tool.ts";
 
 const MIB = 1024 * 1024;
-/** How files begin that have an image in them, or another kind of one. */
+/** Magic numbers of compressed and archive formats, which are not accepted as disk images. */
 const OTHERS = {
   "1f8b": "gzip",
   fd377a585a00: "xz",
@@ -27,7 +27,7 @@ const Info = Type.Object({
   ),
 });
 
-/** Resolves once an empty disk has the image in that file, and would after a power cut. Rejects with the reason. */
+/** Copies an image file to an empty disk and syncs it. */
 export async function copyImage(
   { path, source }: { readonly path: string; readonly source: string },
   disk: { readonly path: string; readonly size: number },
@@ -53,7 +53,7 @@ async function formatOf(path: string, source: string): Promise<"qcow2" | "raw"> 
   return head.startsWith("514649fb") ? "qcow2" : "raw";
 }
 
-/** Rejects with what it says. */
+/** Runs qemu-img. Rejects with its error output. */
 export async function qemuImg(
   args: readonly string[],
   signal?: AbortSignal,

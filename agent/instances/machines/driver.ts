@@ -62,25 +62,25 @@ import { seedDisk } from "./seed.ts";
 import { diskTrafficOf } from "./traffic.ts";
 
 const MACHINE_FILE = fileURLToPath(new URL("./machine.sh", import.meta.url));
-/** Longest that QEMU may take until it answers, and how often it is called. Milliseconds. */
+/** Time limit for a newly started QEMU to respond on its monitor. */
 const BEGIN_MS_MAX = 30_000;
 const BEGIN_EVERY_MS = 20;
-/** What it keeps in the folder where it works. */
+/** Sockets and files in QEMU's working directory. */
 const FILES = ["monitor", "mirror", "changes", "serial", "vnc", "seed", "key", "replica-key"] as const;
 
 const Note = Type.Object({
   machine: Machine,
-  /** Where its QEMU works. */
+  /** QEMU's working directory. */
   home: Type.String(),
   migration: Type.Optional(MigrationPart),
-  /** See Up. */
+  /** Set if this QEMU only receives writes for a disk replica; see `Up`. */
   replicaEpoch: Type.Optional(Type.Integer()),
   isMirrored: Type.Optional(Type.Literal(true)),
 });
 type Note = Readonly<Static<typeof Note>>;
 
 interface Deps {
-  /** Runs QEMU as it does any program: finds it again, limits it, and ends it with its lease. */
+  /** Runs QEMU like any program: adopts it after a restart, applies limits, and kills it when its lease expires. */
   readonly runner: Runner;
   readonly images: Pick<Images, "find">;
   readonly taps: Taps;
@@ -88,19 +88,19 @@ interface Deps {
 }
 
 interface Options {
-  /** It has a folder below it for each instance. */
+  /** Contains one subdirectory per instance. */
   readonly folder: string;
   readonly systems: readonly SystemSetting[];
-  /** Or why this host runs no machines. */
+  /** The hypervisor, or the reason why this host cannot run VMs. */
   readonly hypervisor: Hypervisor | string;
-  /** Tells the files of this host from those of another one in a folder that both have. */
+  /** File name suffix that distinguishes this host's files from other hosts' in a shared directory. */
   readonly tag: string;
 }
 
-/** One migration, as both of its hosts know it. */
+/** The parameters of one migration, shared by its source and target hosts. */
 export interface Journey {
   readonly part: MigrationPart;
-  /** In hex; for this one only. */
+  /** Hex-encoded TLS key, used for this migration only. */
   readonly key: string;
   readonly sharesDisks: boolean;
 }
@@ -113,7 +113,7 @@ export class MachineDriver implements Driver {
   readonly #notes: Notes<typeof Note>;
   readonly #files: Readonly<Record<(typeof FILES)[number], string>>;
   readonly #traffic = new Map<string, InstanceUsage>();
-  /** The last conversation with each. */
+  /** Tail of each VM's queue of monitor sessions. */
   readonly #turns = new Map<string, Promise<unknown>>();
 
   constructor(deps: Deps, options: Options) {
@@ -157,7 +157,7 @@ export class MachineDriver implements Driver {
     return this.#run(launch, { machine, home: launch.home });
   }
 
-  /** Makes its disks and cards what is wanted, and sees to it that it goes on. */
+  /** Hot-plugs disks and NICs to match the desired state, and recovers a guest that QEMU has paused. */
   async adjust(wanted: Wanted, disks: Devices["disks"], adjusting: Adjusting): Promise<void> {
     const { uuid } = wanted;
     const note = await this.#notes.demand(uuid);
@@ -169,7 +169,7 @@ export class MachineDriver implements Driver {
       this.#traffic.set(uuid, { uuid, ...(await diskTrafficOf(monitor)), ...cards });
       await changeDevices(monitor, note.machine, devices, {
         ...adjusting,
-        // Root has given a volume to its unit.
+        // The root helper has already given the VM's unit access to the volume.
         share: async (path, form) =>
           form === "volume" && process.getuid?.() !== 0 ? undefined : home.share(path),
         connect: async (card) => {
@@ -182,14 +182,14 @@ export class MachineDriver implements Driver {
     });
   }
 
-  /** What another host has to build for it. Rejects when it is not all that the registry says. */
+  /** Returns the VM hardware that a migration target must reproduce. Rejects while device changes are pending. */
   async machineOf(wanted: Wanted, disks: Devices["disks"]): Promise<Machine> {
     const { machine } = await this.#notes.demand(wanted.uuid);
     if (isUnchanged(changesTo(machine, { disks, cards: cardsOf(wanted) }))) return machine;
     throw new Error("its disks or cards are not as they are to be yet");
   }
 
-  /** Builds a machine that waits for the memory of one that runs elsewhere, at that address of this host. */
+  /** Starts a VM that waits for an incoming migration on the local address `host`. */
   async receive(
     launch: Launch,
     like: Machine,
@@ -198,7 +198,7 @@ export class MachineDriver implements Driver {
     const { uuid, home } = launch;
     const { ports } = this.#deps;
     demandFit(like, this.#hypervisor);
-    // The same cards may lead elsewhere here.
+    // The same NICs may connect to different bridges on this host.
     const here = cardsOf(launch);
     const cards = like.cards.map((card) => ({
       ...card,
@@ -217,7 +217,7 @@ export class MachineDriver implements Driver {
     }
   }
 
-  /** See `send` in migration.ts. Whatever comes of it, `conclude` is to follow. */
+  /** Migrates the VM out; see migration.ts. Call `finishMigration` afterwards, whatever the outcome. */
   async send(uuid: string, at: Reception, journey: Journey, how: Sending): Promise<number> {
     return this.#talk(uuid, async (monitor, home) => {
       const note = await this.#notes.demand(uuid);
@@ -226,7 +226,10 @@ export class MachineDriver implements Driver {
     });
   }
 
-  /** Takes the writes to its replica at that address of this host, and resolves with the port. The machine that awaits it here does that itself. */
+  /**
+   * Accepts writes to a disk replica on the local address `host` and returns the port. If a VM is awaiting a migration
+   * here, its QEMU serves the replica.
+   */
   async serveReplica(
     launch: Launch,
     { epoch, key, host }: { readonly epoch: number; readonly key: string; readonly host: string },
@@ -247,12 +250,15 @@ export class MachineDriver implements Driver {
     }
   }
 
-  /** Has what takes the writes to a replica wait for them: so one whose disk hangs answers nobody, and the other host gives it up. */
+  /**
+   * Makes the replica's QEMU wait for in-flight writes. If its disk hangs, it stops responding and the primary host
+   * drops the replica.
+   */
   async drainReplica(uuid: string): Promise<void> {
     await this.#talk(uuid, drain).catch(() => undefined);
   }
 
-  /** One at a time. */
+  /** Opens the VM's disk mirror. Only one may be open at a time. */
   async mirrorOf(uuid: string): Promise<Mirror> {
     const home = new Home((await this.#notes.demand(uuid)).home);
     const monitor = await Monitor.open(await home.connect(this.#files.mirror));
@@ -269,12 +275,12 @@ export class MachineDriver implements Driver {
     return this.#talk(uuid, untilLoaded);
   }
 
-  /** Its migration has ended, and it is to run here. */
+  /** Resumes the VM on this host after its migration has ended. */
   async conclude(uuid: string): Promise<void> {
     await this.#talk(uuid, async (monitor, home) => {
       const { migration, ...note } = await this.#notes.demand(uuid);
       if (migration === undefined) return;
-      // The host that it has left has the same so far.
+      // The source host's disks are identical at this point, so start tracking changes now.
       if (migration.side === "destination" && note.isMirrored) await track(monitor, note.machine.disks);
       await (migration.side === "source" ? takeBack(monitor) : takeOver(monitor));
       await home.remove(this.#files.key);
@@ -282,13 +288,13 @@ export class MachineDriver implements Driver {
     });
   }
 
-  /** It takes one connection at a time. */
+  /** Connects to a VM's console, which accepts one connection at a time. */
   async console(uuid: string, which: "serial" | "vnc"): Promise<Socket> {
     const home = new Home((await this.#notes.demand(uuid)).home);
     return await home.connect(this.#files[which]);
   }
 
-  /** Presses its power button. */
+  /** Presses the VM's power button. */
   async ask(uuid: string): Promise<void> {
     if ((await this.#notes.of(uuid)) !== null) await this.#deps.runner.ask(uuid);
   }
@@ -299,7 +305,7 @@ export class MachineDriver implements Driver {
     const note = await this.#notes.of(uuid);
     if (note === null) return;
     for (const card of note.machine.cards) await this.#deps.taps.remove(card);
-    // It may be gone with its disks.
+    // The working directory may have been removed along with the disks.
     const home = new Home(note.home);
     for (const name of Object.values(this.#files)) await home.remove(name).catch(() => {});
   }
@@ -316,7 +322,7 @@ export class MachineDriver implements Driver {
     return false;
   }
 
-  /** Their runner counts memory and processors, as of all its programs. Each tells its own when it is adjusted. */
+  /** Returns disk and network I/O, as sampled by `hotPlug`. The runner reports memory and CPU usage. */
   async usage(): Promise<readonly InstanceUsage[]> {
     return [...this.#traffic.values()];
   }
@@ -332,7 +338,7 @@ export class MachineDriver implements Driver {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    // They go on.
+    // VMs keep running when the agent stops.
   }
 
   get #hypervisor(): Hypervisor {
@@ -356,7 +362,7 @@ export class MachineDriver implements Driver {
     const around = { name, files: this.#files, fileOf: (disk: MachineDisk) => fileOf(launch, disk) };
     const command = () => [QEMU, ...replicaArgumentsOf(machine.disks, around)] as const;
     const program = { command, user: this.#systemOf(launch.system).user };
-    // No order to start has been carried out by it.
+    // `run` is 0 because a replica process does not satisfy any start request.
     await this.#deps.runner.start({ ...launch, ...processLimitsOf(machine), run: 0, params: {}, program });
     await this.#untilItAnswers(uuid);
   }
@@ -398,7 +404,7 @@ export class MachineDriver implements Driver {
       }),
     ];
     const program = { command, user, isMachine: true } as const;
-    // What its guest is told is nothing to QEMU.
+    // The guest's parameters are not passed to the QEMU process.
     const { port } = params;
     const own = { ...processLimitsOf(machine), params: port === undefined ? {} : { port } };
     const up = await this.#deps.runner.start({ ...launch, ...own, program });
@@ -421,12 +427,12 @@ export class MachineDriver implements Driver {
     }
   }
 
-  /** QEMU stops a guest by itself when it cannot go on. */
+  /** Kills or resumes a guest that QEMU has paused because of an error. */
   async #keepGoing(uuid: string, monitor: Monitor): Promise<void> {
     const status = await statusOf(monitor);
     if (status === "internal-error" || status === "guest-panicked") await this.#deps.runner.kill(uuid);
     if (status !== "io-error") return;
-    // It tries the same write again: the guest notices nothing but the wait.
+    // Resuming retries the failed write, so the guest only sees a delay.
     await monitor.tell("cont");
     throw new Error("its guest waits, as its host's disk is full or fails");
   }
@@ -448,7 +454,7 @@ export class MachineDriver implements Driver {
     return { keyFolder: await keep(home, this.#files.key, key), disks: sharesDisks ? [] : disks };
   }
 
-  /** One after the other. */
+  /** Runs `work` with a connection to the VM's monitor. Calls are serialized per VM. */
   async #talk<T>(uuid: string, work: (monitor: Monitor, home: Home) => Promise<T>): Promise<T> {
     const talk = async (): Promise<T> => {
       const home = new Home((await this.#notes.demand(uuid)).home);
@@ -465,7 +471,7 @@ export class MachineDriver implements Driver {
   }
 }
 
-/** Writes a key where QEMU reads it, and resolves with the name of that folder. */
+/** Writes a TLS pre-shared key for QEMU and returns the name of its directory. */
 async function keep(home: Home, name: string, key: string): Promise<string> {
   await home.write(`${name}/keys.psk`, `${KEY_USER}:${key}\n`);
   return name;

@@ -5,25 +5,24 @@ import { createInterface } from "node:readline";
 import { variablesFor } from "#agent/programs/surroundings.ts";
 import { runOf, type Run } from "#shared/instances/blocks.ts";
 
-/** Longest that it may take. Milliseconds. */
 const MAP_MS_MAX = 100_000;
-/** By this name qemu-img finds the file or the socket that it is handed. */
+/** Path at which qemu-img opens the file or socket that it inherits. */
 const HANDED = "/proc/self/fd/3";
 const EXTENT = /"start": (\d+), "length": (\d+),.*"data": (true|false)/;
 
-/** The blocks of an open file that are no holes. */
+/** Returns the blocks of an open file that are not holes. */
 export function writtenIn(fd: number): Promise<Run[]> {
   return mapped(fd, ["--force-share", "-f", "raw", HANDED], true);
 }
 
-/** Those that a bitmap has, which the NBD server behind this socket offers: qemu-img shows them as holes. */
+/** Returns the blocks in a dirty bitmap exported by the NBD server at this socket. qemu-img shows them as holes. */
 export function changedIn(fd: number, { name, bitmap }: Record<"name" | "bitmap", string>): Promise<Run[]> {
   const server = `server.type=unix,server.path=${HANDED}`;
   const options = `driver=nbd,${server},export=${name},x-dirty-bitmap=qemu:dirty-bitmap:${bitmap}`;
   return mapped(fd, ["--image-opts", options], false);
 }
 
-/** Line by line: a disk may have a million extents. */
+/** Parses the output of `qemu-img map` line by line, because a disk may have a million extents. */
 async function mapped(fd: number, image: readonly string[], hasData: boolean): Promise<Run[]> {
   const child = spawn("qemu-img", ["map", "--output=json", ...image], {
     stdio: ["ignore", "pipe", "ignore", fd],

@@ -5,7 +5,10 @@ import { dirname } from "node:path";
 
 import { pathOf, WorkloadPath } from "#agent/files/workload-path.ts";
 
-/** QEMU's working directory, which a guest controls if it escapes. Nobody else can reach the directory, so its files may be readable by all. */
+/**
+ * QEMU's working directory, which a guest controls if it escapes. No other user can reach the directory, so its files
+ * may be world-readable.
+ */
 export class Home {
   readonly #path: WorkloadPath;
 
@@ -13,7 +16,7 @@ export class Home {
     this.#path = WorkloadPath.entry(path);
   }
 
-  /** Works even if the path is too long for a socket address. */
+  /** Connects to a Unix socket, even if its path is too long for a socket address. */
   async connect(name: string): Promise<Socket> {
     await using found = await this.socket(name);
     const socket = connect(pathOf(found));

@@ -19,7 +19,7 @@ import {
 import type { Monitor } from "./monitor.ts";
 
 const MIB = 1024 * 1024;
-/** Longest that a guest may take to let go of a device, and how often it is looked whether it has. Milliseconds. */
+/** Time limit for a guest to release an unplugged device. */
 const UNPLUG_MS_MAX = 15_000;
 const LOOK_EVERY_MS = 500;
 
@@ -34,7 +34,7 @@ const BACKENDS = {
 } as const;
 type Kind = keyof typeof BACKENDS;
 
-/** What is to be done on the host for that. */
+/** Host-side operations needed to hot-plug devices. */
 interface Host extends Adjusting {
   /** Lets QEMU open a file. */
   readonly share: (path: string, form: Place["form"]) => Promise<void>;
@@ -43,7 +43,7 @@ interface Host extends Adjusting {
   readonly noteDown: (machine: Machine) => Promise<void>;
 }
 
-/** Gives a machine that runs these disks and cards. Each step may be done again after an agent has died in the middle of it. */
+/** Hot-plugs a running VM's disks and NICs. Each step is safe to repeat after an agent crash. */
 export async function changeDevices(
   monitor: Monitor,
   before: Machine,
@@ -67,7 +67,7 @@ export async function changeDevices(
     await unplug(monitor, "disk", disk);
     await noteDown({ disks: machine.disks.filter(({ slot }) => slot !== disk.slot) });
   }
-  // Only now: it removes the files of those that are gone.
+  // Must come after unplugging, because it deletes the files of removed disks.
   const place = await host.makeDisks();
   for (const disk of changes.grown) {
     await resize(monitor, disk);
@@ -77,7 +77,7 @@ export async function changeDevices(
     const path = fileOf(place, disk);
     await host.share(path, place.form);
     await plug(monitor, "disk", disk, diskBackend(disk, path, place.form), diskDevice(disk));
-    // It may have been made for a smaller size, and only who has such a file open can grow it.
+    // The qcow2 file may have been created smaller, and only the process that has it open can grow it.
     if (place.form === "qcow2") await resize(monitor, disk);
     await noteDown({ disks: [...machine.disks, disk] });
   }
@@ -111,14 +111,14 @@ async function plug(
   await monitor.tell("device_add", device);
 }
 
-/** The guest has to agree. */
+/** Unplugs a device, which requires the guest's cooperation. */
 async function unplug(monitor: Monitor, kind: Kind, place: Device): Promise<void> {
   const lateMs = performance.now() + UNPLUG_MS_MAX;
   await monitor.until(async () => {
     if (!(await isPlugged(monitor, place))) return true;
     if (performance.now() > lateMs)
       throw new Error(`the guest does not let go of a ${kind}; it goes at its next start`);
-    // Again and again: one that is just booting does not hear it.
+    // Repeat the unplug request, because a guest that is still booting misses it.
     await monitor.tellAnyway("device_del", { id: deviceName(place) });
     return null;
   }, LOOK_EVERY_MS);

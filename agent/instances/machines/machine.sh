@@ -1,8 +1,8 @@
 #!/bin/bash
-# Runs QEMU, whose arguments these are, and presses its power button when it is asked to end: also by a host that goes down, or with no agent there. QEMU
-# itself would take that signal for a pulled plug. What the guest prints on its serial port comes out here.
+# Runs the given QEMU command and turns termination signals into a power button press, also at host shutdown or without
+# an agent. QEMU itself would cut the power on such a signal. The guest's serial output goes to stdout.
 exec 4> >(trap '' HUP INT TERM && exec cat)
-exec 5<> <(:) 6<> <(:) # The first leads to QEMU's monitor. Nothing ever comes on the second: to read from it is to wait.
+exec 5<> <(:) 6<> <(:) # Descriptor 5 feeds QEMU's monitor; 6 is an empty pipe used to sleep.
 asked=
 trap asked=yes HUP INT TERM
 env --block-signal=HUP,INT,TERM "$@" <&5 >/dev/null 5<&- 6<&- &
@@ -11,7 +11,7 @@ while kill -0 "$qemu" 2>/dev/null; do
 	if [ -z "$asked" ]; then
 		wait "$qemu"
 	else
-		# Again and again: a guest that is just booting does not hear it.
+		# Keep pressing the power button, because a guest that is still booting misses it.
 		((presses++ % 20)) || echo system_powerdown >&5
 		read -r -t 0.1 -u 6
 	fi

@@ -3,22 +3,22 @@ import { Type, type Static } from "typebox";
 import { backendName, type MachineDisk } from "#shared/instances/machine.ts";
 import type { Monitor } from "./monitor.ts";
 
-// What two QEMUs are told so that a guest goes from one to the other. The one that gets it never lets it run by itself, and the one that sends it takes it
-// for sent only when the other has said so.
+// QMP commands that migrate a guest between two QEMU processes. The target never resumes the guest on its own, and the
+// source considers the migration complete only once the target confirms it.
 
 const MIB = 1024 * 1024;
-/** What QEMU calls the key of a migration, and the name that goes with it in its file. */
+/** QEMU object ID of the migration's TLS key. `KEY_USER` is the user name in the key file. */
 const KEY = "migration-key";
 export const KEY_USER = "qemu";
-/** How often it is looked how far it is; each step is told at once. Milliseconds. */
+/** Interval between progress polls. State changes arrive immediately as events. */
 const LOOK_EVERY_MS = 200;
-/** Longest that nothing may be sent. Milliseconds. */
+/** A migration fails if it transfers nothing for this long. */
 const STALLED_MS_MAX = 10_000;
-/** Where nobody has set a limit. Bytes a second. */
+/** Bandwidth used when no limit is configured. */
 const FASTEST = 2 ** 40;
 
 const Port = Type.Integer({ minimum: 1, maximum: 65_535 });
-/** Where a machine is awaited. */
+/** The address and ports on which a migration target listens. */
 export const Reception = Type.Object({ host: Type.String({ maxLength: 253 }), memory: Port, disks: Port });
 export type Reception = Readonly<Static<typeof Reception>>;
 
@@ -44,19 +44,19 @@ const Nodes = Type.Array(Type.Object({ "node-name": Type.String() }));
 
 interface Way {
   readonly at: Reception;
-  /** Has the key, in the folder where QEMU works. */
+  /** Directory of the TLS key, relative to QEMU's working directory. */
   readonly keyFolder: string;
-  /** Those that the other host does not share. */
+  /** Disks that must be copied because the two hosts do not share them. */
   readonly disks: readonly MachineDisk[];
 }
 
 export interface Sending {
-  /** Whether the guest goes on meanwhile. */
+  /** Whether the guest keeps running during the migration. */
   readonly isLive: boolean;
   readonly downtimeMs: number;
-  /** MiB a second; 0: as fast as it goes. */
+  /** Bandwidth limit in MiB/s, or 0 for none. */
   readonly bandwidth: number;
-  /** Is called again and again, and throws when it is to be given up. @param done from 0 to 1 */
+  /** Called repeatedly with the progress (`done`, from 0 to 1). Throws to cancel the migration. */
   readonly watch: (what: "disks" | "memory", done: number) => void;
 }
 
@@ -71,7 +71,7 @@ export async function beginReceiving(monitor: Monitor, { at, keyFolder, disks }:
       addr: { type: "inet", data: addressOf(at, at.disks) },
       "tls-creds": KEY,
     });
-    // What the guest flushes on the other side is not flushed here.
+    // Use write-through, because the guest's flushes on the source do not reach the target.
     for (const name of disks.map(backendName))
       await monitor.tell("block-export-add", {
         type: "nbd",
@@ -84,7 +84,7 @@ export async function beginReceiving(monitor: Monitor, { at, keyFolder, disks }:
   await monitor.tell("migrate-incoming", { uri: uriOf(at) });
 }
 
-/** Resolves once it has loaded all that was sent. */
+/** Resolves once the target QEMU has loaded the incoming VM state. */
 export async function untilLoaded(monitor: Monitor): Promise<void> {
   const stalls = stallWatch();
   await monitor.until(async () => {
@@ -93,7 +93,7 @@ export async function untilLoaded(monitor: Monitor): Promise<void> {
   }, LOOK_EVERY_MS);
 }
 
-/** Only once the registry says that it is here. Then its key is of no use any more. */
+/** Resumes the guest and discards the migration key. Call only once the registry assigns the VM to this host. */
 export async function takeOver(monitor: Monitor): Promise<void> {
   await monitor.tell("cont");
   await monitor.tellAnyway("nbd-server-stop");
@@ -101,8 +101,8 @@ export async function takeOver(monitor: Monitor): Promise<void> {
 }
 
 /**
- * Resolves once the other side has everything, and the guest stands still on both; with for how long it had stood still then, in milliseconds. When it
- * rejects, the guest goes on here, or waits for `takeBack`.
+ * Resolves with the downtime so far, in milliseconds, once the target has all state and the guest is paused on both
+ * hosts. On rejection the guest keeps running here or waits for `resumeOnSource`.
  */
 export async function send(monitor: Monitor, way: Way, how: Sending): Promise<number> {
   const bytesPerS = how.bandwidth * MIB;
@@ -114,25 +114,25 @@ export async function send(monitor: Monitor, way: Way, how: Sending): Promise<nu
     });
     for (const disk of way.disks) await mirror(monitor, disk, way.at, bytesPerS / way.disks.length);
     await untilJobs(monitor, "ready", how.watch);
-    // From now on they carry what the guest writes, and nothing else.
+    // Lift the speed limit: from now on the mirrors carry only the guest's own writes.
     for (const disk of way.disks)
       await monitor.tell("block-job-set-speed", { device: mirrorOf(disk), speed: 0 });
     if (!how.isLive) await monitor.tell("stop");
     await monitor.tell("migrate", { uri: uriOf(way.at) });
     await untilMigration(monitor, "pre-switchover", how.watch);
-    // Of a mirror that is ready this makes a whole copy.
+    // Canceling a mirror job in the ready state leaves a complete copy.
     for (const disk of way.disks) await monitor.tell("block-job-cancel", { device: mirrorOf(disk) });
     await untilJobs(monitor, "concluded", how.watch);
     await removeMirrors(monitor);
     await monitor.tell("migrate-continue", { state: "pre-switchover" });
     return (await untilMigration(monitor, "completed", how.watch)).downtime ?? 0;
   } catch (error) {
-    await breakOff(monitor).catch(() => undefined); // `takeBack` does it again.
+    await breakOff(monitor).catch(() => undefined); // `resumeOnSource` retries the cancellation.
     throw error;
   }
 }
 
-/** Only once the registry says that it stays here. */
+/** Cancels the migration and resumes the guest. Call only once the registry records that the VM stays here. */
 export async function takeBack(monitor: Monitor): Promise<void> {
   await breakOff(monitor);
   if ((await statusOf(monitor)) !== "running") await monitor.tell("cont");
@@ -166,7 +166,7 @@ async function useKey(
   await monitor.tell("migrate-set-capabilities", { capabilities });
 }
 
-/** A write of the guest is answered when both have it. */
+/** Mirrors a disk synchronously: a guest write is acknowledged once both hosts have it. */
 async function mirror(monitor: Monitor, disk: MachineDisk, at: Reception, bytesPerS: number): Promise<void> {
   const [name, target] = [backendName(disk), mirrorOf(disk)];
   const server = { type: "inet", ...addressOf(at, at.disks) };
@@ -231,7 +231,7 @@ function untilMigration(
   }, LOOK_EVERY_MS);
 }
 
-/** Is told how much was sent by now, and throws when that has been the same for too long. */
+/** Returns a function that takes the bytes sent so far and throws if they stop changing for too long. */
 function stallWatch(): (bytes: number) => void {
   let last = { bytes: -1, sinceMs: 0 };
   return (bytes) => {

@@ -7,16 +7,17 @@ import type { Home } from "./home.ts";
 import { statusOf } from "./migration.ts";
 import type { Monitor } from "./monitor.ts";
 
-// What QEMU is told so that each write of a guest goes to two hosts. A quorum of two lies between the disk and its file: a write that the other host does not
-// take fails, and the guest stands still with it until the agent lets it go on alone. QEMU's own mirror would answer that write all the same.
+// QMP commands that replicate every guest write to a second host. A two-vote quorum node sits between each disk and its
+// file: if the replica fails a write, the guest pauses until the agent lets it continue unreplicated. QEMU's own mirror
+// job would acknowledge such a write.
 
 const MIB = 1024 * 1024;
 const EIO = 5;
 const KEY = "replica-key";
-/** A bitmap of what was written since the replica was whole, and a copy of it that can be read. */
+/** Names of the dirty bitmap of writes since the replica was last in sync, and of its readable snapshot. */
 const CHANGES = "changes";
 const CHANGES_SO_FAR = "changes-so-far";
-/** The nodes say to whom they lead: so the next life of the agent needs no note of that. */
+/** Block node names encode the replica's epoch and port, so the agent need not persist them. */
 const FAR = /^far\d+-(\d+)-(\d+)$/;
 const NODES = /^(?:both|far|near|none)\d/;
 
@@ -27,26 +28,26 @@ const Nodes = Type.Array(
   }),
 );
 
-/** Where the writes of a guest go, too. */
+/** The disk replica that a guest's writes are mirrored to. */
 export interface Attachment {
-  /** See Replica. */
+  /** The epoch of the disk replica, as recorded in the registry. */
   readonly epoch: number;
   readonly port: number;
 }
 
 interface Deps {
-  /** One of its own: the other may be busy with a migration. */
+  /** A dedicated QMP connection, because the main one may be busy with a migration. */
   readonly monitor: Monitor;
   readonly home: Home;
-  /** Those that it has now. */
+  /** Returns the VM's current disks. */
   readonly disks: () => Promise<readonly MachineDisk[]>;
-  /** Writes a key where QEMU reads it, and resolves with that folder. */
+  /** Writes a TLS pre-shared key for QEMU and returns its directory. */
   readonly keep: (key: string) => Promise<string>;
-  /** The name of a socket in its home. */
+  /** Name of the socket in QEMU's working directory through which dirty bitmaps are read. */
   readonly socket: string;
 }
 
-/** Takes the writes to these disks at that address, from whoever has the key in that folder. */
+/** Exports these disks as writable over NBD, to clients that have the TLS key. */
 export async function serveDisks(
   monitor: Monitor,
   disks: readonly MachineDisk[],
@@ -56,7 +57,7 @@ export async function serveDisks(
   await useKey(monitor, keyFolder, "server");
   const addr = { type: "inet", data: { host, port: String(port) } };
   await monitor.tell("nbd-server-start", { addr, "tls-creds": KEY });
-  // What it has answered has to survive a power cut here: only later writes are sent when it is back.
+  // Acknowledged writes must survive a power loss, because a resync sends only later writes.
   const how = { type: "nbd", writable: true, writethrough: true };
   for (const disk of disks) {
     const node = backendName(disk);
@@ -64,18 +65,18 @@ export async function serveDisks(
   }
 }
 
-/** Notes down what is written from now on, unless it does so already. */
+/** Starts recording written blocks in a dirty bitmap. Idempotent. */
 export async function track(monitor: Monitor, disks: readonly MachineDisk[]): Promise<void> {
   for (const node of disks.map(backendName))
     await monitor.tellAnyway("block-dirty-bitmap-add", { node, name: CHANGES, granularity: BLOCK_BYTES });
 }
 
-/** Resolves once all writes that are under way have ended: QEMU waits for that before a transaction, and does nothing else meanwhile. */
+/** Waits for all in-flight writes. QEMU drains them before a transaction and does nothing else meanwhile. */
 export function drain(monitor: Monitor): Promise<void> {
   return monitor.tell("transaction", { actions: [] });
 }
 
-/** The disks of a guest that runs, and their replica. Each step may be done again after an agent has died in the middle of it. */
+/** Controls the mirroring of a running guest's disks. Each step is safe to repeat after an agent crash. */
 export class Mirror implements AsyncDisposable {
   readonly #deps: Deps;
 
@@ -91,7 +92,7 @@ export class Mirror implements AsyncDisposable {
     return statusOf(this.#deps.monitor);
   }
 
-  /** `failed`: the replica of that epoch has not taken a write; QEMU may tell that a second later. */
+  /** Subscribes to events. `failed` fires when that epoch's replica fails a write, possibly a second late. */
   listen(on: { readonly failed: (epoch: number) => void; readonly poweredOff: () => void }): void {
     this.#deps.monitor.onEvent((event, data) => {
       const [, epoch] = FAR.exec(String(data["node-name"])) ?? [];
@@ -115,11 +116,12 @@ export class Mirror implements AsyncDisposable {
       const far = `far${disk.slot}-${to.epoch}-${to.port}`;
       const [both, near] = [`both${disk.slot}`, `near${disk.slot}`];
       const image = { driver: "nbd", server, export: disk.uuid, "tls-creds": KEY };
-      // It may be behind: what cannot be read here must not be read there.
+      // The replica may be stale, so a failed local read must not fall back to it.
       const unreadable = { "inject-error": [{ event: "read_aio", iotype: "read", errno: EIO }] };
       const file = { driver: "blkdebug", image, ...unreadable };
       await monitor.tell("blockdev-add", raw(far, file));
-      // A quorum shares no child with another writer: so it gets the file in the same moment in which it gets the guest.
+      // A quorum node cannot share a child with another writer, so it starts on a placeholder and takes over the file
+      // and the guest in one step.
       await monitor.tell("blockdev-add", raw(near, nothingLike(disk)));
       const quorum = { driver: "quorum", "vote-threshold": 2, "read-pattern": "fifo" };
       await monitor.tell("blockdev-add", { ...quorum, "node-name": both, children: [near, far] });
@@ -129,12 +131,12 @@ export class Mirror implements AsyncDisposable {
     }
   }
 
-  /** No write waits for the replica any more: each fails, and the guest stands still at the first. */
+  /** Breaks the connection to the replica. Writes then fail instead of waiting, and the first pauses the guest. */
   cut(): Promise<void> {
     return this.#deps.monitor.yank();
   }
 
-  /** Only once the registry says that the replica is behind. */
+  /** Stops mirroring. Call only once the registry marks the replica as behind. */
   async detach(): Promise<void> {
     const { monitor } = this.#deps;
     const names = await this.#nodes();
@@ -144,12 +146,12 @@ export class Mirror implements AsyncDisposable {
       if (!names.includes(both)) continue;
       for (const name of [voter, rest])
         await monitor.tellAnyway("blockdev-add", { ...nothingLike(disk), "node-name": name });
-      // It is flushed before it is taken out, and that needs two who agree.
+      // The quorum node is flushed before removal, which needs two working children.
       await monitor.tellAnyway("x-blockdev-change", { parent: both, node: voter });
       const options = [diskBackend(disk, { node: fileName(disk) }), raw(near, rest)];
       await monitor.tell("blockdev-reopen", { options });
     }
-    // In the order of the alphabet nothing goes that another one still has.
+    // Alphabetical order deletes each block node before the nodes it references.
     for (const name of (await this.#nodes()).toSorted())
       await monitor.tell("blockdev-del", { "node-name": name });
   }
@@ -162,13 +164,13 @@ export class Mirror implements AsyncDisposable {
     await track(this.#deps.monitor, await this.disks());
   }
 
-  /** The replica is whole again. */
+  /** Drops the dirty bitmaps once the replica is in sync again. */
   async untrack(): Promise<void> {
     for (const node of (await this.disks()).map(backendName))
       await this.#deps.monitor.tellAnyway("block-dirty-bitmap-remove", { node, name: CHANGES });
   }
 
-  /** The blocks of a disk that were written since its replica was whole; null: nobody has noted them down. */
+  /** Returns a disk's blocks written since its replica was last in sync, or null if they were not tracked. */
   async changesOf(uuid: string): Promise<Run[] | null> {
     const { monitor, home, socket } = this.#deps;
     const [node] = (await this.disks()).filter((disk) => disk.uuid === uuid).map(backendName);

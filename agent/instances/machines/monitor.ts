@@ -5,7 +5,7 @@ import { Value } from "typebox/value";
 
 import { checkerOf } from "#shared/lib/checker.ts";
 
-/** Longest that QEMU may take to answer: it does not while its network hangs. Milliseconds. */
+/** Commands need a timeout because QEMU stops responding while its network connections hang. */
 const ANSWER_MS_MAX = 10_000;
 const LINE_CHARS_MAX = 1024 * 1024;
 
@@ -18,15 +18,15 @@ const said = checkerOf(
     data: Type.Optional(Type.Record(Type.String(), Type.Unknown())),
   }),
 );
-/** Stands for what QEMU says first, unasked. */
+/** Pseudo request ID for the greeting that QEMU sends on connect. */
 const GREETING = 0;
 
 type Arguments = Readonly<Record<string, unknown>>;
 
-/** QEMU has understood, and says no. */
+/** QEMU received a command and responded with an error. */
 class Refused extends Error {}
 
-/** A conversation with QEMU ("QEMU Machine Protocol Specification"). It has one at a time. */
+/** A QMP connection ("QEMU Machine Protocol Specification"). A monitor socket accepts one at a time. */
 export class Monitor implements Disposable {
   readonly #socket: Socket;
   readonly #asked = new Map<number, PromiseWithResolvers<unknown>>();
@@ -65,7 +65,7 @@ export class Monitor implements Disposable {
     await this.#send("execute", command, given);
   }
 
-  /** The same where it may be so already. */
+  /** Runs a command and ignores an error response, for changes that may already be in effect. */
   async tellAnyway(command: string, given: Arguments = {}): Promise<void> {
     await this.tell(command, given).catch((error: unknown) => {
       if (!(error instanceof Refused)) throw error;
@@ -78,16 +78,16 @@ export class Monitor implements Disposable {
     throw new Error(`QEMU answers ${command} in an unknown form`);
   }
 
-  /** Breaks its connections to other hosts, though it may hang in one of them. */
+  /** Forcibly closes QEMU's connections to other hosts, even while it is blocked on one. */
   async yank(): Promise<void> {
     const all = await this.#send("exec-oob", "query-yank", {});
     const instances = (all as readonly { readonly type: string }[]).filter(({ type }) => type !== "chardev");
-    // One may be gone meanwhile.
+    // A connection may have closed since it was listed.
     for (const one of instances)
       await this.#send("exec-oob", "yank", { instances: [one] }).catch(() => undefined);
   }
 
-  /** Looks again and again, and at once when something has happened, until `look` answers with something. */
+  /** Calls `check` periodically and after each QEMU event, until it returns a non-null value. */
   async until<T>(look: () => Promise<T | null>, everyMs: number): Promise<T> {
     for (;;) {
       const news = Promise.withResolvers<void>();

@@ -4,7 +4,11 @@ import { join } from "node:path";
 
 import { qemuImg } from "./disk-image.ts";
 
-/** A small disk with these files, as cloud-init looks for one. @param folder is made for that, and gone afterwards */
+/**
+ * Builds a cloud-init seed disk with these files.
+ *
+ * @param directory Temporary directory, created and removed by this function.
+ */
 export async function seedDisk(files: Readonly<Record<string, string>>, folder: string): Promise<Buffer> {
   const [dir, disk] = [join(folder, "files"), join(folder, "disk")];
   await rm(folder, { recursive: true, force: true });

@@ -9,17 +9,21 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { textOf } from "#shared/lib/text-bytes.ts";
 import { identityOf, type Identity } from "./identity.ts";
 
-// What clusters sign for each other, in the forms of Ganeti (design document "Moving instances between clusters"): a digest is HMAC-SHA-1 of a salt and a text.
+// Signed messages between clusters, in Ganeti's formats (design document "Moving instances between clusters"). A digest
+// is the HMAC-SHA-1 of a salt and a text.
 
-/** Ganeti's own clusters have 0, and send what scripts of their systems make of a disk. Each side tells the other's users so. */
+/**
+ * Ganeti uses protocol version 0 and sends the output of OS export scripts. A different version makes both sides report
+ * the incompatibility.
+ */
 const PROTOCOL = 100;
 const GREETING = "Hi, I'm Ganeti";
 const SIGNATURE = "X-Ganeti-Signature";
-/** Whoever may look at jobs sees what is signed: a short secret could be guessed. Characters. */
+/** Anyone who can read jobs sees the signed messages, so a short secret could be brute-forced. */
 const SECRET_CHARS_MIN = 20;
 const SECRET_BYTES_MAX = 4096;
 const OTHERS = 0o007;
-/** How long a name that was drawn is good for, and how far the clusters' clocks may be apart. Milliseconds. */
+/** Validity of a generated key name, and the clock skew tolerated between clusters. */
 const NAME_MS = 86_400_000;
 
 const Hex = Type.String({ pattern: "^[0-9a-f]{1,128}$" });
@@ -33,14 +37,16 @@ const DiskPlace = Type.Tuple([
   Hex,
 ]);
 
-/** Where an instance is awaited; `magic` tells it from others. */
+/** Where the receiving cluster listens for an instance. `magic` identifies the transfer. */
 export interface Place {
   readonly host: string;
   readonly port: number;
   readonly magic: string;
 }
 
-/** The secret of clusters that may send instances to each other. What it checks throws bad_request, in Ganeti's words. */
+/**
+ * The secret shared by clusters that may exchange instances. Failed checks throw `bad_request` with Ganeti's messages.
+ */
 export class DomainSecret {
   readonly #secret: string;
 
@@ -48,7 +54,10 @@ export class DomainSecret {
     this.#secret = secret;
   }
 
-  /** Reads it anew: it may have been changed. Rejects with path_error, or change_refused when there is none. */
+  /**
+   * Reads the secret without caching, since it may change. Rejects with `path_error`, or `change_refused` if none is
+   * configured.
+   */
   static async read(path: string | null): Promise<DomainSecret> {
     if (path === null)
       throw new AppError("change_refused", {
@@ -80,7 +89,6 @@ export class DomainSecret {
       );
   }
 
-  /** A name for a key. */
   drawName(nowMs: number): string {
     return `x509-${Math.floor(nowMs / 1000)}-${randomBytes(8).toString("hex")}`;
   }
@@ -95,7 +103,7 @@ export class DomainSecret {
     return name;
   }
 
-  /** What the owner of this name proves itself with. */
+  /** Derives the TLS key and certificate for a key name. */
   identityOf(name: string): Identity {
     const drawnMs = Number(name.split("-")[1]) * 1000;
     const times = { from: new Date(drawnMs - NAME_MS), until: new Date(drawnMs + NAME_MS) };
@@ -123,7 +131,7 @@ export class DomainSecret {
     return text;
   }
 
-  /** One place in the form of a disk's, for each of so many disks. */
+  /** Signs the endpoint once per disk, in Ganeti's per-disk format. */
   signPlaces({ host, port, magic }: Place, count: number): Static<typeof DiskPlace>[] {
     return Array.from({ length: count }, (_, i) => [
       host,
@@ -133,7 +141,7 @@ export class DomainSecret {
     ]);
   }
 
-  /** All disks of an instance are awaited at the same place. */
+  /** Verifies the per-disk endpoints and returns the single endpoint that all disks must share. */
   placeIn(given: readonly unknown[]): Place {
     const places = given.map((one, i) => {
       const [host, port, magic, digest, salt] = parsed(DiskPlace, one, `Target info for disk ${i}`);

@@ -9,33 +9,33 @@ import { HANDSHAKE_MS_MAX } from "#shared/lib/limits.ts";
 import type { Identity } from "./identity.ts";
 import { boundStrangers } from "./strangers.ts";
 
-/** Names the files of the disks, in their order. */
+/** HTTP header that lists the disks' files in order. */
 export const DISKS_HEADER = "x-muster-disks";
-/** Longest that nothing may come of what is under way: what is sent may have to end first. Milliseconds. */
+/** Idle timeout of a transfer. It is long because the sender may have to stop the instance first. */
 export const SILENT_MS_MAX = 600_000;
-/** Until the other cluster calls, and between its two requests (Ganeti: RIE_CONNECT_TIMEOUT). Milliseconds. */
+/** Time limit for the sending cluster to connect, and between its two requests (Ganeti: RIE_CONNECT_TIMEOUT). */
 const CALL_MS_MAX = 180_000;
-/** An answer may get lost: for so long it is given again. Milliseconds. */
+/** How long the result stays available, in case a response is lost. */
 const REPEAT_MS = 60_000;
 
 interface Deps {
   readonly clock: Clock;
-  /** Keeps what comes, with its disks in this order; nothing is made of it yet. */
+  /** Stores the received archive, with its disks in this order, without creating the instance yet. */
   readonly keep: (content: AsyncIterable<Uint8Array>, disks: readonly string[]) => Promise<void>;
-  /** Makes the instance. It will not run in the other cluster any more, or was only copied. */
+  /** Creates the instance. The sending cluster has stopped it permanently, or only sent a copy. */
   readonly take: () => Promise<void>;
 }
 
 interface Options {
   readonly magic: string;
   readonly identity: Identity;
-  /** The only certificate that is let in. */
+  /** The only client certificate that is accepted. */
   readonly caller: string;
 }
 
 /**
- * Where one instance is awaited: its disks come by PUT, and by POST the word that it may be made of them. Who sends it asks again
- * when an answer gets lost, and goes on with the instance only when it was refused for certain.
+ * Receives one instance from another cluster: a PUT delivers its disks and a POST commits the import. The sender
+ * retries if a response is lost, and resumes the instance only after a definite refusal.
  */
 export class Door implements AsyncDisposable {
   readonly #deps: Deps;
@@ -61,19 +61,19 @@ export class Door implements AsyncDisposable {
       (request, response) => void this.#answer(request, response),
     );
     boundStrangers(this.#server);
-    // Disks may take hours.
+    // Transferring disks may take hours.
     this.#server.requestTimeout = 0;
     this.#server.timeout = SILENT_MS_MAX;
     this.#server.on("error", (error) => this.giveUp(error));
-    this.#over.promise.catch(() => undefined); // Until somebody waits for it.
+    this.#over.promise.catch(() => undefined); // Avoids an unhandled rejection before the promise is awaited.
   }
 
-  /** Resolves once the instance is made. Rejects when it will not be. */
+  /** Resolves once the instance is created, and rejects if the import fails. */
   get over(): Promise<void> {
     return this.#over.promise;
   }
 
-  /** Answers with the port. */
+  /** Starts listening and returns the port. */
   async open(address: string): Promise<number> {
     this.#server.listen(0, address);
     await once(this.#server, "listening");
@@ -81,14 +81,14 @@ export class Door implements AsyncDisposable {
     return (this.#server.address() as AddressInfo).port;
   }
 
-  /** From now on nothing is taken, unless it is being made already. */
+  /** Aborts the import, unless the instance is already being created. */
   giveUp(reason: unknown): void {
     if (this.#stage === "taken") return;
     this.#stage = "given up";
     this.#over.reject(reason);
   }
 
-  /** Whoever was told how it ended may not have heard it. */
+  /** Keeps listening for a while after a commit, in case the sender missed the response. */
   async linger(): Promise<void> {
     if (this.#taking !== null)
       await this.#deps.clock.sleep(REPEAT_MS, this.#closed.signal).catch(() => undefined);
@@ -111,7 +111,7 @@ export class Door implements AsyncDisposable {
       else await this.#take();
       response.writeHead(200).end();
     } catch (error) {
-      // Not a refusal: who sends it must not go on with it.
+      // Drop the connection, because a refusal would make the sender resume the instance.
       if (isKind(error, "outcome_unknown")) return void request.destroy();
       const text = error instanceof AppError ? error.message : "it cannot be kept there";
       response.writeHead(409, { connection: "close" }).end(text);
@@ -124,7 +124,7 @@ export class Door implements AsyncDisposable {
     try {
       await this.#deps.keep(request, String(request.headers[DISKS_HEADER] ?? "").split(","));
     } catch (error) {
-      // It has broken off, or there is no room.
+      // The transfer was interrupted, or the disk is full.
       this.giveUp(error);
       throw error;
     }

@@ -1,25 +1,25 @@
 import { createPrivateKey, createPublicKey, hkdfSync, sign, type KeyObject } from "node:crypto";
 
-// Each end of a transfer proves itself by a certificate of its own (RFC 5280, version 1; RFC 8410). It is made of the secret that both clusters share and of a
-// name: any host of a cluster can make the same again from the name, and no key is ever kept or sent.
+// Each end of a transfer authenticates with its own certificate (RFC 5280, version 1; RFC 8410), derived from the
+// clusters' shared secret and a name. Any host can derive it again, so no key is stored or sent.
 
 const SEED_BYTES = 32;
-/** What stands before the seed in PKCS #8 (RFC 8410, section 7). */
+/** The PKCS #8 prefix of an Ed25519 seed (RFC 8410, section 7). */
 const PKCS8 = Buffer.from("302e020100300506032b657004220420", "hex");
 const ED25519 = Buffer.from("300506032b6570", "hex");
 const COMMON_NAME = Buffer.from("0603550403", "hex");
-/** Years from here on have four digits. */
+/** X.509 encodes this year and later ones with four digits. */
 const LONG_YEARS_FROM = 2050;
 
 const TAG = { integer: 0x02, bits: 0x03, text: 0x0c, shortTime: 0x17, longTime: 0x18, list: 0x30, set: 0x31 };
 
-/** What one end of a transfer proves itself with. PEM texts. */
+/** The PEM-encoded key and certificate of one end of a transfer. */
 export interface Identity {
   readonly key: string;
   readonly cert: string;
 }
 
-/** The same for the same secret, name and times. */
+/** Derives a key and certificate deterministically from the secret, name and validity period. */
 export function identityOf(
   secret: string,
   name: string,
@@ -50,7 +50,7 @@ function certificateOf(key: KeyObject, name: string, from: Date, until: Date): s
   return ["-----BEGIN CERTIFICATE-----", ...lines, "-----END CERTIFICATE-----", ""].join("\n");
 }
 
-/** Whole seconds. */
+/** Encodes a time in DER, to whole seconds. */
 function timeOf(date: Date): Buffer {
   const digits = `${date.toISOString().slice(0, 19).replaceAll(/\D/g, "")}Z`;
   return date.getUTCFullYear() < LONG_YEARS_FROM
@@ -58,7 +58,7 @@ function timeOf(date: Date): Buffer {
     : der(TAG.longTime, Buffer.from(digits));
 }
 
-/** One value of the Distinguished Encoding Rules (ITU-T X.690, section 8.1), of up to 64 KiB. */
+/** Encodes one DER value (ITU-T X.690, section 8.1) of up to 64 KiB. */
 function der(tag: number, ...parts: readonly Buffer[]): Buffer {
   const body = Buffer.concat(parts);
   const { length } = body;

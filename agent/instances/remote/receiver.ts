@@ -21,17 +21,16 @@ import { Unpacking } from "#agent/instances/unpacking.ts";
 import { Door } from "./door.ts";
 import { DomainSecret } from "./domain-secret.ts";
 
-/** Longest that a majority may take to answer. Milliseconds. */
 const ANSWER_MS_MAX = 10_000;
-/** Longest that it may take to make an instance of what is here. Milliseconds. */
+/** Time limit for turning the received files into an instance. */
 const MAKE_MS_MAX = 120_000;
 const RETRY_MS = 1000;
-/** What a job's log tells of one path. */
+/** Longer paths are truncated in the job log. */
 const PATH_CHARS_MAX = 100;
 
 type Create = CommandOf<"instance.create">;
 
-/** What a job says; the registry checks the rest of the command. */
+/** Parameters of the receive task. The registry validates the rest of the `create` command. */
 const Order = Type.Object({
   create: Type.Object({
     uuid: PlainUuid,
@@ -47,12 +46,12 @@ interface Deps {
   readonly clock: Clock;
   readonly self: MemberId;
   readonly storage: Pick<Storage, "folderOf">;
-  /** Leaves the disks of an instance alone: see InstanceKeeper. */
+  /** Stops the reconciler from touching an instance's disks; see `InstanceKeeper`. */
   readonly hold: (uuid: string, signal: AbortSignal) => Promise<Disposable>;
   readonly ownerOf: (system: string) => Promise<SystemUser | null>;
 }
 
-/** Takes instances from other clusters. Until all of one is here, nobody but this host knows of it. */
+/** Receives instances from other clusters. An instance enters the registry only once it has fully arrived. */
 export class RemoteReceiver implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #secretPath: string | null;
@@ -63,14 +62,14 @@ export class RemoteReceiver implements AsyncDisposable {
     this.#secretPath = options.secretPath;
   }
 
-  /** What a job asks of the host that is to have the instance. It will be down. */
+  /** Runs the receive task on the instance's future host. The instance is created stopped. */
   async receive({ params, signal, tell }: HostTask): Promise<null> {
     const { handshake, certificate } = formed(Order, params);
     const create = params["create"] as Create;
     const { registry, clock, self } = this.#deps;
     const arriving = this.#arriving(create);
     await registry.readBarrier({ timeoutMs: ANSWER_MS_MAX, signal });
-    // This agent was restarted meanwhile.
+    // The instance already exists if this agent restarted during the task.
     if (registry.state.instances.has(create.uuid)) return this.#place(create.uuid);
     if (await isThere(arriving)) {
       await rm(arriving, { recursive: true });
@@ -105,7 +104,7 @@ export class RemoteReceiver implements AsyncDisposable {
       tell(AWAITED + JSON.stringify({ disks, x509_ca: secret.signCertificate(identity.cert) }));
       await door.over;
     } catch (error) {
-      // What may have been made needs its disks.
+      // Keep the disks if the instance may have been created.
       if (!isKind(error, "outcome_unknown")) await rm(arriving, { recursive: true, force: true });
       throw error;
     } finally {
@@ -129,7 +128,7 @@ export class RemoteReceiver implements AsyncDisposable {
     return `${this.#deps.storage.folderOf({ uuid, diskTemplate })}${ARRIVING}`;
   }
 
-  /** Resolves with the links that it does not get. */
+  /** Unpacks the received archive and returns the links that were skipped. */
   async #keep(
     create: Create,
     content: AsyncIterable<Uint8Array>,
@@ -147,7 +146,7 @@ export class RemoteReceiver implements AsyncDisposable {
     return leftOut;
   }
 
-  /** Rejects with outcome_unknown when it may be there all the same. */
+  /** Creates the instance from the received disks. Rejects with `outcome_unknown` if it may exist despite an error. */
   async #make(create: Create, signal: AbortSignal): Promise<void> {
     const { registry } = this.#deps;
     await this.#create(create, signal);
@@ -162,7 +161,7 @@ export class RemoteReceiver implements AsyncDisposable {
     }
   }
 
-  /** Asks until a majority has answered: before that nobody knows. */
+  /** Retries the create command until a quorum responds, since its outcome is unknown until then. */
   async #create(create: Create, signal: AbortSignal): Promise<void> {
     const { registry, clock } = this.#deps;
     for (;;) {
@@ -179,7 +178,7 @@ export class RemoteReceiver implements AsyncDisposable {
     }
   }
 
-  /** Gives the instance what has come; also when that was done before. */
+  /** Moves the received files into the instance's directory. Idempotent. */
   async #place(uuid: string): Promise<null> {
     const { registry, storage, hold } = this.#deps;
     using _held = await hold(uuid, AbortSignal.timeout(MAKE_MS_MAX));

@@ -19,14 +19,13 @@ import { DISKS_HEADER, SILENT_MS_MAX } from "./door.ts";
 import { DomainSecret, type Place } from "./domain-secret.ts";
 import type { Identity } from "./identity.ts";
 
-/** Longest that a majority may take to answer. Milliseconds. */
 const ANSWER_MS_MAX = 30_000;
-/** How long the other cluster is asked whether it has the instance, how long each time, and the time between. Milliseconds. */
+/** Total time for which the commit request to the receiving cluster is retried. */
 const ASK_MS_MAX = 120_000;
 const ANSWER_EACH_MS_MAX = 30_000;
 const RETRY_MS = 1000;
 
-/** What a job says. What the other cluster has signed in it is checked with the secret. */
+/** Parameters of the send task. Parts signed by the other cluster are verified with the shared secret. */
 const Order = Type.Object({
   uuid: PlainUuid,
   leaves: Type.Boolean(),
@@ -40,16 +39,16 @@ interface Deps {
   readonly clock: Clock;
   readonly log: Log;
   readonly pack: (uuid: string, signal: AbortSignal) => Promise<Packing>;
-  /** Ends an instance until that is disposed of: see InstanceKeeper. */
+  /** Keeps an instance stopped until the result is disposed; see `InstanceKeeper`. */
   readonly hold: (uuid: string, signal: AbortSignal) => Promise<Disposable>;
 }
 
-/** Who awaits an instance, and how both prove themselves. */
+/** The receiver's endpoint and the credentials for mutual TLS. */
 interface Peer extends Place, Identity {
   readonly ca: string;
 }
 
-/** Sends instances to other clusters. One that leaves is stopped for good here before the other cluster may make it. */
+/** Sends instances to other clusters. A moved instance is stopped permanently before the receiver may create it. */
 export class RemoteSender {
   readonly #deps: Deps;
   readonly #secretPath: string | null;
@@ -59,7 +58,7 @@ export class RemoteSender {
     this.#secretPath = options.secretPath;
   }
 
-  /** What a job asks of the host of an instance: how this cluster will prove itself, in Ganeti's words. */
+  /** Runs the prepare task, which returns this cluster's handshake and certificate in Ganeti's format. */
   async prepare(): Promise<object> {
     const secret = await DomainSecret.read(this.#secretPath);
     const name = secret.drawName(this.#deps.clock.now());
@@ -70,14 +69,14 @@ export class RemoteSender {
     };
   }
 
-  /** What a job asks of it then. */
+  /** Runs the send task, which follows the prepare task. */
   async send({ params, signal, tell }: HostTask): Promise<null> {
     const { uuid, leaves, ...to } = formed(Order, params);
     const secret = await DomainSecret.read(this.#secretPath);
     const place = secret.placeIn(to.disks);
     const ca = secret.certificateIn(to.certificate, this.#deps.clock.now());
     const peer = { ...place, ...secret.identityOf(secret.nameIn(to.key)), ca };
-    // One that was up and is down now was given up in a former life of this agent; it may be there.
+    // A stopped instance may already have been handed over by a previous agent run.
     const isDown = leaves && this.#demand(uuid).wanted !== "up";
     if (isDown && (await this.#isTaken(peer))) return null;
     try {
@@ -100,11 +99,11 @@ export class RemoteSender {
     const files = disks.map((disk) => disk.uuid).join();
     const delivery = ask(peer, "PUT", { expect: "100-continue", [DISKS_HEADER]: files });
     const answer = answerOf(delivery);
-    answer.catch(() => undefined); // It may break off before anybody waits for it.
+    answer.catch(() => undefined); // The request may fail before its response is awaited.
     signal.addEventListener("abort", () => delivery.destroy(), { once: true });
     try {
       delivery.flushHeaders();
-      // Nothing is stopped for a place that cannot be reached.
+      // Do not stop the instance until the receiver is known to be reachable.
       await once(delivery, "continue", { signal }).catch((error: unknown) => {
         throw broken(peer, error);
       });
@@ -138,7 +137,10 @@ export class RemoteSender {
     }
   }
 
-  /** Resolves once the other cluster has made it. Rejects when it will not: then all is here as before; or when nobody knows: then it stays down. */
+  /**
+   * Resolves once the other cluster has created the instance. A refusal restores its local state; an unknown outcome
+   * leaves it stopped. Both reject.
+   */
   async #giveUp(
     uuid: string,
     { leaves, peer, signal }: { readonly leaves: boolean; readonly peer: Peer; readonly signal: AbortSignal },
@@ -161,7 +163,7 @@ export class RemoteSender {
     }
   }
 
-  /** Why the other cluster refuses it; null when it has made it. */
+  /** Returns the other cluster's reason for refusing the instance, or null once it has created it. */
   async #handOver(name: string, peer: Peer, signal: AbortSignal): Promise<string | null> {
     const { clock, log } = this.#deps;
     const untilMs = clock.monotonicMs() + ASK_MS_MAX;
@@ -170,7 +172,10 @@ export class RemoteSender {
         const { status, reason } = await this.#question(peer);
         return status === 200 ? null : reason;
       } catch (err) {
-        log.warn({ err, instance: name }, "the other cluster does not say whether it has an instance");
+        log.warn(
+          { err, instance: name },
+          "the receiving cluster did not confirm an instance transfer; retrying",
+        );
         await clock.sleep(RETRY_MS, signal).catch(() => undefined);
       }
     }
@@ -181,7 +186,7 @@ export class RemoteSender {
   async #isTaken(peer: Peer): Promise<boolean> {
     return this.#question(peer).then(
       ({ status }) => status === 200,
-      () => false, // Nobody is there any more, or not yet.
+      () => false, // The receiver is not listening.
     );
   }
 
@@ -190,7 +195,7 @@ export class RemoteSender {
     const over = new AbortController();
     this.#deps.clock.sleep(ANSWER_EACH_MS_MAX, over.signal).then(
       () => question.destroy(new Error("no answer")),
-      () => undefined, // It has come.
+      () => undefined, // The response arrived in time.
     );
     try {
       question.end();
@@ -202,10 +207,7 @@ export class RemoteSender {
 
   async #resume(uuid: string): Promise<void> {
     await this.#say({ type: "instance.start", uuid }).catch((err: unknown) =>
-      this.#deps.log.warn(
-        { err, instance: uuid },
-        "an instance that was not sent could not be started again",
-      ),
+      this.#deps.log.warn({ err, instance: uuid }, "failed to restart an instance after a failed transfer"),
     );
   }
 
@@ -240,14 +242,14 @@ function ask(
     key,
     cert,
     ca,
-    // Its certificate is the one that the other cluster has signed, whatever its host is called.
+    // The peer is authenticated by the certificate that its cluster signed, not by its host name.
     checkServerIdentity: () => undefined,
     minVersion: "TLSv1.3",
     agent: false,
     timeout: SILENT_MS_MAX,
   });
   request.on("timeout", () => request.destroy(new Error(`nothing has come for ${SILENT_MS_MAX / 1000} s`)));
-  request.on("error", () => undefined); // Whoever waits for it hears of it.
+  request.on("error", () => undefined); // Errors surface where the response is awaited.
   return request;
 }
 

@@ -3,8 +3,8 @@ import type { Server, Socket } from "node:net";
 import { STRANGERS_MAX } from "#shared/lib/limits.ts";
 
 /**
- * Whoever has connected and not proven itself yet. There is an end to how many these are; and as nobody can be told from the awaited one before, a new one
- * always gets in: whoever has been there longest goes, of those from the address that has the most.
+ * Limits the number of connections that have not authenticated yet. Any new connection could be the expected peer, so
+ * it is always accepted, and the oldest from the address with the most connections is dropped.
  */
 export function boundStrangers(server: Server): void {
   const strangers = new Map<string, Socket>();

@@ -8,14 +8,15 @@ import { batchesOf, countOf, united, type Run } from "#shared/instances/blocks.t
 import { DiskFile } from "./disk-file.ts";
 import { COMPARE, COMPARED_MAX, Differing, FINISH, WRITE, WRITTEN_MAX, type Opened } from "./protocol.ts";
 
-// A guest that runs writes to both copies already, so a block that was the same on both once stays so. One that is copied meanwhile may arrive after a newer
-// write of the guest: it is compared again. What keeps differing is copied while the guest stands still.
+// Resyncs a disk replica. A running guest already writes to both copies, so a block that matched once stays equal. A
+// copied block may overwrite a newer guest write, so it is compared again. Blocks that keep differing are copied with
+// the guest paused.
 
-/** So many blocks are copied while it stands still; after so many passes, all that are left. */
+/** The guest is paused for a final copy once at most this many blocks remain, or after `PASSES_MAX` passes. */
 const LAST_BLOCKS = 16;
 const PASSES_MAX = 10;
 
-/** In blocks. */
+/** Resync progress, in blocks. */
 export interface Progress {
   all: number;
   compared: number;
@@ -27,9 +28,9 @@ type Guest = Pick<Mirror, "changesOf" | "drain" | "standingStill">;
 interface CatchUp {
   readonly disks: Place["disks"];
   readonly opened: Static<typeof Opened>;
-  /** Of the guest that runs; null: none does. */
+  /** The running guest's disk mirror, or null if the guest is stopped. */
   readonly mirror: Guest | null;
-  /** Asks the other host, in this session. */
+  /** Sends a request to the replica's host within this resync session. */
   readonly ask: (method: string, body: Readonly<Record<string, Wire>>) => Promise<Wire>;
   readonly progress: Progress;
 }
@@ -40,7 +41,7 @@ interface Doubt {
   readonly runs: readonly Run[];
 }
 
-/** Resolves once the replica has the same as these disks, and both would after a power cut. */
+/** Resolves once the replica matches these disks and both are synced to storage. */
 export async function catchUp(catching: CatchUp): Promise<void> {
   const { disks, opened, mirror, ask } = catching;
   await using files = new AsyncDisposableStack();
@@ -64,13 +65,13 @@ async function passAgain(copied: readonly Doubt[], mirror: Guest, catching: Catc
     const left = doubts;
     if (passes === PASSES_MAX || (passes > 1 && sizeOf(left) <= LAST_BLOCKS))
       return mirror.standingStill(() => pass(left, catching));
-    // A write that has reached one copy only would not be seen.
+    // Drain first, or the comparison could miss a write that has reached only one copy.
     await mirror.drain();
     doubts = await pass(left, catching);
   }
 }
 
-/** Copies those that differ, and resolves with them. */
+/** Copies the blocks that differ on the replica and returns them. */
 async function pass(doubts: readonly Doubt[], { ask, progress }: CatchUp): Promise<Doubt[]> {
   progress.all += sizeOf(doubts);
   const copied: Doubt[] = [];

@@ -5,7 +5,7 @@ import { WorkloadPath } from "#agent/files/workload-path.ts";
 import { writtenIn } from "#agent/instances/machines/extents.ts";
 import { BLOCK_BYTES, type Run } from "#shared/instances/blocks.ts";
 
-/** A disk, block by block. QEMU may be using it meanwhile, and may have put anything in its place. */
+/** Block-level access to a disk file. QEMU may be using it concurrently, and may have replaced it with anything. */
 export class DiskFile implements AsyncDisposable {
   readonly #file: FileHandle;
   readonly blocks: number;
@@ -15,7 +15,7 @@ export class DiskFile implements AsyncDisposable {
     this.blocks = blocks;
   }
 
-  /** @param disk its size in MiB */
+  /** @param disk `size` is in MiB. */
   static async open(
     disk: { readonly path: string; readonly size: number },
     to: "read" | "write",

@@ -14,19 +14,19 @@ const FILE = "history.json";
 /** Version of the file's format. Agents before 0.4.0 wrote this format without the field. */
 const FORMAT = 1;
 
-/** What lies beside the disks of a guest that several hosts may run. */
+/** Records which hosts have written a guest's disks. Stored next to the disks if several hosts may run it. */
 const History = Type.Object({
-  /** It comes along with an export, and says nothing of another instance. */
+  /** Exports include the history file, so it is ignored if this UUID is another instance's. */
   uuid: Type.String(),
   writers: Writers,
-  /** Of a replica that has never been whole: see `madeAt` there; 0: it was lost. */
+  /** Set until a replica's first full sync: the replica's `madeAt`, or 0 if its disks were lost. */
   unfinished: Type.Optional(Type.Integer()),
 });
 export type History = Readonly<Static<typeof History>>;
 
 class NewerHistory extends Error {}
 
-/** Null: there is none. */
+/** Returns null if the instance has no history file. */
 export async function readHistory(folder: string, uuid: string): Promise<History | null> {
   const path = join(folder, FILE);
   const text = await WorkloadPath.entry(path)
@@ -61,7 +61,9 @@ export function writeHistory(folder: string, history: History): Promise<void> {
   return writeWhole(join(folder, FILE), `${JSON.stringify({ format: FORMAT, ...history })}\n`, 0o600);
 }
 
-/** Notes down that its host writes them from now on. Rejects when they know of a later one than this host does. */
+/**
+ * Records the instance's host as the disks' writer. Rejects if the history has a writer newer than the local registry.
+ */
 export async function claim(
   folder: string,
   { uuid, term, host }: Instance,

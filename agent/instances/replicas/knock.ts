@@ -1,11 +1,11 @@
 import { connect } from "node:net";
 
-/** Longest that a guest waits for a replica that gives no sign of life. Milliseconds. */
+/** Limits how long a guest waits for an unresponsive disk replica. */
 const SILENT_MS_MAX = 4000;
-/** A client's flags, and NBD_OPT_ABORT ("The NBD protocol"): QEMU prints an error for one that just leaves. */
+/** Client flags plus NBD_OPT_ABORT ("The NBD protocol"). QEMU logs an error if a client just disconnects. */
 const FAREWELL = Buffer.from("0000000349484156454f50540000000200000000", "hex");
 
-/** Whether the NBD server there greets. */
+/** Returns whether an NBD server at this address sends its greeting. */
 export function knock(host: string, port: number): Promise<boolean> {
   return new Promise((resolve) => {
     const socket = connect({ host, port, timeout: SILENT_MS_MAX }).unref();

@@ -20,17 +20,15 @@ import { claim, readHistory } from "./history.ts";
 import { knock } from "./knock.ts";
 import { OPEN, Opened } from "./protocol.ts";
 
-/** Longest that a majority may take to answer, and the other host. Milliseconds. */
 const COMMIT_MS_MAX = 2500;
 const ANSWER_MS_MAX = 120_000;
-/** How often it is looked whether the replica still answers. Milliseconds. */
 const KNOCK_EVERY_MS = 1000;
-/** Until a catch-up that has failed is tried again: twice as long each time. Milliseconds. */
+/** Bounds of the exponential backoff after a failed resync. */
 const RETRY_MS = { first: 250, most: 10_000 };
-/** So many attempts fail before whoever waits is told why; how often he looks. Milliseconds. */
+/** Number of failed resync attempts after which a waiting caller gets the error. */
 const ATTEMPTS = 4;
 const LOOK_EVERY_MS = 25;
-/** How QEMU calls a guest that may go on here. One that a migration has stopped may not. */
+/** QEMU run states in which the guest may be resumed here. A guest paused by a migration must not be. */
 const FREE: ReadonlySet<string> = new Set(["prelaunch", "running", "io-error"]);
 
 export interface PrimaryDeps {
@@ -42,11 +40,11 @@ export interface PrimaryDeps {
   readonly storage: Pick<Storage, "placeOf" | "folderOf">;
 }
 
-/** A guest that runs here. */
+/** Replication state of a guest running on this host. */
 interface Guest {
   readonly mirror: Mirror;
   attached: (Attachment & { readonly disks: string }) | null;
-  /** It has not written anything yet, and waits to be let go. */
+  /** The guest was started paused and has not written anything yet. */
   isHeld: boolean;
   isBroken: boolean;
   isOff: boolean;
@@ -61,8 +59,8 @@ interface CatchingUp {
 }
 
 /**
- * Keeps the replica of one instance of this host up to date; its keeper says when. The guest never gets the answer to a write that the replica lacks, unless
- * the log has said before that it is behind.
+ * Keeps a local instance's disk replica up to date, driven by its reconciler. A guest write that the replica lacks is
+ * acknowledged only after the registry has marked the replica as behind.
  */
 export class Primary implements AsyncDisposable {
   readonly #deps: PrimaryDeps;
@@ -72,14 +70,14 @@ export class Primary implements AsyncDisposable {
   #catching: CatchingUp | null = null;
   #failures = { count: 0, last: "", untilMs: 0 };
 
-  /** @param wake has `guard` and `follow` called */
+  /** @param wake Wakes the reconciler, which calls `detachIfNeeded` and `resyncIfBehind`. */
   constructor(deps: PrimaryDeps, uuid: string, wake: () => void) {
     this.#deps = deps;
     this.#uuid = uuid;
     this.#wake = wake;
   }
 
-  /** Lets a guest go on alone that has just been started, has lost its replica, or is to get these disks in place of others. */
+  /** Lets the guest run unreplicated if it has just started, has lost its replica, or its disks are changing. */
   async guard({ diskTemplate, disks }: Instance): Promise<void> {
     if (!DISK_TEMPLATES[diskTemplate].isMirrored) return;
     const seen = await this.#deps.driver.see(this.#uuid);
@@ -101,7 +99,10 @@ export class Primary implements AsyncDisposable {
     });
   }
 
-  /** Begins to bring the replica up to date, if it is behind and it is time. After `guard`, and with the disks as they are to be. */
+  /**
+   * Starts a resync if the replica is behind and the backoff has elapsed. Call after `detachIfNeeded`, once the local
+   * disks match the registry.
+   */
   follow(instance: Instance): void {
     const { clock, transport } = this.#deps;
     const replica = this.#replica;
@@ -118,9 +119,9 @@ export class Primary implements AsyncDisposable {
   }
 
   /**
-   * Resolves once the replica is up to date and answers. Rejects with the reason when that fails again and again.
+   * Resolves once the replica is in sync and responsive. Rejects after repeated failures.
    *
-   * @param watch is called again and again, and throws when it is to be given up; with how far it is, from 0 to 1
+   * @param onProgress Called repeatedly with the progress from 0 to 1. Throws to stop waiting.
    */
   async untilCaughtUp(signal: AbortSignal, watch: (done: number) => void): Promise<void> {
     this.#failures = { count: 0, last: "", untilMs: 0 };
@@ -137,7 +138,7 @@ export class Primary implements AsyncDisposable {
     }
   }
 
-  /** Resolves once its disks are read no more. A guest goes on as it is. */
+  /** Cancels any resync and resolves once the disks are no longer read. A running guest is left as it is. */
   async letGo(): Promise<void> {
     const guest = this.#guest;
     this.#guest = null;
@@ -149,7 +150,7 @@ export class Primary implements AsyncDisposable {
     return this.letGo();
   }
 
-  /** Null: it is another host's. */
+  /** Null if the instance belongs to another host. */
   get #own(): Instance | null {
     const instance = this.#deps.registry.state.instances.get(this.#uuid);
     return instance !== undefined && holderOf(instance) === this.#deps.transport.self ? instance : null;
@@ -169,7 +170,7 @@ export class Primary implements AsyncDisposable {
 
   async #find(): Promise<Guest> {
     const { registry, driver, clock } = this.#deps;
-    // After a restart this host may know less than its guest does.
+    // After an agent restart, the local registry may be older than the running guest's state.
     await registry.readBarrier({ timeoutMs: COMMIT_MS_MAX });
     const mirror = await driver.mirrorOf(this.#uuid);
     const guest: Guest = { mirror, attached: null, isHeld: false, isBroken: false, isOff: false };
@@ -186,7 +187,7 @@ export class Primary implements AsyncDisposable {
       guest.isHeld = status === "prelaunch";
       guest.isBroken ||= status === "io-error" || status === "paused";
     } catch (error) {
-      // It may hang in a connection to the replica.
+      // QEMU may be blocked on its connection to the replica.
       await mirror.cut().catch(() => undefined);
       await mirror[Symbol.asyncDispose]();
       throw error;
@@ -228,10 +229,13 @@ export class Primary implements AsyncDisposable {
     await mirror.goOn();
     Object.assign(guest, { attached: null, isHeld: false, isBroken: false });
     if (wasLost && instance.migration === undefined)
-      log.warn({ name: instance.name }, "an instance has lost its replica, and goes on alone");
+      log.warn({ name: instance.name }, "instance lost its disk replica and continues unreplicated");
   }
 
-  /** A guest that has powered off had nothing on its way: at its next start nothing has to be compared. */
+  /**
+   * Marks the replica as equal after a clean power-off. No writes were in flight, so the next start needs no
+   * comparison.
+   */
   async #conclude({ isOff, isBroken, attached }: Guest): Promise<void> {
     const [isEqual, instance] = [isOff && !isBroken && this.#isWhole, this.#own];
     await this.letGo();
@@ -282,7 +286,7 @@ export class Primary implements AsyncDisposable {
     const mib = (blocks: number): number => (blocks * BLOCK_BYTES) / 2 ** 20;
     log.info(
       { name, compared_mib: mib(progress.compared), sent_mib: mib(progress.sent) },
-      "a replica has caught up",
+      "disk replica caught up",
     );
   }
 
@@ -290,7 +294,7 @@ export class Primary implements AsyncDisposable {
     const { clock, log } = this.#deps;
     if (signal.aborted && !this.#guest?.isBroken) return;
     const last = signal.aborted ? "its replica has not taken a write" : (error as Error).message;
-    if (last !== this.#failures.last) log.warn({ reason: last }, "a replica cannot catch up yet");
+    if (last !== this.#failures.last) log.warn({ reason: last }, "failed to resync a disk replica; retrying");
     const { count } = this.#failures;
     const waitMs = Math.min(RETRY_MS.most, RETRY_MS.first * 2 ** count);
     this.#failures = { count: count + 1, last, untilMs: clock.monotonicMs() + waitMs };
@@ -300,7 +304,7 @@ export class Primary implements AsyncDisposable {
   async #halt(): Promise<void> {
     const catching = this.#catching;
     catching?.over.abort();
-    // Its QEMU may be waiting for the replica.
+    // QEMU may be blocked waiting for the replica.
     if (catching !== null && this.#guest?.attached) await this.#guest.mirror.cut().catch(() => undefined);
     await catching?.ended;
   }
@@ -315,7 +319,7 @@ export class Primary implements AsyncDisposable {
   }
 }
 
-/** The same for the same disks of the same sizes. */
+/** Returns a key that is equal for the same disks with the same sizes, in any order. */
 function textOf(disks: readonly { readonly uuid: string; readonly size: number }[]): string {
   return disks
     .map(({ uuid, size }) => `${uuid} ${size}`)

@@ -4,14 +4,14 @@ import { PlainUuid } from "#agent/instances/names.ts";
 import { Run, RUNS_MAX } from "#shared/instances/blocks.ts";
 import { Writers } from "#shared/instances/writers.ts";
 
-// What the host of an instance asks of the one with its replica, in this order.
+// Requests that an instance's host sends to the host of its disk replica, in this order.
 
 export const OPEN = "instances.replica.open";
 export const COMPARE = "instances.replica.compare";
 export const WRITE = "instances.replica.write";
 export const FINISH = "instances.replica.finish";
 
-/** Blocks in one request. */
+/** Maximum number of blocks per request. */
 export const COMPARED_MAX = 64;
 export const WRITTEN_MAX = 4;
 
@@ -21,17 +21,17 @@ export const Opening = Type.Object({
   uuid: PlainUuid,
   epoch: Index,
   writers: Writers,
-  /** With this one its QEMU will send what the guest writes. Null: it does not run. */
+  /** The TLS key with which QEMU will mirror the guest's writes. Null if the guest is stopped. */
   key: Type.Union([Type.String({ pattern: "^[0-9a-f]{64}$" }), Type.Null()]),
 });
 export const Opened = Type.Object({
-  /** What was asked in an earlier one, and comes late, changes nothing. */
+  /** Session ID, so that delayed requests from an earlier resync have no effect. */
   session: Type.String(),
-  /** Where that is taken; 0: nowhere. */
+  /** The port that accepts mirrored writes, or 0 if there is none. */
   port: Type.Integer({ minimum: 0, maximum: 65_535 }),
-  /** Whether it has been whole: else it may lack more than what has changed since it was away. */
+  /** Whether the replica was ever fully synced. If not, it may lack more than the tracked changes. */
   wasWhole: Type.Boolean(),
-  /** What is no hole there, by the uuids of the disks. */
+  /** The replica's allocated blocks, by disk UUID. */
   written: Type.Record(PlainUuid, Type.Array(Run, { maxItems: RUNS_MAX })),
 });
 
@@ -41,8 +41,8 @@ const Blocks = (max: number) => ({
   disk: PlainUuid,
   blocks: Type.Array(Index, { maxItems: max }),
 });
-/** Answered with the blocks that have another hash there. */
+/** The response lists the blocks whose hashes differ on the replica. */
 export const Comparing = Type.Object({ ...Blocks(COMPARED_MAX), hashes: Type.Array(Type.String()) });
 export const Differing = Type.Array(Index, { maxItems: COMPARED_MAX });
-/** In base64. Answered once they are on the disk. */
+/** Block data is in base64. The response is sent once the blocks are on disk. */
 export const Writing = Type.Object({ ...Blocks(WRITTEN_MAX), data: Type.Array(Type.String()) });

@@ -28,7 +28,6 @@ import {
   type Opened,
 } from "./protocol.ts";
 
-/** Longest that a majority may take to answer. Milliseconds. */
 const ANSWER_MS_MAX = 5000;
 
 interface Deps {
@@ -36,7 +35,7 @@ interface Deps {
   readonly transport: Pick<Transport, "self" | "onRequest">;
   readonly driver: Pick<MachineDriver, "kill" | "see" | "serveReplica">;
   readonly storage: Pick<Storage, "make" | "remove" | "folderOf">;
-  /** Does that while nothing else is done to the instance on this host. */
+  /** Runs `work` while no other operation on the instance runs on this host. */
   readonly alone: <T>(uuid: string, work: () => Promise<T>) => Promise<T>;
 }
 
@@ -47,7 +46,7 @@ interface CatchingUp {
   readonly writers: Writers;
 }
 
-/** The replicas on this host, as the hosts of their instances bring them up to date. */
+/** Serves resync requests for the disk replicas on this host. */
 export class Secondary {
   readonly #deps: Deps;
   readonly #sessions = new Map<string, CatchingUp>();
@@ -73,7 +72,7 @@ export class Secondary {
     });
     this.#serve(FINISH, Session, async ({ place, writers }, { uuid }, instance) => {
       this.#sessions.delete(uuid);
-      // What a guest wrote that ran here last may be in memory only.
+      // Writes of a guest that last ran on this host may still be only in the page cache.
       for (const disk of place.disks) {
         await using file = await DiskFile.open(disk, "read");
         await file.sync();
@@ -106,7 +105,7 @@ export class Secondary {
   async #open(from: string, opening: Static<typeof Opening>): Promise<Static<typeof Opened>> {
     const { registry, transport, driver } = this.#deps;
     const { uuid, epoch, writers, key } = opening;
-    // After a restart both hosts may have forgotten that they have changed places.
+    // After a restart, both hosts may have stale registries from before they swapped roles.
     await registry.readBarrier({ timeoutMs: ANSWER_MS_MAX });
     this.#behind(from, uuid, epoch);
     return this.#alone(uuid, async () => {
@@ -132,7 +131,7 @@ export class Secondary {
     });
   }
 
-  /** Its disks here, whatever they hold. Rejects when that is something which the other host has never had. */
+  /** Ensures that the replica's disks exist. Rejects if they hold writes that the primary never had. */
   async #make(instance: Instance, writers: Writers) {
     const { storage } = this.#deps;
     const { uuid, name, diskTemplate, replica } = instance;
@@ -160,7 +159,10 @@ export class Secondary {
     return { place, wasWhole: history.unfinished === undefined };
   }
 
-  /** Nobody else may change it, and none that could take the place of the original. */
+  /**
+   * Throws unless the sender is the instance's host and the replica is behind. A replica eligible for failover must not
+   * be modified.
+   */
   #behind(from: string, uuid: string, epoch: number): Instance {
     const { registry, transport } = this.#deps;
     const instance = registry.state.instances.get(uuid);
@@ -170,7 +172,7 @@ export class Secondary {
     throw this.#refused("the registry says otherwise by now");
   }
 
-  /** The other host is told the reason. */
+  /** Wraps errors in a refusal, so that the requesting host receives the reason. */
   #alone<T>(uuid: string, work: () => Promise<T>): Promise<T> {
     return this.#deps.alone(uuid, work).catch((error: unknown) => {
       throw error instanceof AppError ? error : this.#refused((error as Error).message);

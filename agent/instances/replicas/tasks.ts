@@ -4,11 +4,10 @@ import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
-// What jobs ask of a host for the replica of one of its instances.
+// Host tasks that jobs run for an instance's disk replica.
 
-/** Longest that a majority may take to answer. Milliseconds. */
 const ANSWER_MS_MAX = 5000;
-/** How often a job is told how far it is. Milliseconds. */
+/** Interval between progress lines in the job log. */
 const TELL_EVERY_MS = 10_000;
 
 interface Deps {
@@ -35,7 +34,7 @@ export async function untilCaughtUp(
   return null;
 }
 
-/** Holds an instance whose disks are to be other ones: so its replica is made anew, too. */
+/** Keeps an instance stopped while its disks are replaced, and has its disk replica recreated. */
 export async function holdToReplace(
   { registry }: Deps,
   keeper: Pick<InstanceKeeper, "hold">,

@@ -2,7 +2,7 @@ import { cpuQuota } from "#agent/inventory/cgroup.ts";
 import type { Machine } from "#agent/inventory/machine.ts";
 import type { StaticFacts } from "#shared/model/hardware.ts";
 
-/** What /proc/cpuinfo tells. On some architectures (arm64) it names neither model nor topology. */
+/** Parsed /proc/cpuinfo. Some architectures (arm64) report neither model nor topology. */
 export interface CpuInfo {
   readonly logical: number;
   readonly physical: number | null;
@@ -35,7 +35,7 @@ export function parseCpuInfo(text: string): CpuInfo {
   return { logical, physical: orNull(cores.size), sockets: orNull(sockets.size), model };
 }
 
-/** Processors that this process may run on, by /proc/self/status (`Cpus_allowed_list:	0-3,8`); null when it does not say. */
+/** Counts the CPUs in `Cpus_allowed_list` of /proc/self/status (such as `0-3,8`); null if absent. */
 function parseAffinity(text: string): number | null {
   const list = /^Cpus_allowed_list:\s*([\d,-]+)$/m.exec(text)?.[1];
   if (list === undefined) return null;
@@ -45,12 +45,12 @@ function parseAffinity(text: string): number | null {
   }, 0);
 }
 
-/** Cores as this agent may use them: affinity first, then the CPU quota, rounded up to whole cores. */
+/** Reads the CPU facts. `cores` is limited by affinity and by the CPU quota, rounded up. */
 export async function readCpu(machine: Machine): Promise<StaticFacts["cpu"]> {
   const info = parseCpuInfo((await machine.text("/proc/cpuinfo")) ?? "");
   const quota = await cpuQuota(machine);
   const nodes = (await machine.names("/sys/devices/system/node")).filter((name) => /^node\d+$/.test(name));
-  // Node counts a quota already, and rounds it down: of one and a half cores it leaves one.
+  // Node's own core count applies the quota but rounds it down (1.5 becomes 1), so prefer the affinity.
   const allowed = parseAffinity((await machine.text("/proc/self/status")) ?? "") ?? machine.cores();
   return {
     cores: Math.max(1, Math.min(allowed, Math.ceil(quota ?? allowed))),

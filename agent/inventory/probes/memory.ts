@@ -1,13 +1,13 @@
 import { memoryLimit } from "#agent/inventory/cgroup.ts";
 import type { Machine } from "#agent/inventory/machine.ts";
 
-/** Bytes this agent and what it starts may use, and how much of it is available now. */
+/** Total and currently available memory for the agent and its children, in bytes. */
 export interface Memory {
   readonly total: number;
   readonly free: number;
 }
 
-/** /proc/meminfo. MemAvailable counts cache that can be dropped; kernels before 3.14 have MemFree only. */
+/** Parses /proc/meminfo. MemAvailable includes reclaimable cache; kernels before 3.14 have only MemFree. */
 export function parseMemInfo(text: string): Memory | null {
   const kib = (name: string): number | null => {
     const found = new RegExp(`^${name}:\\s+(\\d+) kB$`, "m").exec(text)?.[1];
@@ -18,7 +18,7 @@ export function parseMemInfo(text: string): Memory | null {
   return total === null || free === null ? null : { total, free };
 }
 
-/** The machine's memory, or the control group's where that is less. */
+/** Returns the machine's memory, capped by the cgroup limit. */
 export async function readMemory(machine: Machine): Promise<Memory> {
   const whole = parseMemInfo((await machine.text("/proc/meminfo")) ?? "");
   if (whole === null) throw new Error("/proc/meminfo cannot be read");

@@ -7,10 +7,10 @@ import { HOST_ADDRESSES_MAX } from "#shared/lib/limits.ts";
 import { byText } from "#shared/lib/order.ts";
 import type { HostAddress } from "#shared/model/hardware.ts";
 
-/** How long what was read of the interfaces is good: for their speed each driver is asked. Milliseconds. */
+/** Interface details are cached because reading the speed queries each driver. */
 const READ_AGAIN_MS = 60_000;
 
-/** What /sys/class/net knows of one interface. */
+/** Details of one interface from /sys/class/net. */
 export interface Link {
   readonly mac: string | null;
   readonly speedMbps: number | null;
@@ -23,8 +23,8 @@ export interface Network {
 }
 
 /**
- * The addresses under which others may reach this host: all of each interface, link-local ones left out, loopback only
- * when there is nothing else. Ordered by interface and address, so that equal facts compare equal.
+ * Returns this host's reachable addresses: no link-local ones, and loopback only if there are no others. Sorted by
+ * interface and address, so that equal facts compare equal.
  */
 export function hostAddresses(
   found: Readonly<Record<string, readonly NetworkInterfaceInfo[] | undefined>>,
@@ -62,7 +62,7 @@ export function hostAddresses(
     .slice(0, HOST_ADDRESSES_MAX);
 }
 
-/** Addresses from the system, the rest from /sys: it knows speed, bridges and interfaces that are down. */
+/** Reads addresses from the OS, and link speeds, bridges and down interfaces from /sys. */
 export class NetworkProbe {
   readonly #machine: Machine;
   readonly #monotonicMs: () => number;
@@ -82,7 +82,7 @@ export class NetworkProbe {
     };
   }
 
-  /** Read anew when it is old, or when there are others than before. */
+  /** Returns cached link details, rereading them when they expire or the set of interfaces changes. */
   async #links(names: readonly string[]): Promise<ReadonlyMap<string, Link>> {
     const nowMs = this.#monotonicMs();
     const known = this.#read;
@@ -101,7 +101,7 @@ async function readLinks(machine: Machine, names: readonly string[]): Promise<Re
     const speed = Number((await machine.text(`${folder}/speed`)) ?? Number.NaN);
     links.set(name, {
       mac: realMac((await machine.text(`${folder}/address`)) ?? ""),
-      speedMbps: speed > 0 ? speed : null, // −1: the driver does not know.
+      speedMbps: speed > 0 ? speed : null, // The driver reports −1 for an unknown speed.
       bridge: await machine.exists(`${folder}/bridge`),
     });
   }
@@ -122,7 +122,7 @@ function prefixLength(info: NetworkInterfaceInfo, kind: "ipv4" | "ipv6"): number
   );
 }
 
-/** Interfaces without hardware (tunnels, loopback) have no address or one of zeros. */
+/** Normalizes a MAC address. Null if missing or all zeros, as for tunnels and loopback. */
 function realMac(text: string): string | null {
   return /^[0-9a-f]{2}(:[0-9a-f]{2})+$/i.test(text) && !/^[0:]+$/.test(text) ? text.toLowerCase() : null;
 }

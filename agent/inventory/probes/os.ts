@@ -1,7 +1,7 @@
 import type { Machine } from "#agent/inventory/machine.ts";
 import type { LiveFacts, StaticFacts } from "#shared/model/hardware.ts";
 
-/** An os-release file (freedesktop.org, os-release(5)): shell-like assignments, quoted or not. */
+/** Parses an os-release(5) file (freedesktop.org): shell-like assignments, optionally quoted. */
 export function parseOsRelease(text: string): ReadonlyMap<string, string> {
   const fields = new Map<string, string>();
   for (const line of text.split("\n")) {
@@ -14,7 +14,7 @@ export function parseOsRelease(text: string): ReadonlyMap<string, string> {
   return fields;
 }
 
-/** Which system this is. `virtualization` is not known here; the slow facts add it. */
+/** Identifies the operating system. `virtualization` is filled in later from the slow facts. */
 export async function readOs(machine: Machine): Promise<StaticFacts["os"]> {
   const release = parseOsRelease(
     (await machine.text("/etc/os-release")) ?? (await machine.text("/usr/lib/os-release")) ?? "",
@@ -34,14 +34,14 @@ export async function readOs(machine: Machine): Promise<StaticFacts["os"]> {
   };
 }
 
-/** /proc/loadavg: `0.20 0.18 0.12 1/80 11206`. */
+/** Parses /proc/loadavg, such as `0.20 0.18 0.12 1/80 11206`. */
 export function parseLoad(text: string): LiveFacts["load"] | null {
   const [one, five, fifteen] = text.split(" ", 3).map(Number);
   if (one === undefined || five === undefined || fifteen === undefined) return null;
   return [one, five, fifteen].every(Number.isFinite) ? [one, five, fifteen] : null;
 }
 
-/** Load averages and seconds since the system started. */
+/** Reads the load averages and the system uptime. */
 export async function readActivity(machine: Machine): Promise<Pick<LiveFacts, "load" | "uptime_s">> {
   const load = parseLoad((await machine.text("/proc/loadavg")) ?? "");
   const uptime = Number((await machine.text("/proc/uptime"))?.split(" ", 1)[0] ?? Number.NaN);

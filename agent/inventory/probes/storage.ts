@@ -9,8 +9,8 @@ import type { Log } from "#agent/ports/log.ts";
 import type { StoragePath } from "#shared/model/hardware.ts";
 
 /**
- * Mounts that may hang before no further one is touched: each holds one of the pool's four threads for good, and the
- * log needs some of them.
+ * Probing stops once this many mounts hang: each permanently occupies one of the pool's four threads, which the Raft
+ * log also needs.
  */
 const HUNG_MOUNTS_MAX = 2;
 
@@ -25,7 +25,7 @@ const NOTHING: Measured = {
   rotational: null,
 };
 
-/** Size and place of the storage folders. One probe per mount, so that a dead one neither delays nor hides the others. */
+/** Measures the storage directories. Uses one probe per mount, so a dead mount cannot delay or hide the others. */
 export class StorageProbe {
   readonly #deps: { readonly clock: Clock; readonly log: Log; readonly machine: Machine };
   readonly #byMount = new Map<string, Probe<ReadonlyMap<string, Measured>>>();
@@ -53,7 +53,7 @@ export class StorageProbe {
     return this.#stale;
   }
 
-  /** What is known now; a folder that was never measured has nulls. */
+  /** The latest measurements; fields are null for a directory that was never measured. */
   get value(): StoragePath[] {
     return this.#folders().map(({ kind, path }) => {
       const measured = this.#byMount.get(this.#keyOf(path))?.value.get(path);
@@ -61,16 +61,16 @@ export class StorageProbe {
     });
   }
 
-  /** Measures all folders; resolves within about the deadline whatever hangs, and never rejects. */
+  /** Measures all storage directories. Resolves in about `deadlineMs` even if mounts hang; never rejects. */
   async run(deadlineMs: number): Promise<void> {
     const text = await this.#deps.machine.text("/proc/self/mountinfo");
     if (text !== null) this.#mounts = parseMountInfo(text);
-    // The mount by the path's text names the probe; symbolic links are followed inside it, where hanging is allowed for.
+    // Pick the mount by the literal path. Resolving symlinks can hang, so it happens inside the probe.
     const wanted = new Set(this.#folders().map(({ path }) => this.#keyOf(path)));
     for (const [key, probe] of this.#byMount) {
       if (!wanted.has(key) && !probe.running) this.#byMount.delete(key);
     }
-    // One after the other, so that a bad moment costs few threads; together they keep the deadline.
+    // Probe sequentially so that a stall ties up few threads; the probes share the deadline.
     let stale = false;
     for (const key of wanted) {
       const probe = this.#probe(key);
@@ -130,13 +130,13 @@ export class StorageProbe {
   }
 }
 
-/** The path with its links followed; of a folder that is not made yet, the nearest one above that exists. */
+/** Resolves symlinks in a path, falling back to its nearest existing ancestor. */
 async function nearestReal(machine: Machine, path: string): Promise<string> {
   for (let at = path; at !== dirname(at); at = dirname(at)) {
     try {
       return await machine.realPath(at);
     } catch {
-      // Not there (yet), or not ours to enter: look above.
+      // Missing or inaccessible: try the parent directory.
     }
   }
   return "/";

@@ -2,21 +2,23 @@ import type { Machine } from "#agent/inventory/machine.ts";
 import type { LiveFacts } from "#shared/model/hardware.ts";
 
 /**
- * After this long timedatectl is asked again, after twice as long the next time, and so on: it starts a service, which writes five lines into the
- * journal. Milliseconds.
+ * Initial delay between `timedatectl` calls, doubled each time: every call starts a service that writes five journal
+ * lines.
  */
 const ASK_AGAIN_MS = 60_000;
-/** The longest; also for a good answer, since the kernel goes by its own for hours. Milliseconds. */
+/**
+ * Maximum delay between `timedatectl` calls. Also used once synchronized, as the kernel retains that state for hours.
+ */
 const ASK_AGAIN_MS_MAX = 3_600_000;
 const ASK_DEADLINE_MS = 3000;
 
 /**
- * systemd-timesyncd writes its file anew each time it sets the clock, at most 2048 s apart, and leaves it there when it reaches no server any
- * more. Three of those. Milliseconds.
+ * Three of systemd-timesyncd's maximum sync intervals (2048 s). It rewrites its marker file on each sync and leaves it
+ * in place when no server is reachable.
  */
 const SET_MS_MAX = 3 * 2_048_000;
 
-/** Daemons that keep a clock right, by the folder each has while it runs. */
+/** Time daemons, each identified by a path that exists while it runs. */
 const DAEMONS = [
   ["/run/chrony", "chrony"],
   ["/run/chronyd", "chrony"],
@@ -24,7 +26,7 @@ const DAEMONS = [
   ["/run/systemd/timesync", "systemd-timesyncd"],
 ] as const;
 
-/** What timedatectl said last, while which daemon ran, and until when that is good. */
+/** The last `timedatectl` result, the daemon running at the time, and when the result expires. */
 interface Asked {
   readonly source: string | null;
   readonly synchronized: boolean | null;
@@ -32,15 +34,15 @@ interface Asked {
   readonly untilMs: number;
 }
 
-/** `NTPSynchronized=yes`: the kernel's own flag (adjtimex, STA_UNSYNC), whichever daemon sets it. */
+/** Parses `NTPSynchronized=yes`: the kernel's flag (adjtimex, STA_UNSYNC), whichever daemon sets it. */
 export function parseTimedatectl(text: string): boolean | null {
   const found = /^NTPSynchronized=(yes|no)$/m.exec(text)?.[1];
   return found === undefined ? null : found === "yes";
 }
 
 /**
- * Whether something disciplines the clock. The kernel's flag needs a system call that Node does not have; systemd-timesyncd leaves a file,
- * and timedatectl answers for every other daemon.
+ * Detects whether the clock is synchronized. Node cannot read the kernel's flag, so this uses systemd-timesyncd's
+ * marker file, or `timedatectl` for other daemons.
  */
 export class TimeSync {
   readonly #machine: Machine;
@@ -61,7 +63,7 @@ export class TimeSync {
 
   async #ask(source: string | null): Promise<boolean | null> {
     const atMs = this.#monotonicMs();
-    const before = this.#asked?.source === source ? this.#asked : null; // Another daemon may have set the clock by now.
+    const before = this.#asked?.source === source ? this.#asked : null; // A change of time daemon invalidates the cache.
     if (before !== null && atMs < before.untilMs) return before.synchronized;
     const output = await this.#machine.run("timedatectl", ["show", "-p", "NTPSynchronized"], ASK_DEADLINE_MS);
     const synchronized = output === null ? null : parseTimedatectl(output);

@@ -9,13 +9,13 @@ import type { Freshness } from "#agent/registry/state/freshness.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { fnv1a64 } from "#shared/registry/digest.ts";
 
-/** Beyond the time a pull may wait: how long its answer may travel. Milliseconds. */
+/** Network time allowed for a pull response, on top of the long-poll wait. */
 const ANSWER_MS = 2000;
-/** How long a peer that failed, or whose copy is old, is asked last. Milliseconds. */
+/** How long a failed or stale peer is deprioritized as a log source. */
 const AVOIDED_MS = 5000;
-/** Pause when there is no peer to ask, or one has failed. Milliseconds. */
+/** Delay before retrying when no peer is available or a pull failed. */
 const PAUSE_MS = 200;
-/** A peer whose copy is older than this is cut off itself; another one may know more. Milliseconds. */
+/** A peer whose registry is staler than this is itself partitioned, so another peer is preferred. */
 const STALE_MS = 3000;
 
 interface Deps {
@@ -31,15 +31,13 @@ interface Deps {
 }
 
 /**
- * Pulls committed entries, for members that the leader does not send them to. Asks a voter chosen by hash, so that the load spreads; the
- * leader only when no other voter can be reached, so that its work does not grow with the number of hosts; and any other member
- * when no voter can be reached at all.
+ * Pulls committed entries for members that the leader does not replicate to. Prefers a voter chosen by hash, to spread
+ * the load; then the leader, whose load should not grow with the host count; then any other member.
  */
 export class LogPuller {
   readonly #deps: Deps;
   readonly #waitMs: number;
   readonly #avoidedUntil = new Map<MemberId, number>();
-  /** Who was asked last. */
   #asked: MemberId | null = null;
   #leadership: Leadership & { readonly atMs: number } = { leader: null, term: 0, atMs: -Infinity };
   #stop: AbortController | null = null;
@@ -53,7 +51,7 @@ export class LogPuller {
     return this.#stop !== null;
   }
 
-  /** Who leads according to the newest answers; nobody once they are too old. */
+  /** The leader according to the latest pull responses; `leader` is null once they are too old. */
   get leadership(): Leadership {
     const { leader, term, atMs } = this.#leadership;
     const recent = this.#deps.clock.monotonicMs() - atMs <= this.#waitMs + STALE_MS;
@@ -108,7 +106,8 @@ export class LogPuller {
     const { loop, transport, clock, freshness, arrivals } = this.#deps;
     // Above its commit index this log may hold entries that were never committed: those must be replaced, so pull from there.
     const from = loop.status.commit + 1;
-    // Who leads is known from answers only: while that is nobody, another peer is asked what it knows now. A new leader's first entry ends each wait.
+    // Only responses reveal the leader, so while it is unknown, query a new peer without long-polling. A new leader's
+    // first entry ends any long poll.
     const waitMs = this.leadership.leader === null && peer !== this.#asked ? 0 : this.#waitMs;
     this.#asked = peer;
     const body = await transport.request(
@@ -129,7 +128,7 @@ export class LogPuller {
     if (answer.ageMs === null || answer.ageMs > STALE_MS) this.#avoid(peer);
   }
 
-  /** Resolves in the turn that gives the entries to the core, so that the next pull asks for those after them. */
+  /** Feeds entries to the Raft core and resolves once it has them, so that the next pull starts after them. */
   #feed({ entries, commit }: PullAnswer): Promise<void> {
     const { loop } = this.#deps;
     return new Promise((resolve, reject) => {
@@ -142,7 +141,7 @@ export class LogPuller {
   }
 
   /**
-   * An answer about the leader is as old as the copy of the peer that gave it. Otherwise two members that pull from each other would
+   * Records the reported leader, backdated by the peer's staleness. Otherwise two members pulling from each other would
    * report a dead leader forever.
    */
   #noteLeader({ leader, term, ageMs }: PullAnswer, sentMs: number): void {
@@ -154,7 +153,9 @@ export class LogPuller {
     this.#leadership = { leader, term, atMs: same ? Math.max(atMs, before.atMs) : atMs };
   }
 
-  /** Of the best group of peers, the one that this agent's hash selects. The other groups are not hashed: there may be hundreds of peers. */
+  /**
+   * Picks a peer from the most preferred group by hash. Other groups are not hashed, as there may be hundreds of peers.
+   */
   #choose(): MemberId | null {
     const { loop, transport, clock } = this.#deps;
     const { voters } = loop.status.config;

@@ -4,7 +4,7 @@ import type { ConsensusLoop } from "#agent/registry/log/loop.ts";
 import type { VoterConfig } from "#shared/consensus/messages.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** How long a voter or learner may hear no leader before it pulls the log. Milliseconds. */
+/** How long a voter or learner goes without a leader before it starts pulling the log. */
 const LEADERLESS_MS = 3000;
 
 interface Deps {
@@ -14,11 +14,11 @@ interface Deps {
 }
 
 /**
- * Decides where this agent's log comes from. The leader sends it to voters and learners; every other member pulls it.
+ * Selects how this agent gets the log: the leader pushes it to voters and learners, and other members pull it.
  *
- * Two kinds of voter pull as well. One that hears no leader for long may have been voted out while it was away, and no
- * other message would tell it. One that is being voted out would never receive the entry that completes the change, which the
- * leader sends only to those who stay.
+ * Voters also pull in two cases. A long-leaderless voter may have been demoted while offline and would not find out
+ * otherwise. An outgoing voter never receives the entry that completes its removal, which goes only to the new
+ * configuration.
  */
 export class LogSource {
   readonly #deps: Deps;

@@ -21,7 +21,7 @@ interface Deps {
   readonly clock: Clock;
   readonly leadership: () => Leadership;
   readonly ageMs: () => number | null;
-  /** A member holds entries as committed that this leader never had, or has lost. */
+  /** Called when a member has committed entries that this leader never had or has lost. */
   readonly onAhead: (peer: MemberId) => void;
 }
 
@@ -34,7 +34,7 @@ export class PullServer {
     this.#deps = deps;
   }
 
-  /** Answers as soon as there is something new, or when the puller's waiting time is up. */
+  /** Serves a long poll: responds when new entries are committed or the client's wait time expires. */
   serve(puller: MemberId, body: Wire, signal: AbortSignal): Promise<Wire> {
     const { from, waitMs } = admit(check.pullRequest, body, METHOD.pull);
     const { role, lastIndex } = this.#deps.loop.status;
@@ -55,7 +55,7 @@ export class PullServer {
     });
   }
 
-  /** When the next waiting pull has to be answered; Infinity when none waits. Monotonic. */
+  /** Earliest monotonic deadline of a pending pull, or Infinity if there is none. */
   get nextDeadlineMs(): number {
     let next = Infinity;
     for (const { deadlineMs } of this.#waiting) next = Math.min(next, deadlineMs);

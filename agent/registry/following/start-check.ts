@@ -10,12 +10,11 @@ import type { Consensus } from "#shared/consensus/ready.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 
-/** Longest that a voter waits for the others. They may all be off. Milliseconds. */
+/** Maximum time that a starting voter waits for other members, which may all be down. */
 const PATIENCE_MS = 3000;
 const ANSWER_MS = 1000;
-/** Pause when there is nobody to ask, or nobody has answered. Milliseconds. */
+/** Retry delay when no peer is connected or none has responded. */
 const PAUSE_MS = 50;
-/** Members that are asked at most. */
 const ASKED_MAX = 9;
 
 interface Deps {
@@ -28,9 +27,9 @@ interface Deps {
 }
 
 /**
- * What a voter does after a start and before it may campaign: it asks the members it reaches for what is committed, and takes over what
- * it lacks. Mostly that is nothing. But its disk may be older than what it has acknowledged (a virtual machine set back to a
- * snapshot, a restored image), and an only voter that led at once would give out the same ids again.
+ * Fetches missing committed entries from reachable members before a starting voter may campaign. Usually there are
+ * none, but the disk may have been rolled back (VM snapshot, restored image), and a sole voter that became leader
+ * immediately would reuse ids.
  */
 export class StartCheck {
   readonly #deps: Deps;
@@ -41,19 +40,22 @@ export class StartCheck {
     this.#deps = deps;
   }
 
-  /** Meanwhile this host votes for nobody: it might elect one who lacks what it had acknowledged itself. */
+  /**
+   * True during the startup catch-up, when this host must not vote: it could elect a candidate that lacks entries it
+   * had acknowledged.
+   */
   get running(): boolean {
     return this.#runs;
   }
 
-  /** Resolves when the others have nothing more, or none has answered for long. Never rejects. */
+  /** Resolves when this host has caught up with its peers, or none responds in time. Never rejects. */
   async run(): Promise<void> {
     this.#runs = true;
     try {
       await this.#replayed();
       if (this.#hasOthers()) await this.#askOthers();
     } catch (error) {
-      this.#deps.log.debug({ err: error }, "consensus ended before it was known what is committed");
+      this.#deps.log.debug({ err: error }, "consensus stopped during the startup catch-up");
     } finally {
       this.#runs = false;
     }
@@ -76,7 +78,7 @@ export class StartCheck {
       await this.#takeFrom(peer);
       return true;
     } catch (error) {
-      this.#deps.log.debug({ peer, err: error }, "a member did not say what is committed");
+      this.#deps.log.debug({ peer, err: error }, "failed to fetch committed entries from a member");
       return false;
     }
   }
@@ -85,7 +87,10 @@ export class StartCheck {
     this.#stopped.abort(new Error("this agent takes part no more"));
   }
 
-  /** Resolves when the state is that of the committed log: a turn begins after the one before has applied what it committed. */
+  /**
+   * Waits until the committed log is applied. Two loop iterations suffice: each starts after the previous one has
+   * applied its commits.
+   */
   async #replayed(): Promise<void> {
     await this.#turn(() => undefined);
     await this.#turn(() => undefined);
@@ -99,7 +104,7 @@ export class StartCheck {
     return isVoter(loop.status.config, transport.self) && others.length > 0;
   }
 
-  /** Asks from the last committed entry on, which both must have alike. */
+  /** Pulls from the peer, starting at the last committed entry, which must match on both hosts. */
   async #takeFrom(peer: MemberId): Promise<void> {
     const { loop, fetchSnapshot, log } = this.#deps;
     for (;;) {
@@ -114,7 +119,10 @@ export class StartCheck {
       if (answer.commit <= commit) return;
       await this.#replayed();
       if (loop.status.commit > commit) {
-        log.info({ peer, from: commit, to: loop.status.commit }, "took over what a member holds committed");
+        log.info(
+          { peer, from: commit, to: loop.status.commit },
+          "fetched missing committed entries from a member",
+        );
       }
     }
   }
@@ -136,7 +144,10 @@ export class StartCheck {
   }
 }
 
-/** This host and the peer hold different entries as committed, or the peer some that this host lacks although it leads. */
+/**
+ * Returns the error for a rolled-back disk: the peer's committed entries conflict with this host's, or are missing on
+ * this leader.
+ */
 export function setBack({ state }: Pick<StateMachine, "state">, peer: MemberId): StoreDamaged {
   const name = nameOf(state, peer);
   return new StoreDamaged(

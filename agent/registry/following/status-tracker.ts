@@ -11,13 +11,13 @@ import { canElect, isVoter, quorumReached } from "#shared/consensus/quorum.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
 /**
- * A leader whose majority answered a heartbeat of the last so many milliseconds serves the newest state: nobody else can have been elected that
- * soon. A heartbeat interval and a round trip.
+ * A leader's state is current if a quorum acknowledged a heartbeat this recent, since no other leader can be elected
+ * that quickly. Covers one heartbeat interval plus a round trip.
  */
 const FRESH_MAJORITY_MS = 1200;
-/** A leader whose majority has not answered for this long cannot commit; the core notices with its next heartbeat. Milliseconds. */
+/** A leader without quorum responses for this long cannot commit; the Raft core detects that at its next heartbeat. */
 const LIVE_MAJORITY_MS = 2000;
-/** After a start the links to the voters are still to come: none of them is known to be missing before this has passed. Milliseconds. */
+/** Startup grace period during which unconnected voters are not assumed to be down. */
 const FIRST_LINKS_MS = 3000;
 
 interface Deps {
@@ -30,15 +30,17 @@ interface Deps {
   readonly isAlive: (peer: MemberId) => boolean;
 }
 
-/** Tracks who leads, whether there is a quorum, and how old this agent's copy is. */
+/** Tracks the current leader, whether there is a quorum, and how stale the local registry is. */
 export class StatusTracker {
   readonly #deps: Deps;
   readonly #startedMs: number;
-  /** When each peer's newest consensus message of this term was sent at the earliest. Monotonic. */
+  /** Earliest possible send time (monotonic) of each peer's latest Raft message in this term. */
   readonly #heardAtMs = new Map<MemberId, number>();
-  /** When the newest heartbeat that each peer has answered was sent: until then at least, it knew no later leader. Monotonic. */
+  /**
+   * Monotonic send time of the latest heartbeat that each peer acknowledged; the peer had no newer leader until then.
+   */
   readonly #followedAtMs = new Map<MemberId, number>();
-  /** The newest moments by which a majority of `config` had been heard, and had followed; null after each message, which may change them. */
+  /** Cached times of the latest quorum contact and quorum acknowledgement. Reset to null by every message. */
   #majority: { readonly config: VoterConfig; readonly heardMs: number; readonly followedMs: number } | null =
     null;
 
@@ -47,7 +49,7 @@ export class StatusTracker {
     this.#startedMs = deps.clock.monotonicMs();
   }
 
-  /** Who leads: voters and learners know it from consensus, all others from the answers to their pulls. */
+  /** Returns the current leader: from Raft on voters and learners, otherwise from pull responses. */
   leadership(): Leadership {
     const { loop, puller, transport } = this.#deps;
     const { config, leader, term } = loop.status;
@@ -59,7 +61,7 @@ export class StatusTracker {
       : { leader: null, term };
   }
 
-  /** See RegistryStatus. */
+  /** Returns how stale the local registry may be; see `RegistryStatus`. */
   ageMs(): number | null {
     const { clock, freshness } = this.#deps;
     const now = clock.monotonicMs();
@@ -103,10 +105,10 @@ export class StatusTracker {
     };
   }
 
-  /** This consensus message came from the peer; see Arrivals for `sentMs`. */
+  /** Records a Raft message from the peer. For `sentMs`, see `Arrivals`. */
   heardFrom(peer: MemberId, message: Message, sentMs: number): void {
     const { loop } = this.#deps;
-    // Of a later term: the peer may have another leader already.
+    // Ignore other terms: a peer in a later term may already follow another leader.
     if (message.term !== loop.status.term) return;
     this.#heardAtMs.set(peer, sentMs);
     if (message.type === "heartbeat_answer") {
@@ -116,7 +118,7 @@ export class StatusTracker {
     this.#majority = null;
   }
 
-  /** A leader's own copy is as fresh as the newest heartbeat that its majority has answered. */
+  /** On the leader, marks the registry as current up to the latest heartbeat that a quorum acknowledged. */
   onTurn(): void {
     if (!this.#leads) return;
     const { loop, clock, freshness, machine } = this.#deps;
@@ -129,13 +131,16 @@ export class StatusTracker {
     return loop.status.role === "leader" && !loop.ended && !loop.silent;
   }
 
-  /** A leader that fell silent leads no longer, even before it hears of its successor. */
+  /** A leader that has suspended sending counts as deposed, even before it receives a message from a new leader. */
   get #deposed(): boolean {
     const { loop } = this.#deps;
     return loop.status.role === "leader" && loop.silent;
   }
 
-  /** See `#majority`; this leader counts itself. Cached: every request asks, some more than once. */
+  /**
+   * Returns the latest quorum contact and acknowledgement times, counting this leader. Cached because every request
+   * needs them.
+   */
   #majorityAt(now: number): { readonly heardMs: number; readonly followedMs: number } {
     const { loop } = this.#deps;
     const { config } = loop.status;

@@ -7,7 +7,7 @@ import type { LeadershipTransfer } from "#agent/registry/leading/leadership-tran
 import type { ConsensusLoop } from "#agent/registry/log/loop.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** How long a leader whose disk hangs tries to transfer leadership before it falls silent. Milliseconds. */
+/** How long a leader with a hung disk tries to transfer leadership before it stops sending messages. */
 const TRANSFER_MS = 1000;
 
 interface Deps {
@@ -20,7 +20,7 @@ interface Deps {
   readonly log: Log;
 }
 
-/** What the disk monitor sees of consensus, and how consensus reacts when its disk hangs or fails. */
+/** Exposes consensus to the disk monitor, and gives up leadership when the disk hangs or fails. */
 export class DiskFailover implements MonitoredConsensus {
   readonly #deps: Deps;
   readonly #self: MemberId;
@@ -67,7 +67,7 @@ export class DiskFailover implements MonitoredConsensus {
   stepAside(until: Promise<unknown>): void {
     if (this.#steppingAside) return;
     this.#steppingAside = true;
-    this.#deps.log.error({}, "the disk hangs; this agent leads no more");
+    this.#deps.log.error({}, "disk is hung; giving up leadership");
     void this.#stepAside(until).finally(() => {
       this.#steppingAside = false;
     });

@@ -5,32 +5,32 @@ import type { RegistryStatus } from "#agent/ports/registry.ts";
 import { WriteFailed, type StoreDamaged, type StoreDisk } from "#agent/ports/store.ts";
 import { DISK_STALL_MS } from "#agent/registry/log/loop.ts";
 
-/** How often the monitor looks. Asking for the free space costs microseconds. */
+/** Interval between disk checks. Querying free space takes only microseconds. */
 const LOOK_MS = 1000;
-/** How often the free space is measured where it matters least: with plenty of it, on an agent that does not lead. Milliseconds. */
+/** Interval between free space checks on a non-leader that has enough space. */
 const CALM_MS = 5000;
 /**
  * How often a leader that writes nothing probes its disk. Together with DISK_STALL_MS, the transfer and an election, leadership leaves a
  * hanging disk within 10 s. A probe overwrites one block in place: 43,200 a day, 180 MB, a thousandth of a small flash disk's endurance.
  */
 const PROBE_MS = 2000;
-/** How often the next piece of the stored data is scrubbed; each takes some milliseconds. */
+/** Interval between scrubbing chunks of the store; each takes a few milliseconds. */
 const SCRUB_MS = 5000;
-/** How often all data is scrubbed when that takes few pieces: so a new file is read for the first time within a minute. */
+/** Minimum interval between full scrubs. In a small store, a new file is thus first read within a minute. */
 const SCRUB_ROUND_MS = 30_000;
 /** Longest that the disk may hang, or committed entries wait to be applied, before the agent should be restarted. */
 const UNHEALTHY_MS = 60_000;
 
-/** Consensus on this agent, as far as its disk matters. */
+/** The consensus state and operations that the disk monitor uses. */
 export interface MonitoredConsensus extends Leader {
-  /** How long its current turn has waited for the disk; 0 when it does not. Milliseconds. */
+  /** How long the current consensus iteration has been blocked on the disk; 0 if it is not. */
   readonly waitsMs: number;
-  /** The failed write that ended it; null when none did. */
+  /** The write failure that stopped consensus, or null. */
   readonly failure: WriteFailed | null;
-  /** When its last synced write ended. Monotonic. */
+  /** Monotonic time at which the last synced write completed. */
   readonly savedAtMs: number;
   status(): Pick<RegistryStatus, "applied" | "commit" | "halted">;
-  /** Transfers leadership; if nobody takes it, falls silent until the promise settles. */
+  /** Transfers leadership. If that fails, suspends Raft messages until the promise settles. */
   stepAside(until: Promise<unknown>): void;
   fail(error: Error): void;
 }
@@ -40,11 +40,11 @@ interface Deps {
   readonly space: DiskSpace;
   readonly clock: Clock;
   readonly log: Log;
-  /** Null outside a cluster. */
+  /** Returns the running consensus, or null if this host is not in a cluster. */
   readonly consensus: () => MonitoredConsensus | null;
-  /** The disk does not hold what was written. */
+  /** Called when a scrub finds corrupted data. */
   readonly onDamage: (damage: StoreDamaged) => void;
-  /** Reopens the stores and resumes consensus after a failed write. Rejects while the disk takes no writes. */
+  /** Reopens the stores and resumes consensus after a failed write. Rejects while the disk is still unwritable. */
   readonly resume: () => Promise<void>;
 }
 
@@ -110,7 +110,7 @@ export class DiskMonitor implements AsyncDisposable {
     this.#resume();
   }
 
-  /** A leader whose disk hangs must step aside, even when nobody writes. */
+  /** Probes an idle leader's disk, so that a hang causes a step-down even without client writes. */
   #probeLeader(consensus: MonitoredConsensus | null, now: number): void {
     const { disk } = this.#deps;
     if (this.#probe !== null) {
@@ -169,7 +169,7 @@ export class DiskMonitor implements AsyncDisposable {
     const failure = this.#failure;
     if (failure === null || this.#resuming !== null || (failure.full && !space.enough)) return;
     this.#resuming = resume()
-      .catch((error: unknown) => log.debug({ err: error }, "the disk does not take writes yet"))
+      .catch((error: unknown) => log.debug({ err: error }, "disk is still not writable"))
       .finally(() => {
         this.#resuming = null;
       });

@@ -7,12 +7,11 @@ import type { MemberId } from "#shared/lib/ids.ts";
 
 /** On a small disk this share is kept free instead of the configured reserve, which could be the whole disk. */
 const RESERVE_SHARE = 0.05;
-/** How long a voter may take to say whether it has disk space. Milliseconds. */
+/** Timeout for querying a voter's free disk space. */
 const ASK_MS = 1000;
-/** How long transferring leadership to such a voter may take. Milliseconds. */
 const TRANSFER_MS = 2000;
 
-/** The leader on this agent, as far as disk space matters. */
+/** The leader operations needed to move leadership away from a full disk. */
 export interface Leader {
   readonly leads: boolean;
   otherVoters(): readonly MemberId[];
@@ -54,17 +53,17 @@ export class DiskSpace {
     return !this.enough && this.#nobodyElse;
   }
 
-  /** What callers are told; `host` is this host's name. */
+  /** Creates the `disk_full` error for callers. `host` is this host's name. */
   error(host: string): AppError<"disk_full"> {
     const { disk } = this.#deps;
     const free_bytes = Number.isFinite(this.#free) ? this.#free : 0;
     return new AppError("disk_full", { host, path: disk.path, free_bytes, needed_bytes: this.#needed });
   }
 
-  /** Asks the file system how much is free. A failure changes nothing: a full disk will show in a write. */
+  /** Measures free space. Failures are ignored, since a full disk will also show up as a failed write. */
   async measure(): Promise<void> {
     const { disk, log } = this.#deps;
-    if (this.#measuring) return; // The file system hangs.
+    if (this.#measuring) return; // The previous measurement is blocked on the file system.
     this.#measuring = true;
     const before = this.enough;
     try {
@@ -72,15 +71,15 @@ export class DiskSpace {
       this.#free = freeBytes;
       this.#needed = Math.min(this.#reserveBytes, Math.floor(totalBytes * RESERVE_SHARE));
     } catch (error) {
-      log.debug({ path: disk.path, err: error }, "the file system did not say how much is free");
+      log.debug({ path: disk.path, err: error }, "failed to measure free disk space");
     } finally {
       this.#measuring = false;
     }
     if (this.enough) this.#nobodyElse = false;
     if (this.enough === before) return;
     const facts = { path: disk.path, free_bytes: this.#free, needed_bytes: this.#needed };
-    if (this.enough) log.info(facts, "the disk has room again");
-    else log.error(facts, "the disk is almost full; make room before writes fail");
+    if (this.enough) log.info(facts, "disk has enough free space again");
+    else log.error(facts, "the disk is almost full; free up space before writes fail");
   }
 
   /** Transfers leadership to a voter with disk space. Does nothing while the last attempt is under way. */
@@ -98,7 +97,7 @@ export class DiskSpace {
     }
   }
 
-  /** Whether the voter has disk space. One that does not know the question, or does not answer, counts as full. */
+  /** Returns whether the voter has disk space. One that lacks the method or does not respond counts as full. */
   async #ask(peer: MemberId): Promise<boolean> {
     try {
       const body = await this.#deps.transport.request(peer, "control", METHOD.room, toWire({}), {
@@ -106,7 +105,7 @@ export class DiskSpace {
       });
       return admit(check.roomAnswer, body, METHOD.room).room;
     } catch (error) {
-      this.#deps.log.debug({ peer, err: error }, "a voter did not say whether its disk has room");
+      this.#deps.log.debug({ peer, err: error }, "failed to query a voter's disk space");
       return false;
     }
   }

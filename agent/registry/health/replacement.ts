@@ -18,9 +18,8 @@ import { stateToBytes } from "#shared/registry/state-bytes.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const PULL_MS = 5000;
-/** Pause before a peer that lacks the newest entries is asked again. */
+/** Delay before pulling again from a peer that lacks the newest entries. */
 const PAUSE_MS = 100;
-/** Longest that a whole copy may take to be made. */
 const COPY_MS = 120_000;
 
 interface Deps {
@@ -41,8 +40,8 @@ interface Copy {
 }
 
 /**
- * Makes the registry anew beside the damaged one, from another member's snapshot and committed entries, and puts it in its
- * place. Nothing of this agent's own copy goes into it. The log and what was promised in elections stay as they are.
+ * Replaces a damaged registry state with one rebuilt solely from another member's snapshot and committed entries. The
+ * local Raft log and votes are unchanged.
  */
 export class Replacement {
   readonly #deps: Deps;
@@ -51,14 +50,14 @@ export class Replacement {
     this.#deps = deps;
   }
 
-  /** Resolves when the new copy is in place, here and on the disk. Rejects when the peer cannot give it. */
+  /** Resolves when the rebuilt state is installed in memory and on disk. Rejects if the peer cannot supply it. */
   async from(peer: MemberId, signal: AbortSignal): Promise<void> {
     const { snapshotter, stores, clock, log } = this.#deps;
     const copy = await this.#copy(peer, signal);
     const { index, term } = copy.state;
     const meta: SnapshotMeta = { index, term, config: copy.config };
     const body = await stateToBytes(copy.state, clock);
-    // A restart must begin from this copy, not from what made the damaged one.
+    // Save a snapshot so that a restart uses the repaired state, not the data that produced the damaged one.
     await snapshotter.idle();
     await stores.snapshots.save(meta, body);
     await this.#swap(copy.state);
@@ -100,7 +99,7 @@ export class Replacement {
     throw new AppError("peer_timeout", { peer });
   }
 
-  /** Entries that were passed over meanwhile are in the copy or still to come; one that is neither makes it too old. */
+  /** Installs the rebuilt state. Rejects if it lacks entries that were skipped locally in the meantime. */
   async #swap(state: RegistryState): Promise<void> {
     const { loop, machine, freshness } = this.#deps;
     const swapped = Promise.withResolvers<void>();

@@ -12,14 +12,14 @@ import type { RegistryState } from "#shared/registry/state.ts";
 const COMPARE_MS = 20_000;
 /** How soon to try again when a difference could not be settled, or a repair failed. Milliseconds. */
 const RETRY_MS = 2000;
-/** How often a part of the own records is checked, and in how many parts all of them are. */
+/** Interval between checksum passes over local records, and the number of passes that covers them all. */
 const REVIEW_MS = 1000;
 const REVIEW_PARTS = 40;
-/** So many records take a millisecond or two. */
+/** Records verified before yielding to the event loop; takes 1 to 2 ms. */
 const REVIEW_SLICE = 200;
-/** Indexes that one comparison offers. Under load the other member has seldom applied exactly the newest. */
+/** Log indexes offered per hash comparison. Under load, the peer has rarely applied exactly the newest one. */
 const POINTS_MAX = 8;
-/** Members that are asked when two differ. */
+/** Maximum members queried to resolve a state hash mismatch. */
 const REFEREES_MAX = 9;
 const ASK_MS = 2000;
 
@@ -35,9 +35,9 @@ interface Deps {
 }
 
 /**
- * Makes sure that this agent's state equals the other members'. It regularly compares the state's hash at an equal index with one
- * member, and with several when the two differ. An agent that differs from the majority serves nothing until it holds a copy of
- * another member's state. Records that changed in memory without a command are found by checking them against their marks.
+ * Verifies that the local registry state matches the other members'. Periodically compares the state hash at the same
+ * index with one member, and with several on a mismatch. An agent that differs from the majority serves nothing until
+ * it has copied another member's state. Per-record checksums detect records modified in memory without a command.
  */
 export class StateGuard {
   readonly #deps: Deps;
@@ -46,17 +46,17 @@ export class StateGuard {
   #reviewAtMs = 0;
   #review: { readonly state: Readonly<RegistryState>; readonly steps: ReturnType<typeof reviewOf> } | null =
     null;
-  /** Records that are still due in this part. */
+  /** Records left to verify in the current pass. */
   #unreviewed = 0;
   #busy: Promise<void> | null = null;
 
   constructor(deps: Deps) {
     this.#deps = deps;
-    // Agents that start together do not ask together.
+    // Jitter, so that agents started together do not compare at the same time.
     this.#compareAtMs = deps.clock.monotonicMs() + COMPARE_MS * deps.random();
   }
 
-  /** Called often; does what is due beside the caller. */
+  /** Starts any checks that are due, in the background. Called frequently. */
   onTick(): void {
     const now = this.#deps.clock.monotonicMs();
     if (this.#busy !== null || this.#stopped.signal.aborted) return;
@@ -79,7 +79,7 @@ export class StateGuard {
       });
   }
 
-  /** A member compares: answers this agent's hash at the newest of the given indexes that it still knows. */
+  /** Responds to a peer's comparison with the local state hash at the newest offered index still available. */
   serve(body: Wire): Wire {
     const { points } = admit(check.stateQuestion, body, METHOD.stateHash);
     const { machine } = this.#deps;
@@ -98,7 +98,7 @@ export class StateGuard {
     await this.#busy;
   }
 
-  /** A slice of the part that is due: requests are answered between two of them. */
+  /** Verifies one slice of records, then yields so that requests can be served. */
   #reviewSome(): void {
     const { machine, clock } = this.#deps;
     if (machine.halted !== null || this.#stopped.signal.aborted) return;
@@ -132,7 +132,7 @@ export class StateGuard {
     await this.#settle(theirs.index);
   }
 
-  /** Two members differ: the majority is right; without a majority, the leader is. */
+  /** Resolves a state hash mismatch: the most common hash wins, and the leader breaks ties. */
   async #settle(index: number): Promise<void> {
     const { machine, transport, leader, log } = this.#deps;
     const own = machine.hashAt(index);
@@ -152,10 +152,7 @@ export class StateGuard {
     const [hash, holders] = settled;
     if (hash === own) {
       const others = referees.filter((peer) => !holders.includes(peer));
-      log.warn(
-        { index, peers: others },
-        "another agent's state differs from the others' and from this one's",
-      );
+      log.warn({ index, peers: others }, "another agent's registry state differs from the majority's");
       return;
     }
     this.#quarantine(`at ${index} it differs from ${holders.length} others'`);
@@ -195,7 +192,7 @@ export class StateGuard {
       );
       return admit(check.stateAnswer, body, METHOD.stateHash).point;
     } catch (error) {
-      this.#deps.log.debug({ peer, err: error }, "a member did not say what its state is");
+      this.#deps.log.debug({ peer, err: error }, "failed to query a member's state hash");
       return null;
     }
   }

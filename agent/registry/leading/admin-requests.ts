@@ -9,16 +9,18 @@ import { METHOD, admit, check } from "#agent/registry/protocol/wire.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** Longest that a transfer may take at the leader: the core gives one up after an election timeout, and an election takes as long. Milliseconds. */
+/**
+ * Timeout for a leadership transfer: Raft abandons one after an election timeout, and an election takes as long again.
+ */
 const TRANSFER_MS_MAX = 5000;
-/** Longest that taking a vote may take at the leader: a new voter may have to catch up first. Milliseconds. */
+/** Timeout for demoting a voter; its replacement may have to catch up first. */
 const VOTE_OUT_MS_MAX = 12_000;
-/** Beyond that: how long the leader's answer may travel. Milliseconds. */
+/** Network time allowed for the leader's response, on top of the operation's timeout. */
 const ANSWER_MS = 2000;
 /** How long to wait for a leader to be elected, and for a link to it. Milliseconds. */
 const LEADER_MS_MAX = 3000;
 const RETRY_MS = 100;
-/** How often a request is sent beyond that time, in case leadership changes while it is carried out. */
+/** Minimum attempts, even after `LEADER_MS_MAX`, in case leadership changes during a request. */
 const TRIES_MAX = 3;
 
 interface Deps {
@@ -31,10 +33,10 @@ interface Deps {
   readonly duties: DutyRunner;
 }
 
-/** What the leader did; null when the agent that was asked does not lead. */
+/** Result of a forwarded request; null if the receiving agent is not the leader. */
 type Done = { readonly leader: MemberId } | null;
 
-/** An administrator's requests about who leads and who votes: forwarded to the leader, and carried out there. */
+/** Forwards an administrator's leadership transfers and voter demotions to the leader, and runs them there. */
 export class AdminRequests implements Voting {
   readonly #deps: Deps;
 
@@ -44,7 +46,7 @@ export class AdminRequests implements Voting {
 
   async lead(to: MemberId | null): Promise<MemberId> {
     const { leader } = await this.#request(METHOD.lead, { to }, TRANSFER_MS_MAX, () => this.#lead(to));
-    // The former leader may have heard of the next one before this agent, whose next answers would name the former one.
+    // Wait until this agent sees the new leader, or its next responses could still name the old one.
     await this.#until((known) => known === leader);
     return leader;
   }
@@ -53,7 +55,7 @@ export class AdminRequests implements Voting {
     await this.#request(METHOD.voteOut, { peer }, VOTE_OUT_MS_MAX, () => this.#voteOut(peer));
   }
 
-  /** Another agent forwards a request. Any member may: the agent that took the request has checked who made it. */
+  /** Serves a forwarded leadership transfer. Any member may send one; the forwarding agent has authorized the user. */
   async serveLead(body: Wire): Promise<Wire> {
     const { to } = admit(check.leadRequest, body, METHOD.lead);
     return this.#lead(to);
@@ -114,12 +116,12 @@ export class AdminRequests implements Voting {
     }
   }
 
-  /** Who leads; waits a moment for an election. */
+  /** Returns the leader, waiting briefly for an election. */
   #leader(): Promise<MemberId | null> {
     return this.#until((known) => known !== null);
   }
 
-  /** Who leads as far as this agent knows, once that is as wanted or a moment has passed. */
+  /** Returns the locally known leader once it satisfies the predicate, or after `LEADER_MS_MAX`. */
   async #until(isWanted: (leader: MemberId | null) => boolean): Promise<MemberId | null> {
     const { clock, leadership } = this.#deps;
     const endMs = clock.monotonicMs() + LEADER_MS_MAX;

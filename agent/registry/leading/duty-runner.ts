@@ -7,7 +7,6 @@ import type { ConsensusLoop } from "#agent/registry/log/loop.ts";
 import type { StateMachine } from "#agent/registry/state/apply.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** How often the leader runs its duties. Milliseconds. */
 const RUN_MS = 200;
 
 interface Deps {
@@ -20,18 +19,17 @@ interface Deps {
   readonly duties: readonly Duty[];
 }
 
-/** Runs the leader's duties a few times a second, and only while this agent leads. */
+/** Runs the controllers several times a second while this agent is the leader. */
 export class DutyRunner {
   readonly #deps: Deps;
   readonly #self: MemberId;
   #nextRunMs = 0;
-  /** The term in which this agent leads, and a moment at which it did so already. */
+  /** The term in which this agent is leader, and when that was first observed. */
   #lead = { term: -1, sinceMs: 0 };
-  /** When members have asked what is committed. */
+  /** Time of each member's last read index request. */
   readonly #askedMs = new Map<MemberId, number>();
-  /** Who wants the duties to run before it would be their time. */
+  /** Debounces requests to run the controllers ahead of schedule. */
   readonly #early: Gathering;
-  /** Whether this agent led after the last turn. */
   #leads = false;
 
   constructor(deps: Deps, options: { readonly self: MemberId }) {
@@ -43,7 +41,7 @@ export class DutyRunner {
     });
   }
 
-  /** The cluster as it is now. */
+  /** Returns the leader's current view of the cluster. */
   view(): LeaderView & DutyView {
     const { loop, machine, clock, isAlive } = this.#deps;
     const { status } = loop;
@@ -68,7 +66,7 @@ export class DutyRunner {
     };
   }
 
-  /** A member asks what is committed. Called before it is answered. */
+  /** Records a member's read index request. Must be called before responding. */
   asked(peer: MemberId): void {
     this.#askedMs.set(peer, this.#deps.clock.monotonicMs());
   }
@@ -90,19 +88,19 @@ export class DutyRunner {
     for (const duty of duties) this.#run(duty, view);
   }
 
-  /** The duties outlive this participation. */
+  /** Resets the controllers, which are reused when consensus restarts. */
   stop(): void {
     this.#leads = false;
     this.#early.drop();
     for (const duty of this.#deps.duties) duty.reset();
   }
 
-  /** What goes wrong in one duty must stop neither the others nor consensus. */
+  /** Runs one controller, logging any error so that it stops neither other controllers nor consensus. */
   #run(duty: Duty, view: DutyView): void {
     try {
       duty.run(view);
     } catch (error) {
-      this.#deps.log.error({ err: error }, "a duty of the leader failed");
+      this.#deps.log.error({ err: error }, "leader controller failed");
     }
   }
 }

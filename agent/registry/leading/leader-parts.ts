@@ -12,7 +12,7 @@ import type { StateMachine } from "#agent/registry/state/apply.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 
-/** What only a leader does. Every agent has these parts, because each may come to lead. */
+/** Components that are active only on the leader. Every agent has them, since any may be elected. */
 export interface LeaderParts {
   readonly duties: DutyRunner;
   readonly transfer: LeadershipTransfer;

@@ -5,21 +5,18 @@ import { chooseTransferee } from "#shared/consensus/transferee.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** How often it is checked whether another member leads. Milliseconds. */
 const POLL_MS = 20;
 /**
- * How long a transfer waits for a transferee that does not seem fit: which voters answer is counted from zero with every election
- * timeout. Milliseconds.
+ * How long to wait for the transfer target to become eligible; voter activity flags reset at every election timeout.
  */
 const FIT_MS = 1500;
-/** A transferee that is further behind than this would keep writes waiting. Entries. */
+/** Maximum lag of a transfer target, in entries. More would block writes while it catches up. */
 const LAG_MAX = 1000;
 
 interface Deps {
   readonly loop: Pick<ConsensusLoop, "do" | "status" | "ended">;
   readonly clock: Clock;
   readonly leadership: () => Leadership;
-  /** The name of a member's host. */
   readonly nameOf: (peer: MemberId) => string;
 }
 
@@ -34,14 +31,14 @@ export class LeadershipTransfer {
   }
 
   /**
-   * For a leader that stops or cannot write. Resolves when it no longer leads, no voter could take over, or the time is up.
-   * `among`: only these may take over; any voter when left out.
+   * Transfers leadership when the leader is stopping or cannot write. Resolves when it is no longer leader, no voter is
+   * eligible, or the timeout expires. `among` restricts the candidates.
    */
   async toAny(timeoutMs: number, among?: ReadonlySet<MemberId>): Promise<void> {
     await this.#transfer(() => this.#best(among), timeoutMs);
   }
 
-  /** For a leader that should not lead; does not wait. */
+  /** Starts a leadership transfer without waiting for it to finish. */
   begin(): void {
     const { loop } = this.#deps;
     const transferee = this.#best();
@@ -51,8 +48,8 @@ export class LeadershipTransfer {
   }
 
   /**
-   * On request, to this voter or to the best one. Answers who leads then; null when this agent does not lead (any more) and
-   * does not know who does. Rejects with change_refused.
+   * Transfers leadership to the requested voter, or the best one if null. Returns the resulting leader, or null if
+   * unknown. Rejects with `change_refused`.
    */
   async to(wanted: MemberId | null, timeoutMs: number): Promise<MemberId | null> {
     const { loop, clock, leadership } = this.#deps;
@@ -73,7 +70,10 @@ export class LeadershipTransfer {
     return chooseTransferee(this.#deps.loop.status, among);
   }
 
-  /** The wanted voter, or the best one. Rejects with change_refused when it is still not fit after FIT_MS. */
+  /**
+   * Returns the requested or best voter. Rejects with `change_refused` if it is still ineligible after
+   * `ELIGIBILITY_WAIT_MS`.
+   */
   async #choose(wanted: MemberId | null): Promise<MemberId> {
     const { clock } = this.#deps;
     const endMs = clock.monotonicMs() + FIT_MS;
@@ -102,7 +102,7 @@ export class LeadershipTransfer {
     while (!loop.ended && loop.status.role === "leader" && clock.monotonicMs() < endMs) {
       const transferee = choose();
       if (transferee === null) return;
-      // The core gives a transfer up after an election timeout; then it is requested again.
+      // Raft abandons a leadership transfer after an election timeout, so request it again.
       if (transferee !== asked || loop.status.transferee === null)
         loop.do((core) => void core.transferTo(transferee));
       asked = transferee;

@@ -5,7 +5,7 @@ import type { StateMachine } from "#agent/registry/state/apply.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { stampOf, votersTime } from "#shared/registry/log-time.ts";
 
-/** How long one comparison with the voters' clocks holds. Milliseconds. */
+/** How long the measured offset to the voters' clocks is cached. */
 const COMPARED_MS = 1000;
 
 interface Deps {
@@ -15,11 +15,11 @@ interface Deps {
   readonly membership: { view(peer: MemberId): Pick<HostView, "clockOffsetMs"> };
 }
 
-/** The time that this agent, leading, gives to entries of the log: its own clock's, unless that is far off the other voters'. */
+/** Timestamps log entries on the leader, using the local clock unless it is far from the other voters' clocks. */
 export class LogClock {
   readonly #deps: Deps;
   readonly #self: MemberId;
-  /** What the voters' time is ahead of the monotonic clock, which is never set, and when that was found out. */
+  /** Offset of the voters' time from the local monotonic clock, which never jumps, and when it was measured. */
   #compared: { readonly aheadMs: number; readonly atMs: number } | null = null;
 
   constructor(deps: Deps, options: { readonly self: MemberId }) {

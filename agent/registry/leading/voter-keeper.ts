@@ -13,9 +13,9 @@ import { SETTINGS_DEFAULT } from "#shared/registry/records/cluster.ts";
 
 /** How long a new voter may take to catch up before another member is tried. Milliseconds. */
 const CATCH_UP_MS_MAX = 120_000;
-/** How long a member that did not catch up in time is passed over. Milliseconds. */
+/** How long a member that failed to catch up is excluded from promotion to voter. */
 const PASSED_OVER_MS = 300_000;
-/** How long a member that was voted out gets no vote: until then it should have left. Milliseconds. */
+/** How long a demoted member is excluded from promotion; it should have left the cluster by then. */
 const LEAVING_MS = 30_000;
 
 interface Deps {
@@ -35,17 +35,17 @@ interface VotedOut {
   readonly settle: (outcome: "done" | "not_leader") => void;
 }
 
-/** Keeps the set of voters as shared/placement plans it, one configuration change at a time. */
+/** Reconciles the Raft voter set with the result of `planVoters`, one configuration change at a time. */
 export class VoterKeeper {
   readonly #deps: Deps;
   readonly #self: MemberId;
   readonly #deadVoterMs: number;
-  /** Since when a voter has not answered this leader. Monotonic, as all times here. */
+  /** When each voter became unresponsive. All times in this class are monotonic. */
   readonly #silentSince = new Map<MemberId, number>();
-  /** Since when a learner has been catching up, and until when one that was too slow is passed over. */
+  /** When each learner started catching up, and until when slow ones are excluded from promotion. */
   readonly #learnerSince = new Map<MemberId, number>();
   readonly #passedOverUntil = new Map<MemberId, number>();
-  /** Until when these members get no vote. */
+  /** Time until which each departing member must not become a voter. */
   readonly #leavingUntil = new Map<MemberId, number>();
   #waiting: readonly VotedOut[] = [];
 
@@ -62,28 +62,28 @@ export class VoterKeeper {
     if (plan === null) return;
     loop.do((core) => {
       const result = core.changeConfig(plan);
-      if (result.ok) log.info({ ...plan, index: result.index }, "the leader changes who votes");
+      if (result.ok) log.info({ ...plan, index: result.index }, "changing the voter set");
       else log.debug({ ...plan, reason: result.reason }, "the voters cannot be changed now");
     });
   }
 
-  /** This agent no longer leads. */
+  /** Clears leader-only state and settles waiters after this agent loses leadership. */
   reset(status: CoreStatus): void {
     this.#silentSince.clear();
     this.#learnerSince.clear();
     this.#passedOverUntil.clear();
     this.#leavingUntil.clear();
     if (this.#waiting.length === 0) return;
-    // A leader that was itself voted out stepped down because that change is committed.
+    // A leader that demoted itself steps down because the change committed, so report that as success.
     this.#settle(status);
     for (const { settle } of this.#waiting) settle("not_leader");
     this.#waiting = [];
   }
 
   /**
-   * Takes the vote of a member that is about to leave the cluster. Resolves once that is committed, or when this agent no longer
-   * leads. Rejects with change_refused when too few of the remaining voters answer, and when it was not committed in time; the
-   * member may then get its vote back.
+   * Demotes a voter that is about to leave the cluster. Resolves when the change commits or this agent loses
+   * leadership. Rejects with `change_refused` if too few remaining voters respond or on timeout; the member may then be
+   * promoted again.
    */
   async voteOut(peer: MemberId, view: LeaderView, timeoutMs: number): Promise<"done" | "not_leader"> {
     if (view.status.role !== "leader") return "not_leader";
@@ -150,7 +150,7 @@ export class VoterKeeper {
     };
   }
 
-  /** A leader that was barred votes for as long as it leads. */
+  /** Yields the members barred from voting, except this leader, which stays a voter while it leads. */
   *#barred({ members }: LeaderView["state"]): Iterable<MemberId> {
     for (const member of members.values())
       if (member.peer !== this.#self && isBarred(member)) yield member.peer;
@@ -165,7 +165,7 @@ export class VoterKeeper {
       this.#learnerSince.set(peer, since);
       if (nowMs - since <= CATCH_UP_MS_MAX || this.#passedOverUntil.has(peer)) continue;
       this.#passedOverUntil.set(peer, nowMs + PASSED_OVER_MS);
-      this.#deps.log.warn({ peer }, "a member does not catch up; another one is to vote");
+      this.#deps.log.warn({ peer }, "learner is not catching up; choosing another member as voter");
     }
   }
 

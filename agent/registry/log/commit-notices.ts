@@ -2,11 +2,11 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Message } from "#shared/consensus/messages.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** Longest that a commit notice is held back. Milliseconds. */
+/** Maximum delay of a commit notification. */
 const HOLD_MS_MAX = 2;
 /**
- * A notice of this many new entries is worth a packet of its own: the follower applies them while the leader does, and not
- * when it has the next ones to save.
+ * A commit of this many entries is announced immediately, so the follower applies them in parallel with the leader
+ * instead of while saving the next batch.
  */
 const ENTRIES_AT_ONCE = 16;
 
@@ -23,15 +23,14 @@ interface Deps {
 }
 
 /**
- * The leader's commit notices on their way to the followers. The next append carries the same commit index, and under load it comes
- * soon. So a notice that no client waits for is held back for a moment and mostly never sent, which saves a packet to every
- * follower for each write. A follower whose client waits for its write is told at once; one with a read barrier learns of the commit
- * from the barrier's heartbeat.
+ * Delays the leader's commit notifications to followers. Under load the next append soon carries the same commit index,
+ * so most are never sent, saving one packet per follower per write. A follower whose client awaits the write is
+ * notified immediately; one with a read barrier gets the index from the barrier's heartbeat.
  */
 export class CommitNotices {
   readonly #deps: Deps;
   readonly #held = new Map<MemberId, Held>();
-  /** For each member the index that a client of its waits for. */
+  /** For each member, the log index that one of its clients is waiting for. */
   readonly #awaited = new Map<MemberId, number>();
   /** The newest commit index that each member was sent. */
   readonly #newest = new Map<MemberId, number>();
@@ -41,7 +40,7 @@ export class CommitNotices {
     this.#deps = deps;
   }
 
-  /** A client of this member waits until the member knows that this index is committed. */
+  /** Marks a log index as awaited by a client of this member, so its commit is announced without delay. */
   awaited(member: MemberId, index: number): void {
     this.#awaited.set(member, Math.max(index, this.#awaited.get(member) ?? 0));
     const held = this.#held.get(member);
@@ -61,7 +60,7 @@ export class CommitNotices {
     this.#deps.send(message);
   }
 
-  /** Forgets everything: none of it is sent any more. */
+  /** Discards all delayed commit notifications. */
   drop(): void {
     this.#held.clear();
     this.#awaited.clear();
@@ -91,7 +90,7 @@ export class CommitNotices {
     this.#deps.send(message);
   }
 
-  /** Runs for as long as a notice is held. */
+  /** Sends delayed notifications as they expire, until none is left. */
   async #releaseLate(): Promise<void> {
     this.#timed = true;
     while (this.#held.size > 0) {

@@ -1,6 +1,6 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** Who leads, as far as this agent knows. */
+/** The locally known leader and term. */
 export interface Leadership {
   readonly leader: MemberId | null;
   readonly term: number;

@@ -7,11 +7,11 @@ interface Deps {
   readonly clock: Clock;
 }
 
-/** Saves what the consensus core wants on disk, and knows how long the disk takes. */
+/** Persists the Raft core's entries and hard state, and tracks disk wait time. */
 export class LogWriter {
   readonly #deps: Deps;
   #hardState: HardState;
-  /** A commit index that is not saved yet. It only saves time after a restart, so it goes with the next write. */
+  /** An unsaved commit index. It only speeds up a restart, so it is saved with the next write. */
   #unsaved: HardState | null = null;
   #waitsSinceMs: number | null = null;
   #savedAtMs = -Infinity;
@@ -26,12 +26,12 @@ export class LogWriter {
     return this.#savedAtMs;
   }
 
-  /** How long the loop has waited for the disk; 0 when it does not. Milliseconds. */
+  /** How long the consensus loop has been blocked on the disk; 0 if it is not. */
   get waitsMs(): number {
     return this.#waitsSinceMs === null ? 0 : this.#deps.clock.monotonicMs() - this.#waitsSinceMs;
   }
 
-  /** Waits for the disk, and notes since when. */
+  /** Awaits a disk operation, recording when the wait started. */
   async waitFor(disk: Promise<void>): Promise<void> {
     this.#waitsSinceMs = this.#deps.clock.monotonicMs();
     try {
@@ -41,7 +41,7 @@ export class LogWriter {
     }
   }
 
-  /** `commitToo`: the commit index must be durable as well. */
+  /** Persists a `Ready`. With `commitToo`, the commit index is synced as well. */
   async save(
     { truncateFrom, entries, hardState, mustSync }: Ready,
     { commitToo }: { readonly commitToo: boolean },
@@ -66,7 +66,7 @@ export class LogWriter {
     await this.#deps.store.append({ truncateFrom: null, entries: [], hardState, sync: false });
   }
 
-  /** Once a snapshot is installed, the log begins anew behind it. */
+  /** Waits for a snapshot to be installed, then resets the log to start after it. */
   async install({ hardState }: Ready, installed: Promise<void>): Promise<void> {
     if (hardState !== null) this.#hardState = hardState;
     await this.waitFor(this.#reset(installed));

@@ -16,12 +16,12 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { CONSENSUS_INBOX_MAX } from "#shared/lib/limits.ts";
 import { changesUsers } from "#shared/registry/rights.ts";
 
-/** Appends with more text than this travel on the bulk stream, where they delay no heartbeat. */
+/** Appends larger than this use the bulk stream, so that they do not delay heartbeats. */
 const CONTROL_APPEND_CHARS_MAX = 32 * 1024;
-/** Entries applied before the event loop gets a turn. */
+/** Entries applied before yielding to the event loop. */
 const APPLY_AT_ONCE = 512;
 
-/** A leader whose disk hangs for longer stops leading. Milliseconds. */
+/** A leader steps down if its disk hangs for longer than this. */
 export const DISK_STALL_MS = 3000;
 
 export interface LoopDeps {
@@ -31,28 +31,28 @@ export interface LoopDeps {
   readonly transport: Pick<Transport, "send">;
   readonly clock: Clock;
   readonly log: Log;
-  /** Makes a fetched snapshot durable and lets it take the state's place. */
+  /** Persists a fetched snapshot and replaces the registry state with it. */
   readonly install: (meta: SnapshotMeta) => Promise<void>;
   readonly onReads: (reads: readonly ReadState[]) => void;
-  /** After each turn: status and state are those of now. */
+  /** Called after each loop iteration, when status and state are current. */
   readonly onTurn: () => void;
 }
 
 /**
- * The only loop around the consensus core. A turn gives the core all input that has come (messages, tasks, ticks), then carries out
- * what the core has ready, in the order of shared/consensus/ready.ts. Input waits while a Ready is being saved. So many
- * proposals share one write, and a leader whose disk hangs falls silent and is replaced.
+ * The single driver of the Raft core. Each iteration (turn) feeds it all pending messages, tasks and ticks, then
+ * processes its output in the order defined by shared/consensus/ready.ts. Input queues while a `Ready` is saved, so
+ * proposals share writes, and a leader with a hung disk stops sending and is replaced.
  */
 export class ConsensusLoop {
   readonly #deps: LoopDeps;
-  /** The heartbeats that this agent sent as a leader. */
+  /** Send times of this agent's heartbeats as leader. */
   readonly rounds = new Rounds();
   readonly #writer: LogWriter;
   readonly #notices: CommitNotices;
   readonly #ticker: Ticker;
   #inbox: Message[] = [];
   #tasks: ((core: Consensus) => void)[] = [];
-  /** Whether only time had passed before the last turn. */
+  /** Whether the last iteration had no input other than ticks. */
   #quiet = true;
   #turn: Promise<void> | null = null;
   #scheduled = false;
@@ -78,7 +78,7 @@ export class ConsensusLoop {
     if (!this.#ended) this.#ticker.start(tickMs);
   }
 
-  /** What the core reported at the end of the last turn. */
+  /** The Raft core's status as of the last iteration. */
   get status(): CoreStatus {
     return this.#status;
   }
@@ -98,17 +98,23 @@ export class ConsensusLoop {
     return this.#writer.savedAtMs;
   }
 
-  /** How long the current turn has waited for the disk; 0 when it does not. Milliseconds. */
+  /** How long the current iteration has been blocked on the disk; 0 if it is not. */
   get waitsMs(): number {
     return this.#writer.waitsMs;
   }
 
-  /** Whether this agent is silent because its disk hangs. A leader has then lost its place, though `status` does not say so yet. */
+  /**
+   * Whether a hung disk has stopped this agent's Raft messages. A leader is then effectively deposed before `status`
+   * shows it.
+   */
   get silent(): boolean {
     return this.#hold !== null || this.waitsMs >= DISK_STALL_MS;
   }
 
-  /** Falls silent until the promise settles, as during a write that hangs: no tick, no message. The others elect a leader meanwhile. */
+  /**
+   * Suspends ticks and messages until the promise settles, as a hung write would, so the other voters elect a new
+   * leader.
+   */
   hold(until: Promise<unknown>): void {
     if (this.#ended || this.#hold !== null) return;
     const { promise, resolve } = Promise.withResolvers<void>();
@@ -117,49 +123,49 @@ export class ConsensusLoop {
     this.#wake();
   }
 
-  /** Whether the core takes notice of a message: see Consensus.hears. */
+  /** Returns whether the Raft core would process this message; see `Consensus.hears`. */
   hears(message: Message): boolean {
     return this.#deps.core.hears(message);
   }
 
-  /** A checked message from a member. */
+  /** Queues a validated Raft message from a member. */
   step(message: Message): void {
     if (this.#ended || this.#inbox.length >= CONSENSUS_INBOX_MAX) return;
     this.#inbox.push(message);
     this.#wake();
   }
 
-  /** Runs in the next turn, before the core is asked what is ready. Dropped after the end. */
+  /** Queues a task for the next iteration, before the core's output is processed. Dropped if the loop has ended. */
   do(task: (core: Consensus) => void): void {
     if (this.#ended) return;
     this.#tasks.push(task);
     this.#wake();
   }
 
-  /** The same, but a task that is already waiting for the next turn is not added again. */
+  /** Queues a task like `do`, unless it is already queued. */
   once(task: (core: Consensus) => void): void {
     if (!this.#tasks.includes(task)) this.do(task);
   }
 
-  /** A client of this member waits until the member knows that this index is committed, so it is told without delay. */
+  /** Marks a log index as awaited by a client of this member, so its commit is announced without delay. */
   awaited(member: MemberId, index: number): void {
     if (!this.#ended) this.#notices.awaited(member, index);
   }
 
-  /** Ends after the current turn. */
+  /** Stops the loop after the current iteration. */
   async stop(): Promise<void> {
     const { silent } = this;
     this.#end();
     await this.#turn;
     if (this.#deps.machine.halted !== null || silent) return;
     await this.#writer.saveCommit().catch((error: unknown) => {
-      this.#deps.log.warn({ err: error }, "could not note the commit index"); // It only saves time.
+      this.#deps.log.warn({ err: error }, "failed to save the commit index"); // The saved commit index only speeds up a restart.
     });
   }
 
   /**
-   * Ends consensus on this agent. After a failed write it is unknown what reached the disk, so nothing may be promised any more
-   * (agent/ports/store.ts); and a damaged store must not be built on.
+   * Stops consensus on this agent. After a failed write the disk contents are unknown, so it must not vote or
+   * acknowledge entries (agent/ports/store.ts); nor may it continue on a damaged store.
    */
   fail(error: unknown): void {
     const { machine, log } = this.#deps;
@@ -180,7 +186,7 @@ export class ConsensusLoop {
     this.#hold?.release();
   }
 
-  /** Runs as an immediate, so that all messages which the event loop has read by then share one turn. */
+  /** Schedules an iteration with `setImmediate`, so that all messages read by then are batched. */
   #wake(): void {
     if (this.#scheduled || this.#turn !== null || this.#ended) return;
     this.#ticker.beginTurn();
@@ -195,7 +201,7 @@ export class ConsensusLoop {
             else if (!this.#ended) this.#ticker.endTurn(this.#quiet);
           });
       }
-      // Not earlier: a callback at the beginning of the turn must not schedule a second one.
+      // Cleared last, so that a callback at the start of the iteration cannot schedule a second one.
       this.#scheduled = false;
     });
   }
@@ -208,7 +214,7 @@ export class ConsensusLoop {
     const { core } = this.#deps;
     do {
       await this.#held();
-      if (this.#ended) return; // Stopped meanwhile, and the disk may still hang.
+      if (this.#ended) return; // The loop was stopped while suspended, and the disk may still be hung.
       this.#quiet = this.#takeInput();
       if (core.hasReady()) await this.#process(core.ready());
       else if (this.#quiet) await this.#writer.saveCommit();
@@ -223,7 +229,7 @@ export class ConsensusLoop {
     this.#hold = null;
   }
 
-  /** Gives the core everything that has come. True when only time has passed. */
+  /** Feeds all queued input to the Raft core. Returns true if there were no messages or tasks. */
   #takeInput(): boolean {
     const { core, log } = this.#deps;
     const inbox = this.#inbox;
@@ -233,19 +239,20 @@ export class ConsensusLoop {
     for (const message of inbox) core.step(message);
     for (const task of tasks) task(core);
     const forgiven = this.#ticker.deliver();
-    if (forgiven > 0) log.debug({ ticks: forgiven }, "the consensus loop was held up");
+    if (forgiven > 0) log.debug({ ticks: forgiven }, "consensus loop was delayed; dropped ticks");
     return inbox.length === 0 && tasks.length === 0;
   }
 
   async #process(ready: Ready): Promise<void> {
     const { core, install } = this.#deps;
-    // A user who was deleted must not be back on this host when it starts alone after a power cut.
+    // Sync the commit index for user changes, so a deleted user does not reappear if this host restarts alone after a
+    // power loss.
     const commitToo = ready.committed.some(({ data }) => changesUsers(data));
     // Starting the write takes microseconds and sending takes longer, so the disk works while messages are sent.
     const saved = ready.snapshot === null ? this.#writer.save(ready, { commitToo }) : null;
     if (commitToo) await saved;
     this.#send(ready.sendNow);
-    // The transport sends in a microtask of its own.
+    // Yield so that the transport, which sends in a microtask, can flush.
     if (ready.sendNow.length > 0) await Promise.resolve();
     if (ready.snapshot !== null) await this.#writer.install(ready, install(ready.snapshot));
     const written = saved ?? this.#writer.save(ready, { commitToo });
@@ -278,7 +285,10 @@ export class ConsensusLoop {
     }
   }
 
-  /** A leader that ends asks a follower to campaign at once (§3.10), instead of leaving the followers to their election timeouts. */
+  /**
+   * Makes a follower campaign immediately (Raft dissertation §3.10) when this leader fails, avoiding an election
+   * timeout.
+   */
   #resign(): void {
     const { id, role, term } = this.#status;
     const to = role === "leader" ? chooseTransferee(this.#status) : null;
@@ -291,7 +301,7 @@ function reasonOf(error: unknown): string {
   if (error instanceof WriteFailed) {
     return `consensus on this agent waits for its disk (${cause}); it goes on by itself once the disk takes writes again`;
   }
-  // Its message says what to do.
+  // A `StoreDamaged` message already includes advice for the operator.
   if (error instanceof StoreDamaged) return `consensus has stopped on this agent: ${cause}`;
   return `consensus has stopped on this agent (${cause}); check its disk, then restart it`;
 }

@@ -1,4 +1,4 @@
-/** Moments that are remembered apart: closer ones count as the earlier one. Milliseconds. */
+/** Heartbeats sent closer together than this share the earlier timestamp. */
 const APART_MS = 50;
 const MOMENTS_MAX = 100;
 
@@ -9,8 +9,8 @@ interface Round {
 }
 
 /**
- * When this agent, as a leader, sent its heartbeats. Who answers one had no other leader when it was sent, however long the answer then waited in
- * a socket.
+ * Records when this leader sent its heartbeats. An acknowledgement proves that the follower had no other leader at send
+ * time, however long the response was buffered.
  */
 export class Rounds {
   #moments: (Round & { readonly atMs: number })[] = [];
@@ -23,7 +23,7 @@ export class Rounds {
     if (this.#moments.length > MOMENTS_MAX) this.#moments.shift();
   }
 
-  /** Not later than the round was sent. Null: it is too long ago, or was never sent. */
+  /** Returns a lower bound on the heartbeat round's send time, or null if it is too old or was never sent. */
   sentMs({ term, round }: Round): number | null {
     return this.#moments.findLast((moment) => moment.term === term && moment.round <= round)?.atMs ?? null;
   }

@@ -1,15 +1,17 @@
 import type { Beat, Clock } from "#agent/ports/clock.ts";
 import type { Consensus } from "#shared/consensus/ready.ts";
 
-/** Ticks made up for after a stall. The rest is forgiven: the peers' messages waited too, so their silence proves nothing. */
+/**
+ * Maximum ticks replayed after a stall. The rest are dropped: peers' messages were delayed too, so their absence proves
+ * nothing.
+ */
 const TICKS_PER_TURN_MAX = 2;
-/** Ticks without a turn after which there is one all the same, because some work only waits for time to pass. */
+/** Ticks after which a loop iteration is forced, because some work is triggered only by time. */
 const QUIET_TICKS_MAX = 8;
 /** The most ticks that are skipped at a time. */
 const REST_TICKS_MAX = 10;
 /**
- * A leader's heartbeats are due at multiples of this, when an idle agent is awake for other things as well. Monotonic
- * milliseconds.
+ * Leader heartbeats are aligned to multiples of this monotonic time, when an idle agent wakes for other timers anyway.
  */
 const HEARTBEAT_GRID_MS = 1000;
 
@@ -17,28 +19,27 @@ interface Deps {
   readonly core: Pick<Consensus, "tick" | "restTicks" | "hasReady">;
   readonly clock: Clock;
   readonly leads: () => boolean;
-  /** Begins a turn; the loop then calls `beginTurn`. */
+  /** Starts a consensus loop iteration, which calls `beginTurn`. */
   readonly wake: () => void;
 }
 
 /**
- * The consensus core's sense of time: it gets one tick for each `tickMs` that pass, but an agent is idle most of its life, and each
- * wake-up costs processor time. So while the core says that the next ticks bring nothing, the ticker sleeps through them and
- * gives them to the core afterwards.
+ * Ticks the Raft core once per `tickMs`. To save CPU on idle agents, it sleeps through ticks that the core reports as
+ * no-ops and delivers them afterwards.
  *
- * The core may be ticked at any time but during a turn; ticks that come then wait for `deliver`.
+ * Ticks that occur during a loop iteration are queued until `deliver`.
  */
 export class Ticker implements Disposable {
   readonly #deps: Deps;
   #beat: Beat | null = null;
   #tickMs = 0;
-  /** Ticks up to this moment are counted. Monotonic; null before the first one. */
+  /** Monotonic time up to which ticks have been counted; null before the first tick. */
   #countedMs: number | null = null;
-  /** Of the ticks since then, how many are slept through. */
+  /** Number of ticks after `#countedMs` to sleep through. */
   #restTicks = 0;
-  /** Ticks since the last turn. */
+  /** Ticks since the last loop iteration. */
   #quietTicks = 0;
-  /** Ticks that came during a turn. */
+  /** Ticks queued during a loop iteration. */
   #waiting = 0;
   #inTurn = false;
 
@@ -60,7 +61,7 @@ export class Ticker implements Disposable {
     return this.#waiting > 0;
   }
 
-  /** A turn is about to begin: gives the core what has passed of a rest, in which nothing happens. */
+  /** Before a loop iteration, delivers the no-op ticks that elapsed while sleeping. */
   beginTurn(): void {
     this.#inTurn = true;
     this.#quietTicks = 0;
@@ -73,7 +74,7 @@ export class Ticker implements Disposable {
     this.#restTicks -= ticks;
   }
 
-  /** In a turn: gives the core the ticks that came since the last call. Answers how many were forgiven. */
+  /** Delivers the ticks queued during this iteration to the Raft core. Returns how many were dropped. */
   deliver(): number {
     const ticks = Math.min(this.#waiting, TICKS_PER_TURN_MAX);
     const forgiven = this.#waiting - ticks;
@@ -83,8 +84,8 @@ export class Ticker implements Disposable {
   }
 
   /**
-   * A turn has ended, and no other one follows at once. `quiet`: only time had passed. Under load the ticks just come; a rest that
-   * has become too long is shortened, and one that is too short ends by itself.
+   * Reschedules the timer when the loop goes idle; `quiet` means that the only input was ticks. Under load every tick
+   * fires. A sleep that is now too long is shortened; one that is too short simply ends.
    */
   endTurn(quiet: boolean): void {
     this.#inTurn = false;
@@ -94,10 +95,10 @@ export class Ticker implements Disposable {
 
   #onBeat(lateMs: number): void {
     const dueMs = this.#deps.clock.monotonicMs() - lateMs;
-    // None when `beginTurn` has counted them at this very moment.
+    // Zero if `beginTurn` has just counted these ticks.
     const ticks = this.#countedMs === null ? 1 : Math.round((dueMs - this.#countedMs) / this.#tickMs);
-    // What was missed by being late is forgiven. And the tick after a rest, the one that brings something, comes only once the
-    // messages that wait in sockets have been heard.
+    // Drop ticks missed because the timer was late. Also defer the first effective tick until buffered socket messages
+    // have been read.
     const late = Math.floor(lateMs / this.#tickMs);
     this.#countedMs = dueMs + late * this.#tickMs;
     const counted = Math.max(0, Math.min(ticks, late > 0 ? this.#restTicks : this.#restTicks + 1));
@@ -114,19 +115,19 @@ export class Ticker implements Disposable {
     else this.#rest();
   }
 
-  /** Once after it was elected, a leader gets some ticks early: from then on its heartbeats are due on the grid. */
+  /** Ticks a new leader ahead once, so that its heartbeats align with `HEARTBEAT_GRID_MS`. */
   #alignHeartbeats(): void {
     const { core, leads } = this.#deps;
     if (!leads() || this.#countedMs === null || this.#countedMs % HEARTBEAT_GRID_MS !== 0) return;
     while (!core.hasReady() && core.restTicks() < REST_TICKS_MAX) core.tick();
   }
 
-  /** Sleeps until the next tick that brings something, counted from the last one. */
+  /** Sleeps until the next tick that has an effect, counted from the last tick. */
   #rest(): void {
     if (this.#countedMs === null) return;
     this.#restTicks = Math.min(this.#deps.core.restTicks(), REST_TICKS_MAX);
     const nextMs = this.#countedMs + (this.#restTicks + 1) * this.#tickMs;
-    // Heartbeats may come early by a whole rest, and so may the end of the longest rest, which seldom finds anything to do.
+    // Allow an early wake-up for heartbeats, and for a maximum-length sleep, which rarely ends with work to do.
     const mayBeEarly = this.#restTicks === REST_TICKS_MAX || this.#deps.leads();
     const slackTicks = mayBeEarly ? this.#restTicks : 0;
     this.#beat?.rest(nextMs - this.#deps.clock.monotonicMs(), slackTicks * this.#tickMs);

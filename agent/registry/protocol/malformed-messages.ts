@@ -1,7 +1,7 @@
 import type { Log } from "#agent/ports/log.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** Different warnings at most. */
+/** Maximum number of distinct warnings. */
 const WARNINGS_MAX = 1000;
 
 /** Warns of malformed messages: once per peer and reason, so that a hostile peer cannot fill the log. */
@@ -17,6 +17,6 @@ export class MalformedMessages {
     const key = `${peer} ${kind} ${why}`;
     if (this.#warned.has(key) || this.#warned.size >= WARNINGS_MAX) return;
     this.#warned.add(key);
-    this.#log.warn({ peer, kind, why }, "dropped what a peer sent");
+    this.#log.warn({ peer, kind, why }, "dropped a malformed peer message");
   }
 }

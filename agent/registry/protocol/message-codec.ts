@@ -3,15 +3,14 @@ import type { Wire } from "#agent/ports/transport.ts";
 import type { Entry, Message } from "#shared/consensus/messages.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-// How consensus messages travel. Who speaks to whom is proven by the link and left out. What is said all the time, to every
-// voter and from each, is a list that begins with a letter; everything else is an object with its fields. An idle leader
-// sends little else than heartbeats, so their size is what an idle cluster costs.
+// Wire encoding of Raft messages. Sender and recipient are omitted because the link authenticates them. Frequent
+// messages are arrays tagged with a letter; the rest are objects. Heartbeat size determines an idle cluster's traffic.
 
 type Kind = Message["type"];
 type MessageOf<K extends Kind> = Extract<Message, { type: K }>;
 type Body<K extends Kind> = Omit<MessageOf<K>, "from" | "to" | "type">;
 
-/** One way to write a kind as a list. `read` may give anything: what comes of it is checked like every other message. */
+/** Array encoding of one message type. The output of `read` is validated like any other message. */
 interface Form<K extends Kind> {
   readonly letter: string;
   write(message: MessageOf<K>): readonly Wire[];
@@ -62,16 +61,15 @@ const FORMS: { readonly [K in Kind]?: Form<K> } = {
 
 const KIND_OF = new Map(Object.entries(FORMS).map(([kind, { letter }]) => [letter, kind as Kind]));
 
-/** The message as it travels to the peer that it is for. */
 export function encodeMessage(message: Message): Wire {
-  // The table pairs each kind with its form; TypeScript cannot follow that through one variable.
+  // TypeScript cannot correlate the message type with its codec through a variable.
   const form = FORMS[message.type] as Form<Kind> | undefined;
   if (form !== undefined) return [form.letter, ...form.write(message)];
   const { from: _from, to: _to, ...rest } = message;
   return rest;
 }
 
-/** What a peer sent to this agent; null when it is no consensus message. Nobody can speak for another one. */
+/** Decodes a Raft message, or returns null if invalid. A body with `from` or `to` is rejected to prevent spoofing. */
 export function decodeMessage(from: MemberId, to: MemberId, body: Wire): Message | null {
   const fields = Array.isArray(body) ? readList(body) : body;
   if (fields === null || typeof fields !== "object" || "from" in fields || "to" in fields) return null;
@@ -85,7 +83,7 @@ function readList([letter, ...fields]: readonly Wire[]): object | null {
   return form === undefined ? null : { type: kind, ...form.read(fields) };
 }
 
-/** Entries of one message follow each other: their indexes need not be said. */
+/** Decodes a log entry. Indexes are not transmitted because a message's entries are consecutive. */
 function readEntry(entry: Wire, index: number): { readonly [F in keyof Entry]: unknown } | null {
   if (!Array.isArray(entry)) return null;
   const [term, kind, data] = entry as readonly Wire[];

@@ -7,12 +7,12 @@ import { checkerOf } from "#shared/lib/checker.ts";
 import { FORWARDED_COMMANDS_MAX, PULL_WAIT_MS_MAX, SNAPSHOT_BYTES_MAX } from "#shared/lib/limits.ts";
 import { Envelope } from "#shared/registry/envelope.ts";
 
-// What agents say to each other about the registry, beside the consensus messages themselves.
+// Schemas of the registry RPCs between agents, other than the Raft messages themselves.
 
-/** Topic of consensus messages; short, for nothing is sent as often. */
+/** Topic of Raft messages; short because they are the most frequent. */
 export const CONSENSUS = "raft";
 
-/** What an entry is, as a number on the wire: the place in this list, which only ever grows. */
+/** An entry's kind is sent as its index in this list, so the list is append-only. */
 export const CONSENSUS_ENTRY_KINDS: readonly Entry["kind"][] = ["noop", "command", "config"];
 
 /** Names of the requests. */
@@ -30,12 +30,12 @@ export const METHOD = {
 const Index = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 const MaybeMember = Type.Union([Type.String({ maxLength: 128 }), Type.Null()]);
 
-/** A command on its way to the leader, which adds the time. */
+/** A command forwarded to the leader, which adds the timestamp. */
 export const Forwarded = Type.Omit(Envelope, ["at"]);
 export type Forwarded = Static<typeof Forwarded>;
 
 const ProposeRequest = Type.Object({ items: Type.Array(Forwarded, { maxItems: FORWARDED_COMMANDS_MAX }) });
-/** `term`: of the log entries they became. They are all in the leader's log, or none is. */
+/** Response to forwarded commands, which are appended all or none. `term` is the term of their log entries. */
 const ProposeAnswer = Type.Union([
   Type.Object({ ok: Type.Literal(true), term: Index }),
   Type.Object({ ok: Type.Literal(false), reason: Type.String({ maxLength: 64 }) }),
@@ -47,13 +47,13 @@ const PullRequest = Type.Object({
   waitMs: Type.Integer({ minimum: 0, maximum: PULL_WAIT_MS_MAX }),
 });
 const PullAnswer = Type.Object({
-  /** From the index asked for on; empty when there is nothing new, or when it is forgotten here (`snapshot`). */
+  /** Entries from the requested index. Empty if there are none, or if they were compacted (see `snapshot`). */
   entries: Type.Array(Entry, { maxItems: 8192 }),
   snapshot: Type.Boolean(),
   commit: Index,
   term: Index,
   leader: MaybeMember,
-  /** Age of what this agent calls committed; see RegistryStatus. */
+  /** Staleness of the responder's commit index; see `RegistryStatus`. */
   ageMs: Type.Union([Type.Number({ minimum: 0 }), Type.Null()]),
 });
 export type PullAnswer = Static<typeof PullAnswer>;
@@ -61,7 +61,7 @@ export type PullAnswer = Static<typeof PullAnswer>;
 const ReadIndexRequest = Type.Object({ timeoutMs: Type.Number({ minimum: 0, maximum: 60_000 }) });
 const ReadIndexAnswer = Type.Object({ index: Index });
 
-/** `index` 0 asks for the newest one there is. */
+/** Request for a snapshot chunk. `index` 0 selects the newest snapshot. */
 const SnapshotRequest = Type.Object({ index: Index, offset: Index });
 const SnapshotPiece = Type.Object({
   meta: SnapshotMeta,
@@ -69,7 +69,7 @@ const SnapshotPiece = Type.Object({
   bytes: Type.Integer({ minimum: 0, maximum: SNAPSHOT_BYTES_MAX }),
   sha256: Type.String({ minLength: 64, maxLength: 64 }),
   packedBytes: Type.Integer({ minimum: 1, maximum: SNAPSHOT_BYTES_MAX }),
-  /** A piece of the compressed form at the offset asked for, in base64. */
+  /** Base64 chunk of the compressed snapshot at the requested offset. */
   data: Type.String({ maxLength: 1024 * 1024 }),
 });
 export type SnapshotPiece = Static<typeof SnapshotPiece>;
@@ -78,19 +78,19 @@ export type SnapshotPiece = Static<typeof SnapshotPiece>;
 const StatePoint = Type.Object({ index: Index, hash: Type.String({ minLength: 16, maxLength: 16 }) });
 export type StatePoint = Static<typeof StatePoint>;
 const StateQuestion = Type.Object({ points: Type.Array(StatePoint, { maxItems: 16 }) });
-/** The newest of those points that is known here, with the hash that it has here; null when none is. */
+/** The responder's state hash at the newest requested index that it has, or null if it has none of them. */
 const StateAnswer = Type.Object({ point: Type.Union([StatePoint, Type.Null()]) });
 
-/** Who is to lead; null: whoever is best. */
+/** Leadership transfer request. A null `to` selects the best voter. */
 const LeadRequest = Type.Object({ to: MaybeMember });
 const VoteOutRequest = Type.Object({ peer: Type.String({ maxLength: 128 }) });
-/** Who leads now that it is done; null: not done, for the agent that was asked does not lead. */
+/** The leader after the request was carried out, or null if the recipient was not the leader. */
 const VotingAnswer = Type.Union([Type.Object({ leader: Type.String({ maxLength: 128 }) }), Type.Null()]);
 
-/** Whether an agent's disk has room, so that it may lead. */
+/** Whether the agent has enough disk space to become leader. */
 const RoomAnswer = Type.Object({ room: Type.Boolean() });
 
-/** One compiled check for each shape. */
+/** Compiled validators for the RPC schemas. */
 export const check = {
   message: checkerOf(Message),
   proposeRequest: checkerOf(ProposeRequest),
@@ -113,13 +113,13 @@ interface Checker<T> {
   Check(value: unknown): value is T;
 }
 
-/** What a peer sent, once it has the right shape. Throws bad_request (told to a peer that asked) or peer_refused. */
+/** Returns a peer's message if it matches the schema, otherwise throws `bad_request`. */
 export function admit<T>(checker: Checker<T>, value: Wire, what: string): T {
   if (checker.Check(value)) return value;
   throw new AppError("bad_request", { field: what, rule: "has an unknown shape" });
 }
 
-/** Records of ours are JSON by construction; TypeScript cannot see it in an interface. */
+/** Casts to `Wire`. These records are JSON by construction, but TypeScript cannot infer that for interfaces. */
 export function toWire(value: object): Wire {
   return value as Wire;
 }

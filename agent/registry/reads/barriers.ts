@@ -8,9 +8,9 @@ import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { INDEX_WAITERS_MAX } from "#shared/lib/limits.ts";
 
-/** Pause before readers without an answer ask again. Milliseconds. */
+/** Delay before retrying an unsuccessful read index request. */
 const RETRY_MS = 50;
-/** Longest that one request to the leader may take before it is repeated. Milliseconds. */
+/** Timeout of one read index request to the leader, after which it is retried. */
 const ASK_MS = 2000;
 
 /** A caller that waits for a barrier. */
@@ -19,7 +19,10 @@ interface Reader {
   readonly resolve: (index: number) => void;
   readonly reject: (error: unknown) => void;
   readonly release: () => void;
-  /** Another agent waits for the answer. The next leader has to know who asks: see DutyView.askedMs. */
+  /**
+   * Whether the request came from another agent. Such requests are not forwarded, because the next leader must see
+   * their origin (`DutyView.askedMs`).
+   */
   readonly isForeign: boolean;
   done: boolean;
 }
@@ -33,16 +36,16 @@ interface Deps {
 }
 
 /**
- * Read barriers (ReadIndex, dissertation §6.4). The leader notes its commit index and proves that it still leads; other agents ask it for
- * that index. Once the index is applied here, a read sees everything committed before the barrier was requested. One request serves
- * all readers that came before it.
+ * Read barriers (ReadIndex, Raft dissertation §6.4). The leader records its commit index and confirms its leadership;
+ * other agents request that index. Once it is applied locally, a read sees everything committed before the barrier. One
+ * request serves all earlier readers.
  */
 export class ReadBarriers {
   readonly #deps: Deps;
   readonly #readers = new Set<Reader>();
   /** Readers that no request covers yet. */
   #waiting: Reader[] = [];
-  /** Readers by the context of their request to this agent's core. */
+  /** Pending readers, keyed by the context of their read index request to the local Raft core. */
   readonly #asked = new Map<string, readonly Reader[]>();
   #contexts = 0;
   readonly #inTurn = (core: Consensus): void => this.#ask(core);
@@ -82,7 +85,7 @@ export class ReadBarriers {
     });
   }
 
-  /** The core answers requests; without an index when leadership was lost. */
+  /** Handles read index results from the Raft core. A null index means that leadership was lost. */
   onReads(reads: readonly ReadState[]): void {
     for (const { context, index } of reads) {
       const readers = this.#asked.get(context) ?? [];
@@ -92,7 +95,6 @@ export class ReadBarriers {
     }
   }
 
-  /** Whether nobody waits for an answer. */
   get idle(): boolean {
     return this.#readers.size === 0;
   }
@@ -116,7 +118,7 @@ export class ReadBarriers {
     }
   }
 
-  /** Another agent asks for the index. Rejects with quorum_lost when this agent does not lead. */
+  /** Serves another agent's read index request. Rejects with `quorum_lost` if this agent is not the leader. */
   async serve(body: Wire): Promise<Wire> {
     const { timeoutMs } = admit(check.readIndexRequest, body, METHOD.readIndex);
     const { leader } = this.#deps.leadership();
@@ -166,7 +168,7 @@ export class ReadBarriers {
       );
       this.#answer(readers, admit(check.readIndexAnswer, answer, METHOD.readIndex).index);
     } catch {
-      // Asking again is always harmless, whatever went wrong.
+      // A read index request is safe to retry after any error.
       this.#again(readers);
     }
   }

@@ -6,17 +6,17 @@ import { holdsClearLogins, loginKeyOf } from "#shared/registry/queries/logins.ts
 const SEARCH_EVERY_MS = 1000;
 
 /**
- * Logins that were stored in clear text, by agents that could not encrypt them, stay on the disk in old entries and snapshots. Once the state holds
- * none any more, a new snapshot takes their place.
+ * Tracks plaintext database logins, written by agents that could not encrypt them, that remain in old log entries and
+ * snapshots. Once the state has none left, a new snapshot replaces that data.
  */
 export class ClearText {
   readonly #machine: Pick<StateMachine, "state">;
   readonly #clock: Clock;
-  /** Entries and snapshots up to here are gone from this disk. */
+  /** Log index up to which entries and snapshots have been removed from disk. */
   #goneUntil: number;
   #searchAtMs = 0;
 
-  /** @param firstEntry the oldest one on the disk, or the next one to come */
+  /** @param firstEntry Index of the oldest log entry on disk, or of the next entry if there is none. */
   constructor(
     deps: { readonly machine: Pick<StateMachine, "state">; readonly clock: Clock },
     { firstEntry }: { readonly firstEntry: number },
@@ -26,7 +26,7 @@ export class ClearText {
     this.#goneUntil = firstEntry - 1;
   }
 
-  /** Up to which entry everything has to go now; null when nothing has to. */
+  /** Returns the log index up to which stored data must now be purged, or null if no purge is due. */
   due(): number | null {
     const { state } = this.#machine;
     const until = loginKeyOf(state)?.clearUntil ?? 0;

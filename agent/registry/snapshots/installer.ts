@@ -24,19 +24,24 @@ interface Deps {
   readonly packing?: Packing | undefined;
 }
 
-/** Fetches snapshots from other members in the background, one at a time, and installs them in a turn of the consensus loop. */
+/**
+ * Fetches snapshots from other members in the background, one at a time, and installs them within the consensus loop.
+ */
 export class SnapshotInstaller {
   readonly #deps: Deps;
   readonly #stopped = new AbortController();
   #fetching: Promise<void> | null = null;
-  /** The snapshot that the core knows of and will ask to install. */
+  /** The fetched snapshot that the Raft core has accepted but not yet installed. */
   #fetched: Fetched | null = null;
 
   constructor(deps: Deps) {
     this.#deps = deps;
   }
 
-  /** The leader offers a snapshot because its log no longer has the entries that are missing here. It repeats the offer, so a failure is only logged. */
+  /**
+   * Fetches the snapshot that the leader offers after compacting entries missing here. Offers repeat, so failures are
+   * only logged.
+   */
   offered(from: MemberId, meta: SnapshotMeta): void {
     if (meta.index <= this.#deps.loop.status.commit) return;
     this.fetch(from).catch((error: unknown) => {
@@ -53,7 +58,7 @@ export class SnapshotInstaller {
     return this.#fetching;
   }
 
-  /** Called in a turn: saves the fetched snapshot and replaces the state with it. */
+  /** Saves the fetched snapshot and replaces the state with it. Called from the consensus loop. */
   async install(meta: SnapshotMeta): Promise<void> {
     const { snapshotter, stores, machine, freshness, log } = this.#deps;
     const fetched = this.#fetched;
@@ -75,7 +80,7 @@ export class SnapshotInstaller {
     const { transport, clock, loop, packing } = this.#deps;
     const fetched = await fetchSnapshot({ transport, clock }, from, this.#stopped.signal, packing).catch(
       (error: unknown) => {
-        // Whatever this agent lacks, it could not apply it.
+        // The snapshot needs a newer agent version, so this agent cannot catch up.
         if (error instanceof TooNew) this.#deps.machine.halt(error.message);
         throw error;
       },

@@ -8,9 +8,9 @@ import type { Entry, SnapshotMeta } from "#shared/consensus/messages.ts";
 import type { Consensus } from "#shared/consensus/ready.ts";
 import { stateToBytes } from "#shared/registry/state-bytes.ts";
 
-/** Bytes of entries kept behind a snapshot at most, whatever their number. */
+/** Maximum bytes of log entries retained before a snapshot's index, regardless of their count. */
 const LOG_TAIL_BYTES = 16 * 1024 * 1024;
-/** How often a full registry is measured, to see whether it has room again. Milliseconds. */
+/** Interval between size measurements of a full registry, to detect that it has shrunk. */
 const MEASURE_MS = 60_000;
 
 interface Options {
@@ -27,11 +27,11 @@ interface Deps {
   readonly stores: Pick<Stores, "snapshots" | "log" | "clearRemains">;
   readonly clock: Clock;
   readonly log: Log;
-  /** A snapshot could not be written: what the disk holds is unknown. */
+  /** Called when writing a snapshot fails, leaving the disk contents unknown. */
   readonly onFailure: (error: unknown) => void;
 }
 
-/** Takes snapshots of the registry and forgets the log behind them, both beside the consensus loop. */
+/** Takes registry snapshots and compacts the log, without blocking the consensus loop. */
 export class Snapshotter {
   readonly #deps: Deps;
   readonly #options: Options;
@@ -40,7 +40,7 @@ export class Snapshotter {
   #bytes = 0;
   #lastBytes: number;
   #lastMs = -Infinity;
-  /** Where the log stood after each so many bytes, oldest first: tells where a tail of LOG_TAIL_BYTES begins. */
+  /** Log indexes sampled at regular byte intervals, oldest first, to locate the last `LOG_TAIL_BYTES` of the log. */
   #marks: { readonly index: number; readonly bytes: number }[] = [];
   #markBytes = 0;
   #saving: Promise<void> | null = null;
@@ -67,12 +67,14 @@ export class Snapshotter {
     if (this.#marks.length > 16) this.#marks.shift();
   }
 
-  /** Whether the state may have its full size: as the last snapshot had, and with all that was committed since. */
+  /** Whether the registry may be at its size limit, estimated as the last snapshot plus all entries since. */
   get full(): boolean {
     return this.#lastBytes + this.#bytes >= this.#options.fullBytes;
   }
 
-  /** After each turn, when state and core agree on what is applied. */
+  /**
+   * Starts a snapshot if one is due. Called after each loop iteration, when state and core agree on the applied index.
+   */
   onTurn(applied: number): void {
     const { machine, core, loop } = this.#deps;
     if (this.#saving !== null || machine.halted !== null || loop.ended || machine.index !== applied) return;
@@ -92,19 +94,19 @@ export class Snapshotter {
       });
   }
 
-  /** Resolves when no snapshot of the own state is being written: a fetched one must not be overtaken by an older one. */
+  /** Waits for any local snapshot write, so that an older snapshot cannot overwrite a fetched one. */
   async idle(): Promise<void> {
     await this.#saving;
   }
 
-  /** A fetched snapshot took the state's place. */
+  /** Resets the counters after a fetched snapshot has replaced the state. */
   installed(bytes: number): void {
     this.#restart(bytes);
     this.#marks = [];
     this.#markBytes = 0;
   }
 
-  /** A large state is written seldom: only when the log since then is worth it. */
+  /** Whether a snapshot is due. The larger the state, the more the log must grow first. */
   get #due(): boolean {
     if (this.full && this.#entries > 0) {
       const sinceMs = this.#deps.clock.monotonicMs() - this.#lastMs;
@@ -122,13 +124,13 @@ export class Snapshotter {
     this.#lastMs = this.#deps.clock.monotonicMs();
   }
 
-  /** @param clearUntil nothing that was written up to this entry may stay on the disk; null: it may */
+  /** @param clearUntil Log index up to which all old data must be erased from disk, or null for no purge. */
   async #save(meta: SnapshotMeta, encoded: Promise<Uint8Array>, clearUntil: number | null): Promise<void> {
     const { loop, stores, log } = this.#deps;
     const body = await encoded;
     this.#lastBytes = body.length;
     await stores.snapshots.save(meta, body);
-    // The one before is kept: this takes its place, too.
+    // The store retains the previous snapshot, so save twice to replace that as well.
     if (clearUntil !== null) await stores.snapshots.save(meta, body);
     const upTo = Math.max(this.#tailBegin(meta.index), clearUntil ?? 0);
     log.info({ index: meta.index, bytes: body.length, upTo }, "took a snapshot of the registry");
@@ -138,7 +140,7 @@ export class Snapshotter {
     if (clearUntil === null) return;
     await stores.clearRemains();
     this.#clearText.gone(clearUntil);
-    log.info({ upTo }, "no login in clear text is left in the store");
+    log.info({ upTo }, "purged all plaintext logins from the store");
   }
 
   #tailBegin(index: number): number {

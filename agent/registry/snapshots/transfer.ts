@@ -18,26 +18,24 @@ import type { RegistryState } from "#shared/registry/state.ts";
 const compress = promisify(zstdCompress);
 const decompress = promisify(zstdDecompress);
 
-/** How snapshots are packed for their way. */
 export interface Packing {
   pack(body: Uint8Array): Promise<Uint8Array>;
-  /** Rejects when more than `bytes` would come out. */
+  /** Decompresses a snapshot. Rejects if the output would exceed `bytes`. */
   unpack(packed: Uint8Array, bytes: number): Promise<Uint8Array>;
 }
 
-/** Off the main thread: a large state would hold up heartbeats. */
+/** Compresses off the main thread, because a large state would delay heartbeats. */
 const ZSTD: Packing = {
   pack: (body) => compress(body),
   unpack: (packed, bytes) => decompress(packed, { maxOutputLength: bytes }),
 };
 
-/** How long a packed snapshot stays in memory after it was last asked for. */
+/** How long a compressed snapshot stays cached after its last request. */
 const KEPT_MS = 60_000;
-/** Packed snapshots kept at once: while one is being fetched, a newer one may begin. */
+/** Two snapshots are cached, because a download of a newer one may start while another is in progress. */
 const KEPT_MAX = 2;
-/** Longest the answer to one piece may take. */
 const PIECE_MS = 10_000;
-/** Pieces asked for at once, so that a long way costs its round trip once for all of them. */
+/** Chunk requests pipelined at once, to hide the round trip on high-latency links. */
 const PIECES_AT_ONCE = 6;
 
 interface Packed {
@@ -52,7 +50,7 @@ interface SnapshotServerDeps {
   readonly packing?: Packing | undefined;
 }
 
-/** Serves this agent's newest snapshot in pieces. */
+/** Serves this agent's newest snapshot in chunks. */
 export class SnapshotServer {
   readonly #deps: SnapshotServerDeps;
   #packed: Packed[] = [];
@@ -62,7 +60,7 @@ export class SnapshotServer {
     this.#deps = deps;
   }
 
-  /** Rejects with not_found when there is none, or not this one any more; the asker begins anew. */
+  /** Returns a snapshot chunk. Rejects with `not_found` if the snapshot is unavailable; the client then starts over. */
   async serve(body: Wire): Promise<Wire> {
     const { index, offset } = admit(check.snapshotRequest, body, METHOD.snapshot);
     const packed =
@@ -75,7 +73,7 @@ export class SnapshotServer {
     return toWire({ ...packed.head, data: Buffer.from(piece).toString("base64") } satisfies SnapshotPiece);
   }
 
-  /** Frees the memory of what nobody asks for. */
+  /** Evicts cached snapshots that are no longer requested. */
   onTurn(): void {
     if (this.#packed.length === 0) return;
     const oldest = this.#deps.clock.monotonicMs() - KEPT_MS;
@@ -84,7 +82,7 @@ export class SnapshotServer {
     }
   }
 
-  /** Several may ask at once; it is packed once. */
+  /** Returns the newest snapshot, compressing it once for all concurrent callers. */
   #newest(): Promise<Packed | null> {
     this.#packing ??= this.#pack().finally(() => {
       this.#packing = null;
@@ -114,7 +112,7 @@ export interface Fetched {
   readonly state: RegistryState;
 }
 
-/** Fetches a peer's newest snapshot. Rejects with what the request rejects with, TooNew, or peer_refused when it is not sound. */
+/** Fetches a peer's newest snapshot. Rejects with the request's error, `TooNew`, or `peer_refused` if it is invalid. */
 export async function fetchSnapshot(
   { transport, clock }: { readonly transport: Pick<Transport, "request">; readonly clock: Clock },
   from: MemberId,
@@ -135,9 +133,9 @@ export async function fetchSnapshot(
   const askForNext = (): void => {
     if (offset >= first.packedBytes) return;
     const piece = ask(first.meta.index, offset).then(({ data }) => Buffer.from(data, "base64"));
-    piece.catch(() => undefined); // The first failure is told below.
+    piece.catch(() => undefined); // The first failure is thrown when the chunks are awaited.
     coming.push(piece);
-    offset += head.length; // All are as long as the first one, but for the last.
+    offset += head.length; // Every chunk except the last has the same length.
   };
   for (let i = 0; i < PIECES_AT_ONCE; i += 1) askForNext();
   for (let next = coming.shift(); next !== undefined; next = coming.shift()) {
@@ -171,7 +169,6 @@ async function unpack(
   return { meta, body, state };
 }
 
-/** What a peer sent cannot be used. */
 export function unsound(peer: MemberId, what: string): AppError {
   return new AppError("peer_refused", { peer, reason: `it sent ${what}` });
 }

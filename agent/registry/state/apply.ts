@@ -11,10 +11,10 @@ import { stateHash } from "#shared/registry/fingerprint.ts";
 import { applyEntry, type Applied } from "#shared/registry/reduce.ts";
 import type { CommandResult, RegistryState } from "#shared/registry/state.ts";
 
-/** Called for each answer to a command of this agent's own session. */
+/** Called with the result of each command from this agent's own session. */
 export type OnAnswer = (seq: number, index: number, result: CommandResult) => void;
 
-/** The registry itself: committed entries go in, in order; changes and answers come out. */
+/** The registry's state machine: applies committed entries in order and emits changes and command results. */
 export class StateMachine {
   readonly #log: Log;
   readonly #listeners: ChangeListeners;
@@ -26,7 +26,7 @@ export class StateMachine {
   #state: RegistryState = emptyState();
   #halted: string | null = null;
   #quarantine: string | null = null;
-  /** Index → hash of the state there: at every POINT_EVERY-th entry, oldest first. */
+  /** State hash by log index, recorded every `HASH_INTERVAL_ENTRIES` entries, oldest first. */
   readonly #points = new Map<number, string>();
 
   constructor(
@@ -52,7 +52,7 @@ export class StateMachine {
     return this.#state;
   }
 
-  /** The number under which this agent's next command counts. */
+  /** Session number for this agent's next command. */
   get session(): number {
     return this.#session.next(this.#state, this.#self);
   }
@@ -62,12 +62,12 @@ export class StateMachine {
     return this.#state.index;
   }
 
-  /** Why nothing is applied any more; null while all is well. */
+  /** Why entries are no longer applied, or null if healthy. */
   get halted(): string | null {
     return this.#halted ?? this.#quarantine;
   }
 
-  /** The state is not what the others hold: nothing is applied, and nothing of it may be served, until it is replaced. */
+  /** Whether the state has diverged from other members. Until it is replaced, nothing is applied or served. */
   get quarantined(): boolean {
     return this.#quarantine !== null;
   }
@@ -77,7 +77,7 @@ export class StateMachine {
     return index === this.#state.index ? stateHash(this.#state) : (this.#points.get(index) ?? null);
   }
 
-  /** The newest points in time at which the state's hash is known, newest first. */
+  /** Returns the most recent state hashes with their log indexes, newest first. */
   points(count: number): StatePoint[] {
     const known = [...this.#points].slice(-(count - 1)).map(([index, hash]) => ({ index, hash }));
     const now = { index: this.#state.index, hash: stateHash(this.#state) };
@@ -86,7 +86,7 @@ export class StateMachine {
 
   /** Applies the next entry; does nothing once halted. A defect in a reducer halts too: going on would make agents differ. */
   apply(entry: Entry): void {
-    // A copy that took the state's place may hold what consensus has yet to hand out here.
+    // A repaired state may already include entries that the Raft core has yet to deliver.
     if (this.halted !== null || entry.index <= this.#state.index) return;
     const { nextAuditId } = this.#state;
     let applied: Applied;
@@ -105,7 +105,8 @@ export class StateMachine {
     if (applied.changes.length > 0) this.#listeners.changed(applied.changes);
     const { envelope, result } = applied;
     if (envelope?.origin === this.#self && envelope.session === this.#session.chosen && result !== null) {
-      // The agent that took the request writes the journal line. An event was logged when it happened.
+      // Only the agent that received the request logs its audit record. Audit events were already logged when they
+      // occurred.
       const audited = this.#state.audit.get(nextAuditId);
       if (audited !== undefined && !isAuditEvent(audited.action))
         this.#log.info(journalFields(audited), "audit");
@@ -124,15 +125,15 @@ export class StateMachine {
   halt(reason: string): void {
     if (this.#halted !== null) return;
     this.#halted = reason;
-    this.#log.error({ index: this.index, reason }, "the registry stands still on this agent");
+    this.#log.error({ index: this.index, reason }, "the registry has halted on this agent");
   }
 
-  /** A state from the disk at start: nobody has seen an earlier one. */
+  /** Sets the state loaded at startup, without notifying listeners. */
   start(state: RegistryState): void {
     this.#state = state;
   }
 
-  /** A snapshot takes the place of the state and ends a quarantine; answers it contains go to their callers. */
+  /** Replaces the state with a snapshot, ends any quarantine, and delivers the command results it contains. */
   replace(state: RegistryState): void {
     this.#state = state;
     this.#quarantine = null;
@@ -157,6 +158,9 @@ export class StateMachine {
   }
 }
 
-/** Entries between two points: agents that are a little apart have some in common. */
+/**
+ * Entries between recorded state hashes. A fixed interval gives agents at slightly different indexes common points to
+ * compare.
+ */
 const POINT_EVERY = 64;
 const POINTS_KEPT = 64;

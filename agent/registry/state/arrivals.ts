@@ -1,9 +1,9 @@
-/** No agent rests for longer than this: it stood still, and what comes now may have waited for it in a socket. Milliseconds. */
+/** A gap between wake-ups longer than this means that the process stalled, and socket data may be that old. */
 const STALL_MS = 1500;
 
 /**
- * Since when a message that is read now may have been under way, by this agent's monotonic clock. Mostly it has just come. After the process was
- * stopped, or got no processor time, sockets hold what was sent long before: until one beat came on time, all of it counts as old as the stall.
+ * Estimates the earliest monotonic time at which an incoming message may have been sent; normally now. After a process
+ * stall, sockets hold old data, so messages are dated to the start of the stall until a timer fires on time.
  */
 export class Arrivals {
   #awakeMs: number;
@@ -13,13 +13,13 @@ export class Arrivals {
     this.#awakeMs = nowMs;
   }
 
-  /** This agent's regular beat, which comes at least once a second. */
+  /** Records a timer tick. Called at least once a second. */
   beat(nowMs: number, lateMs: number): void {
     this.#notice(nowMs);
     if (lateMs < STALL_MS) this.#stalledSinceMs = null;
   }
 
-  /** The moment that counts for a message that is read now. */
+  /** Returns the assumed send time of a message read now. */
   sentMs(nowMs: number): number {
     this.#notice(nowMs);
     return this.#stalledSinceMs ?? nowMs;

@@ -35,7 +35,7 @@ export class ChangeListeners {
     return add(this.#onReset, listener);
   }
 
-  /** Other members vote than before. */
+  /** Subscribes to changes of the voter set. */
   onVoters(listener: (voters: readonly MemberId[]) => void): Disposable {
     return add(this.#onVoters, listener);
   }

@@ -1,9 +1,9 @@
 /**
- * How old this agent's copy is: when it last knew that it had applied everything the leader had committed.
+ * Tracks the local registry's staleness: the time since it was last known to include everything the leader had
+ * committed.
  *
- * It learns that from the commit indexes in the leader's messages and in answers to pulls. A heartbeat carries no higher index than
- * the leader knows to be in this agent's log. So a follower that lost an append seems fresh until the leader repeats the append,
- * one heartbeat later.
+ * Commit indexes come from leader messages and pull responses. A heartbeat's index is capped at this agent's
+ * acknowledged log, so a follower that lost an append appears fresh until it is resent one heartbeat later.
  */
 export class Freshness {
   #freshAt: number | null = null;
@@ -23,7 +23,7 @@ export class Freshness {
     this.#ahead = null;
   }
 
-  /** Null when the agent has never been up to date. */
+  /** Returns the registry's staleness, or null if it has never been up to date. */
   ageMs(nowMs: number): number | null {
     return this.#freshAt === null ? null : Math.max(0, nowMs - this.#freshAt);
   }

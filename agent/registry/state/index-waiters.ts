@@ -20,7 +20,7 @@ export class IndexWaiters {
     this.#clock = deps.clock;
   }
 
-  /** Rejects with index_not_reached, overloaded, or the signal's reason. */
+  /** Waits until the index is applied. Rejects with `index_not_reached`, `overloaded` or the signal's reason. */
   wait(
     index: number,
     applied: number,
@@ -52,17 +52,17 @@ export class IndexWaiters {
     });
   }
 
-  /** The entry at this index, the next one, was applied. */
+  /** Resolves the waiters for the entry that was just applied. */
   applied(index: number): void {
     this.#resolve(index, index);
   }
 
-  /** The state was replaced by one at this index. */
+  /** Resolves all waiters up to this index after a snapshot has replaced the state. */
   jumped(index: number): void {
     for (const wanted of this.#byIndex.keys()) if (wanted <= index) this.#resolve(wanted, index);
   }
 
-  /** The earliest deadline; Infinity when nobody waits. Monotonic. */
+  /** Earliest monotonic deadline, or Infinity if there are no waiters. */
   get nextDeadlineMs(): number {
     let next = Infinity;
     for (const waiters of this.#byIndex.values()) {

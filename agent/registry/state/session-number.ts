@@ -1,10 +1,10 @@
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** Room for the numbers that are drawn between two starts. */
+/** Range of random session numbers reserved per agent start. */
 const PER_START = 2 ** 20;
 
-/** The number under which an agent's own commands count in the registry: one for its whole life, and above those of its lives before. */
+/** Session number that deduplicates this agent's commands: one per process run, higher than in all earlier runs. */
 export class SessionNumber {
   readonly #counted: number;
   readonly #drawn: number;
@@ -16,14 +16,15 @@ export class SessionNumber {
     this.#drawn = Math.floor((starts + random) * PER_START);
   }
 
-  /** Null before the first command. */
+  /** The session number in use, or null before the first command. */
   get chosen(): number | null {
     return this.#chosen;
   }
 
   /**
-   * The number for a command. A disk that was set back counts the same start again; chance tells the two apart, and what the registry
-   * knows does. At level 1 the number is the count of starts: an older program that comes after this one goes on from there.
+   * Returns the session number for a command. A rolled-back disk repeats a start count, so the number is randomized and
+   * exceeds the registry's last one. At rules level 1 it is the plain start count, so that a downgraded agent can
+   * continue from it.
    */
   next({ level, sessions }: Pick<RegistryState, "level" | "sessions">, self: MemberId): number {
     const known = sessions.get(self)?.session ?? 0;

@@ -7,12 +7,12 @@ import type { Via } from "#shared/registry/records/audit.ts";
 import type { Login } from "#shared/registry/records/user.ts";
 import type { GivenResult } from "#shared/registry/state.ts";
 
-/** A command on its way into the log and back. */
+/** A submitted command awaiting its result. */
 export interface Submission {
-  /** Counts this agent's commands; together with its session it makes repetition harmless. */
+  /** Sequence number. Together with the session, it makes retries idempotent. */
   readonly seq: number;
   readonly command: Command;
-  /** Length of its JSON text. */
+  /** Length of the command's JSON text. */
   readonly chars: number;
   readonly by: string;
   readonly login: Login | undefined;
@@ -24,9 +24,9 @@ export interface Submission {
   readonly reject: (error: unknown) => void;
   /** Fires when the caller gives up. */
   readonly signal: AbortSignal | undefined;
-  /** It may be in some leader's log. */
+  /** Whether the command may have reached a leader's log. */
   exposed: boolean;
-  /** `accepted`: it is in the log of the leader of `term`; that leader will not lose it while it leads. */
+  /** `accepted` means that the command is in the log of the leader of `term`, which retains it while it leads. */
   phase: "waiting" | "sending" | "accepted" | "done";
   term: number;
 }
@@ -41,17 +41,17 @@ interface Slot {
   readonly release: () => void;
 }
 
-/** Commands of this agent that nobody has answered yet, oldest first. */
+/** This agent's commands that have no result yet, oldest first. */
 export class PendingCommands {
   readonly #bySeq = new Map<number, Slot>();
-  /** Each user has a share, and so has the agent itself. */
+  /** Divides the pending command limit among users and the agent itself. */
   readonly #places = new Shares(PENDING_COMMANDS_MAX);
 
   get size(): number {
     return this.#bySeq.size;
   }
 
-  /** False when this user has too many under way already. */
+  /** Adds a command. Returns false if its user already has too many pending. */
   add(submission: Submission): boolean {
     const release = this.#places.take(submission.by);
     if (release === null) return false;
@@ -63,7 +63,7 @@ export class PendingCommands {
     for (const { submission } of this.#bySeq.values()) if (submission !== null) yield submission;
   }
 
-  /** Every command below this number has been answered or given up. */
+  /** Returns the sequence number below which all commands have completed or been abandoned. */
   ack(next: number): number {
     const oldest = this.#bySeq.keys().next();
     return oldest.done === true ? next : oldest.value;

@@ -38,15 +38,15 @@ interface Deps {
   readonly leadership: () => Leadership;
   readonly missing: () => readonly MemberId[];
   readonly nextSeq: () => number;
-  /** The time that an entry gets from this agent, leading. */
+  /** Returns the timestamp for an entry that this agent appends as leader. */
   readonly stamp: () => number;
-  /** Why this agent, leading, takes no new commands; null when it does. */
+  /** Returns why this agent, as leader, refuses new commands, or null if it accepts them. */
   readonly refusal: () => AppError | null;
 }
 
 /**
- * Commands of this agent's callers on their way to the leader. A command is repeated under its number until it is applied
- * here or its time is up; the registry's sessions make it take effect once (dissertation §6.3).
+ * Sends local commands to the leader. Each is retried with the same sequence number until it is applied locally or
+ * times out; sessions ensure that it takes effect only once (Raft dissertation §6.3).
  */
 export class Submitter {
   readonly #deps: Deps;
@@ -96,7 +96,7 @@ export class Submitter {
     });
   }
 
-  /** The entry of one of this session's commands was applied here. */
+  /** Settles a command of this session after its entry has been applied locally. */
   answered(seq: number, index: number, result: CommandResult): void {
     if (!result.ok && result.refusal.kind === "idempotency_key_reused") {
       this.#pending.fail(seq, AppError.of(result.refusal));
@@ -105,12 +105,11 @@ export class Submitter {
     }
   }
 
-  /** Whether no command is under way. */
   get idle(): boolean {
     return this.#pending.size === 0;
   }
 
-  /** After each turn: gives up what is late or not waited for any more, sends again what a change of leader may have lost. */
+  /** Fails expired or aborted commands, and resends those that a leader change may have lost. */
   onTurn(): void {
     if (this.#pending.size === 0) return;
     const now = this.#deps.clock.monotonicMs();
@@ -126,12 +125,12 @@ export class Submitter {
     if (this.#waiting.length > 0 && leader !== null && (changed || now >= this.#retryAtMs)) this.#schedule();
   }
 
-  /** The agent stops, or leaves the cluster. */
+  /** Fails all pending commands when the agent stops or leaves the cluster. */
   failAll(certain: AppError): void {
     for (const submission of this.#pending.values()) this.#giveUp(submission, () => certain);
   }
 
-  /** Commands of another agent, proposed here because this one leads. */
+  /** Proposes commands that another agent forwarded to this leader. */
   propose(from: MemberId, body: Wire): Promise<Wire> {
     const { items } = admit(check.proposeRequest, body, METHOD.propose);
     for (const item of items) {
@@ -222,7 +221,7 @@ export class Submitter {
     }
   }
 
-  /** None of the batch is in the log by this attempt. */
+  /** Handles a rejected proposal, which appended none of the batch. */
   #refused(batch: readonly Submission[], reason: string): void {
     for (const submission of batch) {
       if (reason === "overloaded" && !submission.exposed) {
@@ -233,7 +232,10 @@ export class Submitter {
     }
   }
 
-  /** The leader takes no commands. What an earlier attempt may have brought into the log waits for its answer. */
+  /**
+   * Fails a batch that the leader declined, except commands that an earlier attempt may have appended; those are
+   * retried.
+   */
   #declined(batch: readonly Submission[], reason: AppError): void {
     for (const submission of batch) {
       if (submission.exposed) this.#again(submission);
@@ -263,7 +265,7 @@ export class Submitter {
     };
   }
 
-  /** `certain`: what its caller is told when it cannot be in the log. */
+  /** Fails a command with `outcome_unknown` if it may be in the log, otherwise with the error from `certain`. */
   #giveUp(submission: Submission, certain: () => Error): void {
     const { seq, key = null } = submission;
     this.#pending.fail(seq, exposed(submission) ? new AppError("outcome_unknown", { key }) : certain());
@@ -277,7 +279,6 @@ export class Submitter {
   }
 }
 
-/** The text that goes into the log. */
 function stamped(envelope: Forwarded, at: number): string {
   return JSON.stringify({ ...envelope, at } satisfies Envelope);
 }
@@ -290,7 +291,7 @@ function streamFor(batch: readonly Submission[]): StreamClass {
   return batch.reduce((sum, { chars }) => sum + chars, 0) > CONTROL_CHARS_MAX ? "bulk" : "control";
 }
 
-/** Pieces small enough for one proposal, in order. */
+/** Splits commands, in order, into batches small enough for one proposal. */
 function batches(submissions: readonly Submission[]): Submission[][] {
   const out: Submission[][] = [];
   let current: Submission[] = [];

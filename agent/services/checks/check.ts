@@ -1,7 +1,7 @@
 import type { Turn } from "#agent/services/commands/commands.ts";
 import type { Verdict } from "#shared/services/health.ts";
 
-/** Looks at a service once. What it rejects with is why the service has failed. Ends soon after the signal. */
+/** Runs one health check. A rejection becomes the failure reason. Must finish promptly on abort. */
 export type Check = (turn: Turn) => Promise<Verdict>;
 
 export function pass(output: string): Verdict {

@@ -15,7 +15,7 @@ export interface CheckDeps {
   readonly processes: ProcessTable;
 }
 
-/** How to look at a service that does not report itself. */
+/** Creates the active health check for a service that sends no heartbeats. */
 export function checkOf(
   { clock, commands, processes }: CheckDeps,
   check: Exclude<CheckSetting, { kind: "heartbeat" }>,

@@ -2,11 +2,11 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Verdict } from "#shared/services/health.ts";
 import { fail } from "./check.ts";
 
-/** What a service says of itself, for as long as that counts. */
+/** Holds a service's self-reported status until it expires. */
 export class Heartbeat {
   readonly #clock: Clock;
   readonly #silentMs: number;
-  /** A new life of the agent counts as a sign of life, so that its restart lets no service fail. */
+  /** Time of the last heartbeat. Agent startup counts as one, so that a restart fails no service. */
   #heardMs: number;
   #said: Verdict;
 

@@ -7,7 +7,7 @@ import { fail, pass, type Check } from "./check.ts";
 
 const TOO_MANY_REQUESTS = 429;
 
-/** Wants an answer with one of the expected statuses; else one below 400. A service that is overloaded and says so still works. */
+/** Passes on an expected status, by default any 2xx or 3xx. By default, 429 is only a warning. */
 export function httpCheck({ url, insecure, method, headers: own, body, expected }: HttpCheckSetting): Check {
   return async ({ signal, begin }) => {
     begin();
@@ -19,7 +19,7 @@ export function httpCheck({ url, insecure, method, headers: own, body, expected 
         .on("error", reject)
         .end(body ?? undefined);
     });
-    // What it says beyond that is of no interest.
+    // Discard the response body.
     response.on("error", () => undefined).destroy();
     const { statusCode = 0, statusMessage = "" } = response;
     const said = `HTTP ${statusCode} ${statusMessage}`;

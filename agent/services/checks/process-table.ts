@@ -4,16 +4,15 @@ import type { Clock } from "#agent/ports/clock.ts";
 
 export interface ProcessState {
   readonly pid: number;
-  /** The name of its main thread, which is that of its program unless it has chosen another one. The system keeps 15 bytes of it. */
+  /** Main thread name, which defaults to the program name. The kernel truncates it to 15 bytes. */
   readonly name: string;
-  /** `R`, `S`, `T`, `Z`, …: proc(5). */
+  /** Process state code from proc(5), such as `R`, `S`, `T` or `Z`. */
   readonly state: string;
 }
 
-/** Checks of the same moment share one look at all processes. Milliseconds. */
+/** Checks within this window share one scan of the process table. */
 const SHARED_MS = 500;
 
-/** The processes of this host. */
 export class ProcessTable {
   readonly #clock: Clock;
   #last: { readonly atMs: number; readonly processes: Promise<readonly ProcessState[]> } | null = null;
@@ -38,7 +37,7 @@ export class ProcessTable {
   }
 }
 
-/** The arguments that a process was started with, its program first; none where it has ended, or is the kernel's. */
+/** Returns a process's argv. Empty for an exited process or a kernel thread. */
 export async function argumentsOf(pid: number): Promise<readonly string[]> {
   const text = await readFile(`/proc/${pid}/cmdline`, "utf8").catch(() => "");
   return text === "" ? [] : text.split("\0");
@@ -53,11 +52,11 @@ async function readAll(): Promise<readonly ProcessState[]> {
   return found;
 }
 
-/** Null when there is none, or none that this agent may see. */
+/** Returns null if the process does not exist or is hidden from this agent. */
 export async function readProcess(pid: number): Promise<ProcessState | null> {
   try {
     const stat = await readFile(`/proc/${pid}/stat`, "utf8");
-    // The name, in brackets, may contain anything.
+    // The process name, in parentheses, may contain any character.
     const end = stat.lastIndexOf(")");
     return { pid, name: stat.slice(stat.indexOf("(") + 1, end), state: stat.charAt(end + 2) };
   } catch {

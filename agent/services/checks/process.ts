@@ -4,12 +4,12 @@ import { basename } from "node:path";
 import { fail, pass, type Check } from "./check.ts";
 import { argumentsOf, readProcess, type ProcessState, type ProcessTable } from "./process-table.ts";
 
-/** What the system keeps of a program's name. Bytes. */
+/** The kernel truncates process names to this length. */
 const NAME_BYTES_MAX = 15;
-/** Stopped by a signal or a debugger, ended, ending: proc(5). */
+/** Process states from proc(5): stopped, traced, zombie and dead. */
 const IDLE = new Set(["T", "t", "Z", "X"]);
 
-/** Wants a process that runs: of a program with this name, or the one whose id is in this file. */
+/** Passes if a matching process is running. `name` is a program name or the absolute path of a pid file. */
 export function processCheck(table: ProcessTable, name: string): Check {
   return async ({ begin }) => {
     begin();
@@ -33,7 +33,7 @@ async function named(processes: readonly ProcessState[], name: string): Promise<
   return processes.filter((_process, i) => started[i]);
 }
 
-/** Some runtimes call their main thread otherwise, as Node does from version 24 on: then it counts what was started, a program or its script. */
+/** Matches the program or script in argv, since some runtimes (Node 24 and later) rename their main thread. */
 async function startedAs({ pid, name: thread }: ProcessState, name: string): Promise<boolean> {
   const [program = "", script = ""] = (await argumentsOf(pid)).map((argument) => basename(argument));
   const isRenamed = !program.startsWith(thread);

@@ -8,7 +8,7 @@ interface Script {
   readonly user: string | null;
 }
 
-/** The exit code says it, as with plugins of Nagios: 0 well, 1 warning, else failure. */
+/** Runs a script with Nagios exit codes: 0 passes, 1 warns, anything else fails. */
 export function scriptCheck(commands: Pick<Commands, "run">, { command, ...limits }: Script): Check {
   return async (turn) => {
     const { code, signal: killedBy, output } = await commands.run(command, turn, limits);

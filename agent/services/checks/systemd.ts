@@ -10,7 +10,7 @@ const STATES: Readonly<Record<string, ServiceState>> = {
   refreshing: "pass",
   activating: "warning",
 };
-/** A unit that systemd had to start again so often within that time does not work, though it runs for moments. */
+/** A unit that restarts this often within the window is crash-looping, even if it is briefly active. */
 const RESTARTS = 2;
 const RESTARTS_MS = 60_000;
 
@@ -19,9 +19,9 @@ interface Deps {
   readonly commands: Pick<Commands, "run">;
 }
 
-/** Wants a unit to be active, and to stay so. */
+/** Passes if a systemd unit is active and not crash-looping. */
 export function systemdCheck({ clock, commands }: Deps, unit: string): Check {
-  /** How often it had been started again, at each look of the last minute. */
+  /** The unit's restart count at each check in the last minute. */
   let looks: readonly { readonly atMs: number; readonly restarts: number }[] = [];
   return async (turn) => {
     const asked = "--property=LoadState,ActiveState,SubState,NRestarts";
@@ -32,8 +32,8 @@ export function systemdCheck({ clock, commands }: Deps, unit: string): Check {
     if (told.get("LoadState") === "not-found") return fail(`there is no unit ${unit}`);
 
     const atMs = clock.monotonicMs();
-    const restarts = Number(told.get("NRestarts") ?? 0); // Sockets and targets have none.
-    // An operator who starts it makes the count begin anew.
+    const restarts = Number(told.get("NRestarts") ?? 0); // Sockets and targets have no restart count.
+    // A manual start resets systemd's restart counter.
     looks = looks.filter((look) => look.restarts <= restarts && atMs - look.atMs <= RESTARTS_MS);
     looks = [...looks, { atMs, restarts }];
     const recent = restarts - (looks[0]?.restarts ?? restarts);

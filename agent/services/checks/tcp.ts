@@ -3,7 +3,7 @@ import { connect } from "node:net";
 
 import { pass, type Check } from "./check.ts";
 
-/** Wants somebody to take the connection. */
+/** Passes if the address accepts a TCP connection. */
 export function tcpCheck({ host, port }: { readonly host: string; readonly port: number }): Check {
   return async ({ signal, begin }) => {
     begin();

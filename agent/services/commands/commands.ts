@@ -5,16 +5,16 @@ import { run, type CommandEnd } from "./run.ts";
 import { Strays } from "./strays.ts";
 import { userOf } from "#agent/supervision/users.ts";
 
-/** Programs that run at once; others wait. A host is there for its services, not for their checks. */
+/** Limit on concurrent commands, so that checks do not starve the host's services. */
 const AT_ONCE_MAX = 8;
-/** For programs of the system. */
+/** Default memory limit, used for system tools. */
 const MEMORY_BYTES = 256 * 1024 * 1024;
 
-/** One turn of somebody who runs a program. */
+/** Cancellation and start notification for one run of a check or hook. */
 export interface Turn {
-  /** Ends the program, by force. */
+  /** Kills the program when aborted. */
   readonly signal: AbortSignal;
-  /** Called when it is the program's turn: its time counts from then on. */
+  /** Called when the run leaves the queue. Its timeout starts then. */
   readonly begin: () => void;
 }
 
@@ -22,11 +22,11 @@ interface Wish {
   readonly user?: string | null;
   readonly memoryBytes?: number;
   readonly env?: Readonly<Record<string, string>>;
-  /** Whatever it starts may go on after it. */
+  /** Whether child processes may outlive the command. */
   readonly leaves?: boolean;
 }
 
-/** Runs the programs of checks and hooks: few at once, within limits, without the agent's secrets. */
+/** Runs check and hook commands with limited concurrency and resources, and without the agent's secrets. */
 export class Commands implements Disposable {
   readonly #strays: Strays;
   readonly #waiting: (() => void)[] = [];
@@ -47,7 +47,7 @@ export class Commands implements Disposable {
     return await run(command, { ...options, user: runsAs, env, mark: leaves ? null : mark.text });
   }
 
-  /** One that is told to end and cannot, as on a disk that hangs, takes no place from others. */
+  /** Waits for a slot. Abort frees it at once, so an unkillable process (on a hung disk) blocks no others. */
   async #place(signal: AbortSignal): Promise<Disposable> {
     if (this.#running < AT_ONCE_MAX) this.#running += 1;
     else await new Promise<void>((resolve) => this.#waiting.push(resolve));

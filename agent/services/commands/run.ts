@@ -8,34 +8,34 @@ import { asUser, type SystemUser } from "#agent/supervision/users.ts";
 const { check: BYTES_MAX } = OUTPUT_BYTES_MAX;
 
 export interface CommandEnd {
-  /** Null: a signal ended it. */
+  /** Null if the process was killed by a signal. */
   readonly code: number | null;
   readonly signal: NodeJS.Signals | null;
-  /** The beginning of what it printed. */
+  /** The start of the command's combined stdout and stderr. */
   readonly output: string;
 }
 
 export interface RunOptions {
-  /** Ends it, by force. */
+  /** Kills the command when aborted. */
   readonly signal: AbortSignal;
-  /** Null: the agent's own. */
+  /** User to run as. Null means the agent's user. */
   readonly user: SystemUser | null;
-  /** What each of its processes may take. */
+  /** Memory limit per process. */
   readonly memoryBytes: number;
-  /** By which its processes are found when they outlive it: see Strays. Null: it may leave processes behind. */
+  /** Marker by which `Strays` finds leftover processes. If null, child processes may outlive the command. */
   readonly mark: string | null;
-  /** What else it is told. */
+  /** Additional environment variables. */
   readonly env?: Readonly<Record<string, string>>;
 }
 
 /**
- * Runs a program to its end, and ends what it leaves behind. Rejects when it cannot be started; and with the signal's reason when that is given, once the
- * program has ended.
+ * Runs a program to completion and kills its leftover processes. Rejects if it cannot start or, once it has exited,
+ * with the abort reason.
  */
 export async function run([program, ...args]: CommandLine, options: RunOptions): Promise<CommandEnd> {
   const { signal, user, memoryBytes, mark, env = {} } = options;
   signal.throwIfAborted();
-  // The shell sets the limit and gives way to the program; it reads none of its words.
+  // The shell sets the memory limit and execs the program without interpreting its arguments.
   const limited = ['ulimit -d "$1" && shift && exec "$@"', "sh", String(Math.ceil(memoryBytes / 1024))];
   const before = user === null ? [] : asUser(user);
   const child = spawn("/bin/sh", ["-c", ...limited, ...before, program, ...args], {
@@ -54,7 +54,7 @@ export async function run([program, ...args]: CommandLine, options: RunOptions):
     return { code, signal: killedBy, output: read() };
   } finally {
     signal.removeEventListener("abort", stop);
-    // Whoever holds the other ends still is not listened to.
+    // Stop reading, even if a surviving child process still holds the pipes.
     child.stdout?.destroy();
     child.stderr?.destroy();
   }
@@ -62,7 +62,7 @@ export async function run([program, ...args]: CommandLine, options: RunOptions):
 
 type End = readonly [code: number | null, signal: NodeJS.Signals | null];
 
-/** Resolves when the program has ended and what it printed has been read: that takes one more round of the event loop. */
+/** Resolves after the process exits and its output is read, which takes one more event loop iteration. */
 function ended(child: ChildProcess): Promise<End> {
   return new Promise((resolve, reject) => {
     child.once("error", reject);
@@ -88,6 +88,6 @@ function killGroup({ pid }: ChildProcess): void {
   try {
     if (pid !== undefined) process.kill(-pid, "SIGKILL");
   } catch {
-    // Nobody is left in it.
+    // The process group is already gone.
   }
 }

@@ -3,13 +3,13 @@ import { readdir, readFile } from "node:fs/promises";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 
-/** The variable that marks all processes of a check. */
+/** Environment variable that marks all processes of a check. */
 export const STRAY_MARK = "MUSTER_CHECK";
 const SWEEP_EVERY_MS = 10_000;
 
 /**
- * Ends processes that have outlived their check though its group was ended: they made a group of their own, or the agent was killed meanwhile. They
- * are known by a variable that they have inherited.
+ * Kills processes that outlive their check because they left its process group or the agent was killed. An inherited
+ * environment variable identifies them.
  */
 export class Strays implements Disposable {
   readonly #deps: { readonly clock: Clock; readonly log: Log };
@@ -17,18 +17,18 @@ export class Strays implements Disposable {
   readonly #running = new Set<string>();
   readonly #beat: Disposable;
   #count = 0;
-  /** Whether there may be any. At first there may be those of a former life. */
+  /** Whether orphans may exist. Initially true, since the agent's previous run may have left some. */
   #isDue = true;
   #sweeping = false;
 
-  /** `owner`: tells this agent's checks from those of others on the machine. */
+  /** @param owner Distinguishes this agent's checks from those of other agents on the host. */
   constructor(deps: { readonly clock: Clock; readonly log: Log }, owner: string) {
     this.#deps = deps;
     this.#owner = owner;
     this.#beat = deps.clock.every(SWEEP_EVERY_MS, () => void this.#sweep());
   }
 
-  /** A mark for one run, which lasts until it is disposed of. */
+  /** Returns a marker for one run. Processes that carry it count as orphans once it is disposed. */
   mark(): Disposable & { readonly text: string } {
     this.#count += 1;
     const text = `${this.#owner}/${process.pid}/${this.#count}`;
@@ -49,7 +49,7 @@ export class Strays implements Disposable {
     try {
       for (const entry of await readdir("/proc")) if (/^\d+$/.test(entry)) await this.#look(Number(entry));
     } catch (error) {
-      this.#deps.log.warn({ err: error }, "processes that checks left behind could not be looked for");
+      this.#deps.log.warn({ err: error }, "failed to scan for orphaned check processes");
     } finally {
       this.#sweeping = false;
     }
@@ -60,9 +60,9 @@ export class Strays implements Disposable {
     if (mark === null || !mark.startsWith(`${this.#owner}/`) || this.#running.has(mark)) return;
     try {
       process.kill(pid, "SIGKILL");
-      this.#deps.log.warn({ pid }, "ended a process that a check had left behind");
+      this.#deps.log.warn({ pid }, "killed an orphaned check process");
     } catch {
-      // It has ended by itself.
+      // The process has already exited.
     }
   }
 
@@ -77,6 +77,6 @@ async function markOf(pid: number): Promise<string | null> {
     const own = variables.find((variable) => variable.startsWith(`${STRAY_MARK}=`));
     return own?.slice(STRAY_MARK.length + 1) ?? null;
   } catch {
-    return null; // It has ended, or is somebody else's.
+    return null; // The process has exited or belongs to another user.
   }
 }

@@ -6,21 +6,21 @@ import { placeOf } from "#shared/registry/queries/instances.ts";
 import type { ElasticCluster, ElasticClusterStatus } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 
-// The steps of each action. What it changes in the registry is one log entry; then it waits until the leader has seen that the instances are as they
-// should be.
+// Builds the steps of elastic actions. An action makes its registry changes in one log entry, then waits until the
+// leader sees the instances in their desired state.
 
-/** What an action is planned with. */
+/** The inputs for planning an action. */
 export interface Ask {
   readonly scene: Scene;
-  /** Its own id. */
+  /** The action's ID. */
   readonly action: string;
   readonly random: Prng;
 }
 
-/** Longest that an action of a node by itself may take. Seconds. */
+/** Time limit for an action on a single node. */
 export const NODE_TIMEOUT_S = 3600;
 
-/** What cannot be done, as an action that has failed. */
+/** Returns steps that fail the action with this reason. */
 export function failing(reason: string): readonly StepWish[] {
   return [{ do: "fail", error: { kind: "elastic_refused", facts: { reason } } }];
 }
@@ -29,7 +29,7 @@ export function commands(...all: readonly Command[]): StepWish {
   return { do: "commands", commands: all };
 }
 
-/** Deletes nodes. With `isForced` those are gone at once whose hosts do not answer. */
+/** Deletes nodes. With `isForced`, nodes on unresponsive hosts are removed immediately. */
 export function dropCommands(
   { scene, action }: Ask,
   nodes: readonly ElasticNode[],
@@ -48,7 +48,7 @@ export function dropCommands(
   }));
 }
 
-/** How a cluster is called while an action is at work on it. */
+/** The action name and status that a cluster shows while an action runs. */
 export interface Begin {
   readonly name: string;
   readonly status: ElasticClusterStatus;
@@ -61,8 +61,8 @@ export function pauseOf(seconds: number): readonly StepWish[] {
 }
 
 /**
- * The cluster belongs to the action while these batches of commands, one after the other, have their effect on its nodes. `before`: what comes before
- * each of them but the first, by its place.
+ * Returns steps that lock the cluster for the action and apply each batch in turn, waiting for its nodes. `before`
+ * supplies the steps preceding each batch after the first.
  */
 export function clusterSteps(
   { action }: Ask,
@@ -85,7 +85,7 @@ export function clusterSteps(
   ];
 }
 
-/** The same for a node that is on its own. */
+/** Returns steps that apply commands to a single node and wait for them to take effect. */
 export function nodeSteps(id: string, timeoutS: number, ...all: readonly Command[]): readonly StepWish[] {
   return [
     commands(...all),

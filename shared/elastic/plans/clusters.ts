@@ -14,10 +14,10 @@ import { drainedFirst } from "./draining.ts";
 import { ALONE, growCommand, growthOf, placesOf, regrowthOf } from "./growth.ts";
 import { policyFailure, removal } from "./sizing.ts";
 
-/** Longest that updated nodes may take to run again before the next ones are updated. Milliseconds. */
+/** Time limit for updated nodes to be active again before the next batch is updated. */
 const STILL_ACTIVE_MS_MAX = 60_000;
 
-/** `CLUSTER_CREATE`: the first nodes of one that was just made. It stays when they cannot be made. */
+/** Plans `CLUSTER_CREATE`: creates a new cluster's initial nodes. The cluster remains if that fails. */
 export function fillPlan(ask: Ask, cluster: ElasticCluster): readonly StepWish[] {
   const begin: Begin = { name: "CLUSTER_CREATE", status: "creating", reason: "Creation in progress" };
   const profile = ask.scene.registry.profiles.get(cluster.profile);
@@ -27,7 +27,7 @@ export function fillPlan(ask: Ask, cluster: ElasticCluster): readonly StepWish[]
   return clusterSteps(ask, cluster, begin, [growCommand(cluster, growth)]);
 }
 
-/** `CLUSTER_DELETE`: whatever else is at work on it. */
+/** Plans `CLUSTER_DELETE`, which preempts any action in progress. */
 export function deletePlan(ask: Ask, cluster: ElasticCluster, isForced = false): readonly StepWish[] {
   const name = "CLUSTER_DELETE";
   const nodes = nodesOfCluster(ask.scene.registry, cluster.id);
@@ -42,7 +42,7 @@ type Changes = Omit<
   "type" | "id" | "min_size" | "max_size" | "desired_capacity"
 >;
 
-/** `CLUSTER_UPDATE`: with another profile the nodes get new instances, in the batches that a policy wants. */
+/** Plans `CLUSTER_UPDATE`. A new profile recreates the nodes' instances, in batches if a policy requires. */
 export function updatePlan(
   ask: Ask,
   cluster: ElasticCluster,
@@ -63,18 +63,21 @@ export function updatePlan(
   const groups = batches === null ? [nodes] : batchesOf(nodes, batches);
   const [first = [], ...later] = groups.map((group) => recreation(ask, group, { profile, work: "update" }));
   const all = [[{ type: "elasticcluster.set", id, ...others } as const, ...first], ...later];
-  // Where nodes did not come through, or run no more after the pause, those that are left stay as they are.
+  // If updated nodes fail, or are no longer running after the pause, the remaining nodes are not updated.
   const steps = clusterSteps(ask, cluster, begin, all, (place) => [
     commands({ type: "elasticcluster.conclude", id }),
     ...pauseOf(batches?.pauseS ?? 0),
     stillActive(groups.slice(0, place).flat()),
   ]);
-  // Only a profile that has proved good is the one of nodes to come.
+  // Switch the cluster's profile last, so that future nodes only use one that has proven to work.
   const kept = commands({ type: "elasticcluster.set", id, profile: profile.id });
   return [...drainedFirst(ask, cluster, steps), kept];
 }
 
-/** A program that ends again and again is noticed after some seconds: so all nodes so far count, the latest of them where there are many. */
+/**
+ * Waits for the nodes updated so far (the latest, if there are many) to be active. Earlier batches are included because
+ * a crash loop takes seconds to detect.
+ */
 function stillActive(nodes: readonly ElasticNode[]): StepWish {
   const conditions = nodes.slice(-JOBS_RUNNING_MAX).map(({ id }) => {
     const is = { field: "status", in: ["active"], never: ["error"], or_gone: true as const };
@@ -83,7 +86,7 @@ function stillActive(nodes: readonly ElasticNode[]): StepWish {
   return { do: "until", conditions, timeout_ms: STILL_ACTIVE_MS_MAX };
 }
 
-/** New instances for these nodes, by a profile; where policies have put them, as long as there is room. */
+/** Recreates these nodes' instances from a profile, in their current region and zone if there is capacity. */
 export function recreation(
   { scene, action }: Ask,
   nodes: readonly ElasticNode[],
@@ -103,7 +106,7 @@ export function recreation(
   return [{ type: "elasticnode.recreate", nodes: places, action, work, template, profile: profile.id }];
 }
 
-/** `CLUSTER_ADD_NODES`: nodes that belong to nobody yet. */
+/** Plans `CLUSTER_ADD_NODES`: adds nodes that belong to no cluster. */
 export function addNodesPlan(
   ask: Ask,
   cluster: ElasticCluster,
@@ -118,7 +121,7 @@ export function addNodesPlan(
   return clusterSteps(ask, cluster, begin, [[set, join]]);
 }
 
-/** `CLUSTER_DEL_NODES`: an attached deletion policy says whether they are deleted, rather than the request. */
+/** Plans `CLUSTER_DEL_NODES`. A deletion policy overrides the request on whether the nodes are destroyed. */
 export function delNodesPlan(
   ask: Ask,
   cluster: ElasticCluster,
@@ -143,7 +146,7 @@ export function delNodesPlan(
   );
 }
 
-/** `CLUSTER_REPLACE_NODES`: each new one comes before its old one goes on by itself. */
+/** Plans `CLUSTER_REPLACE_NODES`. The new nodes join first; the old ones then become standalone. */
 export function replaceNodesPlan(
   ask: Ask,
   cluster: ElasticCluster,
@@ -157,7 +160,7 @@ export function replaceNodesPlan(
   return clusterSteps(ask, cluster, begin, [[join, leave]]);
 }
 
-/** `CLUSTER_CHECK`: what the hosts say of the nodes now. */
+/** Plans `CLUSTER_CHECK`: refreshes the nodes' statuses from their hosts' reports. */
 export function checkPlan(ask: Ask, cluster: ElasticCluster): readonly StepWish[] {
   const name = "CLUSTER_CHECK";
   const begin: Begin = { name, status: "checking", reason: "Check in progress" };
@@ -165,7 +168,7 @@ export function checkPlan(ask: Ask, cluster: ElasticCluster): readonly StepWish[
   return clusterSteps(ask, cluster, begin, [[foundCommand(ask.scene, nodes)]]);
 }
 
-/** How nodes are by what their hosts say now. */
+/** Returns a command that records each node's status as currently reported by its host. */
 export function foundCommand(scene: Scene, nodes: readonly ElasticNode[]): CommandOf<"elasticnode.found"> {
   const running = runningInstances(scene);
   const found = nodes.map(({ id, instance }) => (running.has(instance) ? foundWell(id) : foundBad(id)));
@@ -187,7 +190,7 @@ function runningInstances(scene: Scene): ReadonlySet<string> {
   return new Set(running.map(({ instance }) => instance.uuid));
 }
 
-/** `CLUSTER_RECOVER`: nodes that are not active; with `capacity` also as many as are missing. */
+/** Plans `CLUSTER_RECOVER`: recovers inactive nodes and, with `capacity`, creates missing ones. */
 export function recoverPlan(
   ask: Ask,
   cluster: ElasticCluster,
@@ -216,7 +219,7 @@ export function recoverPlan(
   return clusterSteps(ask, cluster, begin, [batch]);
 }
 
-/** What brings nodes back. One whose instance is gone gets another one, whatever is asked for. */
+/** Returns the commands that recover nodes. A node without an instance is recreated regardless of `operation`. */
 export function recovery(
   ask: Ask,
   nodes: readonly ElasticNode[],
@@ -246,7 +249,7 @@ export function operateCommand(
   return { type: "elasticnode.operate", nodes: [...nodes], action, ...what };
 }
 
-/** `CLUSTER_OPERATION` */
+/** Plans the `CLUSTER_OPERATION` action. */
 export function operatePlan(
   ask: Ask,
   cluster: ElasticCluster,

@@ -5,10 +5,10 @@ import { nodesOfCluster } from "#shared/registry/queries/elastic.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import { commands, type Ask } from "./action.ts";
 
-/** What nodes behind a balancer have for the requests that they were sent before they are stopped. Seconds. */
+/** Time that load-balanced nodes get to finish in-flight requests before they are stopped. */
 export const DRAIN_S = 2;
 
-/** These steps, in which nodes that they stop get no new requests before; unless those are all that a cluster has. */
+/** Inserts a load balancer drain before each step that stops nodes, unless it stops all of the cluster's nodes. */
 export function drainedFirst(
   { scene, action }: Ask,
   cluster: ElasticCluster,
@@ -30,7 +30,7 @@ export function drainedFirst(
   });
 }
 
-/** Ids of the nodes whose instances a command stops, if only for a moment. */
+/** Returns the IDs of the nodes whose instances a command stops, even briefly. */
 function stoppedBy(command: Command): string[] {
   if (command.type === "elasticnode.recreate") return command.nodes.flatMap(({ ids }) => ids);
   return command.type === "elasticnode.operate" && command.operation !== "start" ? command.nodes : [];

@@ -4,18 +4,17 @@ import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts
 import type { Hook } from "#shared/elastic/acting.ts";
 import { commands, type Ask } from "./action.ts";
 
-/** By this name an agent tells a webhook of nodes that are to go. */
+/** Name of the host task that notifies a webhook of nodes about to be removed. */
 export const TELL = "elastic.tell";
-/** How long a webhook is tried. Seconds. */
+/** Bounds on how long webhook delivery is retried. */
 const TELL_S = { min: 10, max: 60 };
 
-/** What a task of that name says. */
 export interface TellParams {
   readonly cluster: string;
   readonly action: string;
 }
 
-/** Nodes that are to go wait until somebody lets them, or until their time is up. */
+/** Returns steps that hold nodes before removal until a client releases them or the hook times out. */
 export function farewell(
   { scene, action, random }: Ask,
   { id }: Pick<ElasticCluster, "id">,

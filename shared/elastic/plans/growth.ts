@@ -10,7 +10,7 @@ import { placed, type PlacedNodes } from "#shared/elastic/places.ts";
 import type { Spot } from "#shared/elastic/regions.ts";
 import { templateOf, zoneOfProfile } from "#shared/elastic/template.ts";
 
-/** Stands for what no host could run; it is never started. */
+/** Template for nodes that no host can run. It is never started. */
 const NOTHING: NodeTemplate = {
   kind: "fake",
   system: "none",
@@ -27,17 +27,17 @@ interface Growth {
 }
 
 interface Among {
-  /** The cluster's nodes that stay. */
+  /** The cluster's remaining nodes. */
   readonly nodes: readonly ElasticNode[];
   readonly policies: Pick<Acting, "regions" | "zones" | "affinity">;
-  /** Where they have been; left out: they are new. */
+  /** The nodes' previous region and zone. Omitted for new nodes. */
   readonly spot?: Spot;
 }
 
-/** For nodes that no cluster has, or none yet. */
+/** Placement context for nodes that are not, or not yet, in a cluster. */
 export const ALONE: Among = { nodes: [], policies: { regions: null, zones: null, affinity: null } };
 
-/** Instances of a profile for so many nodes. A sentence: the policies cannot be followed. */
+/** Plans instances of a profile for `count` nodes. Returns an error message if the policies cannot be satisfied. */
 export function growthOf(
   scene: Scene,
   profile: Profile,
@@ -53,7 +53,7 @@ export function growthOf(
   return typeof found === "string" ? found : { template, nodes: found };
 }
 
-/** The same in the place of these nodes, which are all in one spot: there, or anywhere when there is no room. */
+/** Plans replacement instances for nodes of one region and zone: there if capacity allows, otherwise anywhere. */
 export function regrowthOf(scene: Scene, profile: Profile, nodes: readonly ElasticNode[]): Growth | string {
   const [spot] = nodes;
   const near = growthOf(scene, profile, nodes.length, spot === undefined ? ALONE : { ...ALONE, spot });
@@ -67,8 +67,8 @@ function nowhere(count: number, failure: string): Growth {
 }
 
 /**
- * The command that makes them nodes of the cluster. `own`: for this action, while the cluster is another one's; by another profile than the cluster's; the id of
- * the only one.
+ * Returns the command that adds the planned nodes to the cluster. Options: `action` if another action holds the
+ * cluster, `profile` to override the cluster's, and `id` to set a single node's ID.
  */
 export function growCommand(
   { id, nextIndex }: Pick<ElasticCluster, "id" | "nextIndex">,
@@ -80,7 +80,7 @@ export function growCommand(
   return [{ type: "elasticcluster.grow", id, next_index: nextIndex, template, nodes: [...nodes], ...only }];
 }
 
-/** Who of these nodes comes where, for a new instance of each. */
+/** Assigns these node IDs to the planned placements, in order. */
 export function placesOf({ nodes }: Growth, ids: readonly string[]): { ids: string[]; place: Place }[] {
   let from = 0;
   return nodes.map(({ count, place }) => {

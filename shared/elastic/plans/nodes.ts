@@ -19,14 +19,14 @@ import { foundCommand, operateCommand, recovery, recreation } from "./clusters.t
 import { ALONE, growCommand, growthOf, placesOf } from "./growth.ts";
 import { policyFailure, removal } from "./sizing.ts";
 
-/** The level of the registry's rules by which a cluster's new node may have an id that somebody knows already. */
+/** The rules level from which the caller may choose the ID of a cluster's new node. */
 const NODES_NAMED_SINCE = 3;
-/** The level of the registry's rules by which a node may have another profile than its cluster from the start. */
+/** The rules level from which a new node may have a different profile than its cluster. */
 const OWN_PROFILE_SINCE = 3;
 
 type NewNode = Pick<CommandOf<"elasticnode.create">, "id" | "name" | "role" | "metadata" | "by">;
 
-/** `NODE_CREATE`, by itself. */
+/** Plans `NODE_CREATE` for a standalone node. */
 export function createNodePlan(ask: Ask, node: NewNode, profile: Profile): readonly StepWish[] {
   const growth = growthOf(ask.scene, profile, 1, ALONE);
   const [placed] = typeof growth === "string" ? [] : placesOf(growth, [node.id]);
@@ -45,7 +45,7 @@ export function createNodePlan(ask: Ask, node: NewNode, profile: Profile): reado
   return nodeSteps(node.id, NODE_TIMEOUT_S, create);
 }
 
-/** The id of a node that a cluster is to make: the given one, or before its level that which the reducer draws. */
+/** Returns a new cluster node's ID: the given one if the rules level allows, otherwise the one the reducer derives. */
 export function newNodeOf(
   { level }: Pick<RegistryState, "level">,
   cluster: ElasticCluster,
@@ -58,7 +58,7 @@ function nextNodeOf({ id, nextIndex }: ElasticCluster): string {
   return drawnId("node", id, nextIndex);
 }
 
-/** How many nodes a cluster wants with one more. What an action that is at work on it has yet to do, it wants already. */
+/** Returns a cluster's desired size after adding one node, including changes by an action in progress. */
 export function sizeWithOneMore(
   { registry }: Pick<Ask["scene"], "registry">,
   { id, action, desired }: ElasticCluster,
@@ -66,7 +66,7 @@ export function sizeWithOneMore(
   return (action === null ? nodesOfCluster(registry, id).length : desired) + 1;
 }
 
-/** `NODE_CREATE` in a cluster, which then wants one more. It waits for no other action of the cluster. */
+/** Plans `NODE_CREATE` in a cluster and raises its desired size by one. Does not wait for other actions. */
 export function createMemberPlan(
   ask: Ask,
   cluster: ElasticCluster,
@@ -94,7 +94,7 @@ export function createMemberPlan(
   return clusterSteps(ask, cluster, begin, [batch]);
 }
 
-/** `NODE_DELETE`. A cluster then wants one less, unless its deletion policy says otherwise. */
+/** Plans `NODE_DELETE`. Lowers the cluster's desired size by one, unless its deletion policy disables that. */
 export function deleteNodePlan(ask: Ask, node: ElasticNode, isForced = false): readonly StepWish[] {
   const name = "NODE_DELETE";
   const { registry } = ask.scene;
@@ -115,7 +115,7 @@ export function deleteNodePlan(ask: Ask, node: ElasticNode, isForced = false): r
   });
 }
 
-/** `NODE_UPDATE`: with another profile it gets another instance. */
+/** Plans `NODE_UPDATE`. A new profile recreates the node's instance. */
 export function updateNodePlan(
   ask: Ask,
   node: ElasticNode,
@@ -127,12 +127,12 @@ export function updateNodePlan(
   return anew.length === 0 ? [commands(set)] : nodeSteps(node.id, NODE_TIMEOUT_S, set, ...anew);
 }
 
-/** `NODE_CHECK` */
+/** Plans the `NODE_CHECK` action. */
 export function checkNodePlan(ask: Ask, node: ElasticNode): readonly StepWish[] {
   return [commands(foundCommand(ask.scene, [node]))];
 }
 
-/** `NODE_RECOVER`: with `check` only if its host says that it does not run. */
+/** Plans `NODE_RECOVER`. With `check`, a node that its host reports as running is not recovered. */
 export function recoverNodePlan(
   ask: Ask,
   node: ElasticNode,
@@ -144,7 +144,7 @@ export function recoverNodePlan(
   return nodeSteps(node.id, NODE_TIMEOUT_S, ...recovery(ask, [node], operation));
 }
 
-/** `NODE_OPERATION` */
+/** Plans the `NODE_OPERATION` action. */
 export function operateNodePlan(
   ask: Ask,
   node: ElasticNode,

@@ -6,7 +6,7 @@ import { commands, failing, type Ask } from "./action.ts";
 
 type Binding = Pick<CommandOf<"elasticcluster.attach">, "policy" | "binding" | "enabled">;
 
-/** `CLUSTER_ATTACH_POLICY`: of most types a cluster has one policy at most. */
+/** Plans `CLUSTER_ATTACH_POLICY`. A cluster can have only one policy of each type, except scaling. */
 export function attachPlan(
   { scene }: Pick<Ask, "scene">,
   { id, policies: bound }: ElasticCluster,

@@ -13,7 +13,7 @@ import { growCommand, growthOf } from "./growth.ts";
 
 type Sizes = Pick<ElasticCluster, "minSize" | "maxSize" | "desired">;
 
-/** `CLUSTER_RESIZE` */
+/** Plans the `CLUSTER_RESIZE` action. */
 export function resizePlan(ask: Ask, cluster: ElasticCluster, wish: SizeWish): readonly StepWish[] {
   const nodes = nodesOfCluster(ask.scene.registry, cluster.id);
   const sizes = resized(cluster, nodes.length, wish);
@@ -22,7 +22,7 @@ export function resizePlan(ask: Ask, cluster: ElasticCluster, wish: SizeWish): r
   return sizing(ask, cluster, nodes, { sizes, begin, also: [] });
 }
 
-/** `CLUSTER_SCALE_OUT` or `CLUSTER_SCALE_IN`, by so many nodes; null: as many as the scaling policy says, or one. */
+/** Plans `CLUSTER_SCALE_OUT` or `CLUSTER_SCALE_IN`. A null `count` uses the scaling policy's step, or one node. */
 export function scalePlan(
   ask: Ask,
   cluster: ElasticCluster,
@@ -55,7 +55,10 @@ export function scalePlan(
   });
 }
 
-/** Why a policy that does not make do with less will not have so many nodes. Without one, no more go than there are. */
+/**
+ * Returns why a scaling policy without `best_effort` rejects this size, or null. Without a policy, scale-in stops at
+ * zero nodes.
+ */
 function policyFault(
   { scene }: Ask,
   cluster: ElasticCluster,
@@ -68,7 +71,7 @@ function policyFault(
   return fault === null ? null : policyFailure(`Failed policy '${name}': ${fault}`);
 }
 
-/** By how many nodes; what the request says counts more than the policy. */
+/** Returns how many nodes to scale by. The request's count overrides the policy. */
 function stepOf(policy: Scaling | null, current: number, count: number | null): number {
   if (count !== null) return count;
   if (policy === null) return 1;
@@ -78,7 +81,7 @@ function stepOf(policy: Scaling | null, current: number, count: number | null): 
   return Math.max(Math.abs(Math.trunc((current * number) / 100)), minStep);
 }
 
-/** The scaling policy that will not let the cluster scale yet; null when none keeps it. */
+/** Returns the scaling policy whose cooldown blocks this event, or null. */
 export function coolingPolicy(
   { scaling }: Pick<Acting, "scaling">,
   event: string,
@@ -89,7 +92,7 @@ export function coolingPolicy(
   return scaling.find(isCooling) ?? null;
 }
 
-/** What makes a cluster have as many nodes as its new sizes say. */
+/** Returns the steps that bring a cluster to its new desired size. */
 function sizing(
   ask: Ask,
   cluster: ElasticCluster,
@@ -111,7 +114,7 @@ function sizing(
   if (more >= 0) {
     const made = registry.profiles.get(profile);
     if (made === undefined) return failing(`The profile ${profile} could not be found.`);
-    // What the limits refuse needs no hosts.
+    // Skip placement for a size that the cluster's limits will reject.
     const isPossible = maxSize < 0 || desired <= maxSize;
     const growth = growthOf(ask.scene, made, isPossible ? more : 0, { nodes, policies });
     if (typeof growth === "string") return failing(policyFailure(growth));
@@ -131,7 +134,7 @@ function sizing(
   });
 }
 
-/** Takes nodes out of a cluster, after a time of grace, and when somebody has let them go where a policy wants that. */
+/** Returns steps that remove nodes from a cluster, after the grace period and any deletion hook. */
 export function removal(
   ask: Ask,
   cluster: ElasticCluster,
@@ -166,7 +169,7 @@ export function removal(
   const first = [...also, ...drained];
   if (hook !== null && ids.length > 0 && !isForced) {
     const steps = clusterSteps(ask, cluster, begin, [first, []], () => pauseOf(waitS));
-    // In the place of the second batch.
+    // The deletion hook's steps replace the empty second batch.
     const place = steps.findLastIndex((step) => step.do === "commands" && step.commands.length === 0);
     return steps.toSpliced(place, 1, ...farewell(ask, cluster, { nodes: ids, destroys, hook }));
   }

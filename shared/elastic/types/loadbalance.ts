@@ -105,7 +105,7 @@ const ZONED: Fields = {
 
 const FLAVORED: Fields = { ...ZONED, flavor_id: { type: "String", description: "Only shown." } };
 
-/** Its versions, with when each came. */
+/** Versions of the load-balancing policy type, with their release dates. */
 export const LOADBALANCE = [
   { version: "1.0", since: "2016.04", fields: FIELDS },
   { version: "1.1", since: "2018.01", fields: FIELDS },
@@ -113,10 +113,10 @@ export const LOADBALANCE = [
   { version: "1.3", since: "2020.03", fields: FLAVORED },
 ];
 
-/** Agents of an earlier level balance nothing where they find one of these. */
+/** Agents at an older rules level run no balancer for a policy that has one of these properties. */
 const LATER = ["timeout_client_data", "timeout_member_data"];
 
-/** A property in a spec that not all agents know before a certain level of the registry's rules; null: there is none. */
+/** Returns a spec property that requires a newer rules level, with that level, or null. */
 export function laterPropertyIn(spec: Readonly<Record<string, unknown>>) {
   const { vip = {} } = (spec["properties"] ?? {}) as { readonly vip?: object | null };
   const name = LATER.find((one) => one in (vip ?? {}));

@@ -2,9 +2,9 @@ import type { Fields } from "#shared/elastic/fields.ts";
 import { ADJUSTMENTS } from "#shared/elastic/sizes.ts";
 import { LOADBALANCE } from "./loadbalance.ts";
 
-/** A kind of policy or profile. */
+/** A policy type or profile type. */
 export interface SpecType {
-  /** Without its version. */
+  /** The type name without its version. */
   readonly name: string;
   readonly version: string;
   readonly support: readonly { readonly since: string; readonly status: string }[];
@@ -274,7 +274,7 @@ const HEALTH: Fields = {
 
 const supported = (since: string): SpecType["support"] => [{ since, status: "SUPPORTED" }];
 
-/** In the order in which they are listed. */
+/** All policy types, in the order in which the API lists them. */
 export const POLICY_TYPES: readonly SpecType[] = [
   { name: "senlin.policy.affinity", version: "1.0", support: supported("2016.10"), fields: AFFINITY },
   { name: "senlin.policy.batch", version: "1.0", support: supported("2017.02"), fields: BATCH },

@@ -2,7 +2,7 @@ import type { Fields } from "#shared/elastic/fields.ts";
 import type { CommandOf } from "#shared/registry/commands.ts";
 import type { SpecType } from "./policy-types.ts";
 
-/** What can be done to a node, with its parameters. */
+/** An operation that can be run on a node, with its parameters. */
 interface NodeOperation {
   readonly does: CommandOf<"elasticnode.operate">["operation"];
   readonly description: string;
@@ -103,7 +103,7 @@ const INSTANCE: Fields = {
   params: { type: "Map", description: "Short texts that the instance is told.", updatable: true },
 };
 
-/** In the order in which they are listed. */
+/** All profile types, in the order in which the API lists them. */
 export const PROFILE_TYPES: readonly ProfileType[] = [
   {
     name: "container.dockerinc.docker",

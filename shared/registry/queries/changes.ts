@@ -2,16 +2,16 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { COLLECTIONS, recordsOf } from "#shared/registry/tables.ts";
 import { versionOf } from "#shared/registry/versions.ts";
 
-/** Records that are named; of the others only the number is told. */
+/** Changed records beyond this many are only counted. */
 const NAMED_MAX = 50;
 
-/** What a registry took in after some index. */
+/** Summary of the registry changes after a given log index. */
 export interface RecentChanges {
-  /** Log entries since then. */
+  /** Number of log entries after the index. */
   readonly entries: number;
-  /** Records that were made or changed, as `zones/hall 3`; `cluster` for the cluster's settings. */
+  /** Created or changed records, such as `zones/hall 3`, or `cluster` for the cluster's settings. */
   readonly records: string[];
-  /** How many records more there are. */
+  /** Number of changed records omitted from `records`. */
   readonly more: number;
 }
 

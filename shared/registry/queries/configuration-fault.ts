@@ -1,29 +1,27 @@
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import type { Configuration } from "#shared/registry/records/config-version.ts";
 
-/** What cannot be applied, and why. */
 interface Fault {
   readonly where: string;
   readonly reason: string;
 }
 
-/** What a configuration is judged by, beside itself. */
 interface Known {
-  /** In how many buckets the data of storages is. */
+  /** The bucket count with which existing data was sharded. */
   readonly buckets: number | undefined;
-  /** Of the declared databases, by uuid. */
+  /** Engine kind of each declared database, by UUID. */
   readonly engines: ReadonlyMap<string, EngineKind>;
 }
 
 /**
- * The first thing in a configuration that no engine could follow; null when there is none. What only an engine can judge, such as its own
- * options, is told for the node that has it.
+ * Returns the first error in a configuration, or null. Errors that only an engine can detect, such as in its own
+ * options, are reported per node instead.
  */
 export function configurationFault(config: Configuration, known: Known): Fault | null {
   return faultOfNodes(config) ?? faultOfSets(config, known) ?? faultOfSharding(config, known);
 }
 
-/** Of nodes that have a role: others do not need an address yet. */
+/** Checks the addresses of set members and routers; other nodes need no address yet. */
 function faultOfNodes({ nodes, replicaSets, routers }: Configuration): Fault | null {
   const byUuid = new Map(nodes.map((node) => [node.uuid, node]));
   const used = [...replicaSets.flatMap((set) => set.nodes), ...routers].map(({ uuid }) => uuid);
@@ -39,7 +37,7 @@ function faultOfNodes({ nodes, replicaSets, routers }: Configuration): Fault | n
   return null;
 }
 
-/** Engines replicate among their own kind only, and Tarantool keeps the uuid of its set with the data. */
+/** A replica set must use a single engine. Tarantool sets need a UUID, which is stored with the data. */
 function faultOfSets({ replicaSets }: Configuration, { engines }: Known): Fault | null {
   for (const { uuid, nodes } of replicaSets) {
     const where = `the replica set ${uuid}`;
@@ -62,7 +60,7 @@ function faultOfSets({ replicaSets }: Configuration, { engines }: Known): Fault 
 
 const UUID = /^[\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12}$/i;
 
-/** Storages that hold data cannot be told another number. */
+/** The bucket count cannot change once storages hold data. */
 function faultOfSharding({ shardings }: Configuration, { buckets }: Known): Fault | null {
   const other = shardings.find(({ bucketCount }) => bucketCount !== buckets);
   if (buckets === undefined || other === undefined || other.replaces === buckets) return null;

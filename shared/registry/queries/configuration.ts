@@ -6,7 +6,7 @@ import type { ConfigVersion, Configuration } from "#shared/registry/records/conf
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** The configuration as it is written now: what the next version would hold. */
+/** Returns the staged configuration, which the next version would contain. */
 export function stagedConfiguration(state: Readonly<RegistryState>): Configuration {
   return {
     zones: zonesById(state),
@@ -18,18 +18,18 @@ export function stagedConfiguration(state: Readonly<RegistryState>): Configurati
   };
 }
 
-/** The newest version, which the engines follow; null before the first. */
+/** Returns the latest configuration version, which databases apply; null before the first. */
 export function appliedConfiguration({
   configVersions,
   nextConfigVersion,
 }: Readonly<RegistryState>): ConfigVersion | null {
   const newest = configVersions.get(nextConfigVersion - 1);
   if (newest !== undefined || configVersions.size === 0) return newest ?? null;
-  // After a recovery the numbers go on higher up.
+  // A recovery leaves a gap in the version numbers.
   return configVersions.get(Math.max(...configVersions.keys())) ?? null;
 }
 
-/** What a cluster without a version has applied. */
+/** The applied configuration before the first version exists. */
 export const EMPTY_CONFIGURATION: Configuration = {
   zones: [],
   weights: {},
@@ -39,7 +39,10 @@ export const EMPTY_CONFIGURATION: Configuration = {
   shardings: [],
 };
 
-/** The applied configuration with the primaries that failovers and switchovers have chosen since. They update only the staged one. */
+/**
+ * Returns the applied configuration with the primaries chosen by later failovers and switchovers, which update only the
+ * staged configuration.
+ */
 export function effectiveConfiguration(state: Readonly<RegistryState>): Configuration {
   const applied = appliedConfiguration(state) ?? EMPTY_CONFIGURATION;
   const replicaSets = applied.replicaSets.map((set) => {
@@ -52,7 +55,7 @@ export function effectiveConfiguration(state: Readonly<RegistryState>): Configur
   return { ...applied, replicaSets };
 }
 
-/** Both lists in the order of their keys, as a configuration has them. For equal keys the record of `others` wins. */
+/** Merges two lists and sorts by key. For equal keys, `others` wins. */
 export function merged<T>(
   known: readonly T[],
   others: readonly T[],
@@ -64,18 +67,18 @@ export function merged<T>(
     .map(([, record]) => record);
 }
 
-/** The applied set in which a node replicates now. */
+/** Returns the applied replica set in which a node is enabled. */
 export function appliedSetOf(state: Readonly<RegistryState>, node: string): ReplicaSet | undefined {
   const sets = appliedConfiguration(state)?.replicaSets ?? [];
   return sets.find(({ nodes }) => nodes.some(({ uuid, off }) => uuid === node && !off));
 }
 
-/** A version's number from a path or a query: plain decimal. Null for anything else. */
+/** Parses a decimal version number from a URL; null if invalid. */
 export function versionNumber(text: string): number | null {
   return /^[1-9]\d{0,14}$/.test(text) ? Number(text) : null;
 }
 
-/** The version with this number. Null when it is not kept, or never was. */
+/** Returns a configuration version by number; null if it was evicted or never existed. */
 export function versionCalled(
   { configVersions }: Pick<RegistryState, "configVersions">,
   text: string,
@@ -83,7 +86,7 @@ export function versionCalled(
   return configVersions.get(versionNumber(text) ?? 0) ?? null;
 }
 
-/** The lists of a configuration, with what tells their records apart. */
+/** The key field of each list in a configuration. */
 export const LISTS = {
   zones: "id",
   nodes: "uuid",
@@ -98,11 +101,11 @@ export interface ConfigChange {
   /** The record's key; empty for the weights. */
   readonly id: string;
   readonly op: "add" | "change" | "remove";
-  /** What differs, for a change: `uri`, `cfg.listen`. Values are left out: some are secret. */
+  /** Names of changed fields, such as `uri` or `cfg.listen`. Values are omitted because some are secret. */
   readonly fields: readonly string[];
 }
 
-/** What leads from one configuration to the other, in the order of lists and keys. */
+/** Returns the diff between two configurations, ordered by list and key. */
 export function changesBetween(from: Configuration, to: Configuration): ConfigChange[] {
   const lists = (Object.keys(LISTS) as ListName[]).flatMap((what) => changesOfList(what, from, to));
   const fields = differingFields(from.weights, to.weights);
@@ -121,7 +124,7 @@ function changesOfList(what: ListName, from: Configuration, to: Configuration): 
     const known = before.get(id);
     if (known === undefined) changes.push({ what, id, op: "add", fields: [] });
     else if (known !== record) {
-      // The uid of a replica set is nobody's choice.
+      // Ignore a replica set's uid, which is assigned automatically.
       const fields = differingFields(known, record).filter((name) => name !== "uid");
       if (fields.length > 0) changes.push({ what, id, op: "change", fields });
     }
@@ -130,7 +133,7 @@ function changesOfList(what: ListName, from: Configuration, to: Configuration): 
   return changes;
 }
 
-/** Names of the fields that differ; those of `cfg` one by one. */
+/** Returns the names of differing fields, listing `cfg` options individually. */
 function differingFields(a: Fields, b: Fields): string[] {
   const names = [...new Set([...Object.keys(a), ...Object.keys(b)])].toSorted(byText);
   return names.flatMap((name) => {

@@ -3,7 +3,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 
 type Disks = Pick<Instance, "diskTemplate" | "disks">;
 
-/** Why an instance of that kind cannot have such disks; null: it can. */
+/** Returns why the disk template or format is invalid for the instance's kind; null if valid. */
 export function diskFault(wish: Pick<Instance, "kind" | "diskTemplate" | "diskFormat">): string | null {
   const { kind, diskTemplate, diskFormat } = wish;
   const { inVolumes, hasFormats } = DISK_TEMPLATES[diskTemplate];
@@ -12,14 +12,14 @@ export function diskFault(wish: Pick<Instance, "kind" | "diskTemplate" | "diskFo
   return `${diskFormat ?? diskTemplate} is for virtual machines`;
 }
 
-/** With the sizes that its disks will have: a guest sees all of a volume. */
+/** Rounds the sizes of LVM disks up to whole extents, because a guest sees the entire volume. */
 export function fitted<T extends Disks>(instance: T): T {
   if (!DISK_TEMPLATES[instance.diskTemplate].inVolumes) return instance;
   const whole = (size: number): number => Math.max(1, Math.ceil(size / EXTENT_MIB)) * EXTENT_MIB;
   return { ...instance, disks: instance.disks.map((disk) => ({ ...disk, size: whole(disk.size) })) };
 }
 
-/** What an instance takes of its host's volume group. MiB. */
+/** Returns the space that an instance uses in its host's volume group, in MiB. */
 export function inVolumesOf(instance: Disks): number {
   if (!DISK_TEMPLATES[instance.diskTemplate].inVolumes) return 0;
   return fitted(instance).disks.reduce((sum, { size }) => sum + size, 0);

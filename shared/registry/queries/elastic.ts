@@ -6,7 +6,7 @@ import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** A cluster's nodes, in the order of their numbers. */
+/** Returns an elastic cluster's nodes, sorted by index. */
 export function nodesOfCluster(
   { elasticNodes }: Pick<RegistryState, "elasticNodes">,
   cluster: string,
@@ -16,7 +16,7 @@ export function nodesOfCluster(
     .sort((a, b) => a.index - b.index);
 }
 
-/** How a cluster is that nothing is at work on, by the number of its active nodes (Senlin clusters API). */
+/** Derives an idle elastic cluster's status from its number of active nodes (Senlin clusters API). */
 export function standingOf(
   { minSize, maxSize, desired, actionName }: ElasticCluster,
   active: number,
@@ -29,9 +29,9 @@ export function standingOf(
   return { status: "warning", reason: said(`above max_size (${maxSize})`) };
 }
 
-/** The id of something that a reducer makes: the same on every agent, and of nothing else. A UUID of version 8 (RFC 9562). */
+/** Returns a unique version 8 UUID (RFC 9562) for a record that a reducer creates; identical on every agent. */
 export function drawnId(kind: string, of: string, index: number): string {
-  // What differs most stands first: so do the beginnings of ids, by which people call things.
+  // Hash the most variable input first so that ID prefixes, which users type as short IDs, differ.
   const hex = fnv1a64(`${index} ${of} ${kind}`) + fnv1a64(`${kind} ${of} ${index}`);
   const variant = "89ab"[Number.parseInt(hex.charAt(16), 16) % 4];
   return [
@@ -45,12 +45,12 @@ export function drawnId(kind: string, of: string, index: number): string {
 
 const NAME_FORMAT = "node-$8R";
 const LETTERS = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-/** Longest of one random part, and of a number's zeros. */
+/** Maximum width of a random or zero-padded part of a node name. */
 const PART_CHARS_MAX = 64;
 
 /**
- * The name of a cluster's new node, by the key `node.name.format` of the cluster's configuration: `$nR` stands for n random characters of
- * which the first is a letter, `$nr` for the same in lower case, `$nI` for the node's number with n digits.
+ * Generates a node name from the cluster's `node.name.format`: `$nR` is n random characters starting with a letter,
+ * `$nr` is the lower-case form, and `$nI` is the node's index padded to n digits.
  */
 export function nodeName({ config }: Pick<ElasticCluster, "config">, index: number, id: string): string {
   const given = config["node.name.format"];

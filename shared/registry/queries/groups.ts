@@ -3,12 +3,12 @@ import type { NodeGroup } from "#shared/registry/records/group.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** What the group of the hosts is called that were put into no other. */
+/** Name of the implicit group of ungrouped hosts. */
 const DEFAULT_NAME = "default";
 
 type State = Pick<RegistryState, "cluster" | "groups">;
 
-/** A group by its uuid, also that of the hosts that were put into none: it has a record once something of it was changed. */
+/** Looks up a group by UUID, including the default group, which has no record until it is modified. */
 export function groupAt(state: State, uuid: string): NodeGroup | undefined {
   const known = state.groups.get(uuid);
   if (known !== undefined) return known;
@@ -16,12 +16,11 @@ export function groupAt(state: State, uuid: string): NodeGroup | undefined {
   return rest?.uuid === uuid ? rest : undefined;
 }
 
-/** The group that holds a member. */
 export function groupOf(state: State, { group }: Pick<Member, "group">): NodeGroup | undefined {
   return (group === undefined ? undefined : state.groups.get(group)) ?? defaultGroup(state);
 }
 
-/** All groups by their names. That of the hosts that were put into none is one while it has a record, or such hosts. */
+/** Returns all groups sorted by name. Includes the default group if it has a record or any hosts. */
 export function allGroups(
   state: Pick<RegistryState, "cluster" | "groups" | "members">,
 ): readonly NodeGroup[] {
@@ -30,7 +29,7 @@ export function allGroups(
   return [...state.groups.values(), ...(isNeeded ? [rest] : [])].toSorted((a, b) => byText(a.name, b.name));
 }
 
-/** Where hosts belong that were put into no group; undefined without a cluster. */
+/** Returns the group of ungrouped hosts; undefined without a cluster. */
 function defaultGroup({ cluster, groups }: State): NodeGroup | undefined {
   if (cluster === null) return undefined;
   const uuid = defaultUuid(cluster.id);
@@ -51,7 +50,7 @@ function hasUngrouped({ members }: Pick<RegistryState, "members">): boolean {
   return members.values().some(({ group }) => group === undefined);
 }
 
-/** Of a uuid's own making (RFC 9562, section 5.8), so that no other record has it. */
+/** Derives a version 8 UUID (RFC 9562, section 5.8) from the cluster ID, so no other record has it. */
 function defaultUuid(clusterId: string): string {
   return `${clusterId.slice(0, 14)}8${clusterId.slice(15)}`;
 }

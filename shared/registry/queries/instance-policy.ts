@@ -13,12 +13,12 @@ import type { RegistryState } from "#shared/registry/state.ts";
 
 type State = Pick<RegistryState, "cluster" | "groups">;
 
-/** What instances in a group may be like; without one, in the cluster as a whole. */
+/** Returns the effective instance policy of a group, or of the cluster if no group is given. */
 export function policyOf({ cluster }: State, group?: NodeGroup): InstancePolicy {
   return { ...INSTANCE_POLICY_DEFAULT, ...cluster?.instancePolicy, ...group?.instancePolicy };
 }
 
-/** What is in force for a host, for a group's hosts, or for the cluster's. */
+/** Returns the effective host parameters of a host, a group or the cluster. */
 export function hostParametersOf(
   state: State,
   of: { group?: NodeGroup; member?: Member } = {},
@@ -33,7 +33,7 @@ export function hostParametersOf(
   };
 }
 
-/** Why no instance could ever fit, in the cluster or in one of its groups, if these policies were theirs; null when some can. */
+/** Returns why no instance could satisfy the given policies in the cluster or some group; null if valid. */
 export function brokenPolicy(
   { groups }: State,
   { cluster, group }: { readonly cluster: OwnInstancePolicy; readonly group?: OwnInstancePolicy },

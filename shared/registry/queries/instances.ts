@@ -11,7 +11,7 @@ export function instancesByName({ instances }: State): Instance[] {
   return [...instances.values()].toSorted((a, b) => byText(a.name, b.name));
 }
 
-/** The instance of that name; letter case makes no difference. */
+/** Finds an instance by name, ignoring case. */
 export function instanceNamed({ instances }: State, name: string): Instance | undefined {
   const wanted = name.toLowerCase();
   for (const one of instances.values())
@@ -19,7 +19,7 @@ export function instanceNamed({ instances }: State, name: string): Instance | un
   return undefined;
 }
 
-/** An instance by its name or uuid, or by the first labels of its name where no other begins like it: `web` is `web.example.com`. */
+/** Finds an instance by name, UUID or unambiguous short name (`web` for `web.example.com`). */
 export function instanceCalled(state: State, text: string): Instance | undefined {
   const exact = instanceNamed(state, text) ?? state.instances.get(text.toLowerCase());
   if (exact !== undefined) return exact;
@@ -30,23 +30,25 @@ export function instanceCalled(state: State, text: string): Instance | undefined
   return others.length === 0 ? first : undefined;
 }
 
-/** The host that it counts for: the one that may run it, or comes next, or was the last one. Null: it has never had one. */
+/** Returns the host that an instance is accounted to: its current, next or last one. Null if never placed. */
 export function placeOf({ host, next, former }: Instance): MemberId | null {
   return host ?? next ?? former;
 }
 
-/** The host that may run it, or has run it last: no other one has written its disks since. */
+/** Returns the instance's current or last host, which is the last to have written its disks. */
 export function holderOf({ host, former }: Instance): MemberId | null {
   return host ?? former;
 }
 
-/** Whether they take room on its host. */
+/** Whether an instance's disks use its host's local storage. */
 export function hasOwnDisks({ diskTemplate }: Pick<Instance, "diskTemplate">): boolean {
   const { hasDisks, isShared } = DISK_TEMPLATES[diskTemplate];
   return hasDisks && !isShared;
 }
 
-/** Why the replica of a mirrored instance does not let a host take it, in words that follow the host's name; null when it does, or nothing would be lost. */
+/**
+ * Returns why moving a mirrored instance to `peer` would lose data, phrased to follow the host's name; null if safe.
+ */
 export function whyWithoutDisks(instance: Instance, peer: MemberId): string | null {
   const { diskTemplate, made, replica } = instance;
   if (!DISK_TEMPLATES[diskTemplate].isMirrored || !made || peer === holderOf(instance)) return null;
@@ -54,23 +56,23 @@ export function whyWithoutDisks(instance: Instance, peer: MemberId): string | nu
   return replica.state === "behind" ? "has a replica that is behind" : null;
 }
 
-/** Whether something of its disks would be lost with its host. */
+/** Whether losing the instance's host would lose disk data. */
 export function isIrreplaceable(instance: Instance): boolean {
   return hasOwnDisks(instance) && (instance.replica?.state ?? "behind") === "behind";
 }
 
-/** Whether its disks are on one host only: no other can start it while that one does not answer, so nothing has to be known of its lease. */
+/** Whether an instance's disks exist on only one host. No other host can take it over, so it needs no lease. */
 export function isPinned(instance: Pick<Instance, "diskTemplate">): boolean {
   return hasOwnDisks(instance) && !DISK_TEMPLATES[instance.diskTemplate].isMirrored;
 }
 
-/** What the instances of one host take together. Sizes in MiB. */
+/** Total resources used by a host's instances. Sizes are in MiB. */
 export interface HostLoad {
   readonly instances: readonly Instance[];
-  /** Those of other hosts of which it has a replica. */
+  /** Instances on other hosts whose disk replica is on this host. */
   readonly replicas: readonly Instance[];
   readonly memory: number;
-  /** Of the host's own disks: in files, and in its volume group. */
+  /** Local storage in use: `disk` in files, `volumes` in the volume group. */
   readonly disk: number;
   readonly volumes: number;
   readonly vcpus: number;
@@ -87,7 +89,7 @@ export const NO_LOAD: HostLoad = {
   spindles: 0,
 };
 
-/** What each host has, by the instances that count for it, or are on their way there. Those that are offline take no more than their disks. */
+/** Returns each host's load, including incoming migrations. Offline instances use only disk space. */
 export function hostLoads(state: State): ReadonlyMap<MemberId, HostLoad> {
   const all = instancesByName(state);
   const placed = Map.groupBy(all, placeOf);

@@ -7,10 +7,10 @@ import type { RegistryState } from "#shared/registry/state.ts";
 type State = Pick<RegistryState, "jobFilters" | "jobs">;
 type Meets = (job: Job) => boolean;
 
-/** Jobs of which it is remembered whether they fall under a rule. */
+/** Maximum cached match results per job filter. */
 const REMEMBERED_MAX = 1024;
 
-/** In the order in which they are asked. */
+/** Returns the job filters in evaluation order. */
 export function filtersInOrder({ jobFilters }: Pick<State, "jobFilters">): readonly JobFilter[] {
   if (jobFilters.size === 0) return [];
   return [...jobFilters.values()].toSorted(
@@ -18,14 +18,14 @@ export function filtersInOrder({ jobFilters }: Pick<State, "jobFilters">): reado
   );
 }
 
-/** The rule that a job falls under; null when there is none. */
+/** Returns the filter that applies to a job, or null. */
 export function ruleFor(state: State, job: Job): JobFilter | null {
   return (
     filtersInOrder(state).find((rule) => rule.action !== "continue" && isUnder(state, rule, job)) ?? null
   );
 }
 
-/** Why predicates cannot be read; null when they can. */
+/** Returns an error message for invalid predicates, or null. */
 export function predicateFault(predicates: readonly JobPredicate[]): string | null {
   try {
     for (const one of predicates) meetsOf(one, 0);
@@ -36,7 +36,7 @@ export function predicateFault(predicates: readonly JobPredicate[]): string | nu
   }
 }
 
-/** What was found out about a rule: it never changes, for neither do the operations and reasons of a job. */
+/** Match results per filter. They never go stale, because a job's operations and reasons are immutable. */
 const FOUND = new WeakMap<
   JobFilter,
   { readonly meets: readonly Meets[]; readonly known: Map<number, boolean> }
@@ -53,12 +53,12 @@ function isUnder({ jobs }: State, rule: JobFilter, job: Job): boolean {
   if (before !== undefined) return before;
   if (known.size >= REMEMBERED_MAX) known.clear();
   const is = meets.every((one) => one(job));
-  // The id of one that is not submitted yet may become another's.
+  // Do not cache an unsubmitted job: its ID may go to a different job.
   if (jobs.has(job.id)) known.set(job.id, is);
   return is;
 }
 
-/** Throws FilterFault. */
+/** Throws `FilterFault` if the predicate is invalid. */
 function meetsOf({ of, is }: JobPredicate, watermark: number): Meets {
   if (of === "jobid") {
     const matches = matcherOf(withWatermark(is, watermark), new Set(["id"]));

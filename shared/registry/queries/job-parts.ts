@@ -9,15 +9,12 @@ import type { RegistryState } from "#shared/registry/state.ts";
 
 type State = Readonly<Pick<RegistryState, "elasticClusters" | "elasticNodes" | "instances" | "members">>;
 
-/** Something that a step has waited for, and when that was over. */
+/** A node that a job step waited for, and when the wait ended. */
 interface Part extends Pick<JobTime, "do" | "on" | "host" | "former" | "error"> {
   readonly overAt: EpochMs;
 }
 
-/**
- * The nodes of elastic clusters for which a step has waited since then: those that failed, and those that took the longest. Nodes that are gone are
- * left out.
- */
+/** Returns the failed and the slowest elastic nodes that a step waited for after `since`. Omits deleted nodes. */
 export function partsOf(
   state: State,
   step: JobStep,

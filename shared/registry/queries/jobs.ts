@@ -13,22 +13,22 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { COLLECTIONS, isNumbered, recordsOf, type AnyRecord } from "#shared/registry/tables.ts";
 
 type State = Readonly<RegistryState>;
-/** What a job waits for that has not begun. */
+/** Why a job has not started yet. */
 type Cause = Pick<JobTime, "do" | "on" | "behind">;
 
-/** What is to become of a job that has not ended. */
+/** The scheduler's decision for an unfinished job. */
 type Verdict =
-  /** It has begun, and what it waited for has come about or never will. */
+  /** The job is running, and its wait has succeeded or can never succeed. */
   | { readonly kind: "goes_on" }
-  /** Of these two, the job's status says so. */
+  /** The job cannot start yet; `kind` becomes its status. */
   | { readonly kind: "queued" | "waiting"; readonly cause: Cause }
   | { readonly kind: "begins" }
-  /** A job on which it depends was canceled, or a filter refuses it. */
+  /** A dependency of the job was canceled, or a filter rejects the job. */
   | { readonly kind: "canceled"; readonly reason: string }
-  /** A job on which it depends has ended in another way than it must. */
+  /** A dependency of the job finished with an unacceptable status. */
   | { readonly kind: "fails"; readonly reason: string };
 
-/** Jobs that have not ended: those at work first, then the others in the order in which they are to begin. */
+/** Returns unfinished jobs: running ones first, then the rest in start order. */
 export function liveJobs({ jobs }: Pick<State, "jobs">): readonly Job[] {
   const live = [...jobIndex(jobs).live].flatMap((id) => jobs.get(id) ?? []);
   return live.length > 1 ? live.sort(byTurn) : live;
@@ -38,13 +38,13 @@ function byTurn(a: Job, b: Job): number {
   return Number(isAtWork(b)) - Number(isAtWork(a)) || a.priority - b.priority || a.id - b.id;
 }
 
-/** Whether a new job would end in the entry that submits it. */
+/** Whether a new job would finish within the log entry that submits it. */
 export function endsAtOnce(state: State, job: Job): boolean {
   const live = [...liveJobs(state), job].sort(byTurn);
   return isQuick(job) && judged(state, live).get(job.id)?.kind === "begins";
 }
 
-/** Whether it has begun and not ended. */
+/** Whether a job has started and not yet finished. */
 export function isAtWork({ status }: Pick<Job, "status">): boolean {
   return status === "running" || status === "canceling";
 }
@@ -55,23 +55,23 @@ export function awaitedStep(job: Job): JobStep | null {
   return job.ops.find((op) => !hasEnded(op))?.steps[0] ?? null;
 }
 
-/** Hosts that are members no more are not waited for; nor, once the job is canceled, are those that have failed. */
+/** Whether a job still waits for a host. It skips removed hosts and, once canceled, failed ones. */
 export function isAwaited({ members }: Pick<State, "members">, { status }: Job, peer: MemberId): boolean {
   const member = members.get(peer);
   return member !== undefined && (status !== "canceling" || member.failedAt === null);
 }
 
-/** On an object, of the job that has it or is to have it next: the first exclusive one, if there is any. */
+/** The job that holds or is next to hold an object's lock: the first exclusive claimant, if any. */
 interface Claim {
   readonly shared: boolean;
   readonly job: number;
 }
 
 /**
- * What is to become of each job that has not begun. A lock is given in the order of the queue: a job that waits for one keeps out all that come after it,
- * so that shared locks never starve an exclusive one. Jobs that wait for others keep out nobody.
+ * Returns a scheduling decision for each unstarted job. Locks are granted in queue order: a job waiting for a lock
+ * blocks later claimants, so shared locks cannot starve an exclusive one. Jobs waiting for dependencies block nothing.
  *
- * @param live as liveJobs gives them
+ * @param live In the order of `liveJobs`.
  */
 function judged(state: State, live: readonly Job[]): ReadonlyMap<number, Verdict> {
   const verdicts = new Map<number, Verdict>();
@@ -95,10 +95,10 @@ function judged(state: State, live: readonly Job[]): ReadonlyMap<number, Verdict
   return verdicts;
 }
 
-/** What the rules of administrators say of jobs that have not begun. */
+/** Applies the administrators' job filters to unstarted jobs. */
 class Filters {
   readonly #state: State;
-  /** Jobs at work, by the rule that they fall under. */
+  /** Number of running jobs per filter. */
   readonly #atWork = new Map<string, number>();
 
   constructor(state: State) {
@@ -110,7 +110,7 @@ class Filters {
     if (rule !== null) this.#atWork.set(rule.uuid, (this.#atWork.get(rule.uuid) ?? 0) + 1);
   }
 
-  /** Null: nothing stands against it. */
+  /** Returns null if no filter blocks the job. */
   verdictOf(job: Job): Verdict | null {
     const rule = ruleFor(this.#state, job);
     if (rule?.action === "reject") return { kind: "canceled", reason: `the filter ${rule.uuid} rejects it` };
@@ -140,7 +140,7 @@ function verdictOf(state: State, job: Job, locks: ReadonlyMap<string, Claim>, sl
   return slots > 0 || isQuick(job) ? { kind: "begins" } : { kind: "queued", cause: { do: "place" } };
 }
 
-/** The first of those on which it depends that has not ended. */
+/** Returns a job's first unfinished dependency. */
 function awaitedJob({ jobs }: State, { depends }: Job): number | null {
   const awaited = depends.find(({ job: id }) => {
     const other = jobs.get(id);
@@ -149,7 +149,7 @@ function awaitedJob({ jobs }: State, { depends }: Job): number | null {
   return awaited?.job ?? null;
 }
 
-/** Whether it ends in the entry in which it begins. */
+/** Whether a job finishes within the log entry that starts it. */
 function isQuick({ ops, dryRun }: Job): boolean {
   const waits: readonly string[] = ["hosts", "until", "pause", "plan"];
   return dryRun || ops.every(({ steps }) => steps.every((step) => !waits.includes(step.do)));
@@ -160,7 +160,7 @@ export interface Move {
   readonly verdict: Verdict;
 }
 
-/** The first job that can change now, and how; null when all wait. */
+/** Returns the first possible job state transition; null if all jobs are waiting. */
 export function nextMove(state: State): Move | null {
   const live = liveJobs(state);
   if (live.length === 0) return null;
@@ -172,18 +172,18 @@ export function nextMove(state: State): Move | null {
   return null;
 }
 
-/** Of one that has not begun. Its record says for what it waits, if it keeps that. */
+/** Whether the verdict changes an unstarted job's status or, if it has a timeline, its wait cause. */
 function isNews({ status, times }: Job, verdict: Exclude<Verdict, { readonly kind: "goes_on" }>): boolean {
   if (verdict.kind !== status) return true;
   return times !== undefined && "cause" in verdict && times.at(-1)?.do !== verdict.cause.do;
 }
 
-/** Whether a job at work can go on now: what it waits for is there, or will never be. */
+/** Whether a running job's wait is over, because it succeeded or can never succeed. */
 function canMove(state: State, job: Job): boolean {
   const step = awaitedStep(job);
   if (step?.do === "hosts")
     return step.tasks.every(({ peer, outcome }) => outcome !== null || !isAwaited(state, job, peer));
-  // Until the leader says that it is over, or what is to be done.
+  // Only a command from the leader ends a `pause` or `plan` step.
   if (step?.do === "pause" || step?.do === "plan") return false;
   if (step?.do !== "until") return true;
   return (
@@ -199,7 +199,7 @@ export function hasHeld(state: State, { topic, id, is }: Condition): boolean {
   return is.in.some((value) => value === record[is.field]);
 }
 
-/** Why one of the conditions is given up; null when none is. */
+/** Returns why one of the conditions can never be met; null if all still can. */
 export function whyNever(state: State, conditions: readonly Condition[]): string | null {
   for (const { topic, id, is } of conditions) {
     if ("gone" in is) continue;

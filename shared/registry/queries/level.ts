@@ -6,8 +6,8 @@ import type { Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /**
- * Members whose program does not know the level, oldest first. One that has been failed for LEVEL_WAIT_MS is not waited for: when it
- * comes back it says that it must be upgraded, and has lost nothing.
+ * Returns the members whose version does not support a rules level, oldest first. Ignores members failed for
+ * `LEVEL_WAIT_MS`: on return they report that they need an upgrade, and lose no data.
  */
 export function heldBackBy(state: Readonly<RegistryState>, level: number, at: EpochMs): Member[] {
   return membersByUid(state).filter(

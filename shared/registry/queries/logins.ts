@@ -2,16 +2,16 @@ import { LOGIN_FIELDS, type OpenNode, type RegisteredNode } from "#shared/regist
 import type { LoginKey } from "#shared/registry/records/login-key.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** The level from which on logins are encrypted. */
+/** The first rules level at which database logins are encrypted. */
 export const LOGINS_LEVEL = 2;
 
-/** The key with which logins are encrypted now; null before the first. */
+/** Returns the active login encryption key; null before the first. */
 export function loginKeyOf({ loginKeys }: Pick<RegistryState, "loginKeys">): LoginKey | null {
   for (const key of loginKeys.values()) return key;
   return null;
 }
 
-/** Whether a host that is out of the cluster may still have this key. */
+/** Whether a removed host may still have this login key. */
 export function isKnownOutside(
   { tombstones }: Pick<RegistryState, "tombstones">,
   { asOf }: LoginKey,
@@ -29,10 +29,10 @@ export function holdsClearLogins({ nodes, configVersions }: Readonly<RegistrySta
   return false;
 }
 
-/** Reads the logins of a node. Throws when it cannot. */
+/** Decrypts a node's logins, or throws. */
 export type OpenLogins = (node: RegisteredNode) => OpenNode;
 
-/** For registries that never had a key. */
+/** Reads logins in a registry that never had an encryption key. */
 export const inClearText: OpenLogins = (node) => {
   const { user, replUser, ...rest } = node;
   if (typeof user === "object" || typeof replUser === "object") throw new Error("these logins are encrypted");
@@ -43,10 +43,9 @@ export const inClearText: OpenLogins = (node) => {
   };
 };
 
-/** What a sealed login has beside the login in JSON. */
 const SEAL_BYTES = 28;
 
-/** By how many characters the node is longer than with its logins in clear text: limits are about those. */
+/** Returns the characters that login encryption adds to a node record. Size limits apply to the cleartext. */
 export function sealedExcess(node: RegisteredNode): number {
   let excess = 0;
   for (const field of LOGIN_FIELDS) {

@@ -11,28 +11,28 @@ import type { JoinToken } from "#shared/registry/records/token.ts";
 import type { User } from "#shared/registry/records/user.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** Since this level of the rules the registry knows who let users and hosts in. */
+/** The first rules level at which the registry records who added each user and host. */
 export const ORIGINS_SINCE = 3;
 
-/** What of a user's doing lets somebody in, or goes on without them. */
+/** Objects created by a user that grant access or keep running without that user. */
 export interface Made {
   readonly users: readonly User[];
-  /** Users who were there before, and have a password or the role of an administrator from them. */
+  /** Existing accounts to which the user gave a password or the admin role. */
   readonly changed: readonly User[];
   readonly receivers: readonly Receiver[];
-  /** Join tokens that nobody has used. */
+  /** Unused join tokens. */
   readonly tokens: readonly JoinToken[];
   readonly members: readonly Member[];
-  /** Jobs that have not ended. */
+  /** Unfinished jobs. */
   readonly jobs: readonly Job[];
 }
 
-/** What is kept of somebody who is let in by this user now. */
+/** Returns the provenance chain to record for a user or host that `by` adds now. */
 export function originOf({ users }: Readonly<RegistryState>, by: string, at: EpochMs): Origin {
   return [{ by, at }, ...(users.get(by)?.from ?? [])].slice(0, ORIGINS_MAX);
 }
 
-/** All of that which a user has made since a time, or others whom they had let in since then. */
+/** Returns the objects created from `since` on by a user, or by users whom they granted access in that period. */
 export function madeBy(state: Readonly<RegistryState>, name: string, since: EpochMs): Made {
   const isTheirs = (by: string, at: EpochMs): boolean => leadsTo(originOf(state, by, at), name, since);
   const isFrom = ({ from = [] }: Pick<User, "from">): boolean => leadsTo(from, name, since);
@@ -49,7 +49,7 @@ export function madeBy(state: Readonly<RegistryState>, name: string, since: Epoc
   };
 }
 
-/** Whoever was let in before that time is answerable for what they have done. */
+/** Whether a provenance chain reaches `name`. It stops at users added before `since`, who count as independent. */
 function leadsTo(from: Origin, name: string, since: EpochMs): boolean {
   const end = from.findIndex(({ by, at }) => by === name || at < since);
   const found = from[end];

@@ -6,7 +6,7 @@ import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 // `muster databases` keeps its replica sets in the same configuration as the orchestrator API. A rollback or a clean replaces that whole
 // configuration, so these functions exempt the managed sets. Reducers use them: they are rules of level 4.
 
-/** Whether the cluster placed the set's replicas, and removes them from their hosts when the set ends. */
+/** Whether the cluster placed the set's members and removes them when the set is deleted. */
 export function isManaged({ copies }: ReplicaSet): boolean {
   return copies !== undefined;
 }
@@ -21,8 +21,8 @@ export function managedPart(config: Configuration, included: readonly string[]) 
 }
 
 /**
- * The target configuration, but with the managed sets as `current` has them. A set that `current` lacks comes back only while all its nodes are
- * registered: otherwise the hosts have removed its replicas.
+ * Returns `target` with the managed replica sets taken from `current`. A set missing from `current` is restored only if
+ * all its nodes are still registered; otherwise the hosts have removed its members.
  */
 export function sparingManaged(
   target: Configuration,
@@ -52,7 +52,7 @@ export function sparingManaged(
   };
 }
 
-/** The managed sets that `target` would change or remove if they were not spared. */
+/** Returns the managed replica sets that `target` would change or remove if they were not exempt. */
 export function sparedSets(
   target: Configuration,
   current: Configuration,
@@ -68,7 +68,7 @@ export function sparedSets(
   );
 }
 
-/** A name, port or node that a merged configuration uses twice; null: none. */
+/** Returns a name, port or node that a merged configuration uses twice, or null. */
 export function conflictIn({ zones, replicaSets }: Configuration): string | null {
   const claims = [
     ...zones.map(({ name }) => `the zone name ${name}`),

@@ -8,7 +8,7 @@ export function membersByUid(state: Readonly<RegistryState>): Member[] {
   return [...state.members.values()].toSorted((a, b) => a.uid - b.uid);
 }
 
-/** The oldest of those of which that is true. Each member asks this of each join: nothing is sorted. */
+/** Returns the oldest matching member. Avoids sorting, because every member runs this on every join. */
 export function oldestMember(
   state: Readonly<RegistryState>,
   is: (member: Member) => boolean,
@@ -19,12 +19,12 @@ export function oldestMember(
   return oldest;
 }
 
-/** What people call a peer's host; its id where the registry does not know it (yet, or any more). */
+/** Returns a peer's host name, or its ID if it is not in the registry. */
 export function nameOf({ members }: Pick<RegistryState, "members">, peer: MemberId): string {
   return members.get(peer)?.name ?? peer;
 }
 
-/** Another member whose name looks the same; the oldest one. */
+/** Returns the oldest other member with an equivalent name. */
 export function namesake(
   state: Readonly<RegistryState>,
   { peer, name }: Pick<Member, "peer" | "name">,
@@ -34,8 +34,8 @@ export function namesake(
 }
 
 /**
- * Whether a member keeps its uid and what is registered for it when it is lost: it has once taken part, or took the place of one
- * that had. A first join that breaks off leaves nothing.
+ * Whether a member keeps its uid and registrations if it fails: it has been active, or replaced a member that was. An
+ * aborted first join leaves nothing behind.
  */
 export function hasPlace({ status, tookOverAt }: Member): boolean {
   return status === "active" || tookOverAt !== undefined;

@@ -8,7 +8,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 type State = Pick<RegistryState, "networks">;
 type Users = Pick<RegistryState, "instances">;
 
-/** Ganeti's bounds: the map of all addresses is part of each answer. */
+/** Ganeti's limits on network size; each response includes a map of all addresses. */
 const ADDRESSES_MIN = 4;
 const ADDRESSES_MAX = 2 ** 16;
 
@@ -16,24 +16,24 @@ export function networksByName({ networks }: State): readonly Network[] {
   return [...networks.values()].toSorted((a, b) => byText(a.name, b.name));
 }
 
-/** Of a network that is in the registry. */
+/** Parses the subnet of a stored, already validated network. */
 export function subnetIn({ subnet }: Pick<Network, "subnet">): Subnet {
   return subnetOf(subnet) ?? { first: 0, size: 0 };
 }
 
-/** Addresses that no instance gets, ascending. */
+/** Returns the addresses that are never assigned to instances, ascending. */
 export function reservedIn(network: Pick<Network, "subnet" | "gateway" | "reserved">): readonly string[] {
   const { first, size } = subnetIn(network);
   const all = [first, first + size - 1, ...[...network.reserved, network.gateway ?? ""].map(addressNumber)];
   return inOrder(all.filter((one) => one !== null));
 }
 
-/** Instances with a network card in it, by their names. */
+/** Returns the instances with a NIC in the network, sorted by name. */
 export function instancesIn(state: Users, network: string): readonly Instance[] {
   return instancesByName(state).filter(({ nics }) => nics.some((nic) => nic.network === network));
 }
 
-/** Addresses of a network that instances have, each with its instance. */
+/** Maps each used address of a network to its instance. */
 export function usersOf(
   { instances }: Users,
   { uuid }: Pick<Network, "uuid">,
@@ -44,7 +44,7 @@ export function usersOf(
   return users;
 }
 
-/** The first address that nobody has; null when there is none. `taken`: some that are about to be given away. */
+/** Returns the first free address, or null. `taken` lists addresses about to be assigned. */
 export function freeAddress(state: Users, network: Network, taken: readonly string[]): string | null {
   const { first, size } = subnetIn(network);
   const used = new Set([...reservedIn(network), ...usersOf(state, network).keys(), ...taken]);
@@ -55,7 +55,7 @@ export function freeAddress(state: Users, network: Network, taken: readonly stri
   return null;
 }
 
-/** Why an instance cannot have the addresses that its cards are given in networks; null when it can. */
+/** Returns why an instance's NICs cannot have their IP addresses; null if they can. */
 export function addressFault(
   state: Users & State,
   { uuid, nics }: Pick<Instance, "uuid" | "nics">,
@@ -71,7 +71,7 @@ export function addressFault(
   return null;
 }
 
-/** Why a network cannot be meant; null when it can. */
+/** Returns an error message for an invalid network, or null. */
 export function networkFault(
   network: Pick<Network, "subnet" | "gateway" | "reserved" | "macPrefix">,
 ): string | null {
@@ -89,7 +89,7 @@ export function networkFault(
   return null;
 }
 
-/** These addresses in ascending order, each once. */
+/** Sorts, deduplicates and formats IPv4 addresses. */
 export function inOrder(addresses: readonly number[]): string[] {
   return [...new Set(addresses)].toSorted((a, b) => a - b).map(addressText);
 }

@@ -14,8 +14,8 @@ export interface DetectedNode {
 }
 
 /**
- * Every agent and every declared engine is one, until its uuid is registered, and again once it is unregistered (Orchestrator API reference); not those of
- * failed hosts, nor an agent that is called as an engine of its host: nobody could tell them apart, and the engine is meant. Oldest host first.
+ * Returns all unregistered agents and declared databases, oldest host first (Orchestrator API reference). Omits failed
+ * hosts, and an agent named like one of its host's databases, because the name would be ambiguous.
  */
 export function detectedNodes(state: Readonly<RegistryState>): DetectedNode[] {
   return membersByUid(state)
@@ -27,7 +27,7 @@ export function detectedNodes(state: Readonly<RegistryState>): DetectedNode[] {
     .filter(({ uuid }) => !state.nodes.has(uuid));
 }
 
-/** What can be registered of a host: its agent, and the engines that it declares. */
+/** Returns a host's registrable nodes: its agent and its declared databases. */
 function nodesOfHost({
   uuid,
   name: hostname,
@@ -38,8 +38,8 @@ function nodesOfHost({
 }
 
 /**
- * The host that this node is on, and how it is called there. Where several declare it, as after its folder was copied, the one where it took
- * writes last has it, else the oldest.
+ * Returns a node's host and name. If several hosts declare it, as after its directory was copied, prefers the host
+ * where it was last primary, then the oldest.
  */
 export function detectedNode(
   state: Readonly<RegistryState>,
@@ -54,7 +54,7 @@ export function detectedNode(
   return found.find(({ peer }) => peer === known) ?? found[0];
 }
 
-/** Where each node is that takes the writes of a replica set, or did so last, if that host still declares it. */
+/** Maps each replica set's current or last primary to its host, if that host still declares it. */
 export function hostsOfMasters({
   masters,
   members,
@@ -72,14 +72,13 @@ export function hostsOfMasters({
   return hosts;
 }
 
-/** What each declared database is. A node that is none was registered for an engine that somebody else configures. */
+/** Maps each declared database to its engine kind. Registered nodes not in the map are configured externally. */
 export function enginesByUuid({ members }: Pick<RegistryState, "members">): ReadonlyMap<string, EngineKind> {
   return new Map(
     [...members.values()].flatMap(({ engines = [] }) => engines.map(({ uuid, engine }) => [uuid, engine])),
   );
 }
 
-/** All registered nodes in the order of their uuids. */
 export function nodesByUuid(state: Readonly<RegistryState>): RegisteredNode[] {
   return [...state.nodes.values()].toSorted((a, b) => byText(a.uuid, b.uuid));
 }
@@ -90,7 +89,7 @@ export function instanceName(hostname: string): string {
   return label === "" || /^\d+$/.test(label) ? hostname : label;
 }
 
-/** By `HOSTNAME:INSTANCE_NAME`. The node of a host that left the cluster may be called as a newer one is: the newer one is meant. */
+/** Finds a node by `HOSTNAME:INSTANCE_NAME`, preferring a current member's node over a departed host's. */
 export function nodeCalled(
   { nodes, members }: Pick<RegistryState, "nodes" | "members">,
   text: string,

@@ -3,7 +3,6 @@ import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { Router } from "#shared/registry/records/router.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** All replica sets in the order of their uuids. */
 export function replicaSetsByUuid({ replicaSets }: Pick<RegistryState, "replicaSets">): ReplicaSet[] {
   return [...replicaSets.values()].toSorted((a, b) => byText(a.uuid, b.uuid));
 }

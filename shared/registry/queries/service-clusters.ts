@@ -1,7 +1,7 @@
 import type { ServiceCluster } from "#shared/registry/records/service-cluster.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** What nobody has set yet, as in the Cinder clusters API. */
+/** Defaults of a service cluster, as in the Cinder clusters API. */
 export const UNTOUCHED = {
   disabled: false,
   disabledReason: null,
@@ -10,7 +10,7 @@ export const UNTOUCHED = {
   activeBackendId: null,
 } as const;
 
-/** Whether an operator has set something. */
+/** Whether an operator has changed any of a service cluster's defaults. */
 export function isMarked({ disabled, replicationStatus, frozen, activeBackendId }: ServiceCluster): boolean {
   const isReplicated = replicationStatus !== UNTOUCHED.replicationStatus || activeBackendId !== null;
   return disabled || frozen || isReplicated;

@@ -3,11 +3,11 @@ import type { OpenNode } from "#shared/registry/records/node.ts";
 import type { Weights } from "#shared/registry/records/zone.ts";
 
 interface Replica {
-  /** `login:password@HOST:PORT`. */
+  /** Format: `login:password@HOST:PORT`. */
   readonly uri: string;
   readonly name: string;
   readonly master?: true;
-  /** A text, as the keys of the weights are: vshard ignores weights whose keys are of another type than this. */
+  /** Zone ID as a string, like the keys of `weights`; vshard ignores the weights if the types differ. */
   readonly zone?: string;
 }
 
@@ -15,7 +15,7 @@ interface Replica {
 interface ShardingConfig {
   readonly bucket_count: number;
   readonly weights?: Weights;
-  /** Of a router: its own. */
+  /** The router's own zone. */
   readonly zone?: string;
   readonly sharding: Readonly<
     Record<string, { readonly weight: 1; readonly replicas: Readonly<Record<string, Replica>> }>
@@ -23,8 +23,8 @@ interface ShardingConfig {
 }
 
 /**
- * The replica sets as vshard is told of them; nothing before sharding was asked for. A storage refuses zones and weights, and a router
- * needs its own zone; without a role everything is there but that. Nodes that are off are left out.
+ * Builds the vshard configuration; empty until sharding is enabled. Storages reject zones and weights, and routers need
+ * their own zone. A null role gets everything but an own zone. Disabled nodes are omitted.
  */
 export function shardingConfig(
   {

@@ -2,12 +2,11 @@ import { REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";
 import type { Weights, Zone } from "#shared/registry/records/zone.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** All zones in the order of their ids. */
 export function zonesById(state: Readonly<RegistryState>): Zone[] {
   return [...state.zones.values()].toSorted((a, b) => a.id - b.id);
 }
 
-/** Distances that are given one way only, as `[from, to]`: mostly a slip. The first few. */
+/** Returns the first few `[from, to]` zone pairs with a weight in only one direction, usually a mistake. */
 export function oneWayWeights(weights: Weights): readonly (readonly [string, string])[] {
   const found: [string, string][] = [];
   for (const [from, row] of Object.entries(weights)) {

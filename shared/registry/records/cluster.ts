@@ -4,7 +4,7 @@ import { CERTIFICATE_CHARS_MAX } from "#shared/registry/limits.ts";
 import { Address, At, Count, Id } from "#shared/registry/records/fields.ts";
 import { OwnHostParameters, OwnInstancePolicy } from "#shared/registry/records/instance-policy.ts";
 
-/** Redis Enterprise's cluster policy: kept and shown; `rack_aware` is a property of the cluster itself. */
+/** Redis Enterprise's cluster policy; only stored and reported. `rack_aware` is stored on the cluster itself. */
 export const ClusterPolicy = Type.Object({
   default_shards_placement: Type.Enum(["dense", "sparse"]),
   default_sharded_proxy_policy: Type.Enum(["single", "all-master-shards", "all-nodes"]),
@@ -14,7 +14,7 @@ export const ClusterPolicy = Type.Object({
 });
 export type ClusterPolicy = Static<typeof ClusterPolicy>;
 
-/** A DNS zone under which the cluster's names may be found: kept and shown. */
+/** A DNS zone for the cluster's names; only stored and reported. */
 export const DnsSuffix = Type.Object({
   name: Type.String({ minLength: 1, maxLength: 253 }),
   cluster_default: Type.Optional(Type.Boolean()),
@@ -24,28 +24,31 @@ export const DnsSuffix = Type.Object({
 });
 export type DnsSuffix = Static<typeof DnsSuffix>;
 
-/** What an administrator may tune for the whole cluster. */
+/** Cluster-wide settings that administrators can change. */
 const ClusterSettings = Type.Object({
-  /** How many members at most may be voters or stand by to become one (Ganeti: candidate_pool_size). */
+  /** Maximum number of voters plus standbys (Ganeti: `candidate_pool_size`). */
   candidatePoolSize: Count,
-  /** How long a member must be dead before it is marked as failed. Milliseconds. */
+  /** How long a member must be dead before it is marked as failed. */
   failedAfterMs: Count,
-  /** `replace`: while a member is failed, only hosts that take its place may join. `open`: any may. */
+  /** Who may join while a member is failed: only its replacement (`replace`) or any host (`open`). */
   repairPolicy: Type.Enum(["replace", "open"]),
-  /** Whether a replica takes the place of a replica set's master that is lost. Absent: it does. */
+  /** Whether a replica is promoted automatically when its primary is lost. Absent means true. */
   automaticFailover: Type.Optional(Type.Literal(false)),
-  /** How long a host must have counted as failed before its copies of databases are made anew elsewhere. Absent: COPY_AFTER_MS_DEFAULT. Milliseconds. */
+  /**
+   * How long a host must be failed before its database replicas are recreated elsewhere. Defaults to
+   * `COPY_AFTER_MS_DEFAULT`.
+   */
   copyAfterMs: Type.Optional(Count),
 });
 export type ClusterSettings = Readonly<Static<typeof ClusterSettings>>;
 
-/** Who issues the certificates of the agents' APIs. */
+/** The CA that issues the agents' API certificates. */
 export const Authority = Type.Object({
-  /** PEM: its own first, then those of who has issued that. */
+  /** PEM chain: the CA's certificate, then its issuers. */
   certificate: Type.String({ maxLength: CERTIFICATE_CHARS_MAX }),
-  /** Encrypted with a key for logins. */
+  /** The CA's private key, encrypted with a login key. */
   key: Type.String({ maxLength: CERTIFICATE_CHARS_MAX }),
-  /** Also to hosts whose certificates are older than authorities, and may be all that their clients trust. */
+  /** Whether to also replace host certificates that predate the CA, which clients may have pinned. */
   forAll: Type.Optional(Type.Literal(true)),
 });
 export type Authority = Readonly<Static<typeof Authority>>;
@@ -56,33 +59,32 @@ export const ClusterInfo = Type.Object({
   rackAware: Type.Boolean(),
   createdAt: At,
   settings: ClusterSettings,
-  /** 1 at first; each recovery adds one. Agents of an earlier one are no part of the cluster any more. */
+  /** Starts at 1 and increases with each recovery. Agents of an earlier incarnation are no longer members. */
   incarnation: Count,
-  /** When it was last recovered; null: never. */
+  /** When the cluster was last recovered; null if never. */
   recoveredAt: Type.Union([At, Type.Null()]),
   /** When this record was changed last; absent before level 3. */
   changedAt: Type.Optional(At),
   policy: ClusterPolicy,
-  /** Empty: none. */
+  /** Empty if there is no license. */
   license: Type.String(),
   dnsSuffixes: Type.Array(DnsSuffix),
-  /** PEM; empty: no certificate proves anybody. */
+  /** Trusted CAs in PEM; empty disables authentication by certificate. */
   trustedCa: Type.String(),
-  /** Fewest characters of a new password; absent: one. */
+  /** Minimum length of new passwords; defaults to 1. */
   passwordMinLength: Type.Optional(Count),
-  /** In order, each once; absent: none. */
+  /** Sorted, unique tags; absent if there are none. */
   tags: Type.Optional(Type.Array(Type.String())),
-  /** What differs from the defaults; absent: nothing. */
+  /** Overrides of the default instance policy and host parameters. */
   instancePolicy: Type.Optional(OwnInstancePolicy),
   hostParameters: Type.Optional(OwnHostParameters),
   authority: Type.Optional(Authority),
 });
 export type ClusterInfo = Readonly<Static<typeof ClusterInfo>>;
 
-/** A reboot, or a small repair, is over by then. */
+/** Long enough for a reboot or a minor repair of the host. */
 export const COPY_AFTER_MS_DEFAULT = 600_000;
 
-/** What a cluster begins with. */
 export const SETTINGS_DEFAULT: ClusterSettings = {
   candidatePoolSize: 10,
   failedAfterMs: 60_000,

@@ -7,7 +7,7 @@ import { Router } from "#shared/registry/records/router.ts";
 import { Sharding } from "#shared/registry/records/sharding.ts";
 import { Weights, Zone } from "#shared/registry/records/zone.ts";
 
-/** All that the database engines of the cluster are told. Each list in the order of its keys. */
+/** The complete configuration of the cluster's databases. Each list is sorted by key. */
 const Configuration = {
   zones: Type.Array(Zone),
   weights: Weights,
@@ -17,13 +17,13 @@ const Configuration = {
   shardings: Type.Array(Sharding),
 };
 
-/** The configuration as it was when it was applied. What is changed afterwards takes effect with the next version. */
+/** A snapshot of the configuration as applied. Later changes take effect with the next version. */
 export const ConfigVersion = Type.Object({
   version: Count,
   createdAt: At,
-  /** The older version that it brings back. */
+  /** For a rollback, the version that was restored. */
   restores: Type.Optional(Count),
-  /** In how many buckets the data of storages is since this version or an earlier one. They cannot take another number. */
+  /** The bucket count with which data has been sharded as of this version. Storages cannot change it. */
   buckets: Type.Optional(Count),
   ...Configuration,
 });

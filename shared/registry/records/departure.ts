@@ -2,19 +2,19 @@ import { Type, type Static } from "typebox";
 
 import { Id } from "#shared/registry/records/fields.ts";
 
-/** A node of an elastic cluster that goes once somebody has said that it may, or when time is up (Senlin: lifecycle hook). */
+/** An elastic node whose removal waits for confirmation or a timeout (Senlin: lifecycle hook). */
 export const Departure = Type.Object({
-  /** By this whoever lets it go calls it; the others are told of it. */
+  /** The ID sent in the hook's notification and used to confirm the removal. */
   id: Id,
   node: Id,
-  /** Its name then. */
+  /** The node's name when the removal began. */
   name: Type.String(),
   cluster: Id,
-  /** The cluster's action that it belongs to. */
+  /** The cluster action that removes the node. */
   action: Id,
-  /** Whether the node is deleted, instead of going on outside the cluster. */
+  /** Whether the node is deleted rather than only detached from the cluster. */
   destroys: Type.Boolean(),
-  /** Whether nobody has let it go yet. */
+  /** True until the removal is confirmed. */
   waits: Type.Boolean(),
 });
 export type Departure = Readonly<Static<typeof Departure>>;

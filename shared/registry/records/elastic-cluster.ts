@@ -15,7 +15,7 @@ const AT_WORK = [
   "operating",
 ] as const;
 
-/** How an elastic cluster is (Senlin clusters API); the former ones while an action is at work on it. */
+/** Status of an elastic cluster (Senlin clusters API). The `IN_PROGRESS` values apply while an action runs. */
 export const ElasticClusterStatus = Type.Enum([...AT_WORK, "init", "active", "warning", "error"]);
 export type ElasticClusterStatus = Static<typeof ElasticClusterStatus>;
 
@@ -24,44 +24,44 @@ export const Binding = Type.Object({
   id: Id,
   policy: Id,
   enabled: Type.Boolean(),
-  /** When it last had a part in a change of the cluster's size. */
+  /** When the policy last took part in resizing the cluster. */
   lastOp: OrNull(At),
-  /** Where clients reach the nodes, by a policy that balances their load. */
+  /** The load balancer's address, for a load balancing policy. */
   address: Type.Optional(Address),
 });
 export type Binding = Readonly<Static<typeof Binding>>;
 
-/** As many nodes of one profile as are wanted. */
+/** A resizable group of nodes created from one profile. */
 export const ElasticCluster = Type.Object({
   id: Id,
   name: Type.String(),
   profile: Id,
   minSize: Count,
-  /** -1: as many as there may be. */
+  /** -1 means no maximum. */
   maxSize: Type.Integer({ minimum: -1 }),
   desired: Count,
-  /** Longest that an action may take. Seconds. */
+  /** Timeout for the cluster's actions. */
   timeoutS: Count,
   metadata: Free,
   config: Free,
-  /** Of the next node; never given twice. */
+  /** Index of the next node; never reused. */
   nextIndex: Count,
   policies: Type.Array(Binding),
   status: ElasticClusterStatus,
   reason: Type.String(),
-  /** The action that nothing else may change the cluster beside; null: none. */
+  /** The running action, which locks the cluster; null if there is none. */
   action: OrNull(Id),
-  /** Name of the present or the last action: `CLUSTER_RESIZE`. */
+  /** Name of the current or last action, such as `CLUSTER_RESIZE`. */
   actionName: Type.String(),
-  /** Why the present or the last action has not done all that it should; null when it has. */
+  /** Why the current or last action failed in whole or in part; null if it did not. */
   failure: OrNull(Type.String()),
-  /** Nodes that the present action still works on. */
+  /** Number of nodes that the current action is still working on. */
   working: Count,
-  /** Nodes that go with it as soon as they may (see Departure). */
+  /** Number of nodes whose removal by the current action awaits a deletion hook (see `Departure`). */
   waiting: Count,
   by: Id,
   initAt: At,
-  /** When it was first active. */
+  /** When the cluster first became active. */
   createdAt: OrNull(At),
   updatedAt: OrNull(At),
 });

@@ -7,14 +7,14 @@ import { Free } from "#shared/registry/records/profile.ts";
 
 const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
 
-/** What the instances of nodes are made like: see Instance. */
+/** Template for the instances of elastic nodes; see `Instance` for the fields. */
 export const NodeTemplate = Type.Object({
   kind: KnownKind,
   system: INSTANCE_FIELDS.system,
   memory: INSTANCE_FIELDS.memory,
   vcpus: INSTANCE_FIELDS.vcpus,
   params: INSTANCE_FIELDS.params,
-  /** Sizes. MiB. */
+  /** Disk sizes in MiB. */
   disks: Type.Array(Type.Integer({ minimum: 1, maximum: INSTANCE_MIB_MAX }), {
     maxItems: INSTANCE_DISKS_MAX,
   }),
@@ -22,44 +22,44 @@ export const NodeTemplate = Type.Object({
 });
 export type NodeTemplate = Readonly<Static<typeof NodeTemplate>>;
 
-/** What is done to the instance that a node is. */
+/** An operation on an elastic node's instance. */
 export const NodeWork = Type.Enum(["create", "delete", "update", "recover", "operate"]);
 export type NodeWork = Static<typeof NodeWork>;
 
 const AT_WORK = ["creating", "deleting", "updating", "recovering", "operating"] as const;
 
-/** How a node is (Senlin clusters API); the former ones while something is done to it. */
+/** Status of an elastic node (Senlin clusters API). The `IN_PROGRESS` values apply during an operation. */
 export const ElasticNodeStatus = Type.Enum([...AT_WORK, "active", "warning", "error"]);
 export type ElasticNodeStatus = Static<typeof ElasticNodeStatus>;
 
-/** An instance as a member of an elastic cluster, or by itself. */
+/** A node backed by an instance, either in an elastic cluster or standalone. */
 export const ElasticNode = Type.Object({
   id: Id,
   name: Type.String(),
   cluster: OrNull(Id),
-  /** Its number in the cluster; -1 without one. */
+  /** The node's index in its cluster; -1 if standalone. */
   index: Type.Integer({ minimum: -1 }),
   role: Type.String(),
   profile: Id,
-  /** Its uuid; there is none (any more) of a node for which no host was found, or whose instance was deleted. */
+  /** UUID of the node's instance, which does not exist if placement failed or it was deleted. */
   instance: Id,
-  /** Instances that it has had. */
+  /** Number of instances that the node has had. */
   lives: Count,
-  /** Where its cluster's policies want it; null: anywhere. */
+  /** Region chosen by the cluster's policies; null means any. */
   region: OrNull(Id),
-  /** The same: the name of a node group. */
+  /** Node group chosen by the cluster's policies; null means any. */
   zone: OrNull(Id),
-  /** Where its instance answers on its host; null: nobody knows yet. */
+  /** Host port on which the node's instance listens; null until known. */
   port: OrNull(Count),
-  /** The action that is about to take it away: while that has the cluster, the node gets no new requests. */
+  /** The action about to remove this node. While it holds the cluster, the node gets no new requests. */
   leaving: OrNull(Id),
   status: ElasticNodeStatus,
   reason: Type.String(),
-  /** What is being done to its instance; null: nothing. */
+  /** The operation in progress on the node's instance; null if idle. */
   work: OrNull(NodeWork),
-  /** Which operation, for `operate` and `recover`. */
+  /** Name of the operation, when `work` is `operate` or `recover`. */
   operation: OrNull(Type.String()),
-  /** The action that wants it, or wanted something last. */
+  /** The action that requested the node's current or last work. */
   action: Id,
   metadata: Free,
   tainted: Type.Boolean(),

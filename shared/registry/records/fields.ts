@@ -8,14 +8,14 @@ import { USER_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
 /** A peer id: see MemberId. */
 export const Peer = Type.String({ minLength: 1, maxLength: 128 });
 export const Uuid = Type.String({ minLength: 1, maxLength: 128 });
-/** Of what hosts call folders and files by: nothing in it could lead elsewhere. */
+/** Pattern for UUIDs used in file names; rules out path traversal. */
 export const PLAIN_UUID = /^[\w-]{1,128}$/;
 export const Address = Type.String({ minLength: 1, maxLength: 256 });
 export const UserName = Type.String({ minLength: 1, maxLength: USER_NAME_CHARS_MAX });
 
-// What is stored is checked less closely than what comes in: a limit may have been higher when it was written.
+// Stored data is validated more loosely than input, since a limit may have been higher when it was written.
 
-/** A whole number that never falls below zero: an index, an id, a counter. */
+/** A non-negative integer, such as an index, ID or counter. */
 export const Count = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 export const At = Type.Unsafe<EpochMs>(Count);
 export const Id = Type.String({ minLength: 1 });

@@ -2,9 +2,9 @@ import { Type, type Static } from "typebox";
 
 import { Count } from "#shared/registry/records/fields.ts";
 
-// What instances may be like, and what of a host counts when they are placed. Names and units are those of Ganeti's remote API: MiB.
+// Instance size limits and host parameters for placement. Names and units (MiB) follow Ganeti's remote API.
 
-/** How much of everything one instance has. */
+/** The resources of one instance. */
 const InstanceSize = Type.Object({
   "memory-size": Count,
   "disk-size": Count,
@@ -17,18 +17,17 @@ type InstanceSize = Readonly<Static<typeof InstanceSize>>;
 
 /** Ganeti's `ipolicy`. */
 export const InstancePolicy = Type.Object({
-  /** An instance fits when it is within one of these. */
+  /** Allowed size ranges; an instance must be within at least one. */
   minmax: Type.Array(Type.Object({ min: InstanceSize, max: InstanceSize }), { minItems: 1, maxItems: 16 }),
-  /** What an instance is taken to be whose size is not known. */
+  /** The size assumed for an instance that specifies none. */
   std: InstanceSize,
-  /** Virtual processors for each one of the host, and instances for each spindle, at most. */
+  /** Maximum virtual CPUs per host CPU, and maximum instances per spindle. */
   "vcpu-ratio": Type.Number({ minimum: 0 }),
   "spindle-ratio": Type.Number({ minimum: 0 }),
   "disk-templates": Type.Array(Type.String({ minLength: 1, maxLength: 32 }), { minItems: 1, maxItems: 16 }),
 });
 export type InstancePolicy = Readonly<Static<typeof InstancePolicy>>;
 
-/** What differs from what is in force around it. */
 export const OwnInstancePolicy = Type.Partial(InstancePolicy);
 export type OwnInstancePolicy = Readonly<Static<typeof OwnInstancePolicy>>;
 
@@ -41,7 +40,7 @@ const SMALL: InstanceSize = {
   "spindle-use": 1,
 };
 
-/** Ganeti's own. */
+/** Ganeti's default instance policy. */
 export const INSTANCE_POLICY_DEFAULT: InstancePolicy = {
   minmax: [
     {
@@ -62,13 +61,13 @@ export const INSTANCE_POLICY_DEFAULT: InstancePolicy = {
   "disk-templates": ["diskless", "file"],
 };
 
-/** Ganeti's `ndparams`, as far as they mean something here. */
+/** The subset of Ganeti's `ndparams` that muster uses. */
 export const HostParameters = Type.Object({
-  /** Disks that work side by side. */
+  /** Number of physical disks that can work in parallel. */
   spindle_count: Type.Integer({ minimum: 0, maximum: 65_536 }),
   /** No two instances share a disk. */
   exclusive_storage: Type.Boolean(),
-  /** As a multiple of the slowest host's. */
+  /** CPU speed relative to the slowest host. */
   cpu_speed: Type.Number({ exclusiveMinimum: 0, maximum: 1_000_000 }),
 });
 export type HostParameters = Readonly<Static<typeof HostParameters>>;
@@ -82,13 +81,13 @@ export const HOST_PARAMETERS_DEFAULT: HostParameters = {
   cpu_speed: 1,
 };
 
-/** The fields that hold something: what is the same everywhere is not kept. */
+/** Drops undefined and empty objects, so that empty overrides are not stored. */
 export function present<T extends Readonly<Record<string, object | undefined>>>(fields: T): Partial<T> {
   const entries = Object.entries(fields).filter(([, value]) => Object.keys(value ?? {}).length > 0);
   return Object.fromEntries(entries) as Partial<T>;
 }
 
-/** Why a policy cannot be meant; null when it can. */
+/** Returns an error message for an inconsistent instance policy, or null. */
 export function policyFault({ minmax, std }: InstancePolicy): string | null {
   for (const { min, max } of minmax) {
     const wrong = sizesOf(min).find(([name, least]) => least > max[name]);

@@ -21,7 +21,7 @@ const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.N
 
 const InstanceDisk = Type.Object({ uuid: Uuid, name: OrNull(Text), size: Mib });
 
-/** A network card as it was asked for; null: nothing was said. */
+/** A NIC as requested; null fields were not specified. */
 export const InstanceNic = Type.Object({
   uuid: Uuid,
   name: OrNull(Text),
@@ -35,7 +35,7 @@ export const InstanceNic = Type.Object({
 });
 export type InstanceNic = Readonly<Static<typeof InstanceNic>>;
 
-/** Texts by their names. Everybody who may look at the cluster sees them, but for what `shownParamsOf` leaves out. */
+/** Schema of a string map. Viewers can read all values except those that `shownParamsOf` hides. */
 const textsOf = (text: Type.TString) =>
   Type.Record(Type.String({ pattern: `^.{1,${INSTANCE_TEXT_CHARS_MAX}}$` }), text, {
     maxProperties: INSTANCE_PARAMS_MAX,
@@ -44,94 +44,100 @@ const textsOf = (text: Type.TString) =>
 export const InstanceTexts = textsOf(Type.String({ maxLength: INSTANCE_PARAM_CHARS_MAX }));
 const LongText = Type.String({ maxLength: INSTANCE_LONG_PARAM_CHARS_MAX });
 
-/** What an instance is like; the commands that make and change one have the same fields. */
+/** Fields shared by the instance record and its create and update commands. */
 export const INSTANCE_FIELDS = {
-  /** What runs: a name that hosts know (see `systems` in their configuration). */
+  /** The program or image to run, by its name in the hosts' `systems` setting. */
   system: Type.String({ pattern: "^[\\w.+-]{1,64}$" }),
-  /** What it may use. It is placed, and limited, by `max`. */
+  /** Memory range. Placement and the memory limit use `max`. */
   memory: Type.Object({ min: Mib, max: Mib }),
   vcpus: Type.Integer({ minimum: 1, maximum: 4096 }),
-  /** How much of its host's disks it keeps busy, counted in disks. */
+  /** Disk I/O load, as a number of physical disks. */
   spindles: Type.Integer({ minimum: 0, maximum: 65_536 }),
   disks: Type.Array(InstanceDisk, { maxItems: INSTANCE_DISKS_MAX }),
   nics: Type.Array(InstanceNic, { maxItems: INSTANCE_NICS_MAX }),
-  /** What its system is told when it is made and started. */
+  /** Parameters passed to the instance's system at creation and at start. */
   params: textsOf(longerSince(3, INSTANCE_PARAM_CHARS_MAX, LongText)),
-  /** What its owner, or another part of the cluster, notes down about it. */
+  /** Annotations set by the owner or by other cluster components. */
   metadata: InstanceTexts,
 };
 
-/** As commands say it. */
+/** Instance kinds accepted in commands, gated by rules level. */
 export const KnownKind = valuesSince({ vm: 3, container: 3 }, Type.Enum([...InstanceKind.enum]));
 export const KnownTemplate = valuesSince({ drbd: 3, plain: 3 }, Type.Enum([...DiskTemplate.enum]));
 
 const Host = OrNull(Id);
 
-/** What a second host has of the disks of an instance: see reducers/instance-replica.ts. */
+/** The mirror of an instance's disks on a second host; see reducers/instance-replica.ts. */
 const Replica = Type.Object({
   host: Id,
   /**
-   * `mirrored`: it has every write that was answered. `equal`: and the instance does not run, and nothing was being written when it ended. `behind`: it
-   * may lack anything.
+   * `mirrored`: the replica has every acknowledged write. `equal`: in addition, the instance is stopped and had no
+   * writes in flight. `behind`: any data may be missing.
    */
   state: Type.Enum(["behind", "mirrored", "equal"]),
-  /** Index since which the two hosts are to work together anew: what either says of an earlier one counts no more. */
+  /** Log index at which mirroring last restarted. Host reports for an earlier epoch are ignored. */
   epoch: Count,
-  /** Index at which it was ordered; what its host had before is void. Left out once it has been whole. */
+  /** Log index at which the replica was requested; older data on its host is invalid. Absent once fully synced. */
   madeAt: Type.Optional(Count),
 });
 export type Replica = Readonly<Static<typeof Replica>>;
 
 /**
- * Something that the cluster keeps running on one of its hosts. Whether it does run is not here: its host tells that (HostInstances).
+ * A workload that the cluster keeps running on one host. The host reports its actual state (`HostInstances`).
  *
- * Never two of it run at once. `host` alone may run it; no other may begin before that one has said that it runs there no more
- * (`instance.released`), or its lease has run out for certain.
+ * An instance never runs twice. Only `host` may run it; another host may start it only after that one has released it
+ * (`instance.released`) or its lease has certainly expired.
  */
 export const Instance = Type.Object({
   uuid: Id,
-  /** Unique among instances, whatever its letter case. */
+  /** Unique among instances, ignoring case. */
   name: Id,
   kind: InstanceKind,
   ...INSTANCE_FIELDS,
   diskTemplate: DiskTemplate,
-  /** Of all its disks, for good. Left out: they are raw. */
+  /** Format of all the instance's disks; immutable. Absent means raw. */
   diskFormat: Type.Optional(DiskFormat),
-  /** Of a virtual machine: see hypervisor-parameters.ts. Left out: nothing was said. */
+  /** VM hypervisor parameters, if any were set; see hypervisor-parameters.ts. */
   hvparams: Type.Optional(InstanceTexts),
-  /** Whether it is started elsewhere when its host fails. */
+  /** Whether the instance is restarted elsewhere when its host fails. */
   autoBalance: Type.Boolean(),
-  /** In order, each once. */
+  /** Sorted, unique tags. */
   tags: Type.Array(Type.String()),
-  /** `offline`: it counts for nothing, and nobody may start it before it is `down` again. */
+  /** Desired state. An `offline` instance reserves no memory or CPU and must be set to `down` before it can start. */
   wanted: Type.Enum(["up", "down", "offline"]),
-  /** Index of the last order to start: one that has ended by itself stays down until a newer one. */
+  /** Log index of the last start request. An instance that exited by itself stays down until a newer one. */
   started: Count,
-  /** Index of the last order to start anew: what runs since before ends first. 0: there was none. */
+  /** Log index of the last restart request, or 0. A process started earlier is stopped first. */
   restarted: Count,
-  /** What it is given to end by itself when it is stopped. Seconds. */
+  /** Grace period for a clean shutdown. */
   graceS: Count,
-  /** Index of the last order to install it: an older first disk is replaced. */
+  /** Log index of the last install request; an older first disk is replaced. */
   installed: Count,
-  /** Whether its disks were made, and may hold data. Where they are missing now, they are lost, and are not made again unasked. */
+  /**
+   * Whether the disks were created and may hold data. If so, missing disks count as lost and are not recreated
+   * automatically.
+   */
   made: Type.Boolean(),
-  /** It is being deleted: its host removes what it has of it, and then this record. */
+  /** Set during deletion: the host removes the instance's data, then this record. */
   deleting: Type.Optional(Type.Literal(true)),
-  /** Peer id of the only host that may run it, while that holds the lease; null: nobody may. */
+  /** Peer ID of the only host that may run the instance, while it holds the lease; null if none may. */
   host: Host,
-  /** The one before. */
+  /** The instance's previous host. */
   former: Host,
-  /** Who takes its place as soon as it is released. */
+  /** The host that takes over once the instance is released. */
   next: Host,
-  /** Whether the former one has said that it runs there no more; false while `host` is set. */
+  /** Whether the previous host has confirmed that the instance stopped; false while `host` is set. */
   released: Type.Boolean(),
-  /** Index of the last change of who may run it. */
+  /** Log index of the last change of host. */
   term: Count,
-  /** Who still has its disks, while they are on their way to `host`, which starts it afterwards; null: they are where they belong. */
+  /**
+   * The host whose disks are being copied to `host`, which starts the instance afterwards; null if no transfer is
+   * pending.
+   */
   source: Host,
-  /** It is on its way to that host while it runs, since that index. */
+  /** The live migration in progress: its target host and starting log index. */
   migration: Type.Optional(Type.Object({ to: Id, index: Count })),
-  /** The migration that has brought it to `host`: what has arrived there by that one may run. */
+  /** Index of the live migration that moved the instance to `host`; the guest received by it may run. */
   cameBy: Type.Optional(Count),
   replica: Type.Optional(Replica),
   createdAt: At,

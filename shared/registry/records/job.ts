@@ -10,7 +10,7 @@ import {
 import { At, Count, Id, Peer } from "#shared/registry/records/fields.ts";
 import { valuesSince } from "#shared/registry/reducers/later-values.ts";
 
-/** A refusal is data here: its facts are not looked into. */
+/** A stored error; its `facts` are not validated. */
 const RefusalRecord = Type.Unsafe<Refusal>(
   Type.Object({ kind: Id, facts: Type.Record(Type.String(), Type.Unknown()) }),
 );
@@ -18,8 +18,8 @@ const RefusalRecord = Type.Unsafe<Refusal>(
 const ENDS = ["success", "error", "canceled"] as const;
 
 /**
- * `queued`: JOBS_RUNNING_MAX others run. `waiting`: for other jobs or for locks. `canceling`: hosts are still at work on it.
- * The last three are final (Ganeti remote API).
+ * `queued`: `JOBS_RUNNING_MAX` other jobs are running. `waiting`: blocked by dependencies or locks. `canceling`: hosts
+ * are still running its tasks. `success`, `error` and `canceled` are final (Ganeti remote API).
  */
 export const JobStatus = Type.Enum(["queued", "waiting", "running", "canceling", ...ENDS]);
 export type JobStatus = Static<typeof JobStatus>;
@@ -29,8 +29,8 @@ export type JobEnd = Static<typeof JobEnd>;
 const Scalar = Type.Union([Type.String({ maxLength: 256 }), Type.Number(), Type.Boolean(), Type.Null()]);
 
 /**
- * Something that is to come about in the registry: a field of a record has one of these values, or the record is gone. With one of the values
- * `never` it is given up.
+ * A registry condition that a job waits for: a record's field has a value listed in `in`, or the record is deleted. A
+ * value listed in `never` fails the wait.
  */
 export const Condition = Type.Object({
   /** One of the collections in tables.ts. */
@@ -41,7 +41,7 @@ export const Condition = Type.Object({
     Type.Object({
       field: Type.String({ minLength: 1, maxLength: 64 }),
       in: Type.Array(Scalar, { minItems: 1, maxItems: 16 }),
-      /** It is also enough that the record is gone. */
+      /** Deletion of the record also satisfies the condition. */
       or_gone: Type.Optional(Type.Literal(true)),
       never: Type.Optional(Type.Array(Scalar, { maxItems: 16 })),
     }),
@@ -56,7 +56,7 @@ export const ROLLBACK_SINCE = 4;
 /** Marks a step that is skipped unless an earlier step of its operation fails: see `abort` in reducers/job-run.ts. */
 const Rollback = { only: Type.Optional(valuesSince({ rollback: ROLLBACK_SINCE }, Type.Enum(["rollback"]))) };
 
-/** Commands that take effect together or not at all. */
+/** A step whose commands are applied atomically. */
 export const CommandsStep = Type.Object({
   do: Type.Literal("commands"),
   ...Rollback,
@@ -68,43 +68,43 @@ export const UntilStep = Type.Object({
   ...Rollback,
   conditions: Type.Array(Condition, { minItems: 1, maxItems: JOBS_RUNNING_MAX }),
   timeout_ms: TimeoutMs,
-  /** It also ends when its time is up, instead of failing. */
+  /** On timeout, the step completes instead of failing. */
   lenient: Type.Optional(Type.Literal(true)),
 });
 
-/** Nothing is done for so long. */
+/** A step that waits for a fixed time. */
 export const PauseStep = Type.Object({ do: Type.Literal("pause"), ms: TimeoutMs });
 
-/** What is to be done depends on how things are when its turn comes: the leader then puts other steps in its place. */
+/** A step that the leader expands into other steps when it is reached, based on the state at that time. */
 export const PlanStep = Type.Object({
   do: Type.Literal("plan"),
   order: Type.Unknown(),
   timeout_ms: TimeoutMs,
 });
 
-/** What the operation results in, whatever its other steps have answered. */
+/** A step that sets the operation's result, overriding those of its other steps. */
 export const AnswerStep = Type.Object({ do: Type.Literal("answer"), result: Type.Unknown() });
 
-/** The operation fails with what was found out before it was submitted. */
+/** A step that fails the operation with an error detected before submission. */
 export const FailStep = Type.Object({ do: Type.Literal("fail"), error: RefusalRecord });
 
 const Task = { peer: Peer, params: Type.Record(Type.String(), Type.Unknown()) };
 const Hosts = {
   do: Type.Literal("hosts"),
   ...Rollback,
-  /** Which part of the hosts' agents carries it out: see HostWork. */
+  /** Name of the agent's handler for the tasks; see `HostWork`. */
   work: Type.String({ minLength: 1, maxLength: 64 }),
   timeout_ms: TimeoutMs,
-  /** Any host may do it: another one takes over from one that fails, and the job goes on whatever comes of it. */
+  /** Best effort on any host: another host takes over from a failed one, and the job continues whatever the outcome. */
   lenient: Type.Optional(Type.Literal(true)),
 };
-/** Each host makes true what its task describes, all at once. The step fails if one of them does. */
+/** A step that runs tasks on hosts in parallel, and fails if any task fails. */
 export const HostsStep = Type.Object({
   ...Hosts,
   tasks: Type.Array(Type.Object(Task), { minItems: 1, maxItems: MEMBERS_MAX }),
 });
 
-/** What a host says when it is done; without an error it was told to stop, and did. */
+/** A host's task result. A failure with a null error means that the task was canceled. */
 export const TaskOutcome = Type.Union([
   Type.Object({ ok: Type.Literal(true), result: Type.Unknown() }),
   Type.Object({ ok: Type.Literal(false), error: Type.Union([RefusalRecord, Type.Null()]) }),
@@ -116,7 +116,7 @@ const HostsUnderWay = Type.Object({
   tasks: Type.Array(Type.Object({ ...Task, outcome: Type.Union([TaskOutcome, Type.Null()]) })),
 });
 
-/** What is left to be done of an operation. */
+/** A remaining step of a job operation. */
 const JobStep = Type.Union([
   CommandsStep,
   UntilStep,
@@ -129,16 +129,16 @@ const JobStep = Type.Union([
 export type JobStep = Readonly<Static<typeof JobStep>>;
 export type HostsStep = Readonly<Static<typeof HostsUnderWay>>;
 
-/** An exclusive lock, unless it is shared; `object` is whatever all who change the same thing call it, such as `instances/UUID`. */
+/** A job's lock, exclusive unless `shared`. `object` is a key by convention, such as `instances/UUID`. */
 export const Lock = Type.Object({
   object: Type.String({ minLength: 1, maxLength: 256 }),
   shared: Type.Optional(Type.Boolean()),
 });
 
-/** A job that must have ended like this; however, when no status is named. */
+/** A job that must first finish with one of `statuses`; an empty list accepts any outcome. */
 export const Dependency = Type.Object({ job: Count, statuses: Type.Array(JobEnd, { maxItems: 3 }) });
 
-/** Who or what asked for the job, and why: each part that the request came through adds one. */
+/** Who requested a job, and why. Each component that the request passes through adds an entry. */
 export const Reason = Type.Object({
   source: Type.String({ maxLength: 256 }),
   text: Type.String({ maxLength: 1024 }),
@@ -146,21 +146,21 @@ export const Reason = Type.Object({
 });
 
 export const JobOp = Type.Object({
-  /** As its dialect calls it. */
+  /** The operation's name in its API dialect. */
   name: Type.String({ minLength: 1, maxLength: 128 }),
-  /** What callers are shown of its parameters; nothing secret. */
+  /** The parameters shown to clients; contains no secrets. */
   params: Type.Record(Type.String(), Type.Unknown()),
   status: JobStatus,
-  /** Of its last step that answered something, once it has succeeded; null before. */
+  /** After success, the result of the last step that returned one; null before. */
   result: Type.Unknown(),
-  /** Set with the status `error`; null there when an operation before it has failed. */
+  /** Set with status `error`, unless an earlier operation's failure was the cause. */
   error: Type.Union([RefusalRecord, Type.Null()]),
-  /** Those that are not done yet; the first one is under way. */
+  /** Remaining steps; the first is in progress. */
   steps: Type.Array(JobStep),
 });
 export type JobOp = Readonly<Static<typeof JobOp>>;
 
-/** What a job waits for before it begins: jobs it depends on, locks, one of the places for jobs at work, or a filter. Then the kinds of steps. */
+/** Kind of job phase: a wait before the start (dependencies, lock, run slot or filter), or a kind of step. */
 const Cause = Type.Enum([
   "jobs",
   "lock",
@@ -174,61 +174,62 @@ const Cause = Type.Enum([
   "node",
 ]);
 
-/**
- * What a part of a job's time went into. Thousands of these are kept, so what is 0 or not so is left out. Milliseconds.
- */
+/** One phase of a job's timeline, in milliseconds. Thousands are stored, so zero and false values are omitted. */
 export const JobTime = Type.Object({
   do: Cause,
-  /** Since the job was received. */
+  /** Start of the phase, relative to when the job was received. */
   from: Type.Optional(Count),
   ms: Type.Optional(Count),
-  /** It goes on; always the last one. */
+  /** Set while the phase is in progress; only on the last phase. */
   open: Type.Optional(Type.Literal(true)),
-  /** The place of its operation. */
+  /** Index of the phase's operation. */
   op: Type.Optional(Count),
   /**
-   * By `do`: a job's number; a locked object; a filter's uuid; the type of the first command; the record that has to change, as TOPIC/ID; the work of hosts; the name
-   * of an elastic cluster's node.
+   * Subject of the phase, depending on `do`: a job ID, locked object, filter UUID, first command's type, awaited record
+   * (TOPIC/ID), host work name or elastic node name.
    */
   on: Type.Optional(Type.String()),
-  /** Of a lock: the job that came first. */
+  /** For a lock wait, the job that was ahead. */
   behind: Type.Optional(Count),
-  /** The field that has to change; left out: the record has to go. */
+  /** The field awaited to change; absent when waiting for the record's deletion. */
   field: Type.Optional(Type.String()),
-  /** Name of the host that answered last, or has failed; and how many were asked when it was not the only one. */
+  /** `host` is the host that finished last or failed; `hosts` is the number of hosts, if more than one. */
   host: Type.Optional(Type.String()),
   hosts: Type.Optional(Count),
-  /** Of a node: the host that it was to be on first. */
+  /** For an elastic node, the host on which it was first placed. */
   former: Type.Optional(Type.String()),
-  /** For how long that host was at work on it. */
+  /** How long `host` spent running its task. */
   ran: Type.Optional(Count),
-  /** Why it failed, unless its operation failed by it. */
+  /** Why the phase failed, unless the operation failed with the same error. */
   error: Type.Optional(RefusalRecord),
-  /** What took time has its place among the lines of the log. */
+  /** Position among the job's log lines, for phases that took time. */
   serial: Type.Optional(Count),
 });
 export type JobTime = Readonly<Static<typeof JobTime>>;
 
 /**
- * Work that is answered with a number at once. Its operations are done one after the other; when one fails, those after it are not begun and those
- * before it stay done. What only changes the registry is done in the log entry that submits it.
+ * An asynchronous request, whose ID is returned immediately. Operations run in order; if one fails, later ones are
+ * skipped and earlier ones are not undone. Registry-only work completes in the submitting log entry.
  */
 export const Job = Type.Object({
-  /** Ascending in the whole cluster, without gaps but for a recovery. */
+  /** Job IDs increase cluster-wide, with gaps only after a recovery. */
   id: Count,
   status: JobStatus,
-  /** Who asked for it, and their uid; null when they need no login. Before each of its commands they must still be an administrator. */
+  /**
+   * The submitting user and their uid (null if no login was needed). Their permission is rechecked before each of the
+   * job's commands.
+   */
   by: Id,
   uid: Type.Union([Count, Type.Null()]),
   ops: Type.Array(JobOp),
-  /** From -20, the most urgent, to 19. */
+  /** Priority from -20 (most urgent) to 19. */
   priority: Type.Integer(),
   depends: Type.Array(Dependency),
   locks: Type.Array(Lock),
   reason: Type.Array(Reason),
-  /** Only the checks are made: nothing but this record is written, no host is asked. */
+  /** Whether to run only the checks, writing nothing but this record and contacting no host. */
   dryRun: Type.Boolean(),
-  /** The newest lines. Serials rise over the whole job; `op` is the place of the operation that it is about. */
+  /** The most recent log lines. Serials increase across the job; `op` is the index of the line's operation. */
   log: Type.Array(
     Type.Object({
       serial: Count,
@@ -237,18 +238,18 @@ export const Job = Type.Object({
       text: Type.String({ maxLength: JOB_LOG_CHARS_MAX }),
     }),
   ),
-  /** Serials that were ever given. */
+  /** Number of log serials assigned so far. */
   logged: Count,
-  /** Steps that had to wait for hosts or a condition, the present one included; with the id, this names it. */
+  /** Counts the steps that waited for hosts or a condition. With the job ID, it identifies the current wait. */
   turn: Count,
-  /** Whether the first step that is left is waiting now. */
+  /** Whether the first remaining step is currently waiting. */
   waits: Type.Boolean(),
   receivedAt: At,
   startedAt: Type.Union([At, Type.Null()]),
   endedAt: Type.Union([At, Type.Null()]),
-  /** What its time went into, in this order. Left out: it was submitted before level 3. */
+  /** The job's timeline. Absent for jobs submitted before rules level 3. */
   times: Type.Optional(Type.Array(JobTime)),
-  /** Of this record as text, about. Characters. */
+  /** Approximate serialized size of this record, in characters. */
   size: Count,
 });
 export type Job = Readonly<Static<typeof Job>>;

@@ -2,12 +2,12 @@ import { Type, type Static } from "typebox";
 
 import { Count, Id } from "#shared/registry/records/fields.ts";
 
-/** The key with which logins are encrypted now. Members have the key itself in files; the registry knows it by its id. */
+/** The active login encryption key. The registry stores only its ID; members hold the key in files. */
 export const LoginKey = Type.Object({
   id: Id,
-  /** Who held the key when it was put to use was a member at this index. Whoever was removed up to then never had it. */
+  /** Log index at which all initial holders of the key were members. Hosts removed by then never had it. */
   asOf: Count,
-  /** Up to this index the log may hold logins in clear text; 0: it never held any. */
+  /** The log may contain cleartext logins up to this index; 0 if it never did. */
   clearUntil: Count,
 });
 export type LoginKey = Readonly<Static<typeof LoginKey>>;

@@ -4,19 +4,19 @@ import { At, Id } from "#shared/registry/records/fields.ts";
 import { TokenKeys } from "#shared/registry/records/token.ts";
 import { Login } from "#shared/registry/records/user.ts";
 
-/** Stands for a user's name and password until it expires. Its secret is kept as that of a join token. */
+/** An expiring substitute for a user's name and password. Its secret is stored like a join token's. */
 export const LoginToken = Type.Object({
   id: Id,
   keys: TokenKeys,
   user: Id,
-  /** That it was given for, and with which it ends. */
+  /** The user login that the token was issued for; the token is valid only as long as that login. */
   login: Login,
   createdAt: At,
-  /** By the log's time. */
+  /** Expiry, in log time. */
   expiresAt: At,
-  /** Id of the token that it was made from, and with which it ends. Absent: it was made by a password. */
+  /** ID of the token that this one was derived from and ends with. Absent if issued for a password. */
   parent: Type.Optional(Id),
-  /** What a script has it for. Absent: it is of OpenStack's clients. */
+  /** Purpose of a script token. Absent for tokens of OpenStack clients. */
   note: Type.Optional(Type.String()),
 });
 export type LoginToken = Readonly<Static<typeof LoginToken>>;

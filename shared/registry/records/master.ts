@@ -6,56 +6,72 @@ import { Count, Id } from "#shared/registry/records/fields.ts";
 const Node = Type.Union([Id, Type.Null()]);
 
 /**
- * Which node of a replica set may take writes now. It follows the applied configuration and failures. No other may begin before the one
- * before has said that it takes none any more, or its lease has run out.
+ * Records which node of a replica set may accept writes, following the applied configuration and failovers. A new
+ * primary may start only after the previous one has confirmed that it stopped writing, or its lease has expired.
  */
 export const Master = Type.Object({
   replicaset: Id,
-  /** Index of the last change: nobody mistakes an earlier master for this one, not even that of a set that was deleted and made again. */
+  /** Log index of the last primary change. Distinguishes primaries even if the set is deleted and recreated. */
   term: Count,
-  /** The only one that may take writes, while its agent holds the lease; null: nobody may. */
+  /** The only node that may accept writes, while its agent holds the lease; null if none may. */
   node: Node,
-  /** The one before. */
+  /** The previous primary. */
   former: Node,
-  /** On which host that node is, or the one before while there is none; null: on none. Any other that declares it has a copy, and no part in this. */
+  /**
+   * Host of the primary, or of the previous one while there is none; may be null. Other hosts that declare the same
+   * node hold a clone and are ignored.
+   */
   host: Node,
-  /** Who takes its place as soon as it is released. */
+  /** The node that becomes primary once the previous one releases the role. */
   next: Node,
-  /** Whether the former one has said that it takes no writes any more; false while `node` is set. */
+  /** Whether the previous primary has confirmed that it stopped accepting writes; false while `node` is set. */
   released: Type.Boolean(),
-  /** How far the data of the former one goes, in its engine's own terms: whoever comes next has to have as much. Null: nobody knows. */
+  /**
+   * The previous primary's engine-specific replication position, which the next primary must reach. Null if unknown.
+   */
   position: Type.Union([Type.String(), Type.Null()]),
-  /** The configuration version whose wish was followed, or tried; a failure is no reason to follow it again. */
+  /** The configuration version whose requested primary was last applied or tried. A failure does not reapply it. */
   version: Count,
-  /** Set once a node of this replica set was about to take its first write: from then on nobody may begin the set anew. */
+  /** Set just before the replica set's first write; from then on it must not be initialized again. */
   begun: Type.Optional(Type.Literal(true)),
   /**
-   * Who else had all its data until a moment ago. Once it is lost, others than these and itself have older data, and take its place only when
-   * somebody asks for it. Absent: its agent has not told yet, and anybody may.
+   * Replicas recently in sync with the primary. If the primary is lost, other replicas are stale and are promoted only
+   * on request. Absent until the primary's agent reports; any node is then eligible.
    */
   synced: Type.Optional(Type.Array(Id, { maxItems: REPLICA_SET_NODES_MAX })),
-  /** All that replicated in the set with it then: until it has said that it ends, nobody else may take its place. */
+  /**
+   * The nodes replicating in the set when `synced` was reported. No other node may be promoted until the primary
+   * releases its role.
+   */
   among: Type.Optional(Type.Array(Id, { maxItems: REPLICA_SET_NODES_MAX })),
-  /** Where its engine does not tell whose writes a copy has: its position soon after it began, and the master before it. */
+  /**
+   * For engines that do not track which primary wrote a replica's data: the primary's position shortly after promotion,
+   * and its predecessor.
+   */
   began: Type.Optional(Type.Object({ at: Type.String(), after: Node })),
-  /** While there is none: the configuration version that was applied when the one before ended. What an operator wants since then is in newer ones. */
+  /**
+   * While there is no primary: the configuration version in effect when the last one ended. Later operator requests are
+   * in newer versions.
+   */
   endedIn: Type.Optional(Count),
-  /** The last backup that was restored to the set. Whoever has data from before it has none that counts: see shared/databases/generations.ts. */
+  /** The set's last restore from a backup. Data that predates it is invalid; see shared/databases/generations.ts. */
   restore: Type.Optional(
     Type.Object({
-      /** Of the log entry that ordered it. */
+      /** Index of the log entry that requested the restore. */
       index: Count,
-      /** Who gets the data of the backup. The others take it from there. */
+      /** The node that loads the backup; the others replicate from it. */
       node: Id,
-      /** The job that asked for it. */
+      /** The job that requested the restore. */
       job: Count,
-      /** Set until that node has the data, and may take writes with it. Nobody else may. */
+      /** Set until the restoring node has the data and may accept writes. No other node may be promoted meanwhile. */
       awaited: Type.Optional(Type.Literal(true)),
     }),
   ),
-  /** Who took writes last, and the term in which it began: applications are led there. Absent: its agent has not told yet. */
+  /**
+   * The last node to accept writes, and its starting term; clients are routed to it. Absent until its agent reports.
+   */
   writer: Type.Optional(Type.Object({ node: Id, term: Count })),
-  /** How long its leases may last while its agent is away on purpose; absent: as long as usual. Milliseconds. */
+  /** Maximum primary lease during planned agent downtime; absent means the default. */
   leaseMs: Type.Optional(Count),
 });
 export type Master = Readonly<Static<typeof Master>>;

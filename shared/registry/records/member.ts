@@ -6,7 +6,7 @@ import { Address, At, Count, Peer, Uuid } from "#shared/registry/records/fields.
 import { Origin } from "#shared/registry/records/origin.ts";
 import { OwnHostParameters } from "#shared/registry/records/instance-policy.ts";
 
-/** What a host says of itself when it becomes a member; the cluster adds the uid. */
+/** The details that a host reports when it joins; the cluster adds the uid. */
 export const NewMember = Type.Object({
   peer: Peer,
   uuid: Uuid,
@@ -16,25 +16,28 @@ export const NewMember = Type.Object({
   addr: Address,
   external_addrs: Type.Array(Address, { maxItems: MEMBER_ADDRESSES_MAX }),
   mesh_addrs: Type.Array(Address, { maxItems: MEMBER_ADDRESSES_MAX }),
-  /** Where its REST API answers: `https://10.0.0.1:9443`. */
+  /** URLs of the host's REST API, such as `https://10.0.0.1:9443`. */
   api_urls: Type.Array(Address, { maxItems: 16 }),
   rack_id: Type.Union([Type.String({ maxLength: 63 }), Type.Null()]),
-  /** Of the program that it runs; says which level of the rules it knows (see level.ts). */
+  /** The host's muster version, which determines the rules level it supports (see level.ts). */
   software_version: Type.String({ maxLength: 64 }),
-  /** The bootstrap requests' further facts of a node; absent: not given. Only kept and shown, unless something else is said. */
+  /** Optional node fields from the bootstrap request. Only stored and reported, unless noted otherwise. */
   second_rack_id: Type.Optional(Type.String({ maxLength: 63 })),
   accept_servers: Type.Optional(Type.Boolean()),
-  /** All members of a cluster must agree on it: see `node_config_mismatch`. */
+  /** Must be the same on all members; see `node_config_mismatch`. */
   use_internal_ipv6: Type.Optional(Type.Boolean()),
   max_listeners: Type.Optional(Type.Integer({ minimum: 0 })),
   max_redis_servers: Type.Optional(Type.Integer({ minimum: 0 })),
   bigstore_enabled: Type.Optional(Type.Boolean()),
   bigstore_driver: Type.Optional(Type.String({ maxLength: 32 })),
-  /** Folder of the agent's unix socket; absent: it has none, or one in its own data folder. See `socket_directory_mismatch`. */
+  /**
+   * Directory of the agent's unix socket; absent if there is none or it is in the data directory. See
+   * `socket_directory_mismatch`.
+   */
   socket_directory: Type.Optional(Type.String({ maxLength: 256 })),
   /**
-   * Main memory, and size of the file system under the bigstore path. Bytes; absent when they could not be found out. Kept here
-   * beside the gossiped facts, so that a replacement can be measured against a host that nobody alive has heard of.
+   * Sizes of main memory and of the bigstore file system; absent if unknown. Stored as well as gossiped, so that a
+   * replacement can be checked against a failed host whose facts no live member has.
    */
   memory_bytes: Type.Optional(Type.Integer({ minimum: 0 })),
   flash_bytes: Type.Optional(Type.Integer({ minimum: 0 })),
@@ -54,45 +57,51 @@ export const Member = Type.Object({
   ...NewMember.properties,
   /** Small integer, unique in the cluster, never reused. */
   uid: Count,
-  /** `joining`: known, not yet holding the registry. `active`: takes part. Liveness is no part of this: see membership. */
+  /** `joining`: added, but without a registry copy yet. `active`: a full member. Liveness is tracked separately. */
   status: Type.Enum(["joining", "active"]),
   addedAt: At,
   /**
-   * Since when (the log's time) the cluster counts this member as failed: dead for longer than the grace, as its leader saw
-   * it. Null while it does not. Unlike liveness this is one answer for all, and lasts until the member is seen again or replaced.
+   * Log time at which the leader marked this member failed (dead beyond the grace period), or null. Unlike liveness,
+   * all agents agree on it. Lasts until the member returns or is replaced.
    */
   failedAt: Type.Union([At, Type.Null()]),
   /**
-   * When it took a place that was there before it joined, a failed member's or its own; absent for one that joined as a new one.
-   * Should that join break off, the place is kept.
+   * When the host took over an existing member slot, a failed member's or its own; absent for a new member. The slot
+   * survives an aborted join.
    */
   tookOverAt: Type.Optional(At),
   /** When this record was changed last; absent before level 3. */
   changedAt: Type.Optional(At),
-  /** Uuid of its node group; absent: it is in none. */
+  /** UUID of the member's node group, if any. */
   group: Type.Optional(Uuid),
-  /** The databases that its configuration declares; absent: none. */
+  /** The databases declared in the host's configuration, if any. */
   engines: Type.Optional(Type.Array(DeclaredEngine)),
   /**
-   * An administrator has taken it out of service: `drained`, it gets nothing new; `offline`, it is not even expected to be there.
-   * Neither votes. Absent: it serves.
+   * Set by an administrator. A `drained` host gets no new workloads; an `offline` one is expected to be down. Neither
+   * votes.
    */
   outOfService: Type.Optional(Type.Enum(["drained", "offline"])),
-  /** Whether it may vote and stand by: `always`, however many others do; `never`. Absent: while there is room for it. */
+  /**
+   * Eligibility as voter or standby: `always` (regardless of pool size) or `never`. If absent, eligible while the pool
+   * has capacity.
+   */
   candidacy: Type.Optional(Type.Enum(["always", "never"])),
-  /** In order, each once; absent: none. */
+  /** Sorted, unique tags; absent if there are none. */
   tags: Type.Optional(Type.Array(Type.String())),
-  /** Who let it in last. Absent: it founded the cluster, or nobody knows. */
+  /** Who last admitted this host. Absent if it created the cluster or the user is unknown. */
   from: Type.Optional(Origin),
-  /** What differs from its group's; absent: nothing. */
+  /** Overrides of the node group's host parameters. */
   hostParameters: Type.Optional(OwnHostParameters),
 });
 export type Member = Readonly<Static<typeof Member>>;
 
-/** Since this level a place keeps its databases until its host says which it has: one that has lost their uuids finds them there. */
+/**
+ * From this rules level on, a replacement host inherits the declared databases until it reports its own, so it can
+ * recover lost UUIDs.
+ */
 export const ENGINES_STAY_SINCE = 3;
 
-/** What belongs to a place in the cluster, such as what administrators have said of it: whoever takes it over gets that, too. */
+/** Returns the fields, such as administrator settings, that a host inherits from the member it replaces. */
 export function ofPlace(place: Member | undefined, level: number): Partial<Member> {
   const { group, tags, candidacy, hostParameters, engines } = place ?? {};
   return {
@@ -104,7 +113,7 @@ export function ofPlace(place: Member | undefined, level: number): Partial<Membe
   };
 }
 
-/** Of what a host says of itself, only what has a name here: whatever else a stranger sends along is not kept. */
+/** Copies only the schema's fields from a joining host's self-description, dropping any others. */
 export function plainMember(said: NewMember): NewMember {
   const fields = Object.keys(NewMember.properties) as (keyof NewMember)[];
   const given = fields.filter((field) => said[field] !== undefined);

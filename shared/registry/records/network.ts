@@ -2,23 +2,23 @@ import { Type, type Static } from "typebox";
 
 import { At, Id } from "#shared/registry/records/fields.ts";
 
-/** How the interfaces of instances meet a network on their hosts (Ganeti remote API). */
+/** How instance NICs attach to a network on the host (Ganeti remote API). */
 export const LinkMode = Type.Enum(["bridged", "routed", "openvswitch"]);
 
-/** Where a network can be had: how the hosts of one node group are connected to it. */
+/** How the hosts of one node group are connected to a network. */
 const NetworkLink = Type.Object({
   /** The group's uuid. */
   group: Id,
   mode: LinkMode,
   /** The bridge, routing table or switch on each host. */
   link: Id,
-  /** Empty: none. */
+  /** Empty if there is no VLAN. */
   vlan: Type.String(),
 });
 
 const Maybe = Type.Union([Id, Type.Null()]);
 
-/** Addresses that instances may have. Which of them are in use is said by the instances. */
+/** An address pool for instances. Used addresses are recorded on the instances. */
 export const Network = Type.Object({
   uuid: Id,
   /** Unique among networks. */
@@ -28,13 +28,13 @@ export const Network = Type.Object({
   gateway: Maybe,
   subnet6: Maybe,
   gateway6: Maybe,
-  /** The first three bytes of the hardware addresses in it, such as `aa:00:01`. */
+  /** The first three bytes of MAC addresses in this network, such as `aa:00:01`. */
   macPrefix: Maybe,
-  /** Addresses that no instance gets, beside the first, the last and the gateway's; ascending, each once. */
+  /** Addresses reserved in addition to the network, broadcast and gateway addresses; sorted and unique. */
   reserved: Type.Array(Id),
-  /** In order of the groups' uuids. */
+  /** Sorted by group UUID. */
   links: Type.Array(NetworkLink),
-  /** In order, each once. */
+  /** Sorted, unique tags. */
   tags: Type.Array(Type.String()),
   createdAt: At,
   changedAt: At,

@@ -3,18 +3,18 @@ import { Type, type Static } from "typebox";
 import { SEALED_LOGIN_CHARS_MAX } from "#shared/registry/limits.ts";
 import { Count, Id } from "#shared/registry/records/fields.ts";
 
-/** A login that is encrypted with the cluster's key: members can read it, the registry cannot. */
+/** A database login encrypted with the cluster's key, which members hold outside the registry. */
 export const SealedLogin = Type.Object({
-  /** What `login:password` has before its colon, for those who may see no passwords. Absent: it has no colon. */
+  /** The user name of `login:password`, for callers who may not see passwords. Absent if there is no colon. */
   name: Type.Optional(Type.String()),
-  /** The node that it was sealed for, when the registration has moved to another one since. */
+  /** The node that the login was encrypted for, if the registration has since moved to another node. */
   node: Type.Optional(Id),
-  /** The whole login; the form is that of agent/credentials/login-key.ts. */
+  /** The encrypted login, in the format of agent/credentials/login-key.ts. */
   sealed: Type.String({ maxLength: SEALED_LOGIN_CHARS_MAX, pattern: "^[\\w.-]+$" }),
 });
 export type SealedLogin = Readonly<Static<typeof SealedLogin>>;
 
-/** In clear text before the cluster had a key for logins. */
+/** A login is a cleartext string if it was stored before the cluster had a login key. */
 const Login = Type.Union([Type.String(), SealedLogin]);
 export type StoredLogin = string | SealedLogin;
 
@@ -31,7 +31,7 @@ export const RegisteredNode = Type.Object({
 });
 export type RegisteredNode = Readonly<Static<typeof RegisteredNode>>;
 
-/** The same with its logins in clear text. */
+/** A registered node with its logins decrypted. */
 export interface OpenNode extends Omit<RegisteredNode, LoginField> {
   readonly user?: string;
   readonly replUser?: string;

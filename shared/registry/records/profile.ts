@@ -8,29 +8,29 @@ export type Free = Readonly<Static<typeof Free>>;
 
 const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
 
-/** What the nodes of elastic clusters are made by (Senlin clusters API). */
+/** A template for the nodes of elastic clusters (Senlin clusters API). */
 export const Profile = Type.Object({
   id: Id,
   name: Type.String(),
-  /** With its version: `os.nova.server-1.0`. */
+  /** Profile type with version, such as `os.nova.server-1.0`. */
   type: Id,
-  /** `{type, version, properties}`. It never changes. */
+  /** Immutable `{type, version, properties}`. */
   spec: Free,
   metadata: Free,
-  /** Who made it. */
+  /** The user who created the profile. */
   by: Id,
   createdAt: At,
   updatedAt: OrNull(At),
 });
 export type Profile = Readonly<Static<typeof Profile>>;
 
-/** How elastic clusters that it is attached to behave. */
+/** A policy that controls the behavior of the elastic clusters it is attached to. */
 export const Policy = Type.Object({
   id: Id,
   name: Type.String(),
-  /** With its version: `senlin.policy.deletion-1.1`. */
+  /** Policy type with version, such as `senlin.policy.deletion-1.1`. */
   type: Id,
-  /** `{type, version, properties}`. It never changes. */
+  /** Immutable `{type, version, properties}`. */
   spec: Free,
   by: Id,
   createdAt: At,

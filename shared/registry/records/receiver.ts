@@ -6,23 +6,26 @@ import { Free } from "#shared/registry/records/profile.ts";
 export const ReceiverKind = Type.Enum(["webhook", "message"]);
 
 /**
- * `webhook`: lets whoever knows its id begin one action on one elastic cluster, without a login. `message`: takes messages of administrators, which
- * wait until their cluster is free.
+ * A trigger for elastic cluster actions. A `webhook` lets any caller with its ID start one action on one cluster
+ * without logging in. A `message` receiver queues administrators' messages until their cluster is idle.
  */
 export const Receiver = Type.Object({
-  /** By which the registry knows it, and tells of changes. */
+  /** The receiver's key in the registry and in change events. */
   key: Id,
-  /** Drawn at random: it is the secret of a webhook. */
+  /** Random, because the ID is a webhook's secret. */
   id: Id,
   name: Type.String(),
   kind: ReceiverKind,
-  /** For messages that do not say it, as the action is. */
+  /** Target cluster. For message receivers, `cluster` and `action` are defaults. */
   cluster: Type.Union([Id, Type.Null()]),
-  /** `CLUSTER_SCALE_OUT` */
+  /** Action name, such as `CLUSTER_SCALE_OUT`. */
   action: Type.Union([Id, Type.Null()]),
-  /** What the action is given. */
+  /** Parameters of the action. */
   params: Free,
-  /** In whose name it acts, and their uid; null when they need no login. They must still be an administrator then. */
+  /**
+   * The user that the receiver acts as, and their uid (null if no login was needed). They must still be an
+   * administrator when it fires.
+   */
   by: Id,
   uid: Type.Union([Count, Type.Null()]),
   createdAt: At,

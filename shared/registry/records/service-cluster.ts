@@ -4,24 +4,26 @@ import { At, Count, Id } from "#shared/registry/records/fields.ts";
 
 const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
 
-/** Services of one kind that stand in for each other on several hosts (Cinder clusters API). How they are is not here: their hosts tell that. */
+/**
+ * Interchangeable services of one kind on several hosts (Cinder clusters API). Hosts report their health separately.
+ */
 export const ServiceCluster = Type.Object({
-  /** In the order in which they appeared; never reused. */
+  /** Assigned in creation order; never reused. */
   id: Count,
   /** Name and binary together are unique. */
   name: Id,
   binary: Id,
-  /** Uids of the members that have such a service, ascending; also of those that are away. */
+  /** Sorted uids of the members that run the service, including members that are down. */
   hosts: Type.Array(Count),
-  /** Nothing new is placed on its services. */
+  /** Whether new placements on these services are blocked. */
   disabled: Type.Boolean(),
   disabledReason: OrNull(Type.String()),
-  /** Kept and shown. */
+  /** Stored and reported as given. */
   replicationStatus: OrNull(Type.String()),
   frozen: Type.Boolean(),
   activeBackendId: OrNull(Type.String()),
   createdAt: At,
-  /** When somebody last changed more than its hosts; null: never. */
+  /** Time of the last change to a field other than `hosts`; null if never. */
   changedAt: OrNull(At),
 });
 export type ServiceCluster = Readonly<Static<typeof ServiceCluster>>;

@@ -2,12 +2,12 @@ import { Type, type Static } from "typebox";
 
 import { Count, Id } from "#shared/registry/records/fields.ts";
 
-/** How data is spread over the replica sets. There is one such record, once somebody has asked for it. */
+/** How data is sharded across replica sets. A single record exists once sharding is enabled. */
 export const Sharding = Type.Object({
   name: Id,
-  /** Buckets that all data is put into. */
+  /** Total number of buckets. */
   bucketCount: Count,
-  /** The number before, whose data somebody has deleted: only that lets this one take its place. */
+  /** The previous bucket count, set to confirm that its data was deleted. Required to change the count. */
   replaces: Type.Optional(Count),
 });
 export type Sharding = Readonly<Static<typeof Sharding>>;

@@ -3,8 +3,8 @@ import { Type, type Static } from "typebox";
 import { At, Id } from "#shared/registry/records/fields.ts";
 
 /**
- * How a join token's secret is kept: SCRAM's keys of it (RFC 5802 §3). The secret is random and long, so no slow hash is needed,
- * and neither it nor a proof follows from these. Base64.
+ * Stored form of a token's secret: its SCRAM keys (RFC 5802 §3) in base64, which reveal neither the secret nor a proof.
+ * The secret is long and random, so no slow hash is needed.
  */
 export const TokenKeys = Type.Object({
   stored_key: Type.String({ maxLength: 128 }),
@@ -12,16 +12,16 @@ export const TokenKeys = Type.Object({
 });
 export type TokenKeys = Static<typeof TokenKeys>;
 
-/** One permission to join, for one host. */
+/** Permits one host to join the cluster. */
 export const JoinToken = Type.Object({
   id: Id,
   keys: TokenKeys,
   note: Type.String(),
   createdBy: Type.String(),
   createdAt: At,
-  /** By the log's time. */
+  /** Expiry, in log time. */
   expiresAt: At,
-  /** Who joined with it, and when; null while nobody has. The same peer may come again, as after a join that broke off. */
+  /** The peer that used the token, and when; null if unused. That peer may reuse it, as after an aborted join. */
   usedBy: Type.Union([Id, Type.Null()]),
   usedAt: Type.Union([At, Type.Null()]),
 });

@@ -4,8 +4,8 @@ import { At, Count, Id } from "#shared/registry/records/fields.ts";
 import { Origin } from "#shared/registry/records/origin.ts";
 
 /**
- * How a password is kept (SCRAM, RFC 5802 §3, with scrypt, RFC 7914, in place of PBKDF2). It serves both Basic
- * authentication and the join protocol, and does not tell the password. Binary values in base64.
+ * Stored form of a password: a SCRAM verifier (RFC 5802 §3) with scrypt (RFC 7914) instead of PBKDF2. Serves both Basic
+ * authentication and the join protocol without revealing the password. Binary values are base64.
  */
 export const PasswordVerifier = Type.Object({
   kdf: Type.Literal("scrypt"),
@@ -19,15 +19,15 @@ export const PasswordVerifier = Type.Object({
 });
 export type PasswordVerifier = Static<typeof PasswordVerifier>;
 
-/** The level that the role `operator` came with. */
+/** The rules level that introduced the `operator` role. */
 export const OPERATORS_SINCE = 3;
 
-/** The mightiest first. */
+/** Roles, most privileged first. */
 export const UserRole = Type.Enum(["admin", "operator", "viewer"]);
 
 export const User = Type.Object({
   uid: Count,
-  /** What they log in with; Redis Enterprise calls it email. */
+  /** Login name; Redis Enterprise calls it `email`. */
   name: Id,
   role: UserRole,
   verifier: PasswordVerifier,
@@ -36,14 +36,14 @@ export const User = Type.Object({
   passwordAt: At,
   displayName: Type.String(),
   emailAlerts: Type.Boolean(),
-  /** Who last gave this user a password or a higher role. Absent: nobody else, or nobody knows. */
+  /** Who last gave this user a password or a higher role. Absent if no other user did, or if unknown. */
   from: Type.Optional(Origin),
 });
 export type User = Readonly<Static<typeof User>>;
 
 /**
- * A user as of one login. It ends when the user is deleted, for a new one of the same name has another uid, and when the password is set,
- * for each time it is kept with a new salt.
+ * Identifies a user's credentials at login time. Becomes invalid when the user is deleted (a recreated user has a new
+ * uid) or the password is set (new salt).
  */
 export const Login = Type.Object({ uid: Count, salt: PasswordVerifier.properties.salt });
 export type Login = Static<typeof Login>;

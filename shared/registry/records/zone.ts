@@ -3,7 +3,7 @@ import { Type, type Static } from "typebox";
 import { Count, Id } from "#shared/registry/records/fields.ts";
 
 export const Zone = Type.Object({
-  /** Dense from 1 in creation order; never reused. */
+  /** Sequential from 1 in creation order; never reused. */
   id: Count,
   name: Id,
 });

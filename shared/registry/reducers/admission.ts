@@ -12,14 +12,15 @@ import { TokenId } from "#shared/registry/reducers/token.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /**
- * Two hosts of one size never report quite the same memory: kernels keep different parts for themselves. A replacement may have less
- * by this share.
+ * Fraction by which a replacement host may be smaller. Equally sized hosts report slightly different memory, because
+ * kernels reserve different amounts.
  */
 const SIZE_SLACK = 1 / 32;
 
 /**
- * A host that proved itself. Repeated by the same peer: same uid, record renewed. With the `want_uid` of a failed member it takes
- * that one's place: uid, rack, registered node. `token`: the join token it proved itself with, which is used up.
+ * An authenticated host that requests to join. A repeat by the same peer keeps its uid and refreshes its record. With a
+ * failed member's `want_uid`, it inherits that member's uid, rack and registered node. `token` is the join token to
+ * consume.
  */
 export const Candidate = {
   member: NewMember,
@@ -29,7 +30,7 @@ export const Candidate = {
 };
 type Candidate = Static<TObject<typeof Candidate>>;
 
-/** Whose place a host takes (null: nobody's), and what its record says beyond its own word. */
+/** Result of a join check: the member being replaced (or null), and the fields that the cluster determines. */
 export type Admission =
   | {
       readonly ok: true;
@@ -39,9 +40,9 @@ export type Admission =
   | Refused;
 
 /**
- * Whether a host may become a member, and as whom. Judged where the command is applied, so that two hosts can never take one
- * place, and a sponsor's rehearsal gives the very answer that the commit would. A peer that is a member already always may come
- * again, failed or not: it repairs itself. Source: bootstrap requests, "Error codes".
+ * Decides whether a host may join, and whom it replaces. Runs when the command is applied, so two hosts cannot take the
+ * same slot and a dry run matches the commit. An existing member may always rejoin, even if failed. Source: bootstrap
+ * requests, "Error codes".
  */
 export function admission(
   state: Readonly<RegistryState>,
@@ -73,14 +74,14 @@ export function admission(
   return small ?? { ok: true, replaced: place, settled: { ...settings.inherited, rack_id: rack.rackId } };
 }
 
-/** A program that does not know the cluster's rules could not apply its log. */
+/** Rejects a host whose version does not support the cluster's rules level; it could not apply the log. */
 function tooOld({ level }: Readonly<RegistryState>, { software_version }: NewMember): Refused | null {
   if (levelOfVersion(software_version) >= level) return null;
   const rule = `this host runs muster ${software_version}, the cluster needs ${versionOfLevel(level)} or newer; upgrade it, then join again`;
   return refuse("config_error", { field: "software_version", rule });
 }
 
-/** Why a host cannot join as one more member. */
+/** Returns why the cluster cannot accept an additional member, or null. */
 function noRoom(state: Readonly<RegistryState>, member: NewMember): Refused | null {
   const hasFailed = ({ failedAt }: Member): boolean => failedAt !== null;
   if (state.cluster?.settings.repairPolicy !== "open" && oldestMember(state, hasFailed) !== undefined) {
@@ -93,7 +94,7 @@ function noRoom(state: Readonly<RegistryState>, member: NewMember): Refused | nu
 function isUsable(state: Readonly<RegistryState>, id: string, peer: string, at: EpochMs): boolean {
   const token = state.tokens.get(id);
   if (token === undefined) return false;
-  // Whoever has used it may come again: its join may have broken off, and nobody else can be harmed by it.
+  // The peer that used a token may safely reuse it, since its join may have been interrupted.
   return token.usedBy === null ? at < token.expiresAt : token.usedBy === peer;
 }
 
@@ -108,8 +109,8 @@ function placeOf(state: Readonly<RegistryState>, known: Member | undefined, uid:
 }
 
 /**
- * Candidates: the very host that failed and comes back under another key (under its name it could join as nobody else), then one of
- * the same rack, then the oldest.
+ * Suggests which failed member to replace: the same host returning with a new key (its name allows no other choice),
+ * else one in the same rack, else the oldest.
  */
 function repairRequired(failed: readonly Member[], member: NewMember): Refused {
   const { uuid, name, rack_id: rack } = member;
@@ -128,8 +129,8 @@ function repairRequired(failed: readonly Member[], member: NewMember): Refused {
 }
 
 /**
- * Another peer with this name or uuid: a second host of the same name, or a host that runs from a copied disk. The oldest is
- * named: members stand in the order of their uids, after a snapshot too.
+ * Finds another member with the same name or UUID, as from a cloned disk. Returns the one with the lowest uid, which is
+ * stable across snapshots.
  */
 export function twinOf(
   state: Readonly<RegistryState>,
@@ -144,8 +145,9 @@ export function twinOf(
 }
 
 /**
- * Settings that all members share. `use_internal_ipv6` is the oldest member's, and who says nothing inherits it; the folder of the
- * socket is that of the oldest member that tells one. Source: bootstrap requests, "Error codes", and Redis Enterprise's documentation of both.
+ * Checks the settings that all members must share. `use_internal_ipv6` must match the oldest member's and is inherited
+ * if omitted; the socket directory must match that of the oldest member with one. Source: bootstrap requests, "Error
+ * codes", and Redis Enterprise's documentation of both.
  */
 export function sharedSettings(
   state: Readonly<RegistryState>,
@@ -168,8 +170,8 @@ export function sharedSettings(
 }
 
 /**
- * The rack a host gets. Who has been in one stays in it: what was placed by it would be in the wrong place otherwise.
- * `settled`: the member that it was, or whose place it takes.
+ * Determines a joining host's rack. An existing rack is retained, since placements depend on it. `predecessor` is the
+ * host's previous record or the member it replaces.
  */
 export function rackOf(
   state: Readonly<RegistryState>,

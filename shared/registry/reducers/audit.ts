@@ -9,7 +9,7 @@ import {
 import { done } from "#shared/registry/reducers/outcome.ts";
 import { ruleSince } from "#shared/registry/reducers/rule.ts";
 
-/** An event that changes no record. shared/registry/audit.ts makes its entry, as for every other command. */
+/** Audits an event that changes no record. shared/registry/audit.ts creates the entry, as for any command. */
 const record = ruleSince(
   AUDIT_EVENTS_SINCE,
   {

@@ -5,8 +5,8 @@ import { done, refuse } from "#shared/registry/reducers/outcome.ts";
 import { ruleSince } from "#shared/registry/reducers/rule.ts";
 
 /**
- * Gives the cluster its certificate authority. `instead_of`: the `key` of the one before, or null, as several agents may have made one at the
- * same time; left out: whichever there is. Once it issues to all hosts, so do those after it.
+ * Sets the cluster's CA. `instead_of`, if given, must equal the current CA's `key` (or null), because several agents
+ * may create one concurrently. Once set, `forAll` carries over to later CAs.
  */
 const set = ruleSince(
   3,

@@ -28,7 +28,7 @@ import { newSince, rule } from "#shared/registry/reducers/rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const DnsSuffixes = Type.Array(DnsSuffix, { maxItems: DNS_SUFFIXES_MAX });
-/** The text of a license; empty: none. */
+/** License text; empty if there is none. */
 const License = Type.String({ maxLength: LICENSE_CHARS_MAX });
 
 const NewCluster = {
@@ -46,30 +46,29 @@ const Configuration = {
   candidate_pool_size: Type.Optional(Type.Integer({ minimum: 1, maximum: MEMBERS_MAX })),
   failed_after_ms: Type.Optional(Type.Integer({ minimum: 1000, maximum: 86_400_000 })),
   repair_policy: Type.Optional(Type.Enum(["replace", "open"])),
-  /** Can be switched on, once all members have racks, and never off again. */
+  /** Rack awareness can be enabled once all members have racks, and never disabled. */
   rack_aware: Type.Optional(Type.Boolean()),
   policy: Type.Optional(Type.Partial(ClusterPolicy)),
   license: Type.Optional(License),
   dns_suffixes: Type.Optional(DnsSuffixes),
-  /** Certificates in PEM whose holders' certificates prove an administrator in a join; empty: none do. */
+  /** CAs in PEM whose client certificates authenticate an administrator for a join; empty for none. */
   trusted_ca: Type.Optional(Type.String({ maxLength: CERTIFICATE_CHARS_MAX })),
-  /** Whether replicas take the places of masters that are lost. */
+  /** Whether a replica is promoted automatically when its primary is lost. */
   automatic_failover: newSince(2, Type.Optional(Type.Boolean())),
-  /** See ClusterSettings. */
   copy_after_ms: newSince(3, Type.Optional(Type.Integer({ minimum: 1000, maximum: 30 * 86_400_000 }))),
-  /** Of new passwords; whoever makes their verifiers looks at it. */
+  /** Minimum length of new passwords; enforced by the agent that hashes them. */
   password_min_length: newSince(
     2,
     Type.Optional(Type.Integer({ minimum: 1, maximum: PASSWORD_MIN_LENGTH_MAX })),
   ),
-  /** What differs from the defaults, as a whole; empty: nothing. */
+  /** These two replace all overrides of the defaults; an empty object clears them. */
   instance_policy: newSince(2, Type.Optional(OwnInstancePolicy)),
   host_parameters: newSince(2, Type.Optional(OwnHostParameters)),
 };
 
 /**
- * The first command of a cluster: before any member. Its founder holds the registry already, so it is active at once. It gets uid 1,
- * and so does the administrator.
+ * The first command of a cluster. The creating host already holds the registry, so it is active immediately. Both it
+ * and the administrator get uid 1.
  */
 const createCluster = rule(NewCluster, (state, command, { at }) => {
   if (state.cluster !== null || state.members.size > 0) return refuse("cluster_exists", {});
@@ -121,7 +120,7 @@ const createCluster = rule(NewCluster, (state, command, { at }) => {
   );
 });
 
-/** Replaces what is passed; nothing has changed when nothing differs. */
+/** Updates the given cluster settings; a no-op if nothing differs. */
 const configureCluster = rule(Configuration, (state, command) => {
   const { cluster } = state;
   if (cluster === null) return refuse("not_in_cluster", {});
@@ -160,7 +159,7 @@ const configureCluster = rule(Configuration, (state, command) => {
   return done([{ topic: "cluster", op: "set", id: "" }]);
 });
 
-/** Racks say where copies of data are; a member without one would make that a guess. Source: Redis Enterprise's documentation. */
+/** Replica placement relies on racks, so every member needs one. Source: Redis Enterprise's documentation. */
 function whyNotRackAware(state: RegistryState, wanted: boolean): string | null {
   if (!wanted) return "it cannot be switched off again";
   const without = membersByUid(state).filter(({ rack_id }) => rack_id === null);

@@ -24,14 +24,17 @@ import { withUids } from "#shared/registry/reducers/set-uids.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { recordsOf, type AnyKey, type AnyRecord } from "#shared/registry/tables.ts";
 
-/** The name of the one record that says how data is spread. */
+/** Key of the single sharding record. */
 const SHARDING = "default";
-/** vshard's own. */
+/** vshard's default bucket count. */
 const BUCKETS_USUAL = 3000;
 
 const Buckets = Type.Optional(Type.Integer({ minimum: 1, maximum: BUCKETS_MAX }));
 
-/** From now on data is spread over all replica sets. `force`: the data that is spread over another number of buckets is deleted. */
+/**
+ * Enables sharding across all replica sets. `force` confirms that data sharded with a different bucket count has been
+ * deleted.
+ */
 const setSharding = ruleSince(
   2,
   { bucket_count: Buckets, force: Type.Optional(Type.Boolean()) },
@@ -51,13 +54,13 @@ const setSharding = ruleSince(
   },
 );
 
-/** Makes the staged configuration the next version, which the engines follow. */
+/** Publishes the staged configuration as the next version, which the databases then apply. */
 const applyConfig = ruleSince(2, {}, (state, _command, { at }) => {
   const staged = stagedConfiguration(state);
   return whyNot(state, staged) ?? addVersion(state, { createdAt: at, ...staged });
 });
 
-/** Why this cannot be applied; null when it can. */
+/** Returns why a configuration cannot be applied, or null. */
 function whyNot(state: RegistryState, wanted: Configuration): Refused | null {
   const applied = appliedConfiguration(state);
   const fault = configurationFault(wanted, { buckets: applied?.buckets, engines: enginesByUuid(state) });
@@ -69,8 +72,8 @@ function whyNot(state: RegistryState, wanted: Configuration): Refused | null {
 }
 
 /**
- * Makes what is staged of one replica set the next version: the set with its nodes, or that it is no more. All else stays as it was applied, whatever others have
- * staged meanwhile.
+ * Publishes a version with only one replica set's staged changes: the set and its nodes, or its deletion. All other
+ * staged changes stay unapplied.
  */
 const applySet = ruleSince(3, { uuid: Uuid }, (state, { uuid }, { at }) => {
   const applied = appliedConfiguration(state);
@@ -104,10 +107,10 @@ const applySet = ruleSince(3, { uuid: Uuid }, (state, { uuid }, { at }) => {
   return refused ?? addVersion(state, { createdAt: at, ...content }, others);
 });
 
-/** The uuids of the managed sets that the command may change; it spares the others. Absent: it spares none. */
+/** UUIDs of the managed replica sets that the command may change. If absent, it may change all. */
 const Included = newSince(4, Type.Optional(Type.Array(Uuid, { maxItems: NODES_MAX })));
 
-/** Brings an older version back, as a new one and as what is staged. The number of buckets stays that of the data. */
+/** Rolls back to an older version by staging and republishing it. The bucket count stays that of the existing data. */
 const restoreConfig = ruleSince(
   2,
   { version: Count, included: Included },
@@ -136,7 +139,7 @@ const restoreConfig = ruleSince(
   },
 );
 
-/** Clears the staged configuration; `nodes`: what is known of the nodes, too. Zones and their weights stay. */
+/** Clears the staged configuration and, if `nodes` is set, the node registrations. Zones and weights stay. */
 const cleanConfig = ruleSince(
   2,
   { nodes: Type.Boolean(), included: Included },
@@ -147,7 +150,7 @@ const cleanConfig = ruleSince(
   },
 );
 
-/** @param bystanders the sets that the version only carries over */
+/** @param unaffectedSets Replica sets that the new version carries over unchanged. */
 function addVersion(
   state: RegistryState,
   content: Omit<ConfigVersion, "version">,
@@ -178,8 +181,8 @@ function addVersion(
 }
 
 /**
- * A new version counts as the operator's request for the primary that it names: that would undo a failover, or promote a replica with old data.
- * For a set that the version is not about, it is marked as followed already.
+ * Marks a new version as already applied for a replica set that it does not affect. Otherwise it would count as an
+ * operator's request for the primary it names, undoing a failover or promoting a stale replica.
  */
 function carryOver(state: RegistryState, replicaset: string, version: number): Touched[] {
   const master = state.masters.get(replicaset);
@@ -195,12 +198,12 @@ function carryOver(state: RegistryState, replicaset: string, version: number): T
   return [{ topic: "masters", op: "set", id: replicaset }];
 }
 
-/** What storages are told, if there are any. */
+/** Returns the bucket count that storages will use; undefined if there are none. */
 function bucketsAfter({ replicaSets, shardings }: Configuration): number | undefined {
   return replicaSets.length === 0 ? undefined : shardings[0]?.bucketCount;
 }
 
-/** Makes this the staged configuration, and tells what has changed. */
+/** Replaces the staged configuration and returns the changed records. */
 function stage(state: RegistryState, wanted: Configuration): Touched[] {
   const changes = changesBetween(stagedConfiguration(state), wanted);
   for (const name of Object.keys(LISTS) as ListName[]) {

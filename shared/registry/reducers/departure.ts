@@ -13,7 +13,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 
 const Nodes = Type.Array(Uuid, { minItems: 1, maxItems: ELASTIC_CLUSTER_NODES_MAX });
 
-/** These nodes are to go with the action that has the cluster, as soon as they may. */
+/** Marks nodes for removal by the cluster's current action, pending their deletion hooks. */
 const hold = ruleSince(
   2,
   { id: Uuid, action: Uuid, nodes: Nodes, destroys: Type.Boolean() },
@@ -33,7 +33,9 @@ const hold = ruleSince(
   },
 );
 
-/** One of them may go, or without `only` all that still wait. It has no effect once the action has lost the cluster. */
+/**
+ * Completes one pending node removal, or all if `only` is absent. A no-op if the action no longer holds the cluster.
+ */
 const let_go = ruleSince(
   2,
   { id: Uuid, action: Uuid, only: Type.Optional(Uuid) },
@@ -62,7 +64,7 @@ const let_go = ruleSince(
 
 export const departureRules = { "elasticcluster.hold": hold, "elasticcluster.let_go": let_go };
 
-/** Those of the cluster's former actions, and of others that are over where there is no room for `more`. */
+/** Deletes the cluster's earlier removal records and, if `more` would not fit, other clusters' completed ones. */
 function forget({ departures }: RegistryState, cluster: string, more: number): readonly Touched[] {
   const isFull = departures.size + more > ELASTIC_NODES_MAX;
   const old = [...departures.values()].filter((one) => one.cluster === cluster || (isFull && !one.waits));
@@ -70,7 +72,7 @@ function forget({ departures }: RegistryState, cluster: string, more: number): r
   return old.map(({ id }) => ({ topic: "departures", op: "delete", id }));
 }
 
-/** All of one kind: deleted, or on their own. */
+/** Deletes or detaches the nodes. All `departures` must have the same `destroys` value. */
 function takeOut(state: RegistryState, departures: readonly Departure[], moment: Moment): readonly Touched[] {
   const nodes = departures
     .filter(({ node, cluster }) => state.elasticNodes.get(node)?.cluster === cluster)

@@ -80,7 +80,7 @@ const create = ruleSince(
   },
 );
 
-/** An action takes the cluster for itself; with `force`, also from another one. */
+/** Locks an elastic cluster for an action; `force` preempts the current action. */
 const begin = ruleSince(
   2,
   {
@@ -101,7 +101,7 @@ const begin = ruleSince(
   },
 );
 
-/** The action has ended, well or not: the cluster is free, and as good as its nodes are. */
+/** Unlocks the cluster when an action ends, successfully or not, and derives its status from its nodes. */
 const end = ruleSince(2, { id: Uuid, action: Uuid }, (state, { id, action }, { at }) => {
   const known = state.elasticClusters.get(id);
   if (known?.action !== action) return done([]);
@@ -109,13 +109,13 @@ const end = ruleSince(2, { id: Uuid, action: Uuid }, (state, { id, action }, { a
   return done([touched, ...review(state, id, at)]);
 });
 
-/** Ends a job as it deserves: refused when its action has not done all that it should. */
+/** Fails the enclosing job if the cluster's action recorded a failure. */
 const conclude = ruleSince(2, { id: Uuid }, ({ elasticClusters }, { id }) => {
   const failure = elasticClusters.get(id)?.failure ?? null;
   return failure === null ? done([]) : refuse("elastic_refused", { reason: failure });
 });
 
-/** Replaces what is passed. */
+/** Updates the given fields of an elastic cluster. */
 const set = ruleSince(
   2,
   {
@@ -152,8 +152,8 @@ const set = ruleSince(
 );
 
 /**
- * New nodes for the action that has the cluster, or for another one that is at work beside it. `next_index`: as the plan was made; by then others may have
- * come.
+ * Creates nodes for the action holding the cluster, or for a concurrent one. Fails if `next_index` has changed since
+ * planning.
  */
 const grow = ruleSince(
   2,
@@ -161,9 +161,9 @@ const grow = ruleSince(
     id: Uuid,
     next_index: Count,
     action: newSince(3, Type.Optional(Uuid)),
-    /** That the template is made of, if it is not the cluster's. */
+    /** The profile that the template derives from, if not the cluster's. */
     profile: newSince(3, Type.Optional(Uuid)),
-    /** Id of the first node, by which somebody knows it already. */
+    /** Preassigned ID of the first new node. */
     node: newSince(3, Type.Optional(Uuid)),
     template: NodeTemplate,
     nodes: Type.Array(
@@ -220,7 +220,7 @@ const grow = ruleSince(
   },
 );
 
-/** Nodes that are there and belong to nobody become the cluster's. */
+/** Adds existing standalone nodes to an elastic cluster. */
 const join = ruleSince(2, { id: Uuid, nodes: Nodes }, (state, { id, nodes }, { at }) => {
   const known = state.elasticClusters.get(id);
   if (known === undefined) return missing(id);
@@ -237,7 +237,7 @@ const join = ruleSince(2, { id: Uuid, nodes: Nodes }, (state, { id, nodes }, { a
   return done([...touched, counted, ...review(state, id, at)]);
 });
 
-/** Nodes of the cluster go on by themselves. */
+/** Detaches nodes from an elastic cluster; they keep running standalone. */
 const leave = ruleSince(2, { id: Uuid, nodes: Nodes }, (state, { id, nodes }, { at }) => {
   const leaving = [...new Set(nodes)].flatMap((node) => state.elasticNodes.get(node) ?? []);
   if (leaving.length === 0 || leaving.some(({ cluster }) => cluster !== id)) return outdated(id);
@@ -245,7 +245,7 @@ const leave = ruleSince(2, { id: Uuid, nodes: Nodes }, (state, { id, nodes }, { 
   return done([...touched, ...review(state, id, at)]);
 });
 
-/** Refused while it has nodes. Its receivers go with it, and what is known of nodes that went. */
+/** Deletes an elastic cluster with its receivers and node removal records. Rejected while it has nodes. */
 const remove = ruleSince(2, { id: Uuid }, (state, { id }) => {
   if ([...state.elasticNodes.values()].some(({ cluster }) => cluster === id))
     return refuse("elastic_refused", { reason: "Failed in deleting nodes." });
@@ -261,7 +261,7 @@ const remove = ruleSince(2, { id: Uuid }, (state, { id }) => {
   ]);
 });
 
-/** Attaches a policy; one that is attached stays as it is. */
+/** Attaches a policy; a no-op if it is already attached. */
 const attach = ruleSince(
   2,
   { id: Uuid, binding: Uuid, policy: Uuid, enabled: Type.Boolean(), address: Type.Optional(Address) },
@@ -288,7 +288,7 @@ const detach = ruleSince(2, { id: Uuid, policy: Uuid }, (state, { id, policy }, 
   return done([putCluster(state, { ...known, policies, updatedAt: at })]);
 });
 
-/** Switches an attached policy on or off, or notes that it has just had a part in a change of size. */
+/** Enables or disables an attached policy, or records that it just took part in a resize. */
 const set_policy = ruleSince(
   2,
   {
@@ -328,12 +328,12 @@ function missing(id: string): Refused {
   return refuse("not_found", { what: `the cluster ${id}` });
 }
 
-/** The plan was made for a cluster that has changed since. */
+/** Returns the error for a cluster that has changed since the command was planned. */
 function outdated(id: string): Refused {
   return refuse("precondition_failed", { what: `the cluster ${id}` });
 }
 
-/** In the words of the Senlin clusters API. */
+/** Validates the desired capacity, with the error messages of the Senlin clusters API. */
 function brokenSizes({ minSize, maxSize, desired }: ElasticCluster): Refused | null {
   const target = `The target capacity (${desired}) is`;
   const no = (reason: string): Refused => refuse("elastic_refused", { reason });

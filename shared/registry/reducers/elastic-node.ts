@@ -28,11 +28,11 @@ import type { RegistryState } from "#shared/registry/state.ts";
 const Role = Type.String({ maxLength: 255 });
 const Sentence = Type.String({ maxLength: 1024 });
 const Nodes = Type.Array(Uuid, { minItems: 1, maxItems: ELASTIC_CLUSTER_NODES_MAX });
-/** Where its instance answers, as its host says; left out: it does not say. */
+/** The port on which the node's instance listens, if its host reports one. */
 const Port = Type.Optional(Type.Integer({ minimum: 1, maximum: 65_535 }));
 const Own = { id: Uuid, name: ElasticName, profile: Uuid, role: Role, metadata: Free, by: UserName };
 
-/** A node by itself. */
+/** Creates a standalone elastic node. */
 const create = ruleSince(
   2,
   { ...Own, action: Uuid, template: NodeTemplate, place: Place },
@@ -51,7 +51,7 @@ const create = ruleSince(
   },
 );
 
-/** An instance that is there already becomes a node by itself. */
+/** Adopts an existing instance as a standalone elastic node. */
 const adopt = ruleSince(2, { ...Own, action: Uuid, instance: Uuid }, (state, { action, ...own }, { at }) => {
   const fault = unfit(state, own);
   if (fault !== null) return fault;
@@ -64,7 +64,7 @@ const adopt = ruleSince(2, { ...Own, action: Uuid, instance: Uuid }, (state, { a
   return done([putNode(state, { ...own, ...NEW, ...well, initAt: at, createdAt: at } as ElasticNode)]);
 });
 
-/** Replaces what is passed. */
+/** Updates the given fields of an elastic node. */
 const set = ruleSince(
   2,
   {
@@ -91,14 +91,14 @@ const set = ruleSince(
   },
 );
 
-/** These nodes get no new requests from now on, until the action has taken them away or has ended. */
+/** Stops routing new requests to these nodes until the action removes them or ends. */
 const drain = ruleSince(2, { nodes: Nodes, action: Uuid }, (state, { nodes, action }) =>
   done(knownOf(state, nodes).map((node) => putNode(state, { ...node, leaving: action }))),
 );
 
 /**
- * Deletes the instances of these nodes, and then the nodes, whatever was done to them before. With `force` they are gone at once, and their hosts keep
- * what they have of them.
+ * Deletes the nodes' instances and then the nodes, superseding any work in progress. With `force` the records are
+ * deleted immediately, and the data stays on the hosts.
  */
 const drop = ruleSince(
   2,
@@ -115,10 +115,10 @@ const drop = ruleSince(
   },
 );
 
-/** What is done to instances that stay. */
+/** Operations that keep a node's existing instance. */
 const Operation = Type.Enum(["reboot", "rebuild", "start", "stop"]);
 
-/** Does it to the instances of these nodes. `work` says what it is done for. */
+/** Runs an operation on the nodes' instances. `work` records its purpose. */
 const operate = ruleSince(
   2,
   { nodes: Nodes, action: Uuid, work: NodeWork, operation: Operation },
@@ -144,12 +144,13 @@ const operate = ruleSince(
 );
 
 /**
- * Gives nodes new instances. The old ones are deleted as soon as their hosts answer. With `profile` the nodes are made by that one from now on.
+ * Replaces the nodes' instances; the old ones are deleted once their hosts respond. `profile`, if given, becomes the
+ * nodes' profile.
  */
 const recreate = ruleSince(
   2,
   {
-    /** Those that come to the same host stand together. */
+    /** Nodes grouped by target host. */
     nodes: Type.Array(Type.Object({ ids: Nodes, place: Place }), { maxItems: ELASTIC_CLUSTER_NODES_MAX }),
     action: Uuid,
     work: NodeWork,
@@ -164,7 +165,7 @@ const recreate = ruleSince(
     const touched = known.flatMap((node) => {
       const place = places.get(node.id);
       if (place === undefined) return [];
-      // Without a place for another one it keeps what it has.
+      // If no host can take a new instance, the node keeps its old one.
       if (place.host === null)
         return putFailed(state, { ...node, action, updatedAt: moment.at }, place.failure);
       const gone = deleteInstance(state, node, moment);
@@ -183,7 +184,7 @@ const recreate = ruleSince(
   },
 );
 
-/** What became of it, as the leader sees. A word on something that is done no more changes nothing. */
+/** Records the outcome of node operations as observed by the leader. Stale reports are ignored. */
 const finished = ruleSince(
   2,
   {
@@ -213,7 +214,7 @@ const finished = ruleSince(
         createdAt: node.createdAt ?? moment.at,
         updatedAt: moment.at,
       });
-      // It runs, so its disks are there.
+      // The instance is running, so its disks exist.
       return node.operation !== "stop"
         ? [now, ...command(state, "instance.made", { uuid: node.instance }, moment)]
         : [now];
@@ -223,7 +224,7 @@ const finished = ruleSince(
   },
 );
 
-/** How nodes were found to be to which nothing is done. */
+/** Records the observed status of idle nodes. */
 const found = ruleSince(
   2,
   {
@@ -244,7 +245,7 @@ const found = ruleSince(
   },
 );
 
-/** Ends a job as it deserves: refused when the node is in error. */
+/** Fails the enclosing job if the node is in error. */
 const conclude = ruleSince(2, { id: Uuid }, ({ elasticNodes }, { id }) => {
   const node = elasticNodes.get(id);
   return node?.status === "error" ? refuse("elastic_refused", { reason: node.reason }) : done([]);
@@ -286,7 +287,7 @@ function unfit(
   return tooLarge({ metadata });
 }
 
-/** What an instance is given to end by itself before it is deleted. Seconds. */
+/** Shutdown grace period before a node's instance is deleted. */
 const GRACE_S = 20;
 
 function deleteInstance(
@@ -301,7 +302,7 @@ function deleteInstance(
   ];
 }
 
-/** Those that are gone since the plan was made are left out. */
+/** Looks up nodes, skipping those deleted since planning. */
 function knownOf({ elasticNodes }: RegistryState, ids: readonly string[]): readonly ElasticNode[] {
   return [...new Set(ids)].flatMap((id) => elasticNodes.get(id) ?? []);
 }

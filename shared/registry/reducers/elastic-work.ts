@@ -17,7 +17,7 @@ import type { Outcome, Touched } from "#shared/registry/reducers/outcome.ts";
 import type { Moment } from "#shared/registry/reducers/rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** How a node is called while this is done to it, and what is said of it (Senlin clusters API). */
+/** Node status and messages for each kind of work (Senlin clusters API). */
 export const WORDS: Readonly<
   Record<NodeWork, { readonly status: ElasticNodeStatus; readonly noun: string; readonly failure: string }>
 > = {
@@ -28,14 +28,14 @@ export const WORDS: Readonly<
   operate: { status: "operating", noun: "Operation", failure: "Failed in operating nodes." },
 };
 
-/** A host for a new instance, with what it may give to all of them (MiB); or why there is none. */
+/** The host for a new instance with its total memory for instances (MiB), or why placement failed. */
 export const Place = Type.Union([
   Type.Object({ host: Peer, memory_room: Count }),
   Type.Object({ host: Type.Null(), failure: Type.String({ maxLength: 1024 }) }),
 ]);
 export type Place = Readonly<Static<typeof Place>>;
 
-/** What a node's record says of something that is done to it from now on. */
+/** Returns the node fields that mark the start of an operation. */
 export function begun(
   work: NodeWork,
   action: string,
@@ -46,7 +46,7 @@ export function begun(
   return { work, operation, action, status, reason: `${what} in progress` };
 }
 
-/** The node did not come through what its action wanted, which has failed by that. What becomes of it later is no fault of the action. */
+/** Marks a node as failed, along with the action working on it. The node's later state does not affect the action. */
 export function putFailed(state: RegistryState, node: ElasticNode, reason: string): readonly Touched[] {
   const touched = putNode(state, { ...node, work: null, status: "error", reason });
   const cluster = node.cluster === null ? undefined : state.elasticClusters.get(node.cluster);
@@ -54,7 +54,7 @@ export function putFailed(state: RegistryState, node: ElasticNode, reason: strin
   return [touched, putCluster(state, { ...cluster, failure: failureOf(cluster) })];
 }
 
-/** Makes the node's instance, where it belongs; of a failure the node's record tells. Answers with both as they are now. */
+/** Creates a node's instance on the chosen host, or records the failure on the node. Returns the changed records. */
 export function withInstance(
   state: RegistryState,
   node: ElasticNode,
@@ -90,7 +90,7 @@ export function withInstance(
     : putFailed(state, node, AppError.of(outcome.refusal).message);
 }
 
-/** The node's own name, as far as instances may be called so and none is. */
+/** Derives a valid, unique instance name from the node's name. */
 function instanceName(state: RegistryState, { name, instance }: ElasticNode): string {
   const plain = name
     .replaceAll(/[^\w.-]/g, "-")
@@ -99,14 +99,14 @@ function instanceName(state: RegistryState, { name, instance }: ElasticNode): st
   return instanceNamed(state, plain) === undefined ? plain : `${plain}-${instance.slice(0, 8)}`;
 }
 
-/** Does something to the node's instance, in this entry. One that is not there is none to do it to. */
+/** Applies an instance command within the current log entry. Errors, such as a missing instance, are ignored. */
 export function command<T extends keyof typeof instanceRules>(
   state: RegistryState,
   type: T,
   body: Parameters<(typeof instanceRules)[T]["reduce"]>[1],
   moment: Moment,
 ): readonly Touched[] {
-  // Each rule goes with its own body.
+  // The cast is safe: the signature ties `body` to the rule for `type`.
   const { reduce } = instanceRules[type] as { reduce: (...all: unknown[]) => Outcome };
   return touchedBy(reduce(state, body, moment));
 }
@@ -125,7 +125,7 @@ export function putCluster(state: RegistryState, cluster: ElasticCluster): Touch
   return { topic: "elasticClusters", op: "set", id: cluster.id };
 }
 
-/** Looks at a cluster anew after its nodes have changed: how it is, and what its action still works on. */
+/** Recomputes an elastic cluster's status and count of busy nodes after its nodes change. */
 export function review(state: RegistryState, id: string | null, at: EpochMs): readonly Touched[] {
   const known = id === null ? undefined : state.elasticClusters.get(id);
   if (known === undefined) return [];
@@ -144,7 +144,7 @@ export function review(state: RegistryState, id: string | null, at: EpochMs): re
   return fields.every((field) => next[field] === known[field]) ? [] : [putCluster(state, next)];
 }
 
-/** What an action is said to have failed in when some nodes did not come through it. */
+/** Returns the failure message for an action in which some nodes failed. */
 function failureOf({ status }: ElasticCluster): string {
   if (status === "updating") return WORDS.update.failure;
   if (status === "deleting") return WORDS.delete.failure;

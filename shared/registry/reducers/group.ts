@@ -20,7 +20,7 @@ import { done, refuse, type Refused, type Touched } from "#shared/registry/reduc
 import { ruleSince } from "#shared/registry/reducers/rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** Ganeti's rules for tags; a name also stands in paths of URLs. */
+/** Tags follow Ganeti's rules. Group names are stricter because they appear in URL paths. */
 const Tag = Type.String({ minLength: 1, maxLength: TAG_CHARS_MAX, pattern: "^[\\w.+*/:@-]+$" });
 const Tags = Type.Array(Tag, { maxItems: TAGS_MAX });
 const GroupName = Type.String({ minLength: 1, maxLength: GROUP_NAME_CHARS_MAX, pattern: "^[\\w.-]+$" });
@@ -28,7 +28,7 @@ const GroupName = Type.String({ minLength: 1, maxLength: GROUP_NAME_CHARS_MAX, p
 const Details = {
   alloc_policy: Type.Optional(AllocPolicy),
   tags: Type.Optional(Tags),
-  /** What differs from the cluster's, as a whole; empty: nothing. */
+  /** These two replace all overrides of the cluster's values; an empty object clears them. */
   instance_policy: Type.Optional(OwnInstancePolicy),
   host_parameters: Type.Optional(OwnHostParameters),
 };
@@ -58,7 +58,7 @@ const createGroup = ruleSince(
   },
 );
 
-/** Replaces what is passed; nothing has changed when nothing differs. */
+/** Updates the given fields of a group; a no-op if nothing differs. */
 const updateGroup = ruleSince(
   2,
   { uuid: Uuid, name: Type.Optional(GroupName), ...Details },
@@ -87,7 +87,7 @@ const updateGroup = ruleSince(
   },
 );
 
-/** Refused while a member is in it. */
+/** Rejected while the group has members. */
 const deleteGroup = ruleSince(2, { uuid: Uuid }, (state, { uuid }) => {
   const known = groupAt(state, uuid);
   if (known === undefined) return refuse("group_not_found", { group: uuid });
@@ -101,7 +101,7 @@ const deleteGroup = ruleSince(2, { uuid: Uuid }, (state, { uuid }) => {
   return done([{ topic: "groups", op: "delete", id: uuid }, ...networks]);
 });
 
-/** Puts members into a group, all or none. */
+/** Moves members into a group atomically. */
 const assignMembers = ruleSince(
   2,
   { uuid: Uuid, members: Type.Array(Peer, { maxItems: MEMBERS_MAX }) },
@@ -114,7 +114,7 @@ const assignMembers = ruleSince(
       const known = state.members.get(peer);
       if (known === undefined || groupOf(state, known)?.uuid === uuid) return [];
       const { group: _before, ...others } = known;
-      // Without a record it is the group of those who are in none.
+      // A group without a record is the implicit default group, so clear the member's `group`.
       state.members.set(peer, state.groups.has(uuid) ? { ...others, group: uuid } : others);
       return [peer];
     });

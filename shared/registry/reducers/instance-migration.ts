@@ -4,12 +4,13 @@ import { done, refuse } from "#shared/registry/reducers/outcome.ts";
 import { ruleSince } from "#shared/registry/reducers/rule.ts";
 import { missing, outdated, owned, put, unmoved, whyNotOn } from "./instance.ts";
 
-// An instance moves while it runs. Its host stays the same until the other one says that it has all; that one entry is the only point of no return. A migration is
-// known by the index at which it began, and whichever of its two ends the log has first counts.
+// Live migration of instances. The host changes only when the target reports that it has the full state; that log entry
+// is the single point of no return. A migration is identified by its starting index. Of completion and abort, the first
+// in the log wins.
 
 const Of = { uuid: Uuid, migration: Count };
 
-/** From now on it counts for both hosts, and the other one may await it. */
+/** Starts a live migration. The instance now counts against both hosts, and the target may prepare to receive it. */
 const migrate = ruleSince(3, { uuid: Uuid, to: Peer }, (state, { uuid, to }, moment) => {
   const known = state.instances.get(uuid);
   if (known === undefined) return missing(uuid);
@@ -23,18 +24,18 @@ const migrate = ruleSince(3, { uuid: Uuid, to: Peer }, (state, { uuid, to }, mom
   return whyNotOn(state, known, to) ?? done([put(state, begun, moment)]);
 });
 
-/** Said by the other host: it has all of it, which stands still on both. */
+/** Submitted by the target host once it has the full state and the VM is paused on both hosts. */
 const migrated = ruleSince(3, Of, (state, { uuid, migration: index }, moment) => {
   const known = state.instances.get(uuid);
   if (known?.migration?.index !== index || !state.members.has(known.migration.to)) return outdated(uuid);
   if (known.replica?.state === "behind") return outdated(uuid);
   const there = { ...owned(known, known.migration.to, moment), former: known.host, cameBy: index };
-  // It goes on there at once, and the one before is brought up to date afterwards.
+  // The VM resumes on the target immediately; the source's disks are resynced afterwards.
   const replica = there.replica && { replica: { ...there.replica, state: "behind" as const } };
   return done([put(state, { ...unmoved(known), ...there, ...replica }, moment)]);
 });
 
-/** Said by its host, or by the leader: it stays where it is, and goes on there. */
+/** Submitted by the source host or the leader to abort a migration; the VM continues on the source. */
 const stays = ruleSince(3, Of, (state, { uuid, migration: index }, moment) => {
   const known = state.instances.get(uuid);
   if (known?.migration?.index !== index) return outdated(uuid);

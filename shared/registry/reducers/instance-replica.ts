@@ -8,10 +8,11 @@ import { done, refuse } from "#shared/registry/reducers/outcome.ts";
 import { ruleSince } from "#shared/registry/reducers/rule.ts";
 import { missing, newReplica, outdated, put, whyClosed } from "./instance.ts";
 
-// A second host has a replica of the disks of an instance, and may take its place unless that is behind. The host that has the instance answers no write
-// that the replica lacks before the log says that it is behind: so whichever of the two the log has first, `instance.behind` or another host, counts.
+// Disk mirroring of instances. The replica's host may take over unless the replica is behind. The instance's host
+// acknowledges no unmirrored write until the log marks the replica as behind, so the log's order decides between
+// `instance.behind` and a takeover.
 
-/** That host gets a replica, made anew, in place of the one before. Null: there is to be none. */
+/** Replaces the disk replica with a new one on host `to`; null removes it. */
 const mirror = ruleSince(3, { uuid: Uuid, to: Type.Union([Peer, Type.Null()]) }, (state, command, moment) => {
   const { uuid, to } = command;
   const known = state.instances.get(uuid);
@@ -29,7 +30,10 @@ const mirror = ruleSince(3, { uuid: Uuid, to: Type.Union([Peer, Type.Null()]) },
   return whyClosed(state, name, to) ?? done([put(state, mirrored, moment)]);
 });
 
-/** Said by the host that has the instance, before it writes alone. `epoch`: of the replica as it knows that; 0 for none. */
+/**
+ * Submitted by the instance's host before it writes unmirrored. `epoch` is the replica epoch it last saw, or 0 for
+ * none.
+ */
 const behind = ruleSince(3, { uuid: Uuid, host: Peer, epoch: Count }, (state, command, moment) => {
   const { uuid, host, epoch } = command;
   const known = state.instances.get(uuid);
@@ -41,7 +45,7 @@ const behind = ruleSince(3, { uuid: Uuid, host: Peer, epoch: Count }, (state, co
   return done([put(state, { ...known, replica, next }, moment)]);
 });
 
-/** Said by the same host. */
+/** Submitted by the instance's host once the disk replica is in sync. */
 const caughtUp = ruleSince(
   3,
   { uuid: Uuid, epoch: Count, state: Type.Enum(["mirrored", "equal"]) },
@@ -53,7 +57,7 @@ const caughtUp = ruleSince(
   },
 );
 
-/** An operator gives up what the replica lacks. */
+/** Marks a stale disk replica as usable; the operator accepts the loss of the missing writes. */
 const trust = ruleSince(3, { uuid: Uuid }, (state, { uuid }, moment) => {
   const known = state.instances.get(uuid);
   if (known === undefined) return missing(uuid);

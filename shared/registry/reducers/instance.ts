@@ -43,7 +43,7 @@ const { system, memory, vcpus, spindles, disks, nics, params, metadata } = INSTA
 const hvparams = () => newSince(3, Type.Optional(InstanceTexts));
 const Said = { uuid: Uuid, term: Count };
 
-/** On a host, or on none yet: then the leader finds one. */
+/** Creates an instance. If `host` is null, the leader chooses one later. */
 const create = ruleSince(
   2,
   {
@@ -58,9 +58,9 @@ const create = ruleSince(
     tags: Tags,
     wanted: Type.Enum(["up", "down", "offline"]),
     host: Type.Union([Peer, Type.Null()]),
-    /** What all instances of that host may take of its memory together: several may have been placed there at the same time. MiB. */
+    /** The host's total memory for instances, in MiB. Guards against concurrent placements on it. */
     memory_room: Type.Optional(Count),
-    /** Who gets a replica of mirrored disks. */
+    /** Host for the replica of mirrored disks. */
     secondary: newSince(3, Type.Optional(Peer)),
   },
   (state, command, moment) => {
@@ -112,7 +112,7 @@ const create = ruleSince(
   },
 );
 
-/** Replaces what is passed. What runs may take some of it only from its next start. */
+/** Updates the given fields. Some changes reach a running instance only at its next start. */
 const change = ruleSince(
   2,
   {
@@ -165,7 +165,7 @@ const rename = ruleSince(2, { uuid: Uuid, name: Name }, (state, { uuid, name }, 
   return done(name === known.name ? [] : [put(state, { ...known, name }, moment)]);
 });
 
-/** One that runs goes on; one that has ended by itself is started again. */
+/** Starts an instance, including one that exited by itself. A running instance is unaffected. */
 const start = ruleSince(2, { uuid: Uuid }, (state, { uuid }, moment) => {
   const known = state.instances.get(uuid);
   if (known === undefined) return missing(uuid);
@@ -174,7 +174,7 @@ const start = ruleSince(2, { uuid: Uuid }, (state, { uuid }, moment) => {
   return done([put(state, { ...known, wanted: "up", started: moment.index }, moment)]);
 });
 
-/** Without `offline` it is down afterwards, also if it was offline before. */
+/** Sets the desired state to `offline` if requested, else to `down`, even from `offline`. */
 const stop = ruleSince(
   2,
   { uuid: Uuid, grace_s: Type.Optional(GraceS), offline: Type.Optional(Type.Boolean()) },
@@ -186,7 +186,6 @@ const stop = ruleSince(
   },
 );
 
-/** What runs ends, and begins anew. */
 const restart = ruleSince(
   2,
   { uuid: Uuid, grace_s: Type.Optional(GraceS) },
@@ -199,8 +198,8 @@ const restart = ruleSince(
 );
 
 /**
- * Installs this system, or another one, on the first disk. With `keep_data` an instance with further disks stays `made`, so that neither a move
- * nor a failover leaves them behind.
+ * Installs the current or a new system on the first disk. With `keep_data`, an instance with more disks stays `made`,
+ * so that neither a move nor a failover leaves them behind.
  */
 const reinstall = ruleSince(
   2,
@@ -222,14 +221,17 @@ const reinstall = ruleSince(
   },
 );
 
-/** Its host has made its disks: said by the job that waited for that. */
+/** Submitted by the waiting job once the host has created the instance's disks. */
 const made = ruleSince(2, { uuid: Uuid }, (state, { uuid }, moment) => {
   const known = state.instances.get(uuid);
   if (known === undefined) return missing(uuid);
   return done(known.made ? [] : [put(state, { ...known, made: true }, moment)]);
 });
 
-/** Its host stops it and removes its disks; then it is gone. `force`: it is gone at once, and what its host has of it stays there. */
+/**
+ * Has the host stop the instance and remove its disks, then deletes the record. With `force` the record is deleted
+ * immediately, and the data stays on the host.
+ */
 const drop = ruleSince(2, { uuid: Uuid, force: Type.Optional(Type.Boolean()) }, (state, command, moment) => {
   const { uuid, force = false } = command;
   const known = state.instances.get(uuid);
@@ -241,7 +243,7 @@ const drop = ruleSince(2, { uuid: Uuid, force: Type.Optional(Type.Boolean()) }, 
   return done([put(state, { ...unmoved(known), ...stays, wanted: "down", deleting: true }, moment)]);
 });
 
-/** Said by its host: nothing is left of it there. */
+/** Submitted by the instance's host once it has removed all of the instance's data. */
 const deleted = ruleSince(2, Said, (state, { uuid, term }) => {
   const known = state.instances.get(uuid);
   if (known?.term !== term || known.deleting === undefined) return outdated(uuid);
@@ -249,8 +251,8 @@ const deleted = ruleSince(2, Said, (state, { uuid, term }) => {
 });
 
 /**
- * Takes it from its host, which ends it there and answers with `instance.released`; `next` then takes its place at once. Null: the leader finds
- * one. Asked of one that is free, it gives it to `next`.
+ * Revokes an instance from its host, which stops it and submits `instance.released`; `next` then takes over immediately
+ * (if null, the leader picks a host). An already released instance goes straight to `next`.
  */
 const release = ruleSince(
   2,
@@ -271,7 +273,7 @@ const release = ruleSince(
   },
 );
 
-/** Said by the former host: it runs there no more, and will not unless it is asked to again. */
+/** Submitted by the previous host: the instance has stopped and will not restart there unless reassigned. */
 const released = ruleSince(2, Said, (state, { uuid, term }, moment) => {
   const known = state.instances.get(uuid);
   const former = known?.host ?? known?.former ?? null;
@@ -281,14 +283,14 @@ const released = ruleSince(2, Said, (state, { uuid, term }, moment) => {
     const free = { host: null, former, next, released: true, term: moment.index };
     return done([put(state, { ...unmoved(known), ...free }, moment)]);
   }
-  // Where the next one cannot take it any more, it stays.
+  // If the next host can no longer take the instance, it stays on the previous one.
   const taker = next !== null && whyNotOn(state, known, next) === null ? next : former;
   const holds = known.source ?? former;
   const source = isPinned(known) && known.made && holds !== taker ? holds : null;
   return done([put(state, { ...unmoved(known), ...owned(known, taker, moment), former, source }, moment)]);
 });
 
-/** Said by the leader, once nobody can run it any more. */
+/** Submitted by the leader to assign a host, once no host can still be running the instance. */
 const place = ruleSince(2, { ...Said, host: Peer }, (state, { uuid, term, host }, moment) => {
   const known = state.instances.get(uuid);
   if (known?.term !== term || known.host !== null || known.deleting) return outdated(uuid);
@@ -302,7 +304,7 @@ const place = ruleSince(2, { ...Said, host: Peer }, (state, { uuid, term, host }
   return done([put(state, { ...known, ...owned(known, host, moment), source: null }, moment)]);
 });
 
-/** Said by its host: all of its disks are here now, and whoever had them may remove them. */
+/** Submitted by the new host once all disks have arrived; the source may then delete its copies. */
 const arrived = ruleSince(2, Said, (state, { uuid, term }, moment) => {
   const known = state.instances.get(uuid);
   if (known?.term !== term || known.host === null) return outdated(uuid);
@@ -328,19 +330,21 @@ export const instanceRules = {
 
 type Fields = { -readonly [F in keyof typeof INSTANCE_FIELDS | "hvparams"]-?: NonNullable<Instance[F]> };
 
-/** Those that a command has. */
+/** Picks the instance fields that are present in a command. */
 function fieldsOf<C extends Partial<Fields>>(command: C): Pick<C, keyof C & keyof Fields> {
   const names = [...Object.keys(INSTANCE_FIELDS), "hvparams"] as (keyof Fields)[];
   const given = names.filter((name) => command[name] !== undefined);
   return Object.fromEntries(given.map((name) => [name, command[name]])) as Pick<C, keyof C & keyof Fields>;
 }
 
-/** It is to end where it runs: its memory goes nowhere, and what has come of it is of no use. */
+/** Cancels any live migration: the instance stops on its current host, and transferred state is discarded. */
 export function unmoved({ migration: _ended, cameBy: _over, ...instance }: Instance): Instance {
   return instance;
 }
 
-/** Where that host had the replica, the one before has it now. */
+/**
+ * Returns the fields that assign an instance to `host`. If that host held the disk replica, the two hosts swap roles.
+ */
 export function owned(instance: Instance, host: MemberId, { index }: Moment) {
   const { replica } = instance;
   const swapped = replica?.host === host && { ...replica, host: holderOf(instance) ?? host, epoch: index };
@@ -374,7 +378,6 @@ export function whyNotOn(state: RegistryState, instance: Instance, peer: MemberI
   return refuse("no_host_fits", { instance: instance.name, reasons: [`${nameOf(state, peer)} ${lack}`] });
 }
 
-/** What cannot be meant. */
 function faultIn(
   { level }: RegistryState,
   { uuid, memory, disks, diskTemplate }: Pick<Instance, "uuid" | "memory" | "disks" | "diskTemplate">,
@@ -390,7 +393,7 @@ function faultIn(
   return null;
 }
 
-/** Two instances may have asked for an address at the same time. */
+/** Rechecks NIC addresses at apply time, since two instances may request the same one concurrently. */
 function misplacedIn(
   state: RegistryState,
   instance: Pick<Instance, "uuid" | "name" | "nics">,
@@ -400,7 +403,7 @@ function misplacedIn(
   return reason === null ? null : refuse("change_refused", { what, reason });
 }
 
-/** Why a host takes no instances; null when it does. */
+/** Returns why a host accepts no instances; null if it is in service. */
 export function whyClosed(state: RegistryState, instance: string, peer: MemberId): Refused | null {
   const member = state.members.get(peer);
   if (member === undefined) return refuse("member_not_found", { peer });

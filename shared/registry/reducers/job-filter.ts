@@ -8,7 +8,7 @@ import { Reason } from "#shared/registry/records/job.ts";
 import { done, refuse } from "#shared/registry/reducers/outcome.ts";
 import { ruleSince } from "#shared/registry/reducers/rule.ts";
 
-/** Makes a rule, or puts another in its place. Jobs that it lets go on do so in an entry of their own. */
+/** Creates or replaces a job filter. Jobs that this unblocks advance in a separate log entry. */
 const setFilter = ruleSince(
   2,
   {

@@ -6,7 +6,7 @@ import { hasEnded, type Job } from "#shared/registry/records/job.ts";
 import { ended, failed, givenUp, logged, proceed, type Shift } from "#shared/registry/reducers/job-run.ts";
 import { spending, spent } from "#shared/registry/reducers/job-times.ts";
 
-/** Does all that can be done of all jobs, in the order of the queue; or as much of it as one log entry may do. */
+/** Advances all jobs in queue order, as far as one log entry's budget allows. */
 export function settle(shift: Shift): void {
   while (shift.left > 0) {
     const move = nextMove(shift.state);
@@ -35,7 +35,7 @@ function moved(shift: Shift, { job, verdict }: Move): Job {
   }
 }
 
-/** Keeps the job as it reads after a trip through its text, so that all agents show the same bytes. */
+/** Stores a job after a canonical JSON round trip, so that all agents serve identical bytes. */
 export function put({ state, touched }: Pick<Shift, "state" | "touched">, job: Job): void {
   const text = canonicalJson(job);
   const record = JSON.parse(text) as Job;
@@ -43,10 +43,10 @@ export function put({ state, touched }: Pick<Shift, "state" | "touched">, job: J
   touched.push({ topic: "jobs", op: "set", id: String(job.id) });
 }
 
-/** Makes room for one more: forgets the oldest of those that have ended. */
+/** Evicts the oldest finished jobs until one more fits. */
 export function forgetOld({ state, touched }: Shift): void {
   const { jobs } = state;
-  // Ids only rise, and a snapshot has them in order: the oldest come first on every agent.
+  // IDs only increase and snapshots store them in order, so every agent iterates oldest first.
   for (const job of jobs.values()) {
     if (jobs.size < JOBS_MAX && jobIndex(jobs).chars <= JOBS_CHARS_MAX) return;
     if (!hasEnded(job)) continue;

@@ -18,25 +18,24 @@ import { mayOrder } from "#shared/registry/rights.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { trialOf } from "#shared/registry/trial.ts";
 
-/** The work on jobs in one log entry. */
+/** Context for advancing jobs within one log entry. */
 export interface Shift {
   readonly state: RegistryState;
   readonly moment: Moment;
   readonly ruleOf: (type: string) => Rule | undefined;
-  /** All that was changed so far. */
+  /** Records changed so far. */
   readonly touched: Touched[];
-  /** Commands that may still be begun; what is left over is another entry's. */
+  /** Number of commands that may still start in this log entry; the rest wait for a later one. */
   left: number;
 }
 
-/** What became of a step. */
 type Taken =
   | { readonly kind: "done"; readonly result?: unknown }
   | { readonly kind: "failed"; readonly error: Refusal }
-  /** For hosts or a condition, or for the next entry. */
+  /** The step waits for hosts, a condition or the next log entry. */
   | { readonly kind: "waits"; readonly step: JobStep };
 
-/** The job after all that can be done of it now. */
+/** Runs a job as far as currently possible and returns its updated record. */
 export function proceed(shift: Shift, job: Job): Job {
   if (!job.dryRun) return work(shift, job);
   const trial = trialOf(shift.state);
@@ -127,7 +126,7 @@ function take(shift: Shift, job: Job, step: JobStep): Taken {
   }
 }
 
-/** All commands take effect, or none. */
+/** Applies a step's commands atomically. */
 function perform(shift: Shift, job: Job, commands: readonly { readonly type: string }[]): Taken {
   const { state, moment, ruleOf } = shift;
   const user = state.users.get(job.by);
@@ -155,7 +154,7 @@ function perform(shift: Shift, job: Job, commands: readonly { readonly type: str
   return job.dryRun ? { kind: "done" } : { kind: "done", result };
 }
 
-/** What the hosts have said so far. */
+/** Derives a `hosts` step's outcome from the task results reported so far. */
 function gather(state: RegistryState, job: Job, step: HostsStep): Taken {
   const tasks = step.tasks.map((task) => {
     if (task.outcome !== null || isAwaited(state, job, task.peer)) return task;
@@ -182,7 +181,7 @@ export function ended(job: Job, status: JobEnd, at: EpochMs): Job {
   };
 }
 
-/** The operations after the one that failed are errors, too, without one of their own. */
+/** Fails a job at one operation. Later operations get the status `error` but no error of their own. */
 export function failed(job: Job, place: number, error: Refusal, at: EpochMs): Job {
   const all = ended(job, "error", at);
   return changed(all, place, { ...(all.ops[place] as JobOp), error });
@@ -192,7 +191,7 @@ export function givenUp({ id }: Pick<Job, "id">, reason: string): Refusal {
   return { kind: "change_refused", facts: { what: `finish job ${id}`, reason } };
 }
 
-/** With these lines at the end of its log; beyond JOB_LOG_LINES_MAX the oldest are forgotten. */
+/** Appends lines to a job's log, dropping the oldest beyond `JOB_LOG_LINES_MAX`. */
 export function logged(job: Job, op: number, texts: readonly string[], at: EpochMs): Job {
   if (texts.length === 0) return job;
   const lines = texts.map((text, i) => ({

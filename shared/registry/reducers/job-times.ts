@@ -8,18 +8,18 @@ import { nameOf } from "#shared/registry/queries/members.ts";
 import type { HostsStep, Job, JobStep, JobTime, TaskOutcome } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-// Keeps what a job's time went into. A job without `times` was submitted before level 3, and stays without.
+// Maintains job timelines. Jobs submitted before rules level 3 have no `times` and never get any.
 
 type Cause = Omit<JobTime, "from" | "ms" | "open" | "serial">;
 
-/** From now on its time goes into this. */
+/** Ends the job's current phase and starts a new one. */
 export function spending(job: Job, cause: Cause, at: EpochMs): Job {
   const { times, ...over } = spent(job, at);
   if (times === undefined) return job;
   return withTimes(over, [...times, { ...cause, ...from(job, at), open: true }]);
 }
 
-/** What its time went into is over. */
+/** Ends the job's current phase, if there is one. */
 export function spent(job: Job, at: EpochMs): Job {
   const last = openTime(job);
   if (last === null) return job;
@@ -27,13 +27,13 @@ export function spent(job: Job, at: EpochMs): Job {
   return closed({ ...job, times: job.times?.slice(0, -1) ?? [] }, known, at);
 }
 
-/** A step is done. */
+/** Records a finished step in the job's timeline. */
 export function tookStep(job: Job, cause: Cause | null, at: EpochMs): Job {
   if (job.times === undefined || cause === null) return job;
   return openTime(job) === null ? closed(job, { ...cause, ...from(job, at) }, at) : spent(job, at);
 }
 
-/** With what a step that is over now has waited for in particular. */
+/** Adds timeline entries for the elastic nodes that a finished step waited for. */
 export function withParts(state: Readonly<RegistryState>, job: Job, step: JobStep, at: EpochMs): Job {
   if (job.times === undefined) return job;
   const { from: begun = 0 } = openTime(job) ?? from(job, at);
@@ -43,7 +43,7 @@ export function withParts(state: Readonly<RegistryState>, job: Job, step: JobSte
   );
 }
 
-/** A host has answered: the last one is kept, or the first of the tasks that failed. */
+/** Records a host's result in the current phase, which retains the first failed task or else the last to finish. */
 export function answered(
   state: Readonly<RegistryState>,
   job: Job,
@@ -67,7 +67,7 @@ export function answered(
   return remarked(job, now);
 }
 
-/** Another host begins anew what a failed one was to do. */
+/** Records that another host restarts a failed host's task. */
 export function takenOver(state: Readonly<RegistryState>, job: Job, from: MemberId, at: EpochMs): Job {
   const last = openTime(job);
   if (last === null) return job;
@@ -77,7 +77,7 @@ export function takenOver(state: Readonly<RegistryState>, job: Job, from: Member
   return spending(remarked(job, { ...last, host, error }), cause, at);
 }
 
-/** What is kept of a step; null: it does nothing. */
+/** Describes a step for the timeline; null for steps that do no work. */
 export function causeOf(state: Readonly<RegistryState>, step: JobStep, place: number): Cause | null {
   const op = place === 0 ? {} : { op: place };
   switch (step.do) {
@@ -110,7 +110,6 @@ function from({ receivedAt }: Job, at: EpochMs): Pick<JobTime, "from"> {
   return at > receivedAt ? { from: at - receivedAt } : {};
 }
 
-/** What its time goes into now. */
 function openTime({ times }: Job): JobTime | null {
   const last = times?.at(-1);
   return last?.open === true ? last : null;
@@ -120,7 +119,7 @@ function remarked(job: Job, now: JobTime): Job {
   return { ...job, times: job.times?.with(-1, now) ?? [] };
 }
 
-/** With one more before the one that goes on: it was over at that time. */
+/** Inserts a phase that ended at `at`, before the open phase. */
 function closed(job: Job, known: JobTime, at: EpochMs): Job {
   const { times = [], receivedAt, logged } = job;
   const open = openTime(job);
@@ -132,7 +131,7 @@ function closed(job: Job, known: JobTime, at: EpochMs): Job {
   return { ...withTimes(job, [...before, { ...known, ms, serial }, ...after]), logged: serial };
 }
 
-/** Beyond JOB_TIMES_MAX the shortest are forgotten. */
+/** Sets the timeline, dropping the shortest phase beyond `JOB_TIMES_MAX`. */
 function withTimes(job: Omit<Job, "times">, times: readonly JobTime[]): Job {
   if (times.length <= JOB_TIMES_MAX) return { ...job, times: [...times] };
   const shortest = Math.min(...times.map(({ ms = 0, open }) => (open === true ? Infinity : ms)));

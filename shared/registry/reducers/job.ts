@@ -62,14 +62,13 @@ const NewOp = Type.Object({
   name: JobOp.properties.name,
   params: JobOp.properties.params,
   steps: NewSteps,
-  /** Lines with which its log begins. */
+  /** Initial log lines of the operation. */
   log: Type.Optional(
     Type.Array(Type.String({ maxLength: JOB_LOG_CHARS_MAX }), { maxItems: JOB_REPORT_LINES_MAX }),
   ),
 });
 type NewOp = Static<typeof NewOp>;
 
-/** See Job. */
 const NewJob = {
   by: UserName,
   uid: Type.Union([Count, Type.Null()]),
@@ -82,12 +81,12 @@ const NewJob = {
 };
 
 const NOTHING: NoAnswer = {};
-/** Since this level jobs keep what their time went into. */
+/** The first rules level at which jobs record a timeline. */
 const TIMED_SINCE = 3;
 
-/** The rules for jobs; `ruleOf` gives those of the commands in them. */
+/** Builds the job command rules. `ruleOf` resolves the commands that jobs contain. */
 export function jobRules(ruleOf: Shift["ruleOf"]) {
-  /** Does the work and all that can be done after it. */
+  /** Runs `task`, then advances all jobs that can proceed. */
   const onShift = <A extends Answer>(
     state: RegistryState,
     moment: Moment,
@@ -99,7 +98,7 @@ export function jobRules(ruleOf: Shift["ruleOf"]) {
     return done(each(shift.touched), value);
   };
 
-  /** Answers with the job's id. What can be done at once is done in the same entry. */
+  /** Creates a job and returns its ID. Steps that need no waiting run in the same log entry. */
   const submit = ruleSince(2, NewJob, (state, command, moment): Outcome<{ readonly id: number }> => {
     const { ops } = command;
     const refused = tooMuch(ops);
@@ -120,7 +119,7 @@ export function jobRules(ruleOf: Shift["ruleOf"]) {
     return done(each(shift.touched), { id });
   });
 
-  /** A job that has not begun is canceled at once; hosts that are at work on one are told to stop. Answers with its status. */
+  /** Cancels a job: immediately if unstarted, else once its hosts have stopped. Returns its status. */
   const cancel = ruleSince(
     2,
     { id: Count },
@@ -138,7 +137,7 @@ export function jobRules(ruleOf: Shift["ruleOf"]) {
     },
   );
 
-  /** A host's word on its task: lines for the log, or how it ended. What comes late or twice changes nothing. */
+  /** A host's report of a task's log lines or outcome. Late and duplicate reports are ignored. */
   const report = ruleSince(
     2,
     {
@@ -147,7 +146,7 @@ export function jobRules(ruleOf: Shift["ruleOf"]) {
       task: Count,
       log: NewOp.properties.log,
       outcome: Type.Optional(TaskOutcome),
-      /** For how long the host was at work on it. Milliseconds. */
+      /** How long the host ran the task, in milliseconds. */
       ran: newSince(TIMED_SINCE, Type.Optional(Count)),
     },
     (state, { id, turn, task, log = [], outcome, ran }, moment) => {
@@ -169,7 +168,7 @@ export function jobRules(ruleOf: Shift["ruleOf"]) {
     },
   );
 
-  /** The leader's word that the present step has taken too long. */
+  /** Submitted by the leader when a job's current step times out. */
   const expire = ruleSince(2, { id: Count, turn: Count }, (state, { id, turn }, moment) => {
     const job = state.jobs.get(id);
     const step = job?.turn === turn ? awaitedStep(job) : null;
@@ -180,7 +179,7 @@ export function jobRules(ruleOf: Shift["ruleOf"]) {
     });
   });
 
-  /** The leader's word that the hosts of these tasks have failed: another one begins anew what any host may do. */
+  /** Submitted by the leader to restart failed hosts' `lenient` tasks on another host. */
   const move = ruleSince(
     2,
     { id: Count, turn: Count, from: Type.Array(Peer, { maxItems: MEMBERS_MAX }), to: Peer },
@@ -201,7 +200,7 @@ export function jobRules(ruleOf: Shift["ruleOf"]) {
     },
   );
 
-  /** The leader's word on what is to be done in the place of a step that waits for a plan. */
+  /** Submitted by the leader to replace a `plan` step with the planned steps. */
   const plan = ruleSince(
     2,
     { id: Count, turn: Count, steps: NewSteps },
@@ -218,7 +217,9 @@ export function jobRules(ruleOf: Shift["ruleOf"]) {
     },
   );
 
-  /** The same for several, each planned as if those before it were done: none is, when one of these records has changed since. */
+  /**
+   * Applies several plans, each of which assumes the earlier ones. Applies none if a record in `expect` has changed.
+   */
   const plans = ruleSince(
     3,
     {
@@ -251,7 +252,7 @@ export function jobRules(ruleOf: Shift["ruleOf"]) {
     },
   );
 
-  /** Goes on with all jobs that can: what they waited for has come about, or one log entry was not enough. */
+  /** Advances jobs whose wait is over or that did not finish within one log entry's budget. */
   const advance = ruleSince(2, {}, (state, _command, moment) => onShift(state, moment, () => NOTHING));
 
   return {
@@ -272,7 +273,7 @@ function newJob(
   { at }: Moment,
 ): Job {
   const { by, uid, ops, priority = 0, depends = [], locks = [], reason = [], dry_run = false } = command;
-  // Keys in order, as a snapshot gives them back: so the record is quickly written (canonicalJson).
+  // Keep the keys sorted, as in a snapshot, for the fast path of `canonicalJson`.
   const job: Job = {
     by,
     depends,
@@ -319,7 +320,7 @@ function tooMuch(ops: readonly NewOp[]): Refused | null {
   return refuse("too_large", { what: "the parameters of a job", limit_bytes: JOB_PARAMS_CHARS_MAX });
 }
 
-/** Why no job can be given these steps when it has to wait; null when it can. */
+/** Returns an error if the planned steps exceed the limits for a waiting job, or null. */
 function unfit(steps: Static<typeof NewSteps>): Refused | null {
   const refused = tooMuch([{ name: "", params: {}, steps }]);
   if (refused !== null || JSON.stringify(steps).length <= JOB_CHARS_MAX) return refused;
@@ -346,7 +347,7 @@ function expired(shift: Shift, begun: Job, step: JobStep): Job {
   return withStep(told, place, { ...step, tasks });
 }
 
-/** With none or others in the place of the step that is under way, which is over. */
+/** Completes the job's current step and inserts `others` in its place. */
 function withoutStep(job: Job, others: readonly JobStep[] = []): Job {
   const place = job.ops.findIndex((op) => !hasEnded(op));
   const ops = job.ops.map((op, i) =>
@@ -355,13 +356,13 @@ function withoutStep(job: Job, others: readonly JobStep[] = []): Job {
   return { ...job, ops, waits: false };
 }
 
-/** With this in the place of the step that is under way. */
+/** Replaces the job's current step. */
 function withStep(job: Job, place: number, step: JobStep): Job {
   const ops = job.ops.map((op, i) => (i === place ? { ...op, steps: op.steps.with(0, step) } : op));
   return { ...job, ops };
 }
 
-/** Each record once, as it was left. */
+/** Retains only the last change of each record. */
 function each(touched: readonly Touched[]): Touched[] {
   return [...new Map(touched.map((one) => [versionKey(one.topic, one.id), one])).values()];
 }

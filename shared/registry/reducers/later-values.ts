@@ -1,15 +1,15 @@
 import { Type, type TSchema } from "typebox";
 import { Value } from "typebox/value";
 
-// A value that an enumeration got after its command, or a text that is longer than it could be at first: older programs refuse a command with it, while newer ones would apply it, so copies of the state would
-// differ. Before its level everybody refuses it.
+// Gates new enum values and raised string lengths by rules level. Older agents reject such commands while newer ones
+// would apply them and diverge, so all agents reject them below their level.
 
 const VALUES = "valuesSince";
 const LONGER = "longerSince";
 
 type Levels = Readonly<Record<string, number>>;
 
-/** What these JSON Schema keywords hold are schemas, too. */
+/** The level annotations, and the JSON Schema keywords that contain subschemas. */
 interface Parts {
   readonly [VALUES]?: Levels;
   readonly [LONGER]?: { readonly chars: number; readonly level: number };
@@ -20,17 +20,17 @@ interface Parts {
   readonly allOf?: readonly TSchema[];
 }
 
-/** An enumeration of which some values came later than the commands that have it, with their levels. */
+/** Annotates an enum with the rules levels that introduced some of its values. */
 export function valuesSince<S extends TSchema>(levels: Levels, enumeration: S): S {
   return Object.assign(enumeration, { [VALUES]: levels });
 }
 
-/** A text that may have more than so many characters from that level on. */
+/** Marks a string schema as allowing more than `chars` characters only from `level` on. */
 export function longerSince<S extends TSchema>(level: number, chars: number, text: S): S {
   return Object.assign(text, { [LONGER]: { chars, level } });
 }
 
-/** Whether such an enumeration or text is anywhere in a schema. */
+/** Whether a schema contains a level-gated enum or string at any depth. */
 export function hasLaterValues(schema: TSchema): boolean {
   const {
     [VALUES]: levels,
@@ -45,7 +45,7 @@ export function hasLaterValues(schema: TSchema): boolean {
   return levels !== undefined || longer !== undefined || parts.some(hasLaterValues);
 }
 
-/** Those that a value has, with their levels. */
+/** Returns the level-gated values within `value`, with their rules levels. */
 export function laterValues(
   schema: TSchema,
   value: unknown,
@@ -71,7 +71,7 @@ export function laterValues(
 function laterText(schema: TSchema, text: string): readonly (readonly [text: string, level: number])[] {
   const { [VALUES]: levels = {}, [LONGER]: longer } = schema as Parts;
   if (longer === undefined) return Object.entries(levels).filter(([value]) => value === text);
-  // Counted by the same check as in programs to which this is the limit.
+  // Measure the length with the same validator that older agents use for this limit.
   const isShort = Value.Check(Type.String({ maxLength: longer.chars }), text);
   return isShort ? [] : [[`a text of more than ${longer.chars} characters`, longer.level]];
 }

@@ -6,8 +6,9 @@ import { rule } from "#shared/registry/reducers/rule.ts";
 import { numberSets } from "#shared/registry/reducers/set-uids.ts";
 
 /**
- * The leader's word that all members know the next level; from the next entry on, its rules hold. A program that does not know the
- * level stops before this entry (see decode.ts). Levels come one by one, so that each begins from the state that the one before made.
+ * Submitted by the leader once all members support the next rules level, which applies from the next entry on. Agents
+ * without it halt before this entry (see decode.ts). Levels rise one at a time, so each starts from its predecessor's
+ * state.
  */
 const raiseLevel = rule({ to: Type.Integer({ minimum: 2 }) }, (state, { to }, { at }) => {
   if (state.cluster === null) return refuse("not_in_cluster", {});

@@ -19,8 +19,8 @@ import { Login } from "#shared/registry/records/user.ts";
 import { holds } from "#shared/registry/rights.ts";
 
 /**
- * Forgets those that have long expired, and the user's oldest ones where there are too many: their owners log in again. One that is made from
- * another one is good for no longer than that.
+ * Creates a login token. Evicts long-expired tokens and, at the limit, the user's oldest, whose holders must log in
+ * again. A derived token never outlives its parent.
  */
 const create = ruleSince(
   2,
@@ -56,7 +56,9 @@ const create = ruleSince(
   },
 );
 
-/** One for a script: no other token takes its place. Forgets those of scripts that have expired, or ended with their login. */
+/**
+ * Creates a script token, which other tokens never evict. Prunes script tokens that expired or whose login is invalid.
+ */
 const issue = ruleSince(
   3,
   {
@@ -85,17 +87,17 @@ const issue = ruleSince(
 
 type Tokens = Map<string, LoginToken>;
 
-/** The token of this id, the one that it was made from, and so on. */
+/** Returns a token followed by its ancestors. */
 function lineOf(tokens: Tokens, id: string | undefined): readonly LoginToken[] {
   const token = id === undefined ? undefined : tokens.get(id);
   return token === undefined ? [] : [token, ...lineOf(tokens, token.parent)];
 }
 
-/** Deletes them, and all that were made from them. */
+/** Deletes tokens and all tokens derived from them. */
 export function endTokens(tokens: Tokens, ended: readonly LoginToken[]): readonly Touched[] {
   const children = Map.groupBy(tokens.values(), ({ parent }) => parent);
   const gone = new Set(ended);
-  // What is added while it is gone through comes later in it.
+  // Iterating a `Set` also visits entries added meanwhile, so this reaches all descendants.
   for (const { id } of gone) for (const child of children.get(id) ?? []) gone.add(child);
   const ids = [...gone].map(({ id }) => id).toSorted(byText);
   for (const id of ids) tokens.delete(id);

@@ -9,13 +9,13 @@ import { ruleSince } from "#shared/registry/reducers/rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { versionOf } from "#shared/registry/versions.ts";
 
-/** From now on logins are encrypted with this key. The leader says so once members have it on their disks: those of the index `as_of`. */
+/** Activates a login encryption key. The leader submits this once the members as of index `as_of` have it on disk. */
 const useKey = ruleSince(
   LOGINS_LEVEL,
   { id: Id, instead_of: Type.Union([Id, Type.Null()]), as_of: Count },
   (state, { id, instead_of, as_of }, { index }) => {
     const known = loginKeyOf(state);
-    // Two leaders may have made a key each.
+    // Two leaders may each have generated a key.
     if ((known?.id ?? null) !== instead_of)
       return refuse("precondition_failed", { what: "the key for logins" });
     const hadNodes = state.topicVersions.nodes > 0;
@@ -28,14 +28,14 @@ const useKey = ruleSince(
 
 const SealedNode = Type.Object({
   uuid: Uuid,
-  /** Version of the node's record when its logins were read. Not for a frozen one, which nobody else changes. */
+  /** Version of the node's record when its logins were read. Absent for nodes in an immutable configuration version. */
   as_of: Type.Optional(Count),
   user: Type.Optional(SealedLogin),
   repl_user: Type.Optional(SealedLogin),
 });
 type SealedNode = Static<typeof SealedNode>;
 
-/** The same logins, encrypted with the present key: those of registered nodes, or as a version of the configuration has them. */
+/** Stores logins re-encrypted with the active key, in registered nodes or in one configuration version. */
 const sealLogins = ruleSince(
   LOGINS_LEVEL,
   { version: Type.Optional(Count), nodes: Type.Array(SealedNode, { maxItems: SEALED_NODES_MAX }) },
@@ -90,7 +90,7 @@ function isClear({ user, replUser }: RegisteredNode, sealed: SealedNode): boolea
   );
 }
 
-/** A login that the node does not have stays away. */
+/** Replaces only the logins that the node already has. */
 function withSealed(node: RegisteredNode, { user, repl_user }: SealedNode): RegisteredNode {
   return {
     ...node,

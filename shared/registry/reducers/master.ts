@@ -14,7 +14,10 @@ const LeaseMs = Type.Integer({ minimum: 1, maximum: MASTER_LEASE_MS_MAX });
 const Nodes = Type.Array(Uuid, { maxItems: REPLICA_SET_NODES_MAX });
 const Of = { replicaset: Uuid, term: Count };
 
-/** Asks the master to take no more writes. Its agent answers with `master.released`; `next` then takes its place at once. */
+/**
+ * Requests that the primary stop accepting writes. Once its agent submits `master.released`, `next` is promoted
+ * immediately.
+ */
 const release = ruleSince(
   2,
   { ...Of, next: Type.Union([Uuid, Type.Null()]), version: Count },
@@ -30,12 +33,15 @@ const release = ruleSince(
   },
 );
 
-/** Said by the master's own agent: its engine takes no writes any more, because it was asked to or has ended. Position: how far its data goes. */
+/**
+ * Submitted by the primary's agent once the engine has stopped accepting writes, on request or by exiting. `position`
+ * is its final replication position.
+ */
 const released = ruleSince(2, { ...Of, position: Position }, (state, command, { index }) => {
   const { replicaset, term, position } = command;
   const known = state.masters.get(replicaset);
   if (known?.term !== term || known.released) return outdated(replicaset);
-  // Without a position the next one could not tell what it lacks; and a version that was applied meanwhile may have taken it out of the set.
+  // The successor needs a position to catch up to, and a newer configuration may have removed it from the set.
   const canFollow = position !== null && known.next !== null && serves(state, replicaset, known.next);
   const next = canFollow ? known.next : null;
   const former = known.node ?? known.former;
@@ -58,7 +64,7 @@ const released = ruleSince(2, { ...Of, position: Position }, (state, command, { 
   return done([put(state, { ...serving, node: next, released: false }), ...staged]);
 });
 
-/** Lets a node take writes, once its data goes as far as the position. Without a term: the first master of its set. */
+/** Makes a node primary; it accepts writes once it reaches `position`. `term` is 0 for a set's first primary. */
 const grant = ruleSince(
   2,
   { ...Of, node: Uuid, position: Position, version: Count },
@@ -89,7 +95,10 @@ const grant = ruleSince(
   },
 );
 
-/** Said by the master's own agent: before the first write, and before a lease that lasts longer than usual, or after one has ended (null). */
+/**
+ * Submitted by the primary's agent before the first write, before an extended lease, and after one ends (`lease_ms`
+ * null).
+ */
 const serve = ruleSince(
   2,
   { ...Of, lease_ms: Type.Union([LeaseMs, Type.Null()]) },
@@ -101,14 +110,14 @@ const serve = ruleSince(
   },
 );
 
-/** Said by the master's own agent: it takes writes now. */
+/** Submitted by the primary's agent once the primary accepts writes. */
 const writes = ruleSince(3, Of, (state, { replicaset, term }) => {
   const known = state.masters.get(replicaset);
   if (known?.term !== term || known.node === null) return outdated(replicaset);
   return done([put(state, { ...known, writer: { node: known.node, term } })]);
 });
 
-/** Said by the master's own agent, whenever others have got all its data, or have fallen behind. */
+/** Submitted by the primary's agent whenever the set of in-sync replicas changes. */
 const synced = ruleSince(
   3,
   { ...Of, nodes: Nodes, among: Nodes, began: Type.Optional(Type.String({ maxLength: POSITION_CHARS_MAX })) },
@@ -126,8 +135,8 @@ const synced = ruleSince(
 );
 
 /**
- * Said by the agent of a node that has the files of a backup beside its data: these take the place of what the set has. Nobody takes writes until
- * the node has that data; whatever others have does not count any more.
+ * Submitted by the agent of a node that has staged a backup to replace the set's data. No node accepts writes until
+ * that node has loaded it, and the other nodes' data becomes invalid.
  */
 const restore = ruleSince(
   3,
@@ -135,7 +144,7 @@ const restore = ruleSince(
   (state, { replicaset, node, job }, { index }) => {
     if (!serves(state, replicaset, node)) return refuse("node_not_in_replicaset", { node, replicaset });
     const known = state.masters.get(replicaset);
-    // Its answer may have been lost.
+    // The agent may retry after a lost response.
     if (known?.restore?.job === job) return outdated(replicaset);
     const ordered = { index, node, job, awaited: true as const };
     const free = {
@@ -155,7 +164,7 @@ const restore = ruleSince(
   },
 );
 
-/** Of a set whose master has the data of a backup: no other has any of it yet. */
+/** Completes a pending restore: only the new primary has the restored data, so no replica is in sync. */
 function restored({ awaited, ...restore }: NonNullable<Master["restore"]>): Partial<Master> {
   return { restore, ...(awaited === true ? { synced: [], among: [] } : {}) };
 }
@@ -165,7 +174,7 @@ function endedIn(state: RegistryState): Pick<Master, "endedIn"> {
   return state.level < 3 || version === undefined ? {} : { endedIn: version };
 }
 
-/** Whoever takes the place of another one begins with those that had the data of that one, and with that one itself. */
+/** A new primary's initial in-sync replicas are those of its predecessor, plus the predecessor itself. */
 function heirs(
   { synced, among, node, former }: Master,
   next: string | null,
@@ -181,7 +190,7 @@ function withoutLease({ leaseMs: _ended, ...master }: Master): Master {
   return master;
 }
 
-/** Where the staged configuration still names the one that was lost, the next version would switch back to it. */
+/** Updates a staged configuration that still names the old primary, so the next version does not switch back. */
 function stageInstead(
   state: RegistryState,
   replicaset: string,
@@ -195,7 +204,7 @@ function stageInstead(
   return [{ topic: "replicaSets", op: "set", id: replicaset }];
 }
 
-/** In the applied configuration, which the engines follow. */
+/** Whether a node is an enabled member of the replica set in the applied configuration. */
 function serves(state: RegistryState, replicaset: string, node: string): boolean {
   const set = appliedConfiguration(state)?.replicaSets.find(({ uuid }) => uuid === replicaset);
   return set?.nodes.some(({ uuid, off }) => uuid === node && !off) ?? false;

@@ -12,17 +12,20 @@ import type { RegistryState } from "#shared/registry/state.ts";
 const NewRole = {
   peer: Peer,
   role: Type.Enum(["candidate", "regular", "drained", "offline"]),
-  /** Lets another host become a candidate where too few would be left. */
+  /** Allows promoting another host to voter candidate if too few would remain. */
   promote: Type.Boolean(),
-  /** What the registry does not know, as the agent saw it that was asked: whether the member leads, is a candidate, and answers. */
+  /**
+   * State outside the registry, as the submitting agent saw it: whether the member is leader, a candidate, and
+   * reachable.
+   */
   leads: Type.Boolean(),
   candidate: Type.Boolean(),
   answers: Type.Boolean(),
 };
 
 /**
- * What a member does in the cluster, by Ganeti's rules (`OP_NODE_SET_PARAMS`). Answers with the flags that changed
- * (`master_candidate=False,offline=True`) and the names of members that became candidates instead.
+ * Sets a member's role by Ganeti's rules (`OP_NODE_SET_PARAMS`). Returns the changed flags
+ * (`master_candidate=False,offline=True`) and the names of members promoted to candidate.
  */
 const assignRole = ruleSince(2, NewRole, (state, command) => {
   const { peer, role, leads, answers } = command;
@@ -39,7 +42,7 @@ const assignRole = ruleSince(2, NewRole, (state, command) => {
   const promoted = barred.slice(0, missing);
   for (const other of promoted) state.members.set(other.peer, withRole(other, {}));
 
-  // Who comes back into service is a candidate by itself while there is room.
+  // A host returning to service becomes a candidate automatically if the pool is not full.
   const returns = role === "regular" && before !== "candidate";
   const isCandidate = role === "candidate" || (returns && left < poolSize(state));
   state.members.set(
@@ -64,7 +67,7 @@ const assignRole = ruleSince(2, NewRole, (state, command) => {
   );
 });
 
-/** What of a host counts when instances are placed, as far as it differs from its group's. */
+/** Sets a host's overrides of its group's placement parameters. */
 const configureHost = ruleSince(2, { peer: Peer, host_parameters: OwnHostParameters }, (state, command) => {
   const { peer, host_parameters } = command;
   const member = state.members.get(peer);
@@ -79,7 +82,9 @@ export const memberRoleRules = {
   "member.set_host_parameters": configureHost,
 };
 
-/** How many candidates there are without this member, and how many there must be; `barred` could be some, were they let. */
+/**
+ * Counts the remaining and required voter candidates without this member. `barred` lists those that could be promoted.
+ */
 function candidatesWithout(state: RegistryState, member: Member) {
   const others = membersByUid(state).filter(
     ({ peer, status, outOfService }) =>

@@ -13,7 +13,7 @@ import { clearPlace, renameNodes } from "#shared/registry/reducers/replacement.t
 import { newSince, rule } from "#shared/registry/reducers/rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** Addresses, URLs or version changed (sent by the member itself after a restart). */
+/** Changed addresses, URLs or version, submitted by the member itself after a restart. */
 const Update = {
   peer: Peer,
   mesh_addrs: Type.Optional(Type.Array(Address, { maxItems: MEMBER_ADDRESSES_MAX })),
@@ -21,18 +21,18 @@ const Update = {
   software_version: Type.Optional(Type.String({ maxLength: 64 })),
   memory_bytes: Type.Optional(Type.Integer({ minimum: 0 })),
   flash_bytes: Type.Optional(Type.Integer({ minimum: 0 })),
-  /** Empty: it has none any more. */
+  /** An empty string clears the socket directory. */
   socket_directory: Type.Optional(Type.String({ maxLength: 256 })),
-  /** Its host was renamed. */
+  /** New name, if the host was renamed. */
   name: newSince(2, Type.Optional(Type.String({ minLength: 1, maxLength: 253 }))),
-  /** All of them; empty: it has none any more. */
+  /** Replaces the whole list of declared databases. */
   engines: newSince(2, Type.Optional(Type.Array(DeclaredEngine, { maxItems: ENGINES_PER_HOST_MAX }))),
 };
 
-/** What an administrator may change of a member. */
+/** Member fields that an administrator may change. */
 const Configuration = {
   peer: Peer,
-  /** Of one that is down: where it will be found again. */
+  /** New address of a member that is down. */
   addr: Type.Optional(Address),
   external_addrs: Type.Optional(Type.Array(Address, { maxItems: MEMBER_ADDRESSES_MAX })),
   rack_id: Type.Optional(Type.String({ minLength: 1, maxLength: 63 })),
@@ -40,13 +40,13 @@ const Configuration = {
   accept_servers: Type.Optional(Type.Boolean()),
   max_listeners: Type.Optional(Type.Integer({ minimum: 0 })),
   max_redis_servers: Type.Optional(Type.Integer({ minimum: 0 })),
-  /** Uuid of the node group that it is to be in; empty: none. */
+  /** UUID of the target node group; empty for none. */
   group: newSince(2, Type.Optional(Type.String({ maxLength: 128 }))),
 };
 
 /**
- * A peer that joins again keeps its uid and is `joining` once more: its first attempt broke off, or it has lost its store. One that
- * asks for the uid of a failed member takes its place: see admission.ts.
+ * Adds a member. A peer that rejoins after an aborted join or a lost store keeps its uid and is `joining` again. A host
+ * that requests a failed member's uid replaces it; see admission.ts.
  */
 const addMember = rule(Candidate, (state, command, { index, at, by }) => {
   const { peer } = command.member;
@@ -57,7 +57,7 @@ const addMember = rule(Candidate, (state, command, { index, at, by }) => {
   const uid = replaced?.uid ?? known?.uid ?? state.nextUid;
   if (uid === state.nextUid) state.nextUid += 1;
   const touched: Touched[] = replaced === null ? [] : clearPlace(state, replaced, command.member, index);
-  // Who takes part loses nothing by joining again: should that break off, its place is kept like that of one it replaces.
+  // An active member that rejoins keeps its slot even if the join aborts, like a replacement host.
   const tookOverAt = replaced !== null || known?.status === "active" ? at : known?.tookOverAt;
   state.members.set(peer, {
     ...plainMember(command.member),
@@ -79,7 +79,7 @@ const addMember = rule(Candidate, (state, command, { index, at, by }) => {
   return done(touched, { uid });
 });
 
-/** The member holds the registry and takes part; until then it is `joining` and no candidate. */
+/** Marks a member active once it holds the registry. A `joining` member cannot become a voter. */
 const activateMember = rule({ peer: Peer }, (state, { peer }) => {
   const known = state.members.get(peer);
   if (known === undefined) return refuseAbsent(state, peer);
@@ -89,8 +89,8 @@ const activateMember = rule({ peer: Peer }, (state, { peer }) => {
 });
 
 /**
- * The leader's judgement on a member that has long been dead, or that is back. A first join that broke off is removed, not repaired:
- * it does not fail. Repeating changes nothing.
+ * Submitted by the leader when a member has long been dead, or is back. Idempotent. An aborted first join is removed
+ * instead of being marked failed.
  */
 const setFailed = rule({ peer: Peer, failed: Type.Boolean() }, (state, { peer, failed }, { at }) => {
   const known = state.members.get(peer);
@@ -124,7 +124,10 @@ const updateMember = rule(Update, (state, command) => {
   return done([set(peer), ...renameNodes(state, known, name)]);
 });
 
-/** A rack is given once: what was placed by it would be in the wrong place otherwise. Source: Redis Enterprise's documentation. */
+/**
+ * Updates a member. Its rack cannot change once set, since placements depend on it. Source: Redis Enterprise's
+ * documentation.
+ */
 const configureMember = rule(Configuration, (state, command) => {
   const { peer, addr, rack_id, external_addrs, second_rack_id, accept_servers } = command;
   const { max_listeners, max_redis_servers } = command;
@@ -153,8 +156,8 @@ const configureMember = rule(Configuration, (state, command) => {
 });
 
 /**
- * Takes the member out for good; its peer id is tombstoned. Registered nodes of the host stay: what the operator configured is not lost
- * with a host that may be replaced.
+ * Removes a member permanently and tombstones its peer ID. Its registered nodes stay, so that their configuration
+ * survives for a replacement host.
  */
 const removeMember = rule({ peer: Peer }, (state, { peer }, { index }) => {
   if (!state.members.has(peer)) return refuseAbsent(state, peer);

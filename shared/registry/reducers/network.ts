@@ -19,11 +19,11 @@ import { done, refuse, type Touched } from "#shared/registry/reducers/outcome.ts
 import { ruleSince } from "#shared/registry/reducers/rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** It stands in paths of URLs. */
+/** Network names appear in URL paths. */
 const Name = Type.String({ minLength: 1, maxLength: GROUP_NAME_CHARS_MAX, pattern: "^[\\w.-]+$" });
 const Tag = Type.String({ minLength: 1, maxLength: TAG_CHARS_MAX, pattern: "^[\\w.+*/:@-]+$" });
 const Addresses = Type.Optional(Type.Array(Address, { maxItems: NETWORK_ADDRESSES_MAX }));
-/** Null: none. */
+/** Null clears the value. */
 const Maybe = Type.Optional(Type.Union([Address, Type.Null()]));
 
 const Details = { gateway: Maybe, subnet6: Maybe, gateway6: Maybe, mac_prefix: Maybe };
@@ -55,7 +55,7 @@ const createNetwork = ruleSince(
   },
 );
 
-/** Replaces what is passed. What is reserved already, or released already, is no mistake. */
+/** Updates the given fields of a network. Reserving and releasing addresses is idempotent. */
 const updateNetwork = ruleSince(
   2,
   { uuid: Uuid, name: Type.Optional(Name), ...Details, reserve: Addresses, release: Addresses },
@@ -79,7 +79,7 @@ const updateNetwork = ruleSince(
   },
 );
 
-/** Refused while a group is connected to it. */
+/** Rejected while a node group is connected to the network. */
 const deleteNetwork = ruleSince(2, { uuid: Uuid }, (state, { uuid }) => {
   const known = state.networks.get(uuid);
   if (known === undefined) return refuse("network_not_found", { network: uuid });
@@ -91,7 +91,7 @@ const deleteNetwork = ruleSince(2, { uuid: Uuid }, (state, { uuid }) => {
   return done([{ topic: "networks", op: "delete", id: uuid }]);
 });
 
-/** Connects the hosts of a group to it, or connects them otherwise than before. */
+/** Connects a node group to a network, or updates the existing connection. */
 const connect = ruleSince(
   2,
   {
@@ -110,7 +110,7 @@ const connect = ruleSince(
   },
 );
 
-/** Refused while an instance on one of the group's hosts is in it. */
+/** Rejected while an instance on one of the group's hosts uses the network. */
 const disconnect = ruleSince(2, { uuid: Uuid, group: Uuid }, (state, { uuid, group }, { at }) => {
   const known = state.networks.get(uuid);
   if (known === undefined) return refuse("network_not_found", { network: uuid });
@@ -134,7 +134,7 @@ export const networkRules = {
   "network.disconnect": disconnect,
 };
 
-/** Takes a group that is to be deleted out of all networks. */
+/** Disconnects a node group from all networks before it is deleted. */
 export function disconnectGroup(state: RegistryState, group: string): Touched[] {
   const connected = [...state.networks.values()].filter(({ links }) =>
     links.some((one) => one.group === group),

@@ -12,12 +12,12 @@ import { newSince, rule } from "#shared/registry/reducers/rule.ts";
 
 type Cfg = RegisteredNode["cfg"];
 
-/** Options of box.cfg or of another engine: a JSON object; its encoded size is limited (NODE_CFG_BYTES_MAX). */
+/** Engine options, such as Tarantool's `box.cfg`. The encoded size is limited to `NODE_CFG_BYTES_MAX`. */
 const NodeCfg = Type.Record(Type.String(), Type.Unknown());
 const Login = Type.String({ maxLength: LOGIN_CHARS_MAX });
 const Uri = Type.String({ minLength: 1, maxLength: 512 });
 
-/** Takes the place of `user` or `repl_user`: encrypted by the agent that took the request. */
+/** Replaces `user` or `repl_user` with a login encrypted by the agent that received the request. */
 const sealedLogin = () => newSince(2, Type.Optional(SealedLogin));
 
 const Registration = {
@@ -41,7 +41,10 @@ const Update = {
   cfg: Type.Optional(NodeCfg),
 };
 
-/** Registers a detected node: every agent is one, and every engine that it declares (Orchestrator API reference). Hostname and name are those of its member. */
+/**
+ * Registers a detected agent or declared database (Orchestrator API reference). Hostname and name come from the member
+ * record.
+ */
 const registerNode = rule(Registration, (state, command) => {
   const { uuid, uri, zone_id } = command;
   const { sealed_user: user = command.user, sealed_repl_user: replUser = command.repl_user } = command;
@@ -52,7 +55,7 @@ const registerNode = rule(Registration, (state, command) => {
   if (state.nodes.size >= NODES_MAX) return refuse("limit_reached", { what: "nodes", limit: NODES_MAX });
   const cfg = plain(command.cfg);
   if (cfg === null) return { ok: false, refusal: CFG_TOO_LARGE };
-  // Keys in order, as a snapshot gives them back: so this record and all that follow it are quickly written (canonicalJson).
+  // Keep the keys sorted, as in a snapshot, so this record and its updates take the `canonicalJson` fast path.
   state.nodes.set(uuid, {
     cfg,
     hostname: detected.hostname,
@@ -66,7 +69,7 @@ const registerNode = rule(Registration, (state, command) => {
   return done([set(uuid)]);
 });
 
-/** Replaces only what is passed (Orchestrator API reference, PUT); `cfg` as a whole. */
+/** Updates the given fields of a node (Orchestrator API reference, PUT); `cfg` is replaced as a whole. */
 const updateNode = rule(Update, (state, command) => {
   const { uuid, uri, zone_id } = command;
   const { sealed_user: user = command.user, sealed_repl_user: replUser = command.repl_user } = command;
@@ -88,7 +91,10 @@ const updateNode = rule(Update, (state, command) => {
   return done([set(uuid)]);
 });
 
-/** The node is detected again, as long as its host is a member. It is no router any more; as part of a replica set it stays. */
+/**
+ * Unregisters a node and removes its router role; rejected if it is in a replica set. The node counts as detected again
+ * while its host is a member.
+ */
 const unregisterNode = rule({ uuid: Uuid }, (state, { uuid }) => {
   if (!state.nodes.has(uuid)) return refuse("node_not_registered", { node: uuid });
   const replicaset = setOfNode(state, uuid)?.uuid;
@@ -104,12 +110,12 @@ const CFG_TOO_LARGE: Refusal = {
 };
 
 /**
- * The cfg as it reads after a trip through its canonical text, or null if that is too large. So an agent that applied the
- * command and one that installed a snapshot answer with the same bytes (order of keys, -0, numbers beyond a double).
+ * Returns `cfg` after a canonical JSON round trip, or null if too large. Agents thus serve the same bytes whether they
+ * applied the command or loaded a snapshot (key order, -0, out-of-range numbers).
  */
 function plain(cfg: Cfg): Cfg | null {
   const text = canonicalJson(cfg);
-  // A UTF-16 code unit takes three bytes of UTF-8 at most: few texts have to be looked at.
+  // A UTF-16 code unit takes at most three UTF-8 bytes, so most strings need no exact count.
   const mayBeTooLarge = text.length * 3 > NODE_CFG_BYTES_MAX;
   if (mayBeTooLarge && new TextEncoder().encode(text).byteLength > NODE_CFG_BYTES_MAX) return null;
   return JSON.parse(text) as Cfg;

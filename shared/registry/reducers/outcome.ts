@@ -10,17 +10,16 @@ export interface Refused {
 
 interface Done<A> {
   readonly ok: true;
-  /** What the caller is told. */
+  /** The value returned to the caller. */
   readonly value: A;
   readonly touched: readonly Touched[];
-  /** Records that say what they said before, in another form: their versions stay, and nobody is told. */
+  /** Records re-encoded without a change in meaning. They keep their versions and notify no watchers. */
   readonly rewritten?: readonly Touched[];
 }
 
-/** What became of a command. */
+/** A reducer's result: success with the changed records, or an error. */
 export type Outcome<A = Answer> = Done<A> | Refused;
 
-/** What a command answers that has nothing to tell. */
 export type NoAnswer = Readonly<Record<string, never>>;
 
 export function refuse<K extends ErrorKind>(kind: K, facts: ErrorFacts[K]): Refused {

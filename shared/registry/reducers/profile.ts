@@ -16,7 +16,7 @@ export const ElasticName = Type.String({ minLength: 1, maxLength: ELASTIC_NAME_C
 const New = {
   id: Uuid,
   name: ElasticName,
-  /** The record's type: commands have one of their own. */
+  /** The record's `type`, renamed because `type` identifies the command. */
   kind: Type.String({ minLength: 1, maxLength: 128 }),
   spec: Free,
   by: UserName,
@@ -37,7 +37,7 @@ const createProfile = ruleSince(
   },
 );
 
-/** Replaces what is passed. */
+/** Updates the given fields of a profile. */
 const updateProfile = ruleSince(
   2,
   { id: Uuid, name: Type.Optional(ElasticName), metadata: Type.Optional(Free) },
@@ -56,7 +56,7 @@ const updateProfile = ruleSince(
   },
 );
 
-/** Refused while a cluster or a node is made by it. */
+/** Rejected while a cluster or node uses the profile. */
 const deleteProfile = ruleSince(2, { id: Uuid }, ({ profiles, elasticClusters, elasticNodes }, { id }) => {
   const users = [...elasticClusters.values(), ...elasticNodes.values()];
   if (users.some(({ profile }) => profile === id))
@@ -82,7 +82,7 @@ const renamePolicy = ruleSince(2, { id: Uuid, name: ElasticName }, ({ policies }
   return done([{ topic: "policies", op: "set", id }]);
 });
 
-/** Refused while it is attached to a cluster. */
+/** Rejected while the policy is attached to a cluster. */
 const deletePolicy = ruleSince(2, { id: Uuid }, ({ policies, elasticClusters }, { id }) => {
   for (const cluster of elasticClusters.values()) {
     if (cluster.policies.some(({ policy }) => policy === id))
@@ -101,7 +101,7 @@ export const profileRules = {
   "policy.delete": deletePolicy,
 };
 
-/** Free-form values may have any shape, but not any size. */
+/** Returns `too_large` if any free-form value exceeds `charsMax` as JSON; else null. */
 export function tooLarge(
   values: Readonly<Record<string, unknown>>,
   charsMax = FREE_CHARS_MAX,

@@ -38,7 +38,7 @@ const create = ruleSince(
   },
 );
 
-/** Replaces what is passed. */
+/** Updates the given fields of a receiver. */
 const update = ruleSince(
   2,
   {

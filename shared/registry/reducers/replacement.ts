@@ -6,8 +6,8 @@ import type { Touched } from "#shared/registry/reducers/outcome.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /**
- * Clears a member's place for another peer: its peer id is removed for good, and what was registered of its host becomes the
- * new host's. The caller puts the new record in, with the same uid.
+ * Prepares a member's replacement: tombstones its peer ID and transfers its registered nodes to the new host. The
+ * caller inserts the new record with the same uid.
  */
 export function clearPlace(
   state: RegistryState,
@@ -24,7 +24,7 @@ export function clearPlace(
   ];
 }
 
-/** Same zone, uri and configuration, under the new host's uuid and name. A registration that it has already stays as it is. */
+/** Moves a node registration to the new host's UUID and name, unless that host is already registered. */
 function moveRegistration(
   state: RegistryState,
   from: string,
@@ -40,7 +40,7 @@ function moveRegistration(
   return [{ topic: "nodes", op: "delete", id: from }, set, ...moveRoles(state, from, uuid)];
 }
 
-/** What is registered of a host that has another name now. */
+/** Updates the registered nodes of a renamed host. */
 export function renameNodes(state: RegistryState, host: Member, hostname: string): Touched[] {
   const own = { name: instanceName(hostname) };
   return [
@@ -65,7 +65,7 @@ function renameNode(
   return [{ topic: "nodes", op: "set", id: uuid }];
 }
 
-/** Encrypted logins are bound to the node that they were sealed for, so its uuid stays with them. */
+/** Encrypted logins are bound to their original node, so its UUID is stored with them when they move. */
 function movedLogins(node: RegisteredNode): Partial<Pick<RegisteredNode, "user" | "replUser">> {
   const moved: { user?: SealedLogin; replUser?: SealedLogin } = {};
   for (const field of LOGIN_FIELDS) {
@@ -77,7 +77,7 @@ function movedLogins(node: RegisteredNode): Partial<Pick<RegisteredNode, "user" 
   return moved;
 }
 
-/** In replica sets and among the routers. */
+/** Replaces a node's UUID in its replica set and in the routers. */
 function moveRoles(state: RegistryState, from: string, to: string): Touched[] {
   const touched: Touched[] = [];
   const set = setOfNode(state, from);

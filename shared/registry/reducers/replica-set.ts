@@ -19,23 +19,23 @@ import type { RegistryState } from "#shared/registry/state.ts";
 
 const Role = { master: Type.Optional(Type.Boolean()), off: Type.Optional(Type.Boolean()) };
 const Nodes = Type.Array(Type.Object({ uuid: Uuid, ...Role }), { maxItems: 1024 });
-/** A node's uuid, or `HOSTNAME:INSTANCE_NAME`. Names are looked up where the command is applied: the agent that sends it may not know the node yet. */
+/**
+ * A node's UUID or `HOSTNAME:INSTANCE_NAME`. Names are resolved at apply time, since the submitting agent's registry
+ * may lag.
+ */
 const NodeName = Type.String({ minLength: 1, maxLength: 512 });
 
-/** See ReplicaSet. Absent: as before. */
+/** Optional fields of `ReplicaSet`. An absent field keeps its current value. */
 const Promised = newSince(3, Type.Optional(Type.Union([Type.Literal("fast"), Type.Literal("safe")])));
-/** See ReplicaSet. Absent: as before. */
 const Name = newSince(3, Type.Optional(Type.String({ pattern: SET_NAME })));
-/** See ReplicaSet. Absent: as before. */
 const Copies = newSince(3, Type.Optional(Type.Integer({ minimum: 1, maximum: REPLICA_SET_NODES_MAX })));
-/** See ReplicaSet. Absent: as before. */
 const Port = newSince(3, Type.Optional(Type.Integer({ minimum: 1, maximum: 65_535 })));
-/** The same; null: none. */
+/** Null removes the read-only port. */
 const ReadPort = newSince(
   3,
   Type.Optional(Type.Union([Type.Integer({ minimum: 1, maximum: 65_535 }), Type.Null()])),
 );
-/** One that `replicaset.reserve_uid` has given for it. Absent: as before, or the next one. */
+/** A uid from `replicaset.reserve_uid`. If absent, the set keeps its uid or gets the next one. */
 const Uid = newSince(3, Type.Optional(Type.Integer({ minimum: 1 })));
 const Whole = {
   uuid: Uuid,
@@ -55,14 +55,14 @@ const createSet = ruleSince(2, Whole, (state, command) => {
   return put(state, command);
 });
 
-/** Replaces all nodes. */
+/** Updates a replica set, replacing its whole node list. */
 const updateSet = ruleSince(2, Whole, (state, command) => {
   const { uuid } = command;
   if (!state.replicaSets.has(uuid)) return refuse("replicaset_not_found", { replicaset: uuid });
   return put(state, command);
 });
 
-/** Draws the uid of a set that is about to be made: whoever asks for one is told at once. */
+/** Reserves the uid for a replica set about to be created, so that the API can return it immediately. */
 const reserveUid = ruleSince(
   3,
   { uid: Type.Optional(Type.Integer({ minimum: 1, maximum: SET_UID_MAX })) },
@@ -82,7 +82,7 @@ const deleteSet = ruleSince(2, { uuid: Uuid }, (state, { uuid }) => {
   return done([{ topic: "replicaSets", op: "delete", id: uuid }]);
 });
 
-/** A node that was off replicates again. */
+/** Stages a node as its replica set's primary, re-enabling it if it was `off`. */
 const switchMaster = ruleSince(2, { uuid: Uuid, node: NodeName }, (state, command) => {
   const [uuid, node] = [command.uuid, uuidOf(state, command.node)];
   const known = state.replicaSets.get(uuid);
@@ -96,7 +96,7 @@ const switchMaster = ruleSince(2, { uuid: Uuid, node: NodeName }, (state, comman
   return done([set(uuid)]);
 });
 
-/** One that is in the set already takes on what is passed. A new master takes the place of the one before. */
+/** Adds a node to a replica set, or updates its role if already present. `master` makes it the new primary. */
 const addNode = ruleSince(2, { uuid: Uuid, node: NodeName, ...Role }, (state, command) => {
   const { uuid, master, off } = command;
   const node = uuidOf(state, command.node);
@@ -115,7 +115,10 @@ const addNode = ruleSince(2, { uuid: Uuid, node: NodeName, ...Role }, (state, co
   });
 });
 
-/** Checks in the order in which the reference lists the errors; a node that is missing is told before the rules about masters. */
+/**
+ * Validates and stores a replica set. Errors follow the Orchestrator API reference's order: a missing node precedes
+ * errors about the primary.
+ */
 function put(state: RegistryState, { uuid, nodes, ...given }: Whole): Outcome<NoAnswer> {
   const { promise, name, copies, port, read_port: reads } = given;
   if (nodes.length === 0) return refuse("replicaset_empty", {});
@@ -167,7 +170,7 @@ function put(state: RegistryState, { uuid, nodes, ...given }: Whole): Outcome<No
   return done([set(uuid)]);
 }
 
-/** What no node is called stays as it is, for the refusal. */
+/** Resolves a node name to its UUID. An unknown name is returned unchanged, for the error message. */
 function uuidOf(state: RegistryState, node: string): string {
   return state.nodes.has(node) ? node : (nodeCalled(state, node)?.uuid ?? node);
 }

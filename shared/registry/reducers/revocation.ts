@@ -11,15 +11,16 @@ import { done, refuse, type Touched } from "#shared/registry/reducers/outcome.ts
 import { ruleSince } from "#shared/registry/reducers/rule.ts";
 
 /**
- * Ends all logins of a user whose password was stolen, who gets another one, and takes back what was made with it since a time: in one entry, so that
- * nobody makes more meanwhile. Members stay: a host may have data that others need; and jobs are canceled by commands of their own.
+ * Handles a stolen password: sets a new one, ends the user's logins and revokes what they created from `since` on, in
+ * one log entry so that nothing is created in between. Members stay, as they may hold needed data; jobs are canceled by
+ * separate commands.
  */
 const revoke = ruleSince(
   ORIGINS_SINCE,
   {
     name: UserName,
     since: Count,
-    /** Of the new password; left out when there is no such user any more. */
+    /** Verifier of the new password; absent if the user was deleted. */
     verifier: Type.Optional(PasswordVerifier),
   },
   (state, { name, since, verifier }, { index, at }) => {
@@ -50,7 +51,7 @@ const revoke = ruleSince(
       state.receivers.delete(key);
       touched.push({ topic: "receivers", op: "delete", id: key });
     }
-    // Whoever may let nobody in any more has left no door open, either.
+    // Also delete the unused join tokens of deleted and demoted users.
     const open = tokensById(state).filter(({ usedBy, createdBy }) => usedBy === null && gone.has(createdBy));
     for (const { id } of new Set([...tokens, ...open])) {
       state.tokens.delete(id);
@@ -61,7 +62,7 @@ const revoke = ruleSince(
   },
 );
 
-/** Fits no password, and ends the logins by the former one. */
+/** Returns a verifier that matches no password and invalidates existing logins. */
 function shut(verifier: PasswordVerifier, index: number): PasswordVerifier {
   return { ...verifier, salt: `shut${index}`, stored_key: "", server_key: "" };
 }

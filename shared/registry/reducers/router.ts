@@ -2,7 +2,7 @@ import { Uuid } from "#shared/registry/records/fields.ts";
 import { done, refuse } from "#shared/registry/reducers/outcome.ts";
 import { ruleSince } from "#shared/registry/reducers/rule.ts";
 
-// Repeating either changes nothing: the Orchestrator API reference knows no error for that.
+// Assigning and releasing a router are idempotent: the Orchestrator API reference defines no error for repeats.
 
 const assignRouter = ruleSince(2, { uuid: Uuid }, (state, { uuid }) => {
   if (!state.nodes.has(uuid)) return refuse("node_not_registered", { node: uuid });

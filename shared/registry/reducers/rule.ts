@@ -4,29 +4,29 @@ import type { EpochMs } from "#shared/lib/time.ts";
 import type { Outcome } from "#shared/registry/reducers/outcome.ts";
 import type { Answer, RegistryState } from "#shared/registry/state.ts";
 
-/** Where in the log a command is applied; the only clock a reducer knows. */
+/** The log position and time at which a command is applied; a reducer's only clock. */
 export interface Moment {
   readonly index: number;
   readonly at: EpochMs;
-  /** Who asked for it: see Envelope. */
+  /** The requesting user; see `Envelope`. */
   readonly by: string;
 }
 
 /**
- * Checks first, then changes the state in place. Invariants: deterministic (no use of the order of a Map, which differs after a
- * snapshot); a refusal leaves the state untouched; records are replaced, never mutated.
+ * Validates a command, then changes the state in place. A reducer must be deterministic (no reliance on `Map` order,
+ * which differs after a snapshot), leave the state untouched on rejection, and replace records rather than mutate them.
  */
 export type Reducer<C, A = Answer> = (state: RegistryState, command: C, moment: Moment) => Outcome<A>;
 
-/** A kind of command: what it carries beside its type, and what it does. */
+/** Definition of a command type: its body schema and its reducer. */
 export interface Rule<S extends TObject = TObject, A extends Answer = Answer> {
   readonly body: S;
   readonly reduce: Reducer<Static<S>, A>;
-  /** The level that it came with. */
+  /** The rules level that introduced the command. */
   readonly since: number;
 }
 
-/** A kind of command that every level knows. The reducer's answer is what the caller of `submit` gets. */
+/** Defines a command available at every rules level. `submit` returns the reducer's result. */
 export function rule<P extends TProperties, A extends Answer>(
   properties: P,
   reduce: Reducer<Static<TObject<P>>, A>,
@@ -34,7 +34,7 @@ export function rule<P extends TProperties, A extends Answer>(
   return { body: Type.Object(properties), reduce, since: 1 };
 }
 
-/** A kind of command that came with a later level. */
+/** Defines a command introduced at rules level `since`. */
 export function ruleSince<P extends TProperties, A extends Answer>(
   since: number,
   properties: P,
@@ -46,14 +46,14 @@ export function ruleSince<P extends TProperties, A extends Answer>(
 const SINCE = "since";
 
 /**
- * A field that came later than its command. Programs that do not know it drop it in silence, so before its level nobody may send it, and
- * nobody sees it.
+ * Marks a command field added at a later rules level. Older agents silently drop it, so below that level it must not be
+ * sent and is ignored.
  */
 export function newSince<S extends TSchema>(level: number, field: S): S {
   return Object.assign(field, { [SINCE]: level });
 }
 
-/** The fields of a command's body that came later than the command, with their levels. Fields of objects in it cannot. */
+/** Returns a command's `newSince` fields with their levels. Only top-level fields can be gated. */
 export function laterFields({ properties }: TObject): readonly (readonly [field: string, level: number])[] {
   return Object.entries(properties).flatMap(([field, schema]) => {
     const level = (schema as { readonly [SINCE]?: number })[SINCE];

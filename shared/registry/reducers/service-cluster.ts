@@ -24,8 +24,8 @@ const Name = Type.String({ minLength: 1, maxLength: SERVICE_CLUSTER_TEXT_CHARS_M
 const TextOrNull = Type.Union([Type.String({ maxLength: SERVICE_CLUSTER_TEXT_CHARS_MAX }), Type.Null()]);
 
 /**
- * Which members have a service of each cluster, as the leader hears. An unknown cluster is made. One without members is forgotten, unless an
- * operator has set something: a service that is missing from a configuration by mistake comes back as it was.
+ * Submitted by the leader with the hosts of each service cluster. Creates unknown clusters and deletes empty ones,
+ * unless they have operator settings, so that an accidentally removed service returns unchanged.
  */
 const report = ruleSince(
   2,
@@ -64,12 +64,12 @@ const enable = ruleSince(2, { id: Count }, (state, { id }, { at }) =>
   change(state, id, { disabled: false, disabledReason: null, changedAt: at }),
 );
 
-/** Nothing new is placed on its services, and each host runs their `on_disable`. */
+/** Disables a service cluster: it gets no new placements, and each host runs its services' `on_disable`. */
 const disable = ruleSince(2, { id: Count, reason: TextOrNull }, (state, { id, reason }, { at }) =>
   change(state, id, { disabled: true, disabledReason: reason, changedAt: at }),
 );
 
-/** Replaces what is passed. */
+/** Updates the given fields of a service cluster. */
 const set = ruleSince(
   2,
   {
@@ -94,7 +94,7 @@ export const serviceClusterRules = {
   "servicecluster.set": set,
 };
 
-/** Nothing has changed when nothing but the time differs. */
+/** Updates a service cluster; a no-op if only `changedAt` differs. */
 function change(state: RegistryState, id: number, changed: Partial<ServiceCluster>): Outcome<NoAnswer> {
   const known = state.serviceClusters.get(id);
   if (known === undefined) return refuse("service_cluster_not_found", { cluster: String(id) });

@@ -3,10 +3,10 @@ import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { Touched } from "#shared/registry/reducers/outcome.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** Since this level replica sets have uids. */
+/** The first rules level at which replica sets have uids. */
 const SINCE = 3;
 
-/** Undefined while sets have none. */
+/** Allocates a replica set uid; undefined below the rules level that introduced them. */
 export function nextUid(state: RegistryState): number | undefined {
   if (state.level < SINCE) return undefined;
   const uid = state.nextSetUid;
@@ -14,7 +14,7 @@ export function nextUid(state: RegistryState): number | undefined {
   return uid;
 }
 
-/** Sets that come from an older configuration, with the uids that they have now, had then, or get. */
+/** Gives each replica set of an older configuration its current uid, else its former one, else a new one. */
 export function withUids(state: RegistryState, sets: readonly ReplicaSet[]): ReplicaSet[] {
   return sets.map((set) => {
     const uid = state.replicaSets.get(set.uuid)?.uid ?? set.uid ?? nextUid(state);
@@ -22,7 +22,7 @@ export function withUids(state: RegistryState, sets: readonly ReplicaSet[]): Rep
   });
 }
 
-/** For a level that has just begun: those that are there already get theirs. */
+/** Assigns uids to existing replica sets when the cluster reaches the level that introduces them. */
 export function numberSets(state: RegistryState): readonly Touched[] {
   if (state.level !== SINCE) return [];
   for (const set of withUids(state, replicaSetsByUuid(state))) state.replicaSets.set(set.uuid, set);

@@ -7,17 +7,17 @@ import { done, refuse, type Outcome, type Refused } from "#shared/registry/reduc
 import { ruleSince, type Moment } from "#shared/registry/reducers/rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** Tags as somebody wants them: what is wrong with one is told by the reducer, so that a job can end with it. */
+/** The schema is loose so that the reducer validates tags, and a job can fail with that error. */
 const Tags = Type.Array(Type.String({ maxLength: 4096 }), { maxItems: TAGS_MAX });
 
-/** What has tags: the cluster, or one of the others by its id. */
+/** Kinds of taggable object. All but the cluster are identified by `id`. */
 const Of = Type.Enum(["cluster", "group", "member", "instance", "network"]);
 const Tagged = { of: Of, id: Type.String({ maxLength: 128 }) };
 
-/** Ganeti's rule. */
+/** Ganeti's tag syntax. */
 const TAG = /^[\w.+*/:@-]+$/;
 
-/** Adds those that are not there yet. */
+/** Adds tags, ignoring those already present. */
 const addTags = ruleSince(2, { ...Tagged, tags: Tags }, (state, { of, id, tags }, moment) =>
   change(state, { of, id }, moment, (known) => {
     for (const tag of tags) {
@@ -31,7 +31,7 @@ const addTags = ruleSince(2, { ...Tagged, tags: Tags }, (state, { of, id, tags }
   }),
 );
 
-/** Refused when one of them is not there. */
+/** Removes tags; rejected if any is missing. */
 const removeTags = ruleSince(2, { ...Tagged, tags: Tags }, (state, { of, id, tags }, moment) =>
   change(state, { of, id }, moment, (known) => {
     const missing = [...new Set(tags)].filter((tag) => !known.includes(tag)).toSorted(byText);
@@ -73,7 +73,7 @@ function change(
   return done([{ topic, op: "set", id: of === "cluster" ? "" : id }]);
 }
 
-/** Without tags a record has no such field: so it was before there were any. */
+/** Omits an empty `tags` field, matching records that predate tags. */
 function tagged<R extends { readonly tags?: string[] }>({ tags: _before, ...others }: R, tags: string[]): R {
   return (tags.length === 0 ? others : { ...others, tags }) as R;
 }

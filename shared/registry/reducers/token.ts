@@ -24,7 +24,7 @@ const NewToken = {
   note: Type.String({ maxLength: TOKEN_NOTE_CHARS_MAX }),
 };
 
-/** Forgets those that have long been of no use on the way. Answers when it expires, by the log's time. */
+/** Creates a join token and prunes those past retention. Returns the expiry in log time. */
 const createToken = rule(NewToken, (state, command, { at }) => {
   const { id, keys, note, created_by: createdBy, ttl_ms } = command;
   if (state.tokens.has(id)) return refuse("bad_request", { field: "id", rule: "is in use" });
@@ -49,7 +49,7 @@ const createToken = rule(NewToken, (state, command, { at }) => {
   return done([...gone, { topic: "tokens", op: "set", id }], { expires_at: expiresAt });
 });
 
-/** Whether used or not: it is gone from the list. */
+/** Deletes a join token, whether used or not. */
 const revokeToken = rule({ id: TokenId }, (state, { id }) => {
   if (!state.tokens.delete(id)) return refuse("token_not_found", { token: id });
   return done([{ topic: "tokens", op: "delete", id }]);

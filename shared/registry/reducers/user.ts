@@ -55,7 +55,7 @@ const createUser = rule(NewUser, (state, command, { at, by }) => {
   return done([set(name)], { uid });
 });
 
-/** Replaces what is passed; nothing has changed when nothing differs. The last administrator stays one. */
+/** Updates the given fields of a user; a no-op if nothing differs. The last administrator cannot be demoted. */
 const updateUser = rule(Update, (state, command, { at, by }) => {
   const { name, role, verifier, display_name, email_alerts } = command;
   const known = state.users.get(name);
@@ -86,14 +86,14 @@ const deleteUser = rule({ name: UserName }, (state, { name }) => {
   return done([{ topic: "users", op: "delete", id: name }, ...endPermits(state, name)]);
 });
 
-/** Who may let nobody in any more has left no door open: the unused join tokens go with the right to make them. */
+/** Deletes the unused join tokens of a user who is no longer an administrator. */
 function endPermits(state: RegistryState, name: string): Touched[] {
   const unused = tokensById(state).filter(({ createdBy, usedBy }) => createdBy === name && usedBy === null);
   for (const { id } of unused) state.tokens.delete(id);
   return unused.map(({ id }) => ({ topic: "tokens", op: "delete", id }));
 }
 
-/** Without an administrator nobody could ever make one again. */
+/** The last administrator must stay, because only an administrator can create another. */
 function isLastAdmin(state: RegistryState, name: string): boolean {
   const admins = [...state.users.values()].filter(({ role }) => role === "admin");
   return admins.length === 1 && admins[0]?.name === name;

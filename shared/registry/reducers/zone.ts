@@ -10,7 +10,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 const ZoneName = Type.String({ minLength: 1, maxLength: ZONE_NAME_CHARS_MAX });
 const WEIGHTS: Touched = { topic: "weights", op: "set", id: "" };
 
-/** Answers `{ id }`: dense from 1, never given twice. */
+/** Creates a zone and returns `{ id }`. IDs are sequential from 1 and never reused. */
 const createZone = rule({ name: ZoneName }, (state, { name }) => {
   if (idOfName(state, name) !== undefined) return refuse("zone_exists", { name });
   if (state.zones.size >= ZONES_MAX) return refuse("limit_reached", { what: "zones", limit: ZONES_MAX });
@@ -20,7 +20,7 @@ const createZone = rule({ name: ZoneName }, (state, { name }) => {
   return done([{ topic: "zones", op: "set", id: String(id) }], { id });
 });
 
-/** A zone may be renamed to the name it has. */
+/** Renaming a zone to its current name is a no-op. */
 const renameZone = rule({ id: Type.Integer(), name: ZoneName }, (state, { id, name }) => {
   if (!state.zones.has(id)) return refuse("zone_not_found", { zone: String(id) });
   const holder = idOfName(state, name);
@@ -30,7 +30,7 @@ const renameZone = rule({ id: Type.Integer(), name: ZoneName }, (state, { id, na
   return done([{ topic: "zones", op: "set", id: String(id) }]);
 });
 
-/** Refused while a registered node is in the zone. The weights forget the zone too. */
+/** Deletes a zone and its weights. Rejected while a registered node is in the zone. */
 const deleteZone = rule({ id: Type.Integer() }, (state, { id }) => {
   const zone = String(id);
   if (!state.zones.has(id)) return refuse("zone_not_found", { zone });
@@ -52,8 +52,8 @@ const deleteZone = rule({ id: Type.Integer() }, (state, { id }) => {
 });
 
 /**
- * Replaces the whole matrix (Orchestrator API reference). A distance may be given one way only; the distance of a zone to itself is absent
- * or 0, as vshard demands of its weights.
+ * Replaces the zone distance matrix (Orchestrator API reference). Distances may be one-way. A zone's distance to itself
+ * must be absent or 0, as vshard requires.
  */
 const setWeights = rule({ weights: Weights }, (state, { weights }) => {
   const ids = new Set(Object.entries(weights).flatMap(([from, row]) => [from, ...Object.keys(row)]));
@@ -77,7 +77,7 @@ function idOfName(state: RegistryState, name: string): number | undefined {
   return undefined;
 }
 
-/** Zone ids are texts in the matrix; only their plain decimal form counts (`1`, not `01`), so that no zone appears twice. */
+/** Accepts only canonical decimal zone IDs (`1`, not `01`), so that no zone appears twice in the matrix. */
 function isZone(state: RegistryState, id: string): boolean {
   return /^[1-9]\d{0,15}$/.test(id) && state.zones.has(Number(id));
 }

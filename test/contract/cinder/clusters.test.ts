@@ -4,7 +4,8 @@ import { ADMIN, FakeApi, VIEWER } from "#test/support/fake-api.ts";
 
 import { Volume } from "./volume.ts";
 
-// Goal: what no recorded answer shows: rights, other clients' tokens, names that mean several clusters, filters that are given badly.
+// Cinder API cases that the recordings lack: permissions, other clients' tokens, ambiguous cluster names and malformed
+// filters.
 
 let volume: Volume;
 beforeAll(async () => {
@@ -25,8 +26,8 @@ async function names(query: string, version = "volume 3.70"): Promise<readonly s
   return said.clusters?.map(({ name }) => name) ?? said;
 }
 
-describe("who may", () => {
-  test("any user may read, administrators may change", async () => {
+describe("authorization", () => {
+  test("a viewer can read but not write", async () => {
     expect((await volume.ask("/v3/clusters", { headers: VIEWER })).statusCode).toBe(200);
     const body = { name: "cluster2" };
     const refused = await volume.ask("/v3/clusters/enable", { method: "PUT", body, headers: VIEWER });
@@ -40,7 +41,7 @@ describe("who may", () => {
     ["none", { "x-auth-token": "notused" }],
     ["noauth", { "x-auth-token": "admin:P", "x-user-id": "admin", "x-project-id": "P" }],
     ["a wrong password", { authorization: "Basic eDp5" }],
-  ])("%s is told which way is open", async (_form, given) => {
+  ])("%s gets 401 with the supported auth type", async (_form, given) => {
     const headers = { "openstack-api-version": "volume 3.7", ...given };
     const answer = await volume.app.inject({ url: "/v3/P/clusters", headers });
     expect([answer.statusCode, answer.json()]).toEqual([
@@ -53,7 +54,7 @@ describe("who may", () => {
 });
 
 test.each(["volumev3 3.7", "block-storage 3.7", "compute 2.1, Block-Store 3.7"])(
-  "clients that name the service by its type in the catalog are understood: %s",
+  "accepts a catalog service type in the version header: %s",
   async (version) => {
     const answer = await volume.ask("/v3/clusters/cluster2", { version });
     expect([answer.statusCode, answer.headers["openstack-api-version"]]).toEqual([200, "volume 3.7"]);
@@ -61,8 +62,8 @@ test.each(["volumev3 3.7", "block-storage 3.7", "compute 2.1, Block-Store 3.7"])
   },
 );
 
-describe("which cluster a name means", () => {
-  test("the part before the backend will do, unless it could be several", async () => {
+describe("cluster name resolution", () => {
+  test("rejects an ambiguous name without a backend", async () => {
     const more = ["web@a", "web@b"].map((name) => ({ name, binary: "nginx", hosts: [1] }));
     await volume.registry.submit({ type: "servicecluster.report", clusters: more }, { by: "agent" });
     const { statusCode, body } = await volume.ask("/v3/clusters/web");
@@ -73,7 +74,7 @@ describe("which cluster a name means", () => {
     expect((await volume.ask("/v3/clusters/web@a")).json()).toMatchObject({ cluster: { name: "web@a" } });
   });
 
-  test("of a name with several binaries it is cinder-volume's, unless another one is named", async () => {
+  test("the binary defaults to cinder-volume if a name has several", async () => {
     for (const [query, binary] of [
       ["", "cinder-volume"],
       ["?binary=", "cinder-volume"],
@@ -85,21 +86,21 @@ describe("which cluster a name means", () => {
     }
   });
 
-  test("clients that always say cinder-volume mean the one that there is", async () => {
+  test("binary=cinder-volume matches a cluster's only binary", async () => {
     const path = "/v3/clusters/web@a?binary=cinder-volume";
     expect((await volume.ask(path)).json()).toMatchObject({ cluster: { name: "web@a", binary: "nginx" } });
     const several = await volume.ask("/v3/clusters/web?binary=cinder-volume");
     expect([several.statusCode, several.body]).toEqual([400, expect.stringContaining("web@b (nginx)")]);
   });
 
-  test("a client that names the wrong binary is told the right one", async () => {
+  test("the error for a wrong binary names the right one", async () => {
     const { body } = await volume.ask("/v3/clusters/web@a?binary=apache");
     expect(body).toContain("could not be found. There is one of the binary nginx.");
   });
 });
 
 describe("filters", () => {
-  test("all of them together", async () => {
+  test("all filters can be combined", async () => {
     const query =
       "name=cluster2&binary=cinder-volume&is_up=no&disabled=TRUE&num_hosts=1&num_down_hosts=1" +
       "&replication_status=disabled&frozen=1&active_backend_id=b2";
@@ -107,12 +108,12 @@ describe("filters", () => {
     expect(await names(query.replace("frozen=1", "frozen=0"))).toEqual([]);
   });
 
-  test("an empty one counts as none, a repeated one as given last", async () => {
+  test("ignores an empty filter and uses the last value of a repeated one", async () => {
     expect(await names("name=mycluster&is_up=&num_hosts=&frozen=")).toEqual(["mycluster@lvm", "mycluster"]);
     expect(await names("name=nope&name=mycluster%40lvm")).toEqual(["mycluster@lvm"]);
   });
 
-  test("what means nothing is refused by name", async () => {
+  test("rejects an invalid filter and names it", async () => {
     const refused = (message: string) => ({ badRequest: { code: 400, message } });
     expect(await names("num_hosts=two")).toEqual(
       refused("Value 'two' for 'num_hosts' is not a whole number."),
@@ -124,11 +125,11 @@ describe("filters", () => {
   });
 });
 
-describe("services by themselves", () => {
+describe("os-services", () => {
   const told = async (query: string, version = "volume 3.49") =>
     (await volume.ask(`/v3/P/os-services?${query}`, { version })).json<{ services: object[] }>().services;
 
-  test("tell which host of a cluster is down", async () => {
+  test("reports which host of a cluster is down", async () => {
     const [first, second, ...others] = await told("binary=cinder-volume&host=");
     const own = { binary: "cinder-volume", cluster: "mycluster@lvm", status: "enabled", zone: "default" };
     const replication = { replication_status: "not-capable", active_backend_id: null, frozen: false };
@@ -150,11 +151,11 @@ describe("services by themselves", () => {
     ["host=host-2@lvm", ["host-2@lvm"]],
     ["host=host", []],
     ["binary=cinder-backup", ["host-2"]],
-  ])("are chosen by %s", async (query, hosts) => {
+  ])("filters by %s", async (query, hosts) => {
     expect(await told(query)).toMatchObject(hosts.map((host) => ({ host })));
   });
 
-  test("have what their version knows, and are not changed one by one", async () => {
+  test("omits fields of later versions and refuses to disable a single service", async () => {
     const [service] = await told("", "volume 3.0");
     expect(Object.keys(service ?? {})).not.toContain("cluster");
     const body = { host: "host-1.example@lvm", binary: "cinder-volume" };
@@ -166,7 +167,7 @@ describe("services by themselves", () => {
   });
 });
 
-test("a change is in the answer and in the next list", async () => {
+test("disabling a cluster shows in later reads", async () => {
   const body = { name: "cluster2", binary: "cinder-backup", disabled_reason: " new disks " };
   await volume.ask("/v3/clusters/disable", { method: "PUT", body });
   const { cluster } = (await volume.ask("/v3/clusters/cluster2?binary=cinder-backup")).json();
@@ -174,7 +175,7 @@ test("a change is in the answer and in the next list", async () => {
   expect(await names("disabled=true&binary=cinder-backup")).toEqual(["cluster2"]);
 });
 
-test("without a majority a change is refused, and a list is not", async () => {
+test("without a quorum, rejects writes but serves lists", async () => {
   volume.registry.quorum = false;
   const refused = await volume.ask("/v3/clusters/enable", { method: "PUT", body: { name: "cluster2" } });
   const list = await volume.ask("/v3/clusters");
@@ -187,7 +188,7 @@ test("without a majority a change is refused, and a list is not", async () => {
   expect(list.statusCode).toBe(200);
 });
 
-test("the id of an answer is that of its line in the log", async () => {
+test("x-openstack-request-id is derived from x-request-id", async () => {
   const answer = await volume.ask("/v3/clusters/nope");
   expect(answer.headers["x-openstack-request-id"]).toBe(`req-${String(answer.headers["x-request-id"])}`);
 });
@@ -199,7 +200,7 @@ describe("versions", () => {
     return [answer.statusCode, version?.links.find(({ rel }) => rel === "self")?.href];
   };
 
-  test("are told to anybody, in a cluster or not, by links that lead back", async () => {
+  test("need no login or cluster, and link to the requested host", async () => {
     await using outside = new FakeApi();
     const headers = { host: "a.example:9443", "openstack-api-version": "volume 3.99" };
     for (const api of [volume, outside]) {
@@ -213,7 +214,7 @@ describe("versions", () => {
     }
   });
 
-  test("outside a cluster everything else is unavailable", async () => {
+  test("other routes return 503 outside a cluster", async () => {
     await using outside = new FakeApi();
     const answer = await outside.app.inject({ url: "/v3/clusters", headers: ADMIN });
     expect([answer.statusCode, answer.json()]).toEqual([
@@ -223,7 +224,7 @@ describe("versions", () => {
   });
 });
 
-test("all is below /volume, too, and an endpoint without its version is named as the mistake", async () => {
+test("serves routes under /volume too, and explains an endpoint that lacks /v3", async () => {
   for (const url of ["/volume/v3/clusters", "/volume/v3/P/clusters"]) {
     expect((await volume.ask(url)).statusCode).toBe(200);
   }

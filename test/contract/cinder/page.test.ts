@@ -6,12 +6,12 @@ import { FakeApi } from "#test/support/fake-api.ts";
 
 const PAGE = readFileSync(new URL("../../../docs/api/cinder.md", import.meta.url), "utf8");
 
-test("docs/api/cinder.md has every route of the dialect, and no other", async () => {
+test("docs/api/cinder.md lists exactly the dialect's routes", async () => {
   const api = new FakeApi();
   await using _ = api;
   const routes: string[] = [];
   api.app.addHook("onRoute", ({ method, url, config }) => {
-    // The page says that all is below /volume, too, and without a project. The rest are answers to what does not exist.
+    // The docs cover the `/volume` and project-less variants in prose. Other routes handle unknown paths.
     const isDocumented = url.startsWith("/v3/:project/") || url === "/v3";
     if (config?.dialect !== "cinder" || !isDocumented) return;
     routes.push(`${[method].flat()[0]} ${url}`);
@@ -20,7 +20,7 @@ test("docs/api/cinder.md has every route of the dialect, and no other", async ()
   const rows = [...PAGE.matchAll(/^\| `((?:GET|PUT) \/[^`?]*)/gm)].map(([, row = ""]) =>
     row.replace("{project}", ":project").replace("{name}", ":name").replace("{action}", ":action"),
   );
-  // Two that are no routes of this kind: `/`, which is routed to /volume, and the refusal of unknown actions.
+  // Exclude `/`, which is routed to `/volume`, and the route that rejects unknown actions.
   expect(rows.filter((row) => row !== "GET /").toSorted()).toEqual(
     routes.filter((route) => route !== "PUT /v3/:project/clusters/:name").toSorted(),
   );

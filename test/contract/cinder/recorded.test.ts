@@ -3,11 +3,11 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import recorded from "./recorded.json" with { type: "json" };
 import { Volume } from "./volume.ts";
 
-// Goal: this API answers as a real cinder-api 21.3.1 did, save where docs/api/cinder.md says otherwise.
-// Method: the recorded requests are put to an agent with the same clusters, in their order, for some of them change something. Whole answers
-// are compared; times and addresses are masked.
+// Checks that responses match a real cinder-api 21.3.1, except as listed in docs/api/cinder.md. Recorded requests are
+// replayed in order, since some are writes, against an agent with the same clusters. Whole responses are compared, with
+// times and addresses masked.
 
-/** One recorded request with its answer. */
+/** A recorded request and its response. */
 interface Recorded {
   readonly request: string;
   readonly version?: string;
@@ -18,18 +18,18 @@ interface Recorded {
   readonly answer: unknown;
 }
 
-/** Names (and binaries) in the answers that differ on purpose: "Differences" of docs/api/cinder.md. */
+/** Expected cluster names and binaries for the cases under "Differences" in docs/api/cinder.md. */
 const DIFFERENT: ReadonlyMap<string, { readonly status: number; readonly names: readonly string[] }> =
   new Map([
-    // The original finds mycluster@lvm first.
+    // Cinder finds `mycluster@lvm` first.
     ["GET /v3/PROJECT/clusters/mycluster", { status: 200, names: ["mycluster cinder-volume"] }],
-    // The original has cinder-volume whatever is asked for.
+    // Cinder returns `cinder-volume` regardless of the requested binary.
     [
       "GET /v3/PROJECT/clusters/cluster2?binary=cinder-backup",
       { status: 200, names: ["cluster2 cinder-backup"] },
     ],
     ["GET /v3/clusters/cluster2?binary=cinder-backup", { status: 200, names: ["cluster2 cinder-backup"] }],
-    // The original compares these with texts, and finds nothing.
+    // Cinder compares these filters as strings and finds nothing.
     ["GET /v3/PROJECT/clusters?num_hosts=2", { status: 200, names: ["mycluster@lvm cinder-volume"] }],
     [
       "GET /v3/PROJECT/clusters?num_down_hosts=1",
@@ -45,7 +45,7 @@ const DIFFERENT: ReadonlyMap<string, { readonly status: number; readonly names: 
     ],
   ]);
 
-/** A token of one project, and a path with another one: there are neither here. */
+/** Cinder's error when the token's project differs from the path's. Muster accepts any project. */
 const OF_ANOTHER_PROJECT = "Malformed request url";
 
 let volume: Volume;
@@ -71,7 +71,7 @@ function titleOf({ request, version, body }: Recorded): string {
   return [request, version, body === undefined ? "" : JSON.stringify(body).slice(0, 70)].join(" ");
 }
 
-describe("differs on purpose", () => {
+describe("intended differences from Cinder", () => {
   test.each([...DIFFERENT])("%s", async (request, { status, names }) => {
     const one = all.find((one) => one.request === request && one.status === status);
     if (one === undefined) throw new Error("never recorded");
@@ -89,7 +89,7 @@ describe("differs on purpose", () => {
   });
 });
 
-describe("answers as recorded", () => {
+describe("responds as recorded", () => {
   test.each(alike.map((one) => [titleOf(one), one] as const))("%s", async (_title, one) => {
     const answer = await replay(one);
     expect({ status: answer.statusCode, answer: masked(answer.json()) }).toEqual({
@@ -113,7 +113,7 @@ interface Named {
 
 const TIME = /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}$/;
 
-/** What depends on the moment and the host, as in the recording. */
+/** Replaces timestamps and the host URL with the placeholders used in the recording. */
 function masked(value: unknown, key = ""): unknown {
   if (Array.isArray(value)) return value.map((one) => masked(one));
   if (typeof value === "object" && value !== null) {

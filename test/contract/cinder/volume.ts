@@ -3,18 +3,17 @@ import type { LightMyRequestResponse } from "fastify";
 import type { ServiceReport } from "#shared/model/services.ts";
 import { ADMIN, FakeApi, seedFacts, SELF_PEER } from "#test/support/fake-api.ts";
 
-/** What a call may have beside its path. */
 interface Ask {
   readonly method?: "GET" | "PUT" | "POST" | "DELETE" | "PATCH";
-  /** OpenStack-API-Version; null sends none. */
+  /** Value of the `OpenStack-API-Version` header; null omits it. */
   readonly version?: string | null;
   readonly body?: unknown;
   readonly headers?: Record<string, string>;
 }
 
 /**
- * An agent whose cluster has the clusters of services of the recorded cinder-api: `mycluster@lvm` on two hosts, one of them down; `cluster2` of
- * two binaries on the one that is down; `mycluster` without any host.
+ * An agent seeded with the service clusters of the recorded cinder-api: `mycluster@lvm` on two hosts, one of them down;
+ * `cluster2` with two binaries on the down host; `mycluster` with no hosts.
  */
 export class Volume extends FakeApi {
   static async seeded(): Promise<Volume> {
@@ -53,7 +52,7 @@ export class Volume extends FakeApi {
     return volume;
   }
 
-  /** A host tells of its services. */
+  /** Simulates a gossip report of a host's services. */
   hears(peer: string, services: readonly ServiceReport[]): void {
     const { name, apiUrls, meshAddrs } = this.agent;
     this.membership.hear({ peer, name, facts: seedFacts(), apiUrls, meshAddrs, services });

@@ -8,12 +8,15 @@ import { Replicas, type Host } from "#test/unit/agent/registry/replicas.ts";
 import { Follower } from "./follower.ts";
 import { Served } from "./served.ts";
 
-// Several agents: real servers over real replicas; the network, the disks and the time are the test's.
+// Multi-agent tests with real API servers and registry nodes; network, disks and time are simulated.
 
-/** Small enough that a few dozen writes make a snapshot and forget the log behind it. */
+/** Limits low enough that a few dozen writes trigger a snapshot and log compaction. */
 const EAGER = { snapshotEntries: 20, logTailEntries: 5 };
 
-/** Deaths in a row may cost the voters their leader and each other; only that it ends is of interest here. Virtual milliseconds. */
+/**
+ * Generous limit in virtual time: consecutive crashes can cost the leader and the quorum, and only eventual recovery
+ * matters here.
+ */
 const SETTLE_MS = 300_000;
 
 const closing: (() => Promise<void>)[] = [];
@@ -28,7 +31,7 @@ function serve(replicas: Replicas, host: Host): Served {
 }
 
 describe("If-Match", () => {
-  test("two agents, the same tag, at the same time: exactly one takes effect", async () => {
+  test("exactly one of two concurrent writes with the same ETag succeeds", async () => {
     const replicas = await Replicas.form(4);
     const agents = replicas.hosts.map((host) => serve(replicas, host));
     await replicas.zone(replicas.host(1), "z");
@@ -50,7 +53,7 @@ describe("If-Match", () => {
 });
 
 describe("a write without a leader", () => {
-  test("waits for the election when there are voters enough, and is refused at once when there are not", async () => {
+  test("waits for an election if a quorum is reachable, and otherwise fails immediately", async () => {
     const replicas = await Replicas.form(3);
     const agents = new Map(replicas.hosts.map((host) => [host, serve(replicas, host)]));
     const orphaned = async (): Promise<Served> => {
@@ -67,7 +70,7 @@ describe("a write without a leader", () => {
 
     const waited = await write(await orphaned());
     expect([waited.statusCode, waited.json().data]).toEqual([200, { id: 1, name: "z" }]);
-    // Right after its start an agent does not know yet who is missing.
+    // An agent that has just started has not yet detected which members are unreachable.
     await replicas.clock.advance(3000);
     const alone = await orphaned();
     const askedMs = replicas.clock.monotonicMs();
@@ -77,7 +80,7 @@ describe("a write without a leader", () => {
 });
 
 describe("a blocking read", () => {
-  test("is woken by the snapshot that its agent installs, with an index from which nothing is missed", async () => {
+  test("wakes on snapshot installation and returns an index that skips no change", async () => {
     const replicas = await Replicas.form(4, EAGER);
     const learner = replicas.host(4);
     const agent = serve(replicas, learner);
@@ -99,8 +102,8 @@ describe("a blocking read", () => {
   });
 });
 
-describe("a follower of the event stream", () => {
-  /** Changes that make records, change them and end them. */
+describe("an event stream client", () => {
+  /** Returns a random command that creates, updates or deletes a record. */
   function draw(random: Prng, zones: number): Command {
     const id = 1 + random.below(zones + 1);
     const uuid = `uuid-${1 + random.below(4)}`;
@@ -117,7 +120,7 @@ describe("a follower of the event stream", () => {
   }
 
   test.each([1, 2, 3, 4, 5, 6])(
-    "holds what the registry holds, through deaths of its agent, agents that are behind, and snapshots (seed %i)",
+    "stays in sync through agent crashes, lagging agents and snapshots (seed %i)",
     async (seed) => {
       const random = new Prng(seed);
       const replicas = await Replicas.form(5, EAGER);
@@ -162,7 +165,7 @@ describe("a follower of the event stream", () => {
         const victim = replicas.host(1 + random.below(5));
         switch (random.below(4)) {
           case 0: {
-            // Its agent dies; another goes on with it. The dead one comes back.
+            // The client's agent crashes and later restarts; the client resumes on another agent.
             const dead = at;
             move(replicas.anyUp(dead));
             await agentOf(dead).cutOff();
@@ -173,7 +176,7 @@ describe("a follower of the event stream", () => {
             break;
           }
           case 1: {
-            // It comes to an agent that is behind, and then is less so, or installs a snapshot.
+            // The client moves to a lagging agent, which then catches up or installs a snapshot.
             replicas.mesh.cut([victim.peer], others(victim));
             await replicas.clock.advance(5000);
             if (victim !== at) await writes(1 + random.below(60));
@@ -183,7 +186,7 @@ describe("a follower of the event stream", () => {
             break;
           }
           case 2: {
-            // It is away, and comes back to an agent that has started anew since and cannot tell what was before.
+            // The client pauses, then resumes on an agent that has restarted and lost its event history.
             follower.pause();
             await agentOf(victim).cutOff();
             await replicas.kill(victim);
@@ -196,7 +199,7 @@ describe("a follower of the event stream", () => {
             break;
           }
           default:
-            // Its own agent is cut off for so long that it needs a snapshot.
+            // The client's agent is partitioned for so long that it needs a snapshot.
             move(victim);
             await replicas.clock.advance(100);
             replicas.mesh.cut([victim.peer], others(victim));
@@ -224,7 +227,7 @@ describe("a follower of the event stream", () => {
     },
   );
 
-  /** Between two resets every change was told, once and in order. */
+  /** Asserts that between two resets every change was delivered exactly once and in order. */
   function expectNoGap({ told }: Follower, changed: ReadonlySet<number>): void {
     let position = 0;
     for (const { event, index } of told) {

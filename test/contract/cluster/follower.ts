@@ -11,12 +11,12 @@ interface SentEvent {
   };
 }
 
-/** What a follower has been told: `reset` wherever it had to read anew. */
+/** An event that the client has processed; `reset` marks every full reload. */
 export type Told = { readonly event: SentEvent["event"]; readonly index: number };
 
 /**
- * A client as the documentation wants it: it keeps a copy of zones, weights and nodes, which it changes by what the event stream tells
- * and by reading what is told to have changed. It goes from agent to agent with the last id that it has.
+ * An event stream client that follows the documented protocol. It caches zones, weights and nodes, rereads the records
+ * that events report as changed, and resumes on any agent from its last event id.
  */
 export class Follower {
   readonly zones = new Map<string, unknown>();
@@ -36,19 +36,19 @@ export class Follower {
     return this.told.at(-1)?.index ?? 0;
   }
 
-  /** Goes on at this agent. */
+  /** Reconnects the event stream to the given agent. */
   moveTo(at: Served): void {
     this.#at = at;
     this.#response?.destroy();
   }
 
-  /** Is away until it goes on somewhere. */
+  /** Disconnects the event stream until the next `moveTo`. */
   pause(): void {
     this.#at = null;
     this.#response?.destroy();
   }
 
-  /** Reads, and comes back whenever it is cut off, until the signal. */
+  /** Consumes the event stream, reconnecting after every disconnect, until `signal` aborts. */
   async run(signal: AbortSignal): Promise<void> {
     signal.addEventListener("abort", () => this.#response?.destroy());
     while (!signal.aborted) {
@@ -62,7 +62,7 @@ export class Follower {
           await this.#take(at, event);
         }
       } catch {
-        // Refused or cut off: it comes back.
+        // The connection was refused or dropped; the loop reconnects.
       }
     }
   }
@@ -72,7 +72,7 @@ export class Follower {
     const first = this.#lastId === null;
     if (event === "reset" || first) await this.#readAll(at, index);
     for (const change of data.changes ?? []) await this.#read(at, change, index);
-    // Only what has been taken in counts as had: whoever is cut off in between is told again.
+    // Store the event id only after applying the event, so that an interrupted event is redelivered.
     this.#lastId = id;
     this.told.push({ event: first ? "reset" : event, index });
   }
@@ -111,7 +111,7 @@ export class Follower {
     if (topic === "weights") this.weights = await this.#get(at, "/api/v1/zones/weights", index);
   }
 
-  /** Null for 404; throws when the agent has no answer. */
+  /** Returns the response's `data`, or null on 404. Throws on any other error status. */
   async #get(at: Served, path: string, index: number): Promise<unknown> {
     const { statusCode, body } = await at.call("GET", `${path}?min_index=${index}`);
     if (statusCode === 404) return null;
@@ -120,7 +120,7 @@ export class Follower {
   }
 }
 
-/** Server-Sent Events off a response; ends when it ends. */
+/** Yields the Server-Sent Events of a response until it ends. */
 async function* events(response: IncomingMessage): AsyncGenerator<SentEvent> {
   let text = "";
   for await (const chunk of response) {

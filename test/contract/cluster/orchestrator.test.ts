@@ -19,19 +19,21 @@ import { Replicas } from "#test/unit/agent/registry/replicas.ts";
 
 import { Served } from "./served.ts";
 
-// Goal: whatever many clients send to several agents at the same time, also while one of these is cut off, the rules of the orchestrator API hold: one master
-// for each replica set, a node in one set at most, no zone gone under a node; versions are dense and never change; a refused call changes nothing; and all
-// agents then answer alike. Method: real servers over real replicas; network, disks and time are the test's. The seed decides everything; SIM_SEED=k runs only
-// that one.
+// Checks the orchestrator API's invariants under concurrent clients and partitions: one primary per replica set, a node
+// in at most one set, no deleted zone with nodes, gapless and immutable versions, no effect from rejected calls, and
+// identical responses from all agents afterwards.
+//
+// Servers and registry nodes are real; network, disks and time are simulated. Runs are deterministic; SIM_SEED=k runs
+// one seed.
 
 const one = process.env["SIM_SEED"];
 const seeds = one === undefined ? [1, 2, 3, 4, 5, 6] : [Number(one)];
 const ROUNDS = 30;
-/** For a busy machine. */
+/** Long enough for a heavily loaded test machine. */
 const LONG = 120_000;
 const AGENTS = 3;
 
-/** While an agent is cut off. The first leaves open whether the call took effect. */
+/** Errors allowed during a partition. After `outcome_unknown`, the call may or may not have been applied. */
 const UNKNOWN = "outcome_unknown";
 const CUT_OFF = [UNKNOWN, "quorum_lost", "overloaded"];
 
@@ -50,7 +52,7 @@ async function ask(
 
 const lookAt = (agent: Served): Promise<Seen> => look((path) => ask(agent, { method: "GET", path }));
 
-/** Three agents whose cluster goes by the newest rules. */
+/** Forms a cluster of three agents at rules level 2. */
 async function form(): Promise<{ readonly replicas: Replicas; readonly agents: readonly Served[] }> {
   const replicas = await Replicas.form(AGENTS);
   const [first] = replicas.hosts;
@@ -63,11 +65,11 @@ async function form(): Promise<{ readonly replicas: Replicas; readonly agents: r
   return { replicas, agents };
 }
 
-/** What clients were told of versions, held against what is there. */
+/** Compares the configuration versions returned to clients with the stored versions. */
 class Versions {
   readonly #frozen = new Map<number, string>();
 
-  /** Of the calls between two looks. */
+  /** Asserts that the calls between two state reads got unique version numbers with no gaps. */
   judge([before, after]: readonly [Seen, Seen], calls: readonly Call[], answers: readonly Said[]): void {
     const [from, to] = [before, after].map((seen) => Number(seen.version.json.data.version)) as [
       number,
@@ -85,7 +87,7 @@ class Versions {
     expect(possible).toEqual(expect.arrayContaining(numbers));
   }
 
-  /** None of those that are kept has changed since it was first seen, whomever one asks. */
+  /** Asserts that every agent returns each retained version exactly as it was first read. */
   async compare(agents: readonly Served[], newest: number): Promise<void> {
     for (let version = Math.max(1, newest - 3); version <= newest; version += 1) {
       for (const agent of agents) {
@@ -97,78 +99,77 @@ class Versions {
   }
 }
 
-test.each(seeds)("many clients at three agents (SIM_SEED=%i)", { timeout: LONG }, async (seed) => {
-  const prng = new Prng(seed);
-  const { replicas, agents } = await form();
-  const send = (call: Call): Promise<Said> =>
-    ask(prng.pick(agents), { method: call.method, path: pathOf(call), body: call.body });
-  for (const name of ["zone 1", "zone 2"]) await send({ method: "POST", route: "zone", body: { name } });
-  for (const n of [1, 2, 3]) {
-    const body = { uuid: `uuid-${n}`, uri: `tnt${n}:3301`, zone_id: 1 };
-    await send({ method: "POST", route: "registry/node", body });
-  }
-  await replicas.settled();
-  const versions = new Versions();
-  let before = await lookAt(prng.pick(agents));
-  let done = 0;
-  for (let round = 0; round < ROUNDS; round += 1) {
-    const calls = Array.from({ length: 1 + prng.below(5) }, () => randomCall(prng, before));
-    const isCut = prng.chance(0.15);
-    const peers = replicas.hosts.map(({ peer }) => peer);
-    const lonely = prng.pick(peers);
-    const answering = Promise.all(calls.map(send));
-    if (isCut)
-      replicas.mesh.cut(
-        [lonely],
-        peers.filter((peer) => peer !== lonely),
-      );
-    const answers = await answering;
-    replicas.mesh.heal();
-    await replicas.settled();
-
-    const what = JSON.stringify(calls);
-    for (const [i, { json }] of answers.entries()) {
-      const names = [...namesFor(calls[i] as Call), ...(isCut ? CUT_OFF : [])];
-      expect(names, what).toContain(json.error.message);
-    }
-    const seen = await Promise.all(agents.map(lookAt));
-    const [after] = seen as [Seen];
-    keepsTheRules(after);
-    for (const path of READS)
-      expect(
-        new Set(seen.map((of) => of[path].text)).size,
-        `${path} is the same everywhere after ${what}`,
-      ).toBe(1);
-    const names = answers.map(({ json }) => json.error.message as string);
-    if (!names.some((name) => name === "ok" || name === UNKNOWN)) {
-      for (const path of READS) expect(after[path].text, `${what} was refused`).toBe(before[path].text);
-    }
-    versions.judge([before, after], calls, answers);
-    await versions.compare(agents, Number(after.version.json.data.version));
-    done += names.filter((name) => name === "ok").length;
-    before = after;
-  }
-  expect(done).toBeGreaterThan(ROUNDS / 2);
-});
-
-test(
-  "every call and every error of the reference, through three agents in turn",
+test.each(seeds)(
+  "invariants hold with concurrent clients on three agents (SIM_SEED=%i)",
   { timeout: LONG },
-  async () => {
+  async (seed) => {
+    const prng = new Prng(seed);
     const { replicas, agents } = await form();
+    const send = (call: Call): Promise<Said> =>
+      ask(prng.pick(agents), { method: call.method, path: pathOf(call), body: call.body });
+    for (const name of ["zone 1", "zone 2"]) await send({ method: "POST", route: "zone", body: { name } });
+    for (const n of [1, 2, 3]) {
+      const body = { uuid: `uuid-${n}`, uri: `tnt${n}:3301`, zone_id: 1 };
+      await send({ method: "POST", route: "registry/node", body });
+    }
     await replicas.settled();
-    for (const { membership } of agents)
-      for (const { peer } of replicas.hosts) membership.find(peer, "alive");
-    const asks = agents.map(
-      (agent): Ask =>
-        (method, path, body) =>
-          ask(agent, { method, path, body }),
-    );
-    await walk(asks, ["uuid-1", "uuid-2", "uuid-3"]);
+    const versions = new Versions();
+    let before = await lookAt(prng.pick(agents));
+    let done = 0;
+    for (let round = 0; round < ROUNDS; round += 1) {
+      const calls = Array.from({ length: 1 + prng.below(5) }, () => randomCall(prng, before));
+      const isCut = prng.chance(0.15);
+      const peers = replicas.hosts.map(({ peer }) => peer);
+      const lonely = prng.pick(peers);
+      const answering = Promise.all(calls.map(send));
+      if (isCut)
+        replicas.mesh.cut(
+          [lonely],
+          peers.filter((peer) => peer !== lonely),
+        );
+      const answers = await answering;
+      replicas.mesh.heal();
+      await replicas.settled();
+
+      const what = JSON.stringify(calls);
+      for (const [i, { json }] of answers.entries()) {
+        const names = [...namesFor(calls[i] as Call), ...(isCut ? CUT_OFF : [])];
+        expect(names, what).toContain(json.error.message);
+      }
+      const seen = await Promise.all(agents.map(lookAt));
+      const [after] = seen as [Seen];
+      keepsTheRules(after);
+      for (const path of READS)
+        expect(
+          new Set(seen.map((of) => of[path].text)).size,
+          `${path} is the same everywhere after ${what}`,
+        ).toBe(1);
+      const names = answers.map(({ json }) => json.error.message as string);
+      if (!names.some((name) => name === "ok" || name === UNKNOWN)) {
+        for (const path of READS) expect(after[path].text, `${what} was refused`).toBe(before[path].text);
+      }
+      versions.judge([before, after], calls, answers);
+      await versions.compare(agents, Number(after.version.json.data.version));
+      done += names.filter((name) => name === "ok").length;
+      before = after;
+    }
+    expect(done).toBeGreaterThan(ROUNDS / 2);
   },
 );
 
-test("nothing that the reference has is left out", () => {
+test("every documented call and error works across three agents in turn", { timeout: LONG }, async () => {
+  const { replicas, agents } = await form();
+  await replicas.settled();
+  for (const { membership } of agents) for (const { peer } of replicas.hosts) membership.find(peer, "alive");
+  const asks = agents.map(
+    (agent): Ask =>
+      (method, path, body) =>
+        ask(agent, { method, path, body }),
+  );
+  await walk(asks, ["uuid-1", "uuid-2", "uuid-3"]);
+});
+
+test("the walkthrough covers every call and error in docs/api/orchestrator.md", () => {
   const page = readFileSync(new URL("../../../docs/api/orchestrator.md", import.meta.url), "utf8");
   const rows = [...page.matchAll(/^\| `([A-Z]+) ([^`]+)` \|([^|\n]*)\|[^|\n]*\|$/gm)];
   const promised = rows.flatMap(([, method, path, errors = ""]) => {

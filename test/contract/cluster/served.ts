@@ -21,14 +21,14 @@ import type { Host, Replicas } from "#test/unit/agent/registry/replicas.ts";
 
 const AUTHORIZATION = basic("admin@example.com:any");
 
-/** Passwords that always fit: who may come in is no question here. */
+/** Accepts every password, since authentication is not under test. */
 class AnyPassword extends FakePasswords {
   override async verify(): Promise<boolean> {
     return true;
   }
 }
 
-/** The real server over one real replica. It ends with the life of its replica, as in one process. */
+/** The real API server on a real registry node. Both have the same lifetime, as in an agent process. */
 export class Served {
   readonly host: Host;
   readonly app: CalledApi;
@@ -98,17 +98,17 @@ export class Served {
     );
   }
 
-  /** Opens its port; for streams, which `call` cannot read. */
+  /** Opens a TCP port, which is needed for streams because `call` cannot read them. */
   async listen(): Promise<void> {
     await this.#listeners.start();
   }
 
-  /** Connections are cut where they are. */
+  /** Closes the listeners and drops open connections without draining. */
   async cutOff(): Promise<void> {
     await this.#replicas.wait(this.#listeners.close(0));
   }
 
-  /** Lets virtual time pass until the answer is there. */
+  /** Sends a request and advances virtual time until the response arrives. */
   call(
     method: NonNullable<InjectOptions["method"]>,
     url: string,
@@ -130,7 +130,7 @@ export class Served {
     const sent = httpRequest({ host: "127.0.0.1", port, path: "/muster/v1/events", headers, agent: false });
     sent.end();
     const [response] = (await once(sent, "response")) as [IncomingMessage];
-    response.on("error", () => undefined); // Cut off: the reader sees the end.
+    response.on("error", () => undefined); // A dropped connection just ends the stream.
     return response;
   }
 }

@@ -7,7 +7,7 @@ import { basic } from "#test/support/fake-api.ts";
 
 import { GanetiCluster, type Recording, type Said } from "./recorded.ts";
 
-// What no recording of a real Ganeti shows: docs/api/ganeti.md.
+// Ganeti API behaviour that the recordings do not cover. See docs/api/ganeti.md.
 
 let cluster: GanetiCluster;
 beforeEach(async () => {
@@ -21,7 +21,7 @@ function ask(method: Recording["method"], path: string, body?: unknown, user = "
   return cluster.ask({ method, path, user, body });
 }
 
-/** The job that a write was answered with. */
+/** Fetches the job whose id a write request returned. */
 async function job(
   said: Said,
 ): Promise<{ status: string; opresult: unknown[]; oplog: unknown[][][]; id: number }> {
@@ -39,8 +39,8 @@ const NEW_INSTANCE = {
   pnode: "node3",
 };
 
-describe("who may", () => {
-  test("users of the cluster log in beside those of the file", async () => {
+describe("authentication", () => {
+  test("accepts cluster users in addition to the users file", async () => {
     await cluster.api.addViewer();
     const as = (authorization: string, path: string) =>
       cluster.api.app.inject({ url: path, headers: { authorization }, remoteAddress: "10.0.0.1" });
@@ -49,23 +49,23 @@ describe("who may", () => {
     expect((await as(eve, "/2/jobs/1/wait")).statusCode).toBe(403);
   });
 
-  test("users of the file are nobody in other APIs", async () => {
+  test("other APIs reject users from the users file", async () => {
     expect((await ask("GET", "/version")).status).toBe(200);
     expect((await ask("GET", "/api/v1/zone")).status).toBe(401);
   });
 
-  test("whoever is taken out of the file is out at once", async () => {
+  test("removal from the users file takes effect immediately", async () => {
     writeFileSync(cluster.usersFile, "somebody else");
     expect((await ask("GET", "/version")).status).toBe(401);
   });
 
-  test("whoever guesses at a user of the file waits, also when the guess is right", async () => {
+  test("repeated failed logins delay even the correct password", async () => {
     const { api } = cluster;
     const login = (user: string, password: string, remoteAddress = "10.0.0.1") =>
       api.app
         .inject({ url: "/version", headers: basic(user, password), remoteAddress })
         .then(({ statusCode }) => statusCode);
-    /** Lets time pass until it is answered. */
+    /** Advances virtual time until the response arrives. */
     const inTime = async (answer: Promise<number>): Promise<number> => {
       const over = new AbortController();
       void answer.finally(() => over.abort());
@@ -80,7 +80,7 @@ describe("who may", () => {
     const right = login("writer", "pw").finally(() => {
       isAnswered = true;
     });
-    // Others are served meanwhile.
+    // The login delay does not affect other clients.
     expect(await login("reader", "pw", "10.0.0.2")).toBe(200);
     expect(await login("reader", "pw", "10.0.0.2")).toBe(200);
     expect(isAnswered).toBe(false);
@@ -89,13 +89,13 @@ describe("who may", () => {
 });
 
 describe("nodes", () => {
-  test("one that does not answer has no sizes, and keeps its role", async () => {
+  test("a dead node reports null sizes and keeps its role", async () => {
     cluster.api.membership.find("12D3KooWnode2", "dead");
     const { answer } = await ask("GET", "/2/nodes/node2");
     expect(answer).toMatchObject({ offline: false, role: "C", mtotal: null, dfree: null, csockets: null });
   });
 
-  test("the list is made anew when something was heard, and not sent to those who have it", async () => {
+  test("the node list returns 304 until membership changes", async () => {
     const url = "/2/nodes?bulk=1";
     const first = await ask("GET", url);
     const again = (tag: unknown) =>
@@ -113,7 +113,7 @@ describe("nodes", () => {
     expect(changed.json()).toMatchObject([{ mtotal: 24137 }, {}, { name: "node3.gnt.test", mtotal: null }]);
   });
 
-  test("an offline one must answer before it comes back", async () => {
+  test("an offline node must be alive to come back online", async () => {
     await ask("PUT", "/2/nodes/node3/role", "offline");
     cluster.api.membership.find("12D3KooWnode3", "dead");
     const refused = await job(await ask("PUT", "/2/nodes/node3/role", "regular"));
@@ -133,7 +133,7 @@ describe("nodes", () => {
 });
 
 describe("groups", () => {
-  test("hosts in no group are in `default`, which can be changed like any other", async () => {
+  test("ungrouped hosts are in `default`, which can be modified like any group", async () => {
     const before = (await ask("GET", "/2/groups/default")).answer as { uuid: string };
     const ipolicy = { "vcpu-ratio": 2 };
     await job(await ask("PUT", "/2/groups/default/modify", { ipolicy, alloc_policy: "last_resort" }));
@@ -150,7 +150,7 @@ describe("groups", () => {
     expect(JSON.stringify(opresult)).toContain("not empty");
   });
 
-  test("a policy by which nothing could ever run is refused, and `default` takes a value back", async () => {
+  test("rejects an unsatisfiable ipolicy, and `default` resets a value", async () => {
     const std = {
       "memory-size": 1,
       "disk-size": 1024,
@@ -174,7 +174,7 @@ describe("groups", () => {
   });
 });
 
-test("a host whose copy of the registry is damaged is found", async () => {
+test("redistribute-config detects a corrupt registry copy", async () => {
   const { state } = cluster.api.registry;
   const [peer, member] = [...state.members].at(-1) ?? [];
   if (peer === undefined || member === undefined) throw new Error("there are members");
@@ -196,7 +196,7 @@ describe("jobs", () => {
     ["POST", "/2/instances", { ...NEW_INSTANCE, name: "mail" }],
     ["PUT", "/2/instances/web/shutdown"],
     ["DELETE", "/2/instances/web"],
-  ])("a dry run changes nothing and says so: %s %s", async (method, path, body) => {
+  ])("a dry run changes nothing and is marked in the job log: %s %s", async (method, path, body) => {
     const { state } = cluster.api.registry;
     await cluster.job((await ask("POST", "/2/instances", NEW_INSTANCE)).answer);
     const world = () => {
@@ -211,7 +211,7 @@ describe("jobs", () => {
     expect(world()).toEqual(before);
   });
 
-  test("its log says what has taken its time, each line once", async () => {
+  test("the job log reports step durations, each line once", async () => {
     const { registry } = cluster.api;
     const ops = [
       { name: "OP_TEST_DELAY", params: {}, steps: [{ do: "pause", ms: 9000 } as const], log: ["a"] },
@@ -232,7 +232,7 @@ describe("jobs", () => {
     expect(oplog).toEqual([[[1, expect.any(Array), "message", "a"], line]]);
   });
 
-  test("one that has ended is told at once; of one that waits there is no news, until it is canceled", async () => {
+  test("wait returns immediately for a finished job, and null for a running one until it is canceled", async () => {
     const { registry, clock } = cluster.api;
     const ended = await job(await ask("PUT", "/2/tags?tag=x"));
     expect((await wait(ended.id, { fields: ["status"], previous_job_info: ["success"] })).answer).toEqual({
@@ -267,7 +267,7 @@ describe("jobs", () => {
     [{}, "Required parameter 'fields' is missing"],
     [{ fields: "status" }, "The 'fields' parameter should be a list"],
     [{ fields: [], previous_log_serial: "x" }, "The 'previous_log_serial' parameter should be a number"],
-  ])("waiting for %j is refused", async (body, message) => {
+  ])("rejects the wait body %j", async (body, message) => {
     const { status, answer } = await wait(1, body);
     expect([status, answer]).toEqual([
       400,

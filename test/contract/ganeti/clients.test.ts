@@ -4,7 +4,8 @@ import { Value } from "typebox/value";
 
 import { GanetiCluster, type Recording } from "./recorded.ts";
 
-// What gnt-cc and prometheus-ganeti-exporter ask for, and the types into which they read it: Go takes null for anything, but no fraction for an int.
+// Tests the requests of gnt-cc and prometheus-ganeti-exporter against the types they decode into. Go accepts null for
+// any type, but no fraction for an int.
 
 const OrNull = (schema: TSchema) => Type.Union([schema, Type.Null()]);
 const Int = OrNull(Type.Integer());
@@ -95,13 +96,13 @@ test.each<[path: string, type: TSchema]>([
   ["/2/jobs?bulk=1", Type.Array(Job, { minItems: 1 })],
   ["/2/jobs/1", Type.Intersect([Job, Type.Object({ oplog: Type.Array(Type.Array(Line)) })])],
   [QUERY, Type.Object({ fields: Type.Array(Anything), data: Type.Array(Type.Array(Pair), { minItems: 1 }) })],
-])("GET %s is what they can read", async (path, type) => {
+])("GET %s matches the clients' types", async (path, type) => {
   const { status, answer } = await ask("GET", path);
   expect(status).toBe(200);
   expect([...Value.Errors(type, answer)]).toEqual([]);
 });
 
-test("their buttons work, with the body null or none", async () => {
+test("instance actions accept a null or missing body", async () => {
   for (const [method, order] of [
     ["PUT", "shutdown"],
     ["PUT", "startup"],
@@ -116,7 +117,7 @@ test("their buttons work, with the body null or none", async () => {
     }
 });
 
-test("the console of a program is a command for SSH", async () => {
+test("the console of a process instance is an SSH command", async () => {
   const { registry, membership } = cluster.api;
   const [instance] = registry.state.instances.values();
   const host = registry.state.members.get(instance?.host ?? "");
@@ -135,10 +136,9 @@ test("the console of a program is a command for SSH", async () => {
   });
 });
 
-/** An object that is read. */
 const read = async (path: string) => (await ask("GET", path)).answer as Readonly<Record<string, object>>;
 
-describe("what was read may be sent back", () => {
+describe("writing back values from a GET", () => {
   const job = async (method: Recording["method"], path: string, body: unknown) => {
     const { text, answer } = await ask(method, path, body);
     expect(text, path).toMatch(/^\d+\n$/);
@@ -146,7 +146,7 @@ describe("what was read may be sent back", () => {
   };
   const node = "/2/nodes/node2.gnt.test";
 
-  test("of the cluster, with one value changed", async () => {
+  test("accepts cluster parameters with one value changed", async () => {
     const info = await read("/2/info");
     const { hvparams, osparams, enabled_hypervisors, vg_name, diskparams, uid_pool, ndparams } = info;
     const same = { hvparams, osparams, enabled_hypervisors, vg_name, diskparams, uid_pool };
@@ -158,14 +158,14 @@ describe("what was read may be sent back", () => {
     expect([other.status, other.text]).toEqual([400, expect.stringContaining("enabled_hypervisors")]);
   });
 
-  test("of a node", async () => {
+  test("accepts node parameters", async () => {
     const { master_capable, vm_capable, secondary_ip, ndparams } = await read(node);
     const changed = { master_capable, vm_capable, secondary_ip, ndparams: { ...ndparams, spindle_count: 7 } };
     expect(await job("POST", `${node}/modify`, changed)).toMatchObject({ status: "success" });
     expect((await read(node))["ndparams"]).toEqual(changed.ndparams);
   });
 
-  test("of a group", async () => {
+  test("accepts group parameters", async () => {
     const { alloc_policy, ndparams, ipolicy, diskparams } = await read("/2/groups/default");
     const body = { alloc_policy, ndparams, ipolicy, diskparams };
     expect(await job("PUT", "/2/groups/default/modify", body)).toMatchObject({ status: "success" });
@@ -175,13 +175,13 @@ describe("what was read may be sent back", () => {
     ["secondary_ip", { secondary_ip: "192.0.2.77", drained: false }],
     ["powered", { powered: false, drained: false }],
     ["ssh_port", { ndparams: { ssh_port: 2222 } }],
-  ])("but no other %s of a node, which cannot be set", async (key, body) => {
+  ])("rejects a change to a node's read-only %s", async (key, body) => {
     const { status, text } = await ask("POST", `${node}/modify`, body);
     expect([status, text]).toEqual([400, expect.stringContaining(key)]);
   });
 });
 
-test("null stands for what nobody has said, in groups of parameters, too", async () => {
+test("treats null as unset, including in nested parameters", async () => {
   const beparams = { memory: 256, minmem: null, maxmem: null, vcpus: null };
   const rest = {
     osparams: { mode: null },
@@ -201,7 +201,7 @@ test("null stands for what nobody has said, in groups of parameters, too", async
   expect(answer).toMatchObject({ opresult: [[["be/vcpus", 2]]] });
 });
 
-test("fields may have blanks around them, and be as many as Ganeti has", async () => {
+test("accepts whitespace around field names, and as many fields as Ganeti has", async () => {
   const { fields: named } = await read("/2/query/node?fields=name,%20role%09,name%20");
   expect(named).toMatchObject([{ name: "name" }, { name: "role" }, { name: "name" }]);
   const fields = Array.from({ length: 292 }, (_, i) => `hv/${i}`);

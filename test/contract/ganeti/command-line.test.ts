@@ -18,7 +18,7 @@ afterEach(async () => {
 
 const instances = (...argv: readonly string[]): Promise<string> => line.run("instances", ...argv);
 
-test("an instance is made, stopped, started, moved and deleted", async () => {
+test("creates, stops, starts, moves and deletes an instance", async () => {
   expect(await instances()).toContain("there is no instance yet");
   const wish = [
     "--system",
@@ -33,7 +33,7 @@ test("an instance is made, stopped, started, moved and deleted", async () => {
     "A=b=c",
   ];
   expect(await instances("create", "web", ...wish)).toBe("the instance web is made on node2.gnt.test");
-  // This agent is like an older one: it does not tell what they use.
+  // Like an older agent, the fixture reports no resource usage for instances.
   expect((await instances("list")).split("\n").map((row) => row.split(/ {2,}/))).toEqual([
     ["INSTANCE", "STATUS", "HOST", "SYSTEM", "MEMORY", "VCPUS", "ADDRESS", "USED", "CPU"],
     ["web", "running", "node2.gnt.test", "dummy+one", "256.0 MiB", "2", "-", "-", "-"],
@@ -45,7 +45,7 @@ test("an instance is made, stopped, started, moved and deleted", async () => {
   expect(await instances("delete", "web")).toBe("the instance web is deleted");
 });
 
-test("why an instance is down is told", async () => {
+test("shows why an instance is down", async () => {
   await instances("create", "web", "--system", "dummy+one", "--on", "node2");
   const { membership, registry } = cluster.api;
   const peer = [...registry.state.members.values()].find(({ name }) => name.startsWith("node2"))?.peer ?? "";
@@ -64,7 +64,7 @@ test("why an instance is down is told", async () => {
   });
 });
 
-test("an instance of a host that is dead is made anew elsewhere, or deleted when that is forced", async () => {
+test("an instance on a dead host can be recreated elsewhere or deleted with --force", async () => {
   const wish = ["--system", "dummy+one", "--disk", "1G", "--disk-template", "file", "--on", "node3"];
   for (const name of ["lost", "kept"]) await instances("create", name, ...wish);
   await expect(instances("remake", "kept")).rejects.toThrow("none of its disks is lost");
@@ -76,7 +76,7 @@ test("an instance of a host that is dead is made anew elsewhere, or deleted when
   expect(await instances("show", "kept")).toMatch(/status +running/);
 });
 
-test("what cannot be done is told with its reason", async () => {
+test("failed commands report the reason", async () => {
   await expect(instances("show", "web")).rejects.toThrow("there is no such instance");
   await expect(instances("create", "web", "--system", "nope")).rejects.toThrow("does not offer nope");
   await expect(instances("create", "no name!", "--system", "dummy+one")).rejects.toThrow(

@@ -7,7 +7,7 @@ import { ADMIN, FakeApi } from "#test/support/fake-api.ts";
 
 import { GanetiCluster, type Recording, type Said } from "./recorded.ts";
 
-// Hosts that come and go, and their volumes: docs/api/ganeti.md.
+// Tests adding and removing hosts, and their LVM volumes. See docs/api/ganeti.md.
 
 let cluster: GanetiCluster;
 beforeEach(async () => {
@@ -26,7 +26,7 @@ async function job(said: Said): Promise<Record<string, unknown>> {
 }
 
 describe("nodes", () => {
-  test("one is removed for good", async () => {
+  test("DELETE removes a node permanently", async () => {
     expect(await job(await ask("DELETE", "/2/nodes/node3"))).toMatchObject({
       status: "success",
       summary: ["NODE_REMOVE(node3.gnt.test)"],
@@ -35,7 +35,7 @@ describe("nodes", () => {
     expect((await ask("DELETE", "/2/nodes/node3")).status).toBe(404);
   });
 
-  test("a host that is in no cluster joins that of a token, by who may start its bootstrap", async () => {
+  test("POST with a token joins a cluster if the client may bootstrap the host", async () => {
     await using api = new FakeApi();
     const join = (remoteAddress: string) =>
       api.app.inject({ method: "POST", url: "/2/nodes", payload: { token: "muster-join" }, remoteAddress });
@@ -48,7 +48,7 @@ describe("nodes", () => {
     expect(api.bootstrap.state).toMatchObject({ name: "initiated", action: "join_cluster" });
   });
 
-  test("one with instances stays until it is emptied", async () => {
+  test("a node with instances cannot be removed until it is evacuated", async () => {
     const body = { mode: "create", name: "web", os: "dummy+one", disks: [], nics: [{}], pnode: "node3" };
     await job(await ask("POST", "/2/instances", { __version__: 1, ...body }));
     const refused = await ask("DELETE", "/2/nodes/node3");
@@ -68,7 +68,7 @@ describe("nodes", () => {
       remoteAddress: "10.0.0.1",
     });
 
-  test("only an administrator of the cluster makes a token, and none whom just this host's file names", async () => {
+  test("only cluster administrators can create join tokens, not users from the users file", async () => {
     for (const user of ["reader", "readopt"])
       expect((await cluster.ask({ method: "POST", path: "/2/nodes", user })).status).toBe(403);
     const refused = await ask("POST", "/2/nodes");
@@ -94,8 +94,8 @@ describe("nodes", () => {
   });
 });
 
-describe("web managers", () => {
-  test("read which Ganeti this is like, and the parameters of each hypervisor", async () => {
+describe("web management clients", () => {
+  test("/2/info reports the emulated Ganeti version and each hypervisor's parameters", async () => {
     const { answer } = await ask("GET", "/2/info");
     const info = answer as { enabled_hypervisors: string[]; default_hypervisor: string; hvparams: object };
     expect(info).toMatchObject({ software_version: "3.0.2", vcs_version: expect.stringContaining("muster") });
@@ -103,7 +103,7 @@ describe("web managers", () => {
     expect(info.hvparams).toHaveProperty(info.default_hypervisor);
   });
 
-  test("see by the time of the last change what is new, which never falls", async () => {
+  test("mtime increases with every change", async () => {
     const { registry } = cluster.api;
     await registry.submit({ type: "level.raise", to: 3 }, { by: "agent" });
     const peer =
@@ -130,7 +130,7 @@ describe("web managers", () => {
 });
 
 describe("volumes", () => {
-  /** A program of lvm2 on all hosts, which notes how it was called. */
+  /** Installs a fake lvm2 program for all hosts. Returns the file in which it records its arguments. */
   function install(program: string, prints: string): string {
     const calls = join(cluster.folder, `${program}.calls`);
     const path = join(cluster.folder, program);
@@ -141,7 +141,7 @@ describe("volumes", () => {
     return calls;
   }
 
-  test("physical ones are listed, however many there are", async () => {
+  test("lists all of many physical volumes", async () => {
     const pv = Array.from({ length: 40 }, (_, n) => ({
       pv_name: `/dev/mapper/volume-${n}`,
       pv_size: String(1024 ** 3),
@@ -159,7 +159,7 @@ describe("volumes", () => {
     ]);
   });
 
-  test("are taken out of use and repaired", async () => {
+  test("modify runs pvchange and repair runs vgreduce", async () => {
     const changes = install("pvchange", "");
     const repairs = install("vgreduce", "");
     const url = "/2/nodes/node2/storage";

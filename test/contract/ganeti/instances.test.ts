@@ -3,7 +3,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { ADMIN } from "#test/support/fake-api.ts";
 import { GanetiCluster, type Recording, type Said } from "./recorded.ts";
 
-// Instances where they go beyond the recordings: docs/api/ganeti.md.
+// Instance behaviour that the Ganeti recordings do not cover. See docs/api/ganeti.md.
 
 let cluster: GanetiCluster;
 beforeEach(async () => {
@@ -24,7 +24,7 @@ async function job(said: Said): Promise<Record<string, unknown>> {
 const WEB = { mode: "create", name: "web", os: "dummy+one", disks: [], nics: [{}] };
 const create = (more: object = {}) => ask("POST", "/2/instances", { __version__: 1, ...WEB, ...more });
 
-test("a card gets an address out of a network's pool, and no two get the same", async () => {
+test("each NIC gets a unique address from its network's pool", async () => {
   await job(
     await ask("POST", "/2/networks", { name: "front", network: "192.0.2.0/29", gateway: "192.0.2.1" }),
   );
@@ -60,7 +60,7 @@ test("nodes and groups count their instances, and memory adds up", async () => {
   });
 });
 
-test("several at once are spread, and those that fit nowhere are named", async () => {
+test("multi-alloc spreads instances and lists those that cannot be placed", async () => {
   const more = ["a", "b", "c"].map((name) => ({ ...WEB, name }));
   const huge = { ...WEB, name: "huge", beparams: { memory: "30G" } };
   const { opresult } = await job(
@@ -94,7 +94,7 @@ test.each(["evacuate", "migrate"])(
   },
 );
 
-test("a node is emptied, and one whose host is dead is told of", async () => {
+test("evacuate moves an instance; a dead host gives ERROR_nodedown", async () => {
   await job(await create({ pnode: "node3" }));
   const moved = await job(await ask("POST", "/2/nodes/node3/evacuate", { mode: "primary-only" }));
   const [
@@ -113,7 +113,7 @@ test("a node is emptied, and one whose host is dead is told of", async () => {
   });
 });
 
-test("the long list follows every change at once", async () => {
+test("the bulk list reflects every change immediately", async () => {
   await job(await create({ pnode: "node3" }));
   const listed = async () => (await ask("GET", "/2/instances?bulk=1")).answer;
   expect(await listed()).toMatchObject([{ tags: [], status: "running" }]);
@@ -123,7 +123,7 @@ test("the long list follows every change at once", async () => {
   expect(await listed()).toMatchObject([{ status: "ERROR_nodeoffline" }]);
 });
 
-describe("a place among disks and cards may be a number or its text", () => {
+describe("disk and NIC indexes as numbers or strings", () => {
   const disks = [{ size: 1024 }, { size: 2048 }];
   const nics = [{ ip: "192.0.2.1" }, { ip: "192.0.2.2" }];
   const change = async (what: "disks" | "nics", ...how: unknown[]) => {
@@ -140,7 +140,7 @@ describe("a place among disks and cards may be a number or its text", () => {
     ["2", 2],
     ["0", 0],
     [1, 1],
-  ])("what is added at %j becomes number %i", async (at, place) => {
+  ])("a device added at %j gets index %i", async (at, place) => {
     const { sizes } = await change("disks", "add", at, { size: 4096 });
     expect(sizes).toEqual([1024, 2048].toSpliced(place, 0, 4096));
     await job(await ask("PUT", "/2/instances/web/modify", { nics: [["add", at, { ip: "192.0.2.3" }]] }));
@@ -150,19 +150,19 @@ describe("a place among disks and cards may be a number or its text", () => {
     });
   });
 
-  test("the last one is grown that was added last", async () => {
+  test("an appended disk can be grown by its index", async () => {
     await change("disks", "add", "-1", { size: 4096 });
     await job(await ask("POST", "/2/instances/web/disk/2/grow", { amount: 50 }));
     expect((await ask("GET", "/2/instances/web")).answer).toMatchObject({ "disk.sizes": [1024, 2048, 4146] });
   });
 
-  test.each([["3"], [-2], ["data"]])("nothing is added at %j", async (at) => {
+  test.each([["3"], [-2], ["data"]])("rejects adding a disk at %j", async (at) => {
     const { status, opresult, sizes } = await change("disks", "add", at, { size: 4096 });
     expect([status, sizes]).toEqual(["error", [1024, 2048]]);
     expect(opresult).toContain(`Disk cannot be added at '${at}': it can be at 0 to 2, or -1 for the end`);
   });
 
-  test("the last one is removed by -1", async () => {
+  test("index -1 removes the last NIC", async () => {
     expect((await change("nics", "remove", "-1", {})).ips).toEqual(["192.0.2.1"]);
   });
 });
@@ -171,14 +171,14 @@ test.each([
   ["", undefined, "error"],
   ["?force=1", undefined, "success"],
   ["", { force: true }, "success"],
-])("disks of one that is up are switched off with force: %j %j", async (query, body, status) => {
+])("deactivating a running instance's disks requires force: %j %j", async (query, body, status) => {
   await job(await create());
   expect(await job(await ask("PUT", `/2/instances/web/deactivate-disks${query}`, body))).toMatchObject({
     status,
   });
 });
 
-test("one is set offline, and nobody starts it", async () => {
+test("an offline instance cannot be started", async () => {
   await job(await create({ start: false }));
   const { opresult } = await job(await ask("PUT", "/2/instances/web/modify", { offline: true }));
   expect(opresult).toEqual([[["admin_state", "offline"]]]);
@@ -186,12 +186,12 @@ test("one is set offline, and nobody starts it", async () => {
   expect(JSON.stringify(refused["opresult"])).toContain("is marked to be offline, cannot start");
 });
 
-describe("to and from another cluster", () => {
+describe("remote import and export", () => {
   const disks = [{ size: 1024, mode: "rw", name: "None" }];
   const far = { mode: "remote-import", disks, disk_template: "file", source_handshake: [100, "a", "b"] };
   const resultOf = async (said: Promise<Said>) => JSON.stringify((await job(await said))["opresult"]);
 
-  test("where one is awaited is told by an entry of its own in the job's log", async () => {
+  test("an import reports its endpoints in a remote-import log entry", async () => {
     const { oplog, status } = await job(await create({ ...far, source_x509_ca: "X" }));
     expect(status).toBe("success");
     const told = { disks: [["127.0.0.1", 4711, "a1", "b2", "c3"]], x509_ca: expect.any(String) };
@@ -207,7 +207,7 @@ describe("to and from another cluster", () => {
     });
   });
 
-  test("one that leaves is gone once it was sent", async () => {
+  test("an export with remove_instance deletes the instance after the transfer", async () => {
     await job(await create({ disks, disk_template: "file" }));
     const to = {
       mode: "remote",
@@ -224,7 +224,7 @@ describe("to and from another cluster", () => {
     expect((await ask("GET", "/2/instances/web")).status).toBe(404);
   });
 
-  test("what is missing, in the way, or not to be sent is told in the job", async () => {
+  test("the job reports missing parameters, a name conflict or a lack of disks", async () => {
     expect(await resultOf(create({ ...far, source_handshake: null }))).toContain("Missing source handshake");
     expect(await resultOf(create(far))).toContain("Missing source X509 CA");
     await job(await create());
@@ -233,7 +233,7 @@ describe("to and from another cluster", () => {
   });
 });
 
-describe("refused at once", () => {
+describe("rejects an invalid create request with 400", () => {
   test.each([
     [{ osparams_secret: { key: "x" } }, "cannot be kept"],
     [{ name: "no name!" }, "The name of an instance"],
@@ -246,7 +246,7 @@ describe("refused at once", () => {
   });
 });
 
-test("what is secret in an order is in no job, though it names no instance", async () => {
+test("secret parameters are never stored in a job, even for an unknown instance", async () => {
   const osparams_private = { colour: "hunter2" };
   const modified = await ask("PUT", "/2/instances/nobody/modify", { osparams_private });
   expect([modified.status, modified.text]).toEqual([400, expect.stringContaining("cannot be kept")]);

@@ -2,7 +2,7 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { GanetiCluster, type Recording, type Said } from "./recorded.ts";
 
-// Networks and filters where they go beyond the recordings: docs/api/ganeti.md.
+// Network and job filter behaviour that the Ganeti recordings do not cover. See docs/api/ganeti.md.
 
 let cluster: GanetiCluster;
 beforeEach(async () => {
@@ -20,7 +20,7 @@ async function job(said: Said): Promise<Record<string, unknown>> {
   return (await cluster.job(said.answer)).answer as never;
 }
 
-test("a pool keeps the addresses of hosts for them", async () => {
+test("an address pool reserves the hosts' addresses", async () => {
   const body = { name: "inner", network: "10.77.0.0/29", add_reserved_ips: ["10.77.0.6"] };
   const { oplog } = await job(await ask("POST", "/2/networks", body));
   expect(JSON.stringify(oplog)).toContain("Reserved IP address of node 'node2.gnt.test' (10.77.0.2)");
@@ -38,12 +38,12 @@ test.each([
   [{ network: "10.0.0.1/24" }, "no IPv4 network"],
   [{ network: "10.0.0.0/24", gateway: "10.0.1.1" }, "does not contain 10.0.1.1"],
   [{ network: "10.0.0.0/24", mac_prefix: "nonsense" }, "hardware address"],
-])("a network like %j is refused", async (body, says) => {
+])("rejects the network %j", async (body, says) => {
   const { status, opresult } = await job(await ask("POST", "/2/networks", { name: "n", ...body }));
   expect([status, JSON.stringify(opresult)]).toEqual(["error", expect.stringContaining(says)]);
 });
 
-test("a group that goes takes its connections along", async () => {
+test("deleting a group removes its network connections", async () => {
   await job(await ask("POST", "/2/groups", { name: "hall" }));
   await job(await ask("POST", "/2/networks", { name: "n", network: "192.0.2.0/24" }));
   const how = { group_name: "hall", network_mode: "openvswitch", network_link: "sw", network_vlan: "100" };
@@ -56,7 +56,7 @@ test("a group that goes takes its connections along", async () => {
   expect(await job(await ask("DELETE", "/2/networks/n"))).toMatchObject({ status: "success" });
 });
 
-test("filters act on the queue, and nobody is locked out by one", async () => {
+test("a REJECT filter cancels new jobs but can still be deleted", async () => {
   const drain = { priority: 0, predicates: [["jobid", [">", "id", "watermark"]]], action: "REJECT" };
   const uuid = String((await ask("POST", "/2/filters", drain)).answer);
   const rejected = await job(await ask("PUT", "/2/tags?tag=x"));
@@ -88,7 +88,7 @@ test.each([
   expect((await ask("PUT", "/2/query/job", { fields: ["id"], qfilter })).status).toBe(400);
 });
 
-test("jobs are asked for with the archived ones", async () => {
+test("a job query supports a filter and the archived field", async () => {
   await job(await ask("PUT", "/2/tags?tag=x"));
   const { answer } = await ask("PUT", "/2/query/job", {
     fields: ["id", "status", "summary", "archived", "oppriority"],

@@ -4,26 +4,27 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
 import { GanetiCluster, isLike, RECORDINGS, type Recording } from "./recorded.ts";
 
-// What a real Ganeti 3.0.2 answered to a sequence of requests is answered here, too, but for what docs/api/ganeti.md lists as different.
+// Replays requests recorded from Ganeti 3.0.2 and expects the same responses, except for the differences listed in
+// docs/api/ganeti.md.
 
 const PAGE = readFileSync(new URL("../../../docs/api/ganeti.md", import.meta.url), "utf8");
 
-/** What is answered here instead. */
+/** Muster's expected response where it deliberately differs from Ganeti's. */
 interface Chosen {
   readonly status: number;
-  /** Part of the answer, or of the job's result. */
+  /** Substring expected in the response or the job result. */
   readonly says?: string;
-  /** Asked with this in the query, so that it does no harm to what follows. */
+  /** Query string appended to the request so that it does not affect later recordings. */
   readonly asked?: string;
-  /** How the page names the request; else by method and path. */
+  /** Text that identifies the request in the docs. Defaults to its method and path. */
   readonly as?: string;
-  /** Takes back what real Ganeti did not do, so that what follows can be compared. */
+  /** Request that reverts a change Ganeti did not make, so that later responses still match. */
   readonly undo?: string | readonly [method: Recording["method"], path: string, body: unknown];
 }
 
 const SORRY = { status: 404, says: "Not Found" };
 
-/** By the names of recordings. */
+/** Keyed by recording name. */
 const CHOSEN: Readonly<Record<string, Chosen>> = {
   root: { status: 200, says: '"uri": "/version"' },
   "root-2": { status: 200, says: '"uri": "/2/nodes"' },
@@ -130,10 +131,10 @@ afterAll(async () => {
 const ask = (method: Recording["method"], path: string, body?: unknown) =>
   cluster.ask({ method, path, user: "writer", body });
 
-/** What was answered before, by the names of recordings: `{filter-create}` in a path stands for it. */
+/** Earlier responses by recording name, substituted for path placeholders such as `{filter-create}`. */
 const answers = new Map<string, unknown>();
 
-test("every difference is on the page", () => {
+test("every intended difference is documented", () => {
   const names = new Set(RECORDINGS.map(({ name }) => name));
   for (const [name, { as }] of Object.entries(CHOSEN)) {
     expect(names, name).toContain(name);
@@ -142,8 +143,8 @@ test("every difference is on the page", () => {
   }
 });
 
-// One goes on from the other, so they stand or fall together.
-describe("a sequence of requests", () => {
+// Each request depends on the state left by earlier ones, so one failure can cascade.
+describe("replay of recorded requests", () => {
   test.each(RECORDINGS.map((one, place) => [place, one.name, one] as const))(
     "%i %s",
     async (_place, name, one) => {

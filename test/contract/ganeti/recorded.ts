@@ -18,19 +18,19 @@ import { InstanceHost } from "#test/support/instance-host.ts";
 import { planAtOnce } from "#test/support/plan-at-once.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
-/** One request to a real Ganeti 3.0.2 of three nodes, and what it answered; in `<…>` where any value of that kind will do. */
+/** A request to a real three-node Ganeti 3.0.2 and its response. `<…>` matches any value of that type. */
 export interface Recording {
   readonly name: string;
   readonly method: NonNullable<InjectOptions["method"]>;
   readonly path: string;
   readonly user: string | null;
   readonly body?: unknown;
-  /** A body that is no JSON, or is called something else. */
+  /** Raw request body, for payloads that are not JSON or have another content type. */
   readonly raw?: string;
   readonly type?: string | null;
   readonly status: number;
   readonly answer: unknown;
-  /** What the job was once it had ended. */
+  /** Final state of the job that the request created. */
   readonly job?: JobRecording;
 }
 
@@ -41,7 +41,7 @@ interface JobRecording {
   readonly opresult: readonly unknown[];
 }
 
-/** In the order in which they were made: each goes on from what those before it have done. */
+/** The recordings in their original order; each depends on the state left by earlier ones. */
 export const RECORDINGS: readonly Recording[] = readFileSync(
   new URL("recorded.jsonl", import.meta.url),
   "utf8",
@@ -50,7 +50,7 @@ export const RECORDINGS: readonly Recording[] = readFileSync(
   .split("\n")
   .map((line) => JSON.parse(line) as Recording);
 
-/** The users of the recorded cluster, with the passwords that they have here. */
+/** Users file of the recorded cluster, with test passwords. */
 const USERS = `# Users
 writer pw write
 reader	pw
@@ -60,7 +60,7 @@ hashed {HA1}58936e3b2c230725ca0d709d55004948 write
 lower {ha1}5E8BAD43F47E6C85FED2CA463098A1B3
 `;
 
-/** What its hosts let instances be. */
+/** Instance operating systems that the test hosts offer. */
 const SYSTEMS = ["dummy+one", "dummy+two"].map((name) => ({ name, kind: "fake" as const }));
 
 export interface Said {
@@ -70,9 +70,9 @@ export interface Said {
   readonly headers: Readonly<Record<string, unknown>>;
 }
 
-/** The real server over a cluster like the recorded one: three nodes, all alive, the first one leads. */
+/** The real API server on a cluster like the recorded one: three live nodes, the first being leader. */
 export class GanetiCluster implements AsyncDisposable {
-  /** Also where its hosts look for the programs of lvm2. */
+  /** Temporary directory, which is also the hosts' search path for lvm2 programs. */
   readonly folder = mkdtempSync(join(tmpdir(), "muster-ganeti-"));
   readonly usersFile = join(this.folder, "users");
   readonly log = new RecordingLog();
@@ -104,7 +104,7 @@ export class GanetiCluster implements AsyncDisposable {
         apiUrls: api_urls,
         meshAddrs: mesh_addrs,
       };
-      // Who is dead says no more.
+      // Dead hosts send no reports.
       const hear = (report: HostReport): void => {
         if (membership.view(report.peer).liveness !== "dead") membership.hear(report);
       };
@@ -117,7 +117,7 @@ export class GanetiCluster implements AsyncDisposable {
     }
     for (let to = 2; to <= LEVEL_KNOWN; to += 1)
       await registry.submit({ type: "level.raise", to }, { by: "agent" });
-    // What the leader does.
+    // Emulate the leader by planning and advancing jobs.
     planAtOnce(api);
     registry.onChange(() => {
       if (nextMove(registry.state) !== null) void registry.submit({ type: "job.advance" }, { by: "agent" });
@@ -125,7 +125,7 @@ export class GanetiCluster implements AsyncDisposable {
     return cluster;
   }
 
-  /** As a client sends it: JSON, unless something else is said. */
+  /** Sends a request as a Ganeti client would. The content type defaults to JSON. */
   async ask({ method, path, user, ...sent }: Omit<Recording, "name" | "status" | "answer">): Promise<Said> {
     const payload = sent.raw ?? (sent.body === undefined ? undefined : JSON.stringify(sent.body));
     const type = sent.type === undefined ? "application/json" : sent.type;
@@ -142,7 +142,7 @@ export class GanetiCluster implements AsyncDisposable {
     return { status, text, headers, answer: text === "" ? null : (JSON.parse(text) as unknown) };
   }
 
-  /** A job once it has ended. */
+  /** Waits for a job to finish and returns it. */
   async job(id: unknown): Promise<Said> {
     const wish = { method: "GET", path: `/2/jobs/${String(id)}/wait`, user: "writer" } as const;
     const isOver = (said: Said): boolean => !/running|waiting|queued/.test(said.text);
@@ -160,7 +160,7 @@ export class GanetiCluster implements AsyncDisposable {
   }
 }
 
-/** A host with room for a few instances, as the recorded ones had: most on the third. */
+/** Returns host facts with capacity for a few instances. As in the recording, node 3 gets the most. */
 function roomyFacts(cores: number): HostFacts {
   const { live, static: fixed, ...facts } = seedFacts();
   const storage = live.storage.map((one) => ({ ...one, free: one.size }));
@@ -171,7 +171,7 @@ function roomyFacts(cores: number): HostFacts {
   };
 }
 
-/** Whether an answer is the recorded one, whose `<…>` stand for any value of that kind. */
+/** Returns whether a response matches a recording, in which `<…>` matches any value of that type. */
 export function isLike(found: unknown, recorded: unknown): boolean {
   if (recorded === "<any>") return found !== undefined;
   if (recorded === "<number>") return typeof found === "number";

@@ -3,7 +3,8 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { encodeState } from "#shared/registry/snapshot.ts";
 import { ADMIN, FakeApi, VIEWER } from "#test/support/fake-api.ts";
 
-// Goal: a login by OpenStack's Identity API v3 gives a token that is worth what the user's password is, for a while, to OpenStack's services only.
+// An OpenStack Identity v3 login yields an expiring token with the user's permissions, valid only for the OpenStack
+// APIs.
 
 let api: FakeApi;
 beforeEach(async () => {
@@ -45,7 +46,7 @@ const CLUSTERS = "/clustering/v1/clusters";
 const statusOf = async (token: string, path = CLUSTERS): Promise<number> =>
   (await call("GET", path, { "x-auth-token": token })).statusCode;
 
-test("a name and a password give a token, and a catalog that leads back to this agent", async () => {
+test("a password login returns a token and a catalog that points to this agent", async () => {
   const answer = await logIn(identityOf("admin", "secret"));
   expect(answer.statusCode).toBe(201);
   const { token } = answer.json<{ token: { catalog: { type: string; endpoints: { url: string }[] }[] } }>();
@@ -63,7 +64,7 @@ test("a name and a password give a token, and a catalog that leads back to this 
   const { pathname } = new URL(urls["volumev3"] ?? "");
   expect((await call("GET", `${pathname}/clusters`, volume)).statusCode).toBe(200);
   expect(await statusOf(own)).toBe(200);
-  // All other APIs want the password.
+  // The non-OpenStack APIs reject Identity tokens.
   for (const path of ["/muster/v1/status", "/v1/nodes", "/2/info"])
     expect(await statusOf(own, path)).toBe(401);
 
@@ -77,7 +78,7 @@ test("a name and a password give a token, and a catalog that leads back to this 
   });
 });
 
-test("a dashboard finds the one project, and may work in it", async () => {
+test("lists the single default project and the catalog", async () => {
   await api.addViewer();
   const token = await tokenOf("eve", "look");
   const headers = { "x-auth-token": token };
@@ -110,13 +111,13 @@ test("a dashboard finds the one project, and may work in it", async () => {
     error: { code: 404 },
   });
   expect((await call("GET", "/v3/users/eve/projects")).statusCode).toBe(401);
-  // Of the volume service any text is a project.
+  // The volume API accepts any string as a project id.
   const volume = { ...ADMIN, "openstack-api-version": "volume 3.7" };
   for (const project of ["users", "projects"])
     expect((await call("GET", `/v3/${project}/clusters`, volume)).json()).toEqual({ clusters: [] });
 });
 
-test("a token ends when it is revoked, when it expires, and when its user has another password", async () => {
+test("revocation, expiry and a password change invalidate a token", async () => {
   const [first, second, third] = [
     await tokenOf("admin", "secret"),
     await tokenOf("admin", "secret"),
@@ -131,7 +132,7 @@ test("a token ends when it is revoked, when it expires, and when its user has an
   const gone = await call("GET", "/v3/auth/tokens", { "x-auth-token": first, "x-subject-token": second });
   expect(gone.json()).toMatchObject({ error: { code: 404, title: "Not Found" } });
 
-  // A token makes another one, which ends no later.
+  // A token derived from another expires no later than its parent.
   const own = await call("GET", "/v3/auth/tokens", { "x-auth-token": first, "x-subject-token": first });
   api.clock.jumpWall(1_000_000);
   const renewed = await logIn({ methods: ["token"], token: { id: first } });
@@ -149,14 +150,14 @@ test("a token ends when it is revoked, when it expires, and when its user has an
   expect(await statusOf(fresh)).toBe(401);
 });
 
-describe("a token that was made from another one", () => {
+describe("a derived token", () => {
   const renewed = async (id: string): Promise<string> => {
     const answer = await logIn({ methods: ["token"], token: { id } });
     return String(answer.headers["x-subject-token"]);
   };
   const revoke = (token: string) => call("DELETE", "/v3/auth/tokens", { ...ADMIN, "x-subject-token": token });
 
-  test("ends with that, and not the other way round", async () => {
+  test("is revoked with its parent, but not vice versa", async () => {
     await api.registry.submit({ type: "level.raise", to: 3 }, { by: "agent" });
     const first = await tokenOf("admin", "secret");
     const second = await renewed(first);
@@ -169,15 +170,15 @@ describe("a token that was made from another one", () => {
     expect([await statusOf(first), await statusOf(second)]).toEqual([401, 401]);
   });
 
-  test("is the same one while a member cannot tell them apart", async () => {
+  test("equals its parent below rules level 3", async () => {
     const first = await tokenOf("admin", "secret");
     expect(await renewed(first)).toBe(first);
   });
 
-  test("is good for no longer, also on an agent whose clock lags", async () => {
+  test("does not outlive its parent, even if the agent's clock lags", async () => {
     await api.registry.submit({ type: "level.raise", to: 3 }, { by: "agent" });
     const first = await tokenOf("admin", "secret");
-    // Half an hour before the leader's.
+    // This agent's clock is 30 minutes behind the leader's.
     const leader = String(api.registry.status().leader);
     api.membership.views.set(leader, { ...api.membership.view(leader), clockOffsetMs: 1_800_000 });
     expect(await statusOf(first)).toBe(200);
@@ -191,7 +192,7 @@ describe("a token that was made from another one", () => {
   });
 });
 
-test("a viewer's token reads and changes nothing, and may be ended by its owner", async () => {
+test("a viewer's token is read-only and can be revoked by its owner", async () => {
   await api.addViewer();
   const [own, other] = [await tokenOf("eve", "look"), await tokenOf("admin", "secret")];
   expect(await statusOf(own)).toBe(200);
@@ -203,7 +204,7 @@ test("a viewer's token reads and changes nothing, and may be ended by its owner"
   expect([ended.statusCode, await statusOf(own)]).toEqual([204, 401]);
 });
 
-test("whoever guesses is refused in the service's own form, and slowed down", async () => {
+test("failed logins get Identity-format errors and are throttled", async () => {
   const wrong = await logIn(identityOf("admin", "wrong"));
   expect([wrong.statusCode, wrong.json()]).toMatchObject([
     401,
@@ -217,7 +218,8 @@ test("whoever guesses is refused in the service's own form, and slowed down", as
     expect((await call("POST", "/v3/auth/tokens", {}, body)).statusCode).toBe(400);
   expect((await logIn({ methods: ["saml2"] })).statusCode).toBe(401);
 
-  // After ten wrong ones, with the two above, each closes the door for a while; who has the secret never waits.
+  // After ten failed attempts, including the two above, each failure delays the next attempt. A valid token is never
+  // delayed.
   for (let n = 0; n < 9; n += 1) expect(await statusOf(guess)).toBe(401);
   let hasAnswer = false;
   const late = statusOf(guess).finally(() => (hasAnswer = true));
@@ -226,7 +228,7 @@ test("whoever guesses is refused in the service's own form, and slowed down", as
   expect(await late).toBe(401);
 });
 
-test("the secret of a token is in no log and not in the registry", async () => {
+test("token secrets appear in neither the log nor the registry", async () => {
   const token = await tokenOf("admin", "secret");
   await statusOf(token);
   await call("DELETE", "/v3/auth/tokens", { "x-auth-token": token, "x-subject-token": token });
@@ -235,7 +237,7 @@ test("the secret of a token is in no log and not in the registry", async () => {
   for (const text of [token, again]) expect(kept).not.toContain(text.split(".")[1]);
 });
 
-test("without the setting there is no such service", async () => {
+test("the Identity API is disabled by default", async () => {
   await using other = new FakeApi();
   await other.createCluster();
   const answer = await other.app.inject({

@@ -27,7 +27,7 @@ function get(path: string, headers: Record<string, string> = ADMIN) {
 }
 
 describe("health", () => {
-  test("live as long as it answers", async () => {
+  test("health/live succeeds without credentials", async () => {
     expect((await get("health/live", {})).json()).toEqual({ status: "live", reason: null });
   });
 
@@ -47,7 +47,7 @@ describe("health", () => {
     const status = api.registry.status.bind(api.registry);
     api.registry.status = () => ({ ...status(), ageMs: null });
     expect((await get("health/ready", {})).json().reason).toBe("the registry has not caught up yet");
-    // It has once: without a majority it goes on serving what it knows.
+    // Once caught up, an agent stays ready without a quorum and serves its local state.
     api.registry.status = () => ({ ...status(), ageMs: 60_000, quorum: false });
     expect((await get("health/ready", {})).statusCode).toBe(200);
     const halted = "entry 7 is of a type this version does not know; upgrade this agent";
@@ -57,7 +57,7 @@ describe("health", () => {
 });
 
 describe("mesh", () => {
-  test("tells strangers who answers here, and of which cluster", async () => {
+  test("returns the peer and cluster ids without a login", async () => {
     const before = (await get("mesh", {})).json();
     expect(Value.Check(MeshContact, before)).toBe(true);
     expect(before).toEqual({
@@ -73,7 +73,7 @@ describe("mesh", () => {
     expect((await get("mesh", {})).json()).toEqual(after);
   });
 
-  test("an agent halfway through its own join is in no cluster yet", async () => {
+  test("cluster_id is null while a join is in progress", async () => {
     await api.createCluster();
     api.bootstrap.state = { name: "running", action: "join_cluster", attempt: 1, startedAt: SEED_TIME };
     expect((await get("mesh", {})).json().cluster_id).toBe(null);
@@ -83,7 +83,7 @@ describe("mesh", () => {
 describe("members", () => {
   beforeEach(() => api.createCluster());
 
-  test("all of them, with what the cluster agreed on and what was heard", async () => {
+  test("lists all members with registry and gossip data", async () => {
     const peer = await api.addMember();
     const body = (await get("members")).json();
     expect(Value.Check(MemberList, body)).toBe(true);
@@ -113,17 +113,20 @@ describe("members", () => {
     expect(roles).toEqual(["leader", "voter", "standby", "learner"]);
   });
 
-  test.each(["host-2", "12D3KooWOther", "2"])("DELETE members/%s takes it out for good", async (name) => {
-    const peer = await api.addMember();
-    const url = `/muster/v1/members/${name}`;
-    const answer = await api.app.inject({ method: "DELETE", url, headers: ADMIN });
-    expect([answer.statusCode, answer.body]).toEqual([204, ""]);
-    expect(answer.headers["x-muster-index"]).toBe("3");
-    expect(api.registry.state.tombstones.has(peer)).toBe(true);
-    expect((await get("members")).json().members).toHaveLength(1);
-  });
+  test.each(["host-2", "12D3KooWOther", "2"])(
+    "DELETE members/%s removes the member permanently",
+    async (name) => {
+      const peer = await api.addMember();
+      const url = `/muster/v1/members/${name}`;
+      const answer = await api.app.inject({ method: "DELETE", url, headers: ADMIN });
+      expect([answer.statusCode, answer.body]).toEqual([204, ""]);
+      expect(answer.headers["x-muster-index"]).toBe("3");
+      expect(api.registry.state.tombstones.has(peer)).toBe(true);
+      expect((await get("members")).json().members).toHaveLength(1);
+    },
+  );
 
-  test("the last member stays, an unknown one is 404", async () => {
+  test("DELETE returns 400 for the last member and 404 for an unknown one", async () => {
     const last = await api.app.inject({ method: "DELETE", url: "/muster/v1/members/1", headers: ADMIN });
     expect(last.statusCode).toBe(400);
     expect(Value.Check(NativeError, last.json())).toBe(true);
@@ -136,13 +139,13 @@ describe("members", () => {
 });
 
 describe("status", () => {
-  test("before a cluster", async () => {
+  test("reports an idle bootstrap before a cluster exists", async () => {
     const body = (await get("status", {})).json();
     expect(Value.Check(AgentStatus, body)).toBe(true);
     expect(body).toMatchObject({ cluster: null, bootstrap: { state: "idle", action: null } });
   });
 
-  test("after a failed bootstrap", async () => {
+  test("reports the error of a failed bootstrap", async () => {
     const at = { attempt: 1, startedAt: SEED_TIME, endedAt: SEED_TIME } as const;
     const details = { message: "nobody there" };
     api.bootstrap.state = {
@@ -162,7 +165,7 @@ describe("status", () => {
     });
   });
 
-  test("whose clocks are off; this host's own is when most others differ from it", async () => {
+  test("reports clock skew, and attributes it to this host if most others differ", async () => {
     await api.createCluster();
     const peers = [await api.addMember("12D3KooWa", "a"), await api.addMember("12D3KooWb", "b")];
     const clocks = async (...offsets: readonly number[]): Promise<string | undefined> => {
@@ -180,7 +183,7 @@ describe("status", () => {
     expect(await clocks(3_600_000, 3_600_010)).toBe("host-1.example is 60 min behind");
   });
 
-  test("in a cluster, hosts by name", async () => {
+  test("names hosts and reports lost quorum, a full disk and overdue backups", async () => {
     await api.createCluster();
     const peer = await api.addMember();
     const status = api.registry.status.bind(api.registry);
@@ -215,7 +218,7 @@ describe("status", () => {
 });
 
 describe("hosts", () => {
-  test("before a cluster, this host alone", async () => {
+  test("lists only this host before a cluster exists", async () => {
     const list = (await get("hosts", {})).json();
     expect(Value.Check(HostList, list)).toBe(true);
     expect(list.hosts).toMatchObject([{ name: "host-1.example", uid: null, liveness: "alive", cores: 2 }]);
@@ -226,7 +229,7 @@ describe("hosts", () => {
     }
   });
 
-  test("all facts of any host, by name, peer id, uuid or uid", async () => {
+  test("returns a host's facts by name, peer id, uuid or uid", async () => {
     await api.createCluster();
     const peer = await api.addMember();
     const facts = seedFacts();
@@ -258,7 +261,7 @@ describe("hosts", () => {
     }
   });
 
-  test("one that nobody has heard of yet has no facts; one that does not exist is 404", async () => {
+  test("returns null facts for a host that has not reported, and 404 for an unknown host", async () => {
     await api.createCluster();
     await api.addMember();
     expect((await get("hosts/host-2")).json()).toMatchObject({ facts: null, liveness: "unknown" });

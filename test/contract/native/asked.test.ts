@@ -2,7 +2,7 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
 import { ADMIN, FakeApi, seedFacts } from "#test/support/fake-api.ts";
 
-// What programs ask and take for granted: docs/api/native.md.
+// Native API guarantees that automated clients rely on. See docs/api/native.md.
 
 let api: FakeApi;
 beforeEach(async () => {
@@ -16,7 +16,7 @@ function send(method: "GET" | "POST" | "DELETE", path: string, more: Record<stri
   return api.app.inject({ method, url: `/muster/v1/${path}`, headers: { ...ADMIN, ...more } });
 }
 
-test("ready, as far as the caller needs: for writes, and for reads of some age", async () => {
+test("health/ready honours the writes and max_age parameters", async () => {
   const ready = async (query: string) => {
     const { statusCode, body } = await send("GET", `health/ready${query}`);
     return [statusCode, (JSON.parse(body) as { reason?: string | null }).reason];
@@ -37,7 +37,7 @@ test("ready, as far as the caller needs: for writes, and for reads of some age",
   expect((await send("GET", "health/ready?max_age=soon")).statusCode).toBe(400);
 });
 
-test("a number that is one host's name and another one's uid takes neither out", async () => {
+test("rejects removal by a number that is one host's name and another's uid", async () => {
   await api.createCluster();
   const peer = await api.addMember();
   const member = api.registry.state.members.get(peer);
@@ -48,7 +48,7 @@ test("a number that is one host's name and another one's uid takes neither out",
   expect((await send("GET", "hosts/2")).json()).toMatchObject({ peer });
 });
 
-test("a host is found in any letter case, and by the name that it has got since it joined", async () => {
+test("finds a host case-insensitively and by its current hostname", async () => {
   await api.createCluster();
   const peer = await api.addMember();
   expect((await send("GET", "hosts/HOST-2.")).json()).toMatchObject({ peer });
@@ -58,7 +58,7 @@ test("a host is found in any letter case, and by the name that it has got since 
   expect((await send("GET", "hosts/web-7")).json()).toMatchObject({ peer, name: "host-2" });
 });
 
-test("a repeated request for a token says what became of the first", async () => {
+test("repeating a token request with the same idempotency key returns 422", async () => {
   await api.createCluster();
   const key = { "idempotency-key": "once" };
   expect((await send("POST", "tokens", key)).statusCode).toBe(201);

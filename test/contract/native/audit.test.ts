@@ -32,7 +32,7 @@ const call = (
 const entries = async (query = ""): Promise<AuditEntry[]> =>
   (await call("GET", `/muster/v1/audit?${query}`)).json().entries;
 
-test("changes through every API are noted with who, where and what", async () => {
+test("records user, host and action for changes through every API", async () => {
   const made = (await call("POST", "/muster/v1/login-tokens", { note: "a script" })).json();
   await call("POST", "/api/v1/zone?x=1", { name: "hall" }, { authorization: `Bearer ${made.token}` });
   await call("POST", "/2/groups", { name: "spare" });
@@ -48,7 +48,7 @@ test("changes through every API are noted with who, where and what", async () =>
   ]);
 });
 
-test("refusals, repetitions and reads are not, and viewers neither see nor fill it", async () => {
+test("skips rejections, retries and reads; viewers cannot read or add entries", async () => {
   const once = { ...ADMIN, "idempotency-key": "once" };
   for (const headers of [once, once, ADMIN, VIEWER])
     await call("POST", "/api/v1/zone", { name: "hall" }, headers);
@@ -58,7 +58,7 @@ test("refusals, repetitions and reads are not, and viewers neither see nor fill 
   expect((await call("GET", "/muster/v1/audit", undefined, VIEWER)).statusCode).toBe(403);
 });
 
-test("it holds no password, token or id of a receiver", async () => {
+test("entries contain no password, token or receiver id", async () => {
   await call("POST", "/v1/users", { email: "ann", password: "her own password" });
   const { token } = (await call("POST", "/muster/v1/tokens", {})).json();
   const spec = { type: "muster.instance", version: "1.0", properties: { system: "web" } };
@@ -72,7 +72,7 @@ test("it holds no password, token or id of a receiver", async () => {
   const wish = { name: "hook", type: "webhook", cluster_id: "farm", action: "CLUSTER_CHECK" };
   const { receiver } = (await call("POST", "/v1/receivers", { receiver: wish })).json();
   const triggered = call("POST", `/v1/webhooks/${receiver.id}/trigger?V=2`, {}, {});
-  // Its answer waits a moment for a leader who plans, and there is none.
+  // The webhook response waits briefly for the leader's planner, which does not run in this test.
   await vi.waitFor(() => expect(api.registry.state.jobs.size).toBe(1), { timeout: 60_000 });
   await api.clock.advance(1000);
   expect((await triggered).statusCode).toBe(202);
@@ -83,7 +83,7 @@ test("it holds no password, token or id of a receiver", async () => {
     expect(JSON.stringify(all)).not.toContain(secret);
 });
 
-test("it keeps the newest ones, through snapshots and a recovery", async () => {
+test("retains the newest entries across snapshots and a recovery", async () => {
   const rename = async (times: number): Promise<void> => {
     for (let done = 0; done < times; done += 1) {
       const name = `zone ${api.registry.state.index}`;
@@ -106,7 +106,7 @@ test("it keeps the newest ones, through snapshots and a recovery", async () => {
   expect(decodeState(encodeState(state)).audit).toEqual(state.audit);
 });
 
-test("who writes much pushes out nobody else's, and an agent that has started anew forgets the same", () => {
+test("a heavy writer evicts its own entries first, identically after a restart", () => {
   const log = new RegistryLog(decodeState(encodeState(api.registry.state)));
   const rename = (by: string, times: number) => {
     for (let done = 0; done < times; done += 1) {
@@ -125,7 +125,7 @@ test("who writes much pushes out nobody else's, and an agent that has started an
   expect(encodeState(anew)).toBe(encodeState(log.state));
 });
 
-test("the command line shows those that are asked for", async () => {
+test("the audit command filters entries", async () => {
   for (const name of ["hall 1", "cellar", "hall 2", "hall 3"]) await call("POST", "/api/v1/zone", { name });
   await using line = await CommandLine.over(api, auditCommand);
   const rows = (

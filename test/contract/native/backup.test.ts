@@ -23,7 +23,7 @@ afterEach(() => api[Symbol.asyncDispose]());
 const get = (query = "", headers: Record<string, string> = ADMIN, method: "GET" | "HEAD" = "GET") =>
   api.app.inject({ method, url: `/muster/v1/backup${query}`, headers });
 
-/** The status of a GET by the unix socket. */
+/** Returns the status code of a GET over the Unix socket. */
 async function statusOnSocket(path: string): Promise<number | undefined> {
   const folder = await mkdtemp(join(tmpdir(), "muster-backup-"));
   const socketPath = join(folder, "s");
@@ -44,7 +44,7 @@ async function statusOnSocket(path: string): Promise<number | undefined> {
 }
 
 describe("GET backup", () => {
-  test("is a file with this agent's copy, its digest and its name", async () => {
+  test("returns the registry as a file with a digest and a file name", async () => {
     await api.createCluster();
     const { statusCode, headers, rawPayload } = await get();
     expect(statusCode).toBe(200);
@@ -69,14 +69,14 @@ describe("GET backup", () => {
     expect(encodeState(state)).toBe(encodeState(api.registry.state));
   });
 
-  test("HEAD tells the same without the file", async () => {
+  test("HEAD returns the same digest without a body", async () => {
     await api.createCluster();
     const [whole, head] = [await get(), await get("", ADMIN, "HEAD")];
     expect([head.statusCode, head.body]).toEqual([200, ""]);
     expect(head.headers["repr-digest"]).toBe(whole.headers["repr-digest"]);
   });
 
-  test("is for administrators of a cluster", async () => {
+  test("requires a cluster and an administrator", async () => {
     const outside = await get("", {});
     expect([outside.statusCode, outside.json().error.code]).toEqual([503, "not_in_cluster"]);
     await api.createCluster();
@@ -90,7 +90,7 @@ describe("GET backup", () => {
     expect([viewer.statusCode, viewer.json().error.code]).toEqual([403, "forbidden"]);
   });
 
-  test("needs a majority, which knows who may have it, except on the unix socket", async () => {
+  test("requires a quorum, except on the Unix socket", async () => {
     await api.createCluster();
     api.registry.quorum = false;
     const refused = await get();
@@ -101,7 +101,7 @@ describe("GET backup", () => {
     expect(await statusOnSocket("/muster/v1/backup")).toBe(200);
   });
 
-  test("is not given to a user whose deletion this agent learns of only now", async () => {
+  test("rejects a user whose deletion is applied during the read barrier", async () => {
     await api.createCluster();
     const eve = { type: "user.create", name: "eve", role: "admin" } as const;
     await api.registry.submit({ ...eve, verifier: api.passwords.verifier("seen") }, { by: "admin" });
@@ -114,7 +114,7 @@ describe("GET backup", () => {
     expect((await get("", basic("eve", "seen"))).statusCode).toBe(401);
   });
 
-  test("waits for an index that is to be in it", async () => {
+  test("waits for min_index", async () => {
     await api.createCluster();
     const asked = get("?min_index=2");
     await api.registry.submit({ type: "zone.create", name: "zone 1" }, { by: "admin" });
@@ -122,7 +122,7 @@ describe("GET backup", () => {
   });
 });
 
-test("the status tells that backups cannot be written, and why", async () => {
+test("the status reports why backups cannot be written", async () => {
   const failure = "/srv/backups: EROFS: read-only file system; mount it for writing";
   await using failing = new FakeApi();
   Object.assign(failing.backups, { failures: 1, failure });

@@ -4,7 +4,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { AgentStatus, Cluster, HostList, Leader, Left, MemberList } from "#shared/contract/native.ts";
 import { ADMIN, FakeApi, seedFacts, SEED_TIME, SELF_PEER } from "#test/support/fake-api.ts";
 
-// What an administrator may do about the cluster itself: docs/api/native.md.
+// Tests the cluster administration routes. See docs/api/native.md.
 
 let api: FakeApi;
 beforeEach(async () => {
@@ -27,7 +27,7 @@ function ask(method: Method, path: string, payload?: object, headers: Record<str
   });
 }
 
-/** Host 2 takes part, and this agent hears it. */
+/** Adds `host-2` as an active, live member. */
 async function addActive(): Promise<string> {
   const peer = await api.addMember();
   await api.registry.submit({ type: "member.activate", peer }, { by: "agent" });
@@ -36,7 +36,7 @@ async function addActive(): Promise<string> {
 }
 
 describe("the cluster and its settings", () => {
-  test("what it is, and what it begins with", async () => {
+  test("GET returns the cluster with its default settings", async () => {
     const body = (await ask("GET", "cluster")).json();
     expect(Value.Check(Cluster, body)).toBe(true);
     expect(body).toMatchObject({
@@ -55,7 +55,7 @@ describe("the cluster and its settings", () => {
     });
   });
 
-  test("which incarnation it lives in, and since when, is told with the cluster and the status", async () => {
+  test("cluster and status report the incarnation and recovery time", async () => {
     const { registry } = api;
     const { cluster } = registry.state;
     if (cluster === null) throw new Error("there is a cluster");
@@ -67,7 +67,7 @@ describe("the cluster and its settings", () => {
     expect(status.cluster).toMatchObject(told);
   });
 
-  test("a member whose recovery failed is the member it was, and the status says why", async () => {
+  test("a failed recovery keeps the membership and shows its error in the status", async () => {
     const failure = { code: "config_error", details: { message: "a leader answers" } } as const;
     const { state } = api.bootstrap;
     if (state.name !== "completed") throw new Error("is a member");
@@ -82,7 +82,7 @@ describe("the cluster and its settings", () => {
     });
   });
 
-  test("PATCH changes what is passed, and answers with the whole", async () => {
+  test("PATCH updates the given settings and returns all of them", async () => {
     const one = await ask("PATCH", "cluster", { settings: { candidate_pool_size: 3 } });
     const rest = {
       failed_after_ms: 60_000,
@@ -110,7 +110,7 @@ describe("the cluster and its settings", () => {
     expect([answer.statusCode, answer.json().error.facts.field]).toEqual([400, field]);
   });
 
-  test("an ETag that is out of date stops the change", async () => {
+  test("PATCH with a stale ETag returns 412", async () => {
     const { headers } = await ask("GET", "cluster");
     await ask("PATCH", "cluster", { settings: { candidate_pool_size: 3 } });
     const late = await ask(
@@ -122,7 +122,7 @@ describe("the cluster and its settings", () => {
     expect(late.statusCode).toBe(412);
   });
 
-  test("the ETag is that of the settings: members may come meanwhile", async () => {
+  test("adding a member does not change the ETag", async () => {
     const before = await ask("GET", "cluster");
     await addActive();
     const { headers } = await ask("GET", "cluster");
@@ -134,9 +134,9 @@ describe("the cluster and its settings", () => {
   });
 });
 
-describe("who leads", () => {
+describe("leadership transfer", () => {
   test.each([[undefined], [{}], [{ to: "host-1.example" }], [{ to: SELF_PEER }], [{ to: "1" }]])(
-    "POST leader %j answers who leads now",
+    "POST leader %j returns the current leader",
     async (body) => {
       const answer = await ask("POST", "leader", body);
       expect(answer.statusCode).toBe(200);
@@ -145,7 +145,7 @@ describe("who leads", () => {
     },
   );
 
-  test("one that does not exist is 404, one that does not vote 409 with the reason", async () => {
+  test("returns 404 for an unknown target and 409 for a non-voter", async () => {
     const unknown = await ask("POST", "leader", { to: "host-9" });
     expect([unknown.statusCode, unknown.json().error.code]).toEqual([404, "member_not_found"]);
     await addActive();
@@ -159,12 +159,12 @@ describe("who leads", () => {
     ]);
   });
 
-  test("a condition is refused rather than ignored: who leads has no version", async () => {
+  test("rejects If-Match, since leadership has no version", async () => {
     const answer = await ask("POST", "leader", {}, { ...ADMIN, "if-match": '"e4c1a2b3-1-42"' });
     expect([answer.statusCode, answer.json().error.facts.field]).toEqual([400, "If-Match"]);
   });
 
-  test.each(["leader", "leave"])("POST %s wants an administrator and a majority", async (path) => {
+  test.each(["leader", "leave"])("POST %s requires an administrator and a quorum", async (path) => {
     expect((await ask("POST", path, undefined, {})).statusCode).toBe(401);
     api.registry.quorum = false;
     expect((await ask("POST", path)).statusCode).toBe(503);
@@ -172,8 +172,8 @@ describe("who leads", () => {
   });
 });
 
-describe("ways out", () => {
-  test("POST leave answers with the cluster that was left and where the bootstrap stands", async () => {
+describe("leaving and removal", () => {
+  test("POST leave returns the former cluster and the bootstrap state", async () => {
     const reason = "this host left its cluster; it can create or join one anew";
     api.onLeave = () => {
       api.bootstrap.state = { name: "idle", reason, retired: SELF_PEER };
@@ -195,7 +195,7 @@ describe("ways out", () => {
     expect(api.removals).toEqual([{ peer, force }]);
   });
 
-  test("a host that was in a cluster says why it is idle, in both dialects; others say nothing", async () => {
+  test("both APIs report an idle reason only for a former member", async () => {
     api.bootstrap.state = { name: "idle" };
     const fresh = (await ask("GET", "/v1/bootstrap", undefined, {})).json();
     expect(fresh.bootstrap_status).toEqual({ state: "idle" });
@@ -208,7 +208,7 @@ describe("ways out", () => {
 });
 
 describe("roles and failure", () => {
-  test("a member that takes part and lives stands by; one that has failed does not, and is shown everywhere", async () => {
+  test("a live active member is a standby; a failed one is a learner and is reported as failed", async () => {
     const peer = await addActive();
     expect((await ask("GET", "members")).json().members[1]).toMatchObject({
       role: "standby",
@@ -231,7 +231,7 @@ describe("roles and failure", () => {
     expect(status.agent).toMatchObject({ role: "leader", failed_since_ms: null });
   });
 
-  test("the pool of candidates bounds who stands by", async () => {
+  test("candidate_pool_size limits the standbys", async () => {
     await addActive();
     await ask("PATCH", "cluster", { settings: { candidate_pool_size: 1 } });
     expect((await ask("GET", "members")).json().members[1].role).toBe("learner");

@@ -32,8 +32,8 @@ async function logIn(username = "admin", password = "secret") {
   return { cookie: `other=1; ${cookie}`, [TOKEN]: answer.json<{ token: string }>().token };
 }
 
-describe("the page", () => {
-  test("is what a browser gets for /, with all that it needs in 150 KB, under a strict policy", async () => {
+describe("the dashboard page", () => {
+  test("is served to browsers at /, with a strict CSP and under 150 KB in total", async () => {
     const page = await api.app.inject({ url: "/", headers: { "sec-fetch-dest": "document" } });
     expect(page.headers["content-type"]).toBe("text/html; charset=utf-8");
     expect(page.headers["content-security-policy"]).toMatch(/^default-src 'none'; script-src 'self';/);
@@ -67,14 +67,14 @@ describe("the page", () => {
 });
 
 describe("a session", () => {
-  test("has a cookie that no script reads and no other site sends", async () => {
+  test("sets a Secure, HttpOnly, SameSite=Strict cookie", async () => {
     const { headers } = await post({}, SESSION, { username: "eve", password: "look" });
     expect(headers["set-cookie"]).toMatch(
       /^__Host-muster-\w+=[\w-]{43}; Max-Age=43200; Path=\/; Secure; HttpOnly; SameSite=Strict$/,
     );
   });
 
-  test("stands for its user in every API, with that user's role", async () => {
+  test("authenticates in every API with the user's role", async () => {
     const [admin, viewer] = [await logIn(), await logIn("eve", "look")];
     for (const url of [SESSION, "/v1/nodes", "/api/v1/zone", "/2/info", "/v1/clusters"])
       expect(await statusOf(viewer, url), url).toBe(200);
@@ -83,7 +83,7 @@ describe("a session", () => {
     expect(api.writes.at(-1)?.by).toMatchObject({ name: "admin", login: { uid: 1 } });
   });
 
-  test("counts only with both its cookie and its token, and never for a page of another site", async () => {
+  test("requires both cookie and token, and rejects cross-origin requests", async () => {
     const [own, other] = [await logIn(), await logIn()];
     for (const headers of [
       { cookie: own.cookie },
@@ -96,7 +96,7 @@ describe("a session", () => {
     expect((await post(foreign, SESSION, { username: "admin", password: "secret" })).statusCode).toBe(403);
   });
 
-  test("is refused without a browser's own dialog, and not replaced by a password that the browser remembers", async () => {
+  test("if invalid, triggers no Basic prompt and does not fall back to Basic credentials", async () => {
     for (const url of [SESSION, "/2/info"]) {
       const { statusCode, headers } = await api.app.inject({ url, headers: { ...ADMIN, [TOKEN]: "none" } });
       expect([statusCode, headers["www-authenticate"]]).toEqual([401, 'Session realm="muster"']);
@@ -115,27 +115,27 @@ describe("a session", () => {
     expect(await statusOf(session)).toBe(401);
   });
 
-  test("gives way to newer ones of its own user only", async () => {
+  test("is evicted only by newer sessions of the same user", async () => {
     const [admin, oldest, next] = [await logIn(), await logIn("eve", "look"), await logIn("eve", "look")];
     for (let made = 2; made <= SESSIONS_MAX; made += 1) await logIn("eve", "look");
     expect([await statusOf(admin), await statusOf(oldest), await statusOf(next)]).toEqual([200, 401, 200]);
   });
 
-  test("needs no majority, and writes nothing", async () => {
+  test("needs no quorum and no registry write", async () => {
     const { index } = api.registry.state;
     api.registry.quorum = false;
     expect(await statusOf(await logIn())).toBe(200);
     expect(api.registry.state.index).toBe(index);
   });
 
-  test("makes no token that would outlast it", async () => {
+  test("cannot create login tokens", async () => {
     expect((await post(await logIn(), "/muster/v1/login-tokens", { note: "x" })).statusCode).toBe(403);
   });
 
-  test("is guessed at no faster than a password elsewhere", async () => {
+  test("throttles failed logins like other password checks", async () => {
     const guess = (n: number) => post({}, SESSION, { username: "admin", password: `guess ${n}` });
     for (let n = 0; n < 11; n += 1) expect((await guess(n)).statusCode).toBe(401);
-    // The clock stands still, so these get no turn, and the line runs over.
+    // With the clock stopped, throttled logins never proceed, so their queue overflows.
     const many = Array.from({ length: GUESSES_WAITING_MAX + 1 }, (_, n) => guess(11 + n));
     expect((await Promise.race(many)).statusCode).toBe(429);
   });

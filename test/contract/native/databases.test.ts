@@ -19,7 +19,7 @@ beforeEach(async () => {
 });
 afterEach(() => line.close());
 
-/** Answers for the host of the database, once it is asked. Resolves with what it was asked for. */
+/** Reports `outcome` for the next host task, as the database's host would. Resolves with the task. */
 function answer(outcome: TaskOutcome, log: readonly string[] = []): Promise<unknown> {
   const { registry } = line.api;
   return new Promise((resolve) => {
@@ -36,7 +36,7 @@ function answer(outcome: TaskOutcome, log: readonly string[] = []): Promise<unkn
   });
 }
 
-test("a database is made anew by its host, wherever that is asked for", async () => {
+test("databases renew sends the task to the database's host", async () => {
   const asked = answer({ ok: true, result: { copy: "/srv/x" } }, ["The data that it had is kept in /srv/x."]);
   expect(await line.muster("databases renew db")).toBe(
     "db has the data of its master\nThe data that it had is kept in /srv/x.",
@@ -45,7 +45,7 @@ test("a database is made anew by its host, wherever that is asked for", async ()
   expect(await asked).toMatchObject({ work: "databases.renew", peer: "peer-2", params });
 });
 
-test("the command tells why a host does not do it, and may ask for no copy", async () => {
+test("databases renew passes on --discard and prints the host's error", async () => {
   const facts = { what: "make it anew", reason: "it is the master of its set" };
   const asked = answer({ ok: false, error: { kind: "change_refused", facts } });
   expect(await line.muster("databases renew DB --discard")).toMatch(
@@ -54,14 +54,14 @@ test("the command tells why a host does not do it, and may ask for no copy", asy
   expect(await asked).toMatchObject({ params: { node: "db", keeps: false } });
 });
 
-test("only databases that hosts declare can be made anew", async () => {
+test("only declared databases can be reinitialized", async () => {
   const { status, json } = await line.api.call("POST", "/muster/v1/databases/uuid-1/renew", {});
   expect({ status, json }).toMatchObject({ status: 404, json: { error: { code: "not_found" } } });
   await line.muster("nodes register tnt3 --zone 1 --uri tnt3.public.i:1");
   expect(await line.muster("databases renew tnt3")).toMatch(/does not exist|not found|there is no/);
 });
 
-test("what an operator should know is shown wherever databases are listed", async () => {
+test("database listings show engine warnings and overdue backups", async () => {
   const report = {
     version: "7.0.15",
     takesWrites: true,
@@ -126,7 +126,7 @@ describe("a backup", () => {
     ];
   });
 
-  test("is restored only where somebody insists, at the named node, from a host that has it", async () => {
+  test("is restored only with --force, on the named node, from a host that has it", async () => {
     await line.api.raiseToThird();
     expect(await line.muster("databases restore db")).toBe(
       "muster: db would get the data of the backup new, of 1970-01-01T00:00:05Z, and lose all later writes but for a copy that each keeps; --force does it",
@@ -145,7 +145,7 @@ describe("a backup", () => {
     );
   });
 
-  test("on a host that does not answer is said to be left out, wherever it would count", async () => {
+  test("on an unreachable host is reported as omitted in lists and restores", async () => {
     await line.api.raiseToThird();
     const listed = async () => (await line.api.call("GET", "/muster/v1/databases/backups")).json;
     expect((await listed()).not_reached).toEqual([]);
@@ -164,7 +164,7 @@ describe("a backup", () => {
     );
   });
 
-  test("is not restored while old agents are in the cluster, nor by those who may only look", async () => {
+  test("cannot be restored below rules level 3 or by viewers", async () => {
     const path = "/muster/v1/databases/db/restore";
     const early = await line.api.call("POST", path, { backup: "new" });
     expect([early.status, early.json.error.code]).toEqual([503, "upgrade_required"]);

@@ -34,7 +34,7 @@ interface SentEvent {
   readonly data: { readonly index: number; readonly changes?: readonly { readonly id: string }[] };
 }
 
-/** A reader of the stream; `next` waits for the next event, and answers null at the end. */
+/** Event stream reader. `next` waits for the next event and returns null when the stream ends. */
 class Reader {
   readonly response: IncomingMessage;
   readonly #chunks: AsyncIterator<Buffer>;
@@ -76,7 +76,7 @@ async function open(query = "", headers: Record<string, string> = {}): Promise<R
 }
 
 let names = 0;
-/** The first change makes a zone, each further one renames it. Answers with its index. */
+/** Creates a zone on the first call and renames it on later calls. Returns the log index. */
 async function change(): Promise<number> {
   names += 1;
   const name = `${"x".repeat(100)}${names}`;
@@ -88,7 +88,7 @@ async function change(): Promise<number> {
 }
 
 describe("GET events", () => {
-  test("says where it begins, then each change as it is applied", async () => {
+  test("sends a start event, then each change as it is applied", async () => {
     const reader = await open();
     expect(reader.response.headers["content-type"]).toBe("text/event-stream");
     expect(await reader.next()).toEqual({ event: "start", id: stamped(1), data: { index: 1 } });
@@ -104,7 +104,7 @@ describe("GET events", () => {
     ["?from=N", (index: number) => open(`?from=${index}`)],
     ["?from=ID", (index: number) => open(`?from=${stamped(index)}`)],
     ["Last-Event-ID", (index: number) => open("", { "last-event-id": stamped(index) })],
-  ])("%s: what follows that index, each once, without a gap", async (_how, openAfter) => {
+  ])("%s resumes after that index without gaps or duplicates", async (_how, openAfter) => {
     const first = await change();
     const [second, third] = [await change(), await change()];
     const reader = await openAfter(first);
@@ -118,32 +118,32 @@ describe("GET events", () => {
     expect((await reader.next())?.id).toBe(stamped(fourth));
   });
 
-  test("Last-Event-ID is newer than the URL an EventSource was opened with", async () => {
+  test("Last-Event-ID takes precedence over ?from", async () => {
     const [first, second] = [await change(), await change()];
     const reader = await open(`?from=${first}`, { "last-event-id": stamped(second) });
     expect(await reader.next()).toMatchObject({ event: "start", id: stamped(second) });
   });
 
-  test("from before what is kept: reset, then on from here", async () => {
+  test("sends reset for an index older than the retained events, then continues", async () => {
     const reader = await open("?from=0");
     expect(await reader.next()).toEqual({ event: "reset", id: stamped(1), data: { index: 1 } });
     const index = await change();
     expect((await reader.next())?.id).toBe(stamped(index));
   });
 
-  test("only so much is kept", async () => {
+  test("retains at most EVENT_QUEUE_MAX events", async () => {
     const first = await change();
     for (let i = 0; i < EVENT_QUEUE_MAX; i += 1) await change();
     expect((await (await open(`?from=${first}`)).next())?.event).toBe("start");
     expect((await (await open(`?from=${first - 1}`)).next())?.event).toBe("reset");
   });
 
-  test("from an index that this history has not reached: reset, once it is clear that it will not come", async () => {
+  test("sends reset for a future index that is not reached", async () => {
     const reader = await open("?from=999999");
     expect(await reader.next()).toEqual({ event: "reset", id: stamped(1), data: { index: 1 } });
   });
 
-  test("from an index that its own history will reach: nothing until then, and no reset", async () => {
+  test("waits for an upcoming index of the same history without a reset", async () => {
     const { index } = api.registry.state;
     const reader = await open("", { "last-event-id": stamped(index + 2) });
     const [first] = [reader.next(), await change(), await change()];
@@ -152,10 +152,13 @@ describe("GET events", () => {
     expect((await reader.next())?.id).toBe(stamped(next));
   });
 
-  test.each(["22222222-2-1", "33333333-1-1"])("from an index of another history (%s): reset", async (id) => {
-    const reader = await open("", { "last-event-id": id });
-    expect(await reader.next()).toEqual({ event: "reset", id: stamped(1), data: { index: 1 } });
-  });
+  test.each(["22222222-2-1", "33333333-1-1"])(
+    "sends reset for an id from another cluster or incarnation (%s)",
+    async (id) => {
+      const reader = await open("", { "last-event-id": id });
+      expect(await reader.next()).toEqual({ event: "reset", id: stamped(1), data: { index: 1 } });
+    },
+  );
 
   test.each(["-1", "x", "22222222-1-", "1.5"])("?from=%s is refused", async (from) => {
     const { response } = await open(`?from=${from}`);
@@ -167,7 +170,7 @@ describe("GET events", () => {
     ["a newer state", 500],
     ["a state of the same index", 1],
     ["an older state", 0],
-  ])("%s in the place of all that was there resets the readers", async (_what, index) => {
+  ])("replacing the registry with %s resets readers", async (_what, index) => {
     const reader = await open();
     expect((await reader.next())?.event).toBe("start");
     api.registry.replace({ ...api.registry.state, index });
@@ -175,7 +178,7 @@ describe("GET events", () => {
     expect(await reader.next()).toBe(null);
   });
 
-  test("a comment now and then keeps it alive", async () => {
+  test("sends periodic keep-alive comments", async () => {
     const reader = await open();
     await reader.next();
     await api.clock.advance(15_000);
@@ -184,11 +187,11 @@ describe("GET events", () => {
     expect(reader.comments).toBe(1);
   });
 
-  test("a reader that takes nothing is told and closed, and costs no memory meanwhile", async () => {
+  test("resets and closes a stalled reader instead of buffering for it", async () => {
     const reader = await open();
     expect((await reader.next())?.event).toBe("start");
     reader.response.pause();
-    // Far more than the sockets hold.
+    // Produce far more events than the socket buffers hold.
     for (let i = 0; i < EVENT_QUEUE_MAX * 12; i += 1) await change();
     const events: string[] = [];
     for (let event = await reader.next(); event !== null; event = await reader.next())
@@ -197,7 +200,7 @@ describe("GET events", () => {
     expect(events.length).toBeLessThan(EVENT_QUEUE_MAX * 12);
   });
 
-  test("only so many readers at once, half of them for one user at one address; one that leaves makes room", async () => {
+  test("limits one user and address to half the streams, and frees a slot on disconnect", async () => {
     await api.addViewer();
     const readers = await Promise.all(Array.from({ length: EVENT_STREAMS_MAX / 2 }, () => open()));
     const refused = await open();
@@ -210,7 +213,7 @@ describe("GET events", () => {
     for (const { response } of readers) response.destroy();
   });
 
-  test("ends for a user who is deleted or gets another password, and for nobody else", async () => {
+  test("closes only the streams of a user who is deleted or changes password", async () => {
     await api.addViewer();
     const [viewer, admin] = [await open("", VIEWER), await open()];
     const waiting = await open(`?from=${stamped(999)}`, VIEWER);
@@ -229,7 +232,7 @@ describe("GET events", () => {
     for (let i = 0; i < 3; i += 1) expect((await admin.next())?.event).toBe("changes");
   });
 
-  test("ends for a user whom a snapshot does not know any more, also while it waits to begin", async () => {
+  test("closes a waiting stream when a snapshot removes its user", async () => {
     await api.addViewer();
     const [viewer, admin] = [
       await open(`?from=${stamped(999)}`, VIEWER),
@@ -240,7 +243,7 @@ describe("GET events", () => {
     expect(admin.response.readableEnded).toBe(false);
   });
 
-  test("who hangs up while the login is checked takes no place", async () => {
+  test("a disconnect during authentication leaks no stream slot", async () => {
     await api.addViewer();
     const begun = new Promise<ServerResponse>((resolve) => {
       const name = "http.server.request.start";
@@ -264,7 +267,7 @@ describe("GET events", () => {
     for (const { response } of readers) response.destroy();
   });
 
-  test("HEAD tells the type and ends; strangers get nothing", async () => {
+  test("HEAD returns the content type; an anonymous GET returns 401", async () => {
     const head = await api.app.inject({ method: "HEAD", url: "/muster/v1/events", headers: ADMIN });
     expect([head.statusCode, head.headers["content-type"]]).toEqual([200, "text/event-stream"]);
     expect((await api.app.inject({ method: "GET", url: "/muster/v1/events" })).statusCode).toBe(401);

@@ -20,7 +20,7 @@ afterEach(async () => {
 
 const groups = (...argv: readonly string[]): Promise<string> => line.run("groups", ...argv);
 
-test("groups are made, filled, changed and deleted from the command line", async () => {
+test("muster groups creates, populates, changes and deletes a group", async () => {
   expect(await groups()).toContain("there is no group yet");
   expect(await groups("create", "hall", "--tag", "ssd,new", "--tag", "old")).toBe("the group hall is made");
   await groups("add", "hall", "host-2", "host-1.example");

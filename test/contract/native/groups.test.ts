@@ -39,7 +39,7 @@ async function raise(): Promise<void> {
     await api.registry.submit({ type: "level.raise", to }, { by: "agent" });
 }
 
-test("before every member knows them, they are refused with the hosts that are to be upgraded", async () => {
+test("at rules level 1, rejects groups and names the hosts to upgrade", async () => {
   const { name, peer } = onlyMember();
   await api.registry.submit({ type: "member.update", peer, software_version: "0.1.0" }, { by: "agent" });
   const answer = await ask("POST", "groups", { name: "spare" });
@@ -53,10 +53,10 @@ test("before every member knows them, they are refused with the hosts that are t
   expect(metrics).toContain(`muster_registry_level_held_back{member="${name}"} 1\n`);
 });
 
-describe("once they do", () => {
+describe("at the latest rules level", () => {
   beforeEach(raise);
 
-  test("the status says so", async () => {
+  test("the status reports the level and no pending upgrade", async () => {
     expect((await ask("GET", "status")).json().cluster).toMatchObject({
       level: LEVEL_KNOWN,
       next_level: null,
@@ -64,7 +64,7 @@ describe("once they do", () => {
     expect((await ask("GET", "metrics")).body).not.toContain("muster_registry_level_held_back{");
   });
 
-  test("a group is made, listed, changed and deleted", async () => {
+  test("creates, lists, updates and deletes a group", async () => {
     const made = await ask("POST", "groups", { name: "spare", tags: ["old", "hall-2", "old"] });
     expect(made.statusCode).toBe(201);
     const group = made.json<Group>();
@@ -93,7 +93,7 @@ describe("once they do", () => {
     expect((await ask("DELETE", "groups/rest")).statusCode).toBe(404);
   });
 
-  test("a member is in one group at most, and a group with members stays", async () => {
+  test("a member is in at most one group, and a non-empty group cannot be deleted", async () => {
     const { name } = onlyMember();
     for (const group of ["a", "b"]) await ask("POST", "groups", { name: group });
     for (const group of ["a", "b"]) {
@@ -123,14 +123,14 @@ describe("once they do", () => {
     expect(api.registry.state.groups.size).toBe(0);
   });
 
-  test("a name is given once", async () => {
+  test("rejects a duplicate name", async () => {
     await ask("POST", "groups", { name: "a" });
     const answer = await ask("POST", "groups", { name: "a" });
     expect([answer.statusCode, answer.json().error.code]).toEqual([409, "group_exists"]);
   });
 });
 
-test("failover can be switched off once every agent knows of it", async () => {
+test("disabling automatic failover requires a raised rules level", async () => {
   const off = { settings: { automatic_failover: false } };
   expect((await ask("PATCH", "cluster", off)).json()).toMatchObject({ error: { code: "upgrade_required" } });
   await raise();

@@ -56,7 +56,7 @@ async function addHost(name: string, fields: Partial<Member> = {}): Promise<stri
   return peer;
 }
 
-test("a viewer gets the issues without a majority, and neither logs nor the doctor", async () => {
+test("a viewer can read issues without a quorum, but not logs or doctor", async () => {
   const peer = await addHost("b");
   const status = api.registry.status();
   const config = { voters: [SELF_PEER, peer], outgoing: [], learners: [] };
@@ -68,7 +68,7 @@ test("a viewer gets the issues without a majority, and neither logs nor the doct
   expect((await get("doctor")).statusCode).toBe(200);
 });
 
-test("300 hosts, of which 100 are dead, fit on a screen", async () => {
+test("muster status fits on one screen with 300 hosts, 100 of them dead", async () => {
   expect(await muster.run("status")).toMatch(/^writes +yes$[^]*\nNothing is wrong\.$/m);
   for (let n = 2; n <= 300; n += 1) {
     const peer = await addHost(`h${n}`);
@@ -80,7 +80,7 @@ test("300 hosts, of which 100 are dead, fit on a screen", async () => {
   expect((await muster.run("status", "--all")).match(/ does not answer$/gm)).toHaveLength(100);
 });
 
-test("what a host says stays text, and begins no line of its own", async () => {
+test("escapes control characters and newlines in host issues", async () => {
   const peer = await addHost("b");
   const troubles = [{ kind: "halted", of: "", why: "\u001b[2J\n  $ rm -rf /", since: 0 }];
   api.membership.hear({ peer, name: "b", facts: seedFacts(), apiUrls: [], meshAddrs: [], troubles });
@@ -90,7 +90,7 @@ test("what a host says stays text, and begins no line of its own", async () => {
     );
 });
 
-test("logs are asked of the host that has the copy, and a cursor counts on its own host only", async () => {
+test("fetches logs from the database's host and ignores another host's cursor", async () => {
   const engines = [{ uuid: "on-b", name: "shop", engine: "redis" as const }];
   const host = await addHost("b", { engines });
   const asked = async (query: string): Promise<unknown> =>
@@ -111,7 +111,7 @@ test("logs are asked of the host that has the copy, and a cursor counts on its o
   );
 });
 
-test("a host's name means its agent's log, unless a program has that name", async () => {
+test("a host name selects the agent's log unless a workload has the same name", async () => {
   await addHost("b");
   await addHost("c", { engines: [{ uuid: "on-c", name: "c", engine: "redis" }] });
   const kindOf = async (...argv: string[]) => JSON.parse(await muster.run("logs", ...argv, "--json")).kind;
@@ -124,7 +124,7 @@ test("a host's name means its agent's log, unless a program has that name", asyn
   expect((await get("logs/b", VIEWER)).statusCode).toBe(403);
 });
 
-test("networks and tags, and the events that tell of them", async () => {
+test("network and tag commands take effect and appear in muster events", async () => {
   await muster.run("networks", "create", "lan", "10.1.0.0/24", "--gateway", "10.1.0.1");
   await muster.run("networks", "connect", "lan", "--bridge", "br0", "--vlan", "7");
   expect(await muster.run("networks")).toMatch(/^lan +10.1.0.0\/24 +10.1.0.1 +253 +default \(br0\) +0$/m);
@@ -142,7 +142,7 @@ test("networks and tags, and the events that tell of them", async () => {
   expect(await muster.run("events", "-n", "3")).toMatch(/Z {2}deleted {2}networks/);
 });
 
-test("undrain takes no vote from a host that is in service", async () => {
+test("undrain leaves the candidacy of an in-service host unchanged", async () => {
   const peer = await addHost("b");
   const record = () => api.registry.state.members.get(peer);
   await muster.run("undrain", "b");
@@ -153,14 +153,14 @@ test("undrain takes no vote from a host that is in service", async () => {
   expect(record()?.outOfService).toBeUndefined();
 });
 
-test("--timeout ends the wait for a job that goes on", async () => {
+test("--timeout stops waiting for a running job", async () => {
   await api.app.inject({ method: "PUT", url: "/2/tags?tag=a", headers: ADMIN });
   const { jobs } = api.registry.state;
   for (const [id, job] of jobs) jobs.set(id, { ...job, status: "running", endedAt: null });
   await expect(muster.run("jobs", "wait", "1", "--timeout", "100ms")).rejects.toThrow(TimedOut);
 });
 
-test("a shell completes commands", () => {
+test("bash completion completes subcommands", () => {
   const script = `${bashCompletion(musterCommand())}\nCOMP_WORDS=(muster instances res) COMP_CWORD=2; _muster; echo "\${COMPREPLY[@]}"`;
   expect(execFileSync("bash", ["-c", script], { encoding: "utf8" })).toBe("restart\n");
 });

@@ -38,7 +38,7 @@ async function submit(name: string, ...steps: readonly StepWish[]): Promise<void
   await api.registry.submit(jobCommand({ ops }, { name: "admin" }), { by: "admin" });
 }
 
-test("GET jobs lists them; GET jobs/ID tells what became of one, and no secret", async () => {
+test("GET jobs lists jobs; GET jobs/ID returns the outcome with secrets masked", async () => {
   await submit("GROUP_ADD", { do: "commands", commands: [{ type: "zone.delete", id: 7 }] });
   await submit("INSTANCE_CREATE", LONG);
   const list = await ask("GET", "jobs");
@@ -67,7 +67,7 @@ test("GET jobs lists them; GET jobs/ID tells what became of one, and no secret",
   ]);
 });
 
-test("from level 3 on it is told what its time went into", async () => {
+test("jobs include step timings from rules level 3", async () => {
   await submit("INSTANCE_CREATE", LONG);
   const early = (await ask("GET", "jobs/1")).json<Job>();
   expect("times" in early).toBe(false);
@@ -109,7 +109,7 @@ test("a read with the index of the last change waits for the next one", async ()
   expect((await news).json()).toMatchObject({ status: "success", operations: [{ result: ["there"] }] });
 });
 
-test("DELETE cancels it, and says how it ended when it is over", async () => {
+test("DELETE cancels a running job and returns a finished job's status", async () => {
   await submit("INSTANCE_CREATE", LONG);
   const canceled = await ask("DELETE", "jobs/1");
   expect([canceled.statusCode, canceled.json<Job>().status]).toEqual([200, "canceling"]);
@@ -117,7 +117,7 @@ test("DELETE cancels it, and says how it ended when it is over", async () => {
   expect((await ask("DELETE", "jobs/2")).json()).toMatchObject({ status: "success" });
 });
 
-test("a job that is not there is not found, however it is asked for", async () => {
+test("GET and DELETE return 404 for an unknown job and 400 for a malformed id", async () => {
   for (const method of ["GET", "DELETE"] as const) {
     const answer = await ask(method, "jobs/9");
     expect([answer.statusCode, answer.json()]).toMatchObject([404, { error: { code: "not_found" } }]);

@@ -23,9 +23,9 @@ type Data = Picture & WatchedAnswer & { readonly id: string; readonly patch: Pat
 let api: FakeApi;
 let origin: string;
 let log: RootLog;
-/** What the host answers, how often it was asked, and what it waits for before it does. */
+/** Fake host: the time series it returns, its request count, and a promise that delays its response. */
 let host: { curves: Curves; asked: number; held: Promise<void> | null };
-/** The agent's ends of the streams. */
+/** Server-side responses of the open streams. */
 let outs: ServerResponse[];
 
 const curvesOf = (load: number[]): Curves => ({ at_ms: load, load, memory_used: [], disk_used: [] });
@@ -65,17 +65,17 @@ async function logIn(username = "admin", password = "secret"): Promise<Headers> 
   return { cookie, "x-muster-session": answer.json<{ token: string }>().token };
 }
 
-/** A stream whose first two events have come. */
+/** Opens a live stream and consumes its first two events. */
 async function open(headers: Headers) {
   const [body] = (await once(get(origin + LIVE, { headers }), "response")) as [IncomingMessage];
   const lines = createInterface(body.on("error", () => undefined))[Symbol.asyncIterator]();
-  /** Null at the end. */
+  /** Returns the next event of any type, or null when the stream ends. */
   const any = async (): Promise<{ event: string; data: Data } | null> => {
     const [event, data, end] = [await lines.next(), await lines.next(), await lines.next()];
     if (end.done === true) return null;
     return { event: String(event.value).slice(7), data: JSON.parse(String(data.value).slice(6)) as Data };
   };
-  /** Of answers. */
+  /** Returns the next event about a watched path. */
   const next = async (): ReturnType<typeof any> => {
     const one = await any();
     return one === null || /answer|unwatched/.test(one.event) ? one : next();
@@ -89,7 +89,7 @@ async function open(headers: Headers) {
 const changeEve = (method: "PUT" | "DELETE", payload?: object) =>
   api.app.inject({ method, url: "/v1/users/eve", headers: ADMIN, ...(payload && { payload }) });
 
-test("the picture is told at once, and then only what has changed", async () => {
+test("sends the full cluster overview first, then only patches", async () => {
   expect((await api.app.inject(LIVE)).statusCode).toBe(401);
   const peer = await api.addMember();
   api.membership.find(peer, "alive");
@@ -116,7 +116,7 @@ test.each<[string, (session: Headers) => unknown]>([
   ["session", (headers) => api.app.inject({ method: "DELETE", url: SESSION, headers })],
   ["user", () => changeEve("DELETE")],
   ["role", () => changeEve("PUT", { role: "operator" })],
-])("a stream ends with its %s, and tells nothing more; another one goes on", async (_what, end) => {
+])("a stream closes when its %s is revoked, while other streams continue", async (_what, end) => {
   const session = await logIn("eve", "look");
   const verifier = api.passwords.verifier("look");
   await api.registry.submit({ type: "user.create", name: "ida", role: "viewer", verifier }, { by: "admin" });
@@ -132,7 +132,7 @@ test.each<[string, (session: Headers) => unknown]>([
 });
 
 describe("a watched path", () => {
-  test("is asked for once for all readers, tells only changes, and is forgotten with the last of them", async () => {
+  test("is polled once for all readers, sends only changes, and stops with the last reader", async () => {
     const idle = api.clock.timers;
     const readers = [await open(await logIn()), await open(ADMIN)];
     const whole = { url: CURVES, status: 200, body: host.curves };
@@ -163,7 +163,7 @@ describe("a watched path", () => {
     expect(api.clock.timers).toBe(idle);
   });
 
-  test("is told at its event, long before it would be looked at again", async () => {
+  test("is refreshed on a relevant event, before the next poll", async () => {
     const peer = await api.addMember();
     const { watch, next } = await open(ADMIN);
     const events: [string, () => unknown, string][] = [
@@ -182,7 +182,7 @@ describe("a watched path", () => {
     }
   });
 
-  test("is answered as the plain request is, in any API, and to each role by itself", async () => {
+  test("returns the same response as a plain request, per role and in any API", async () => {
     log.warn({}, "for administrators");
     for (const [headers, status] of [
       [ADMIN, 200],
@@ -201,7 +201,7 @@ describe("a watched path", () => {
     }
   });
 
-  test("is not answered to others with what somebody was told whose role has changed meanwhile", async () => {
+  test("discards a shared response if the requester's role changed during the fetch", async () => {
     const verifier = api.passwords.verifier("look");
     await api.registry.submit(
       { type: "user.create", name: "ida", role: "viewer", verifier },
@@ -220,7 +220,7 @@ describe("a watched path", () => {
     expect((await ida.next())?.data.body).toEqual(host.curves);
   });
 
-  test("piles nothing up for a reader who takes nothing, who then gets the newest answer", async () => {
+  test("buffers nothing more for a stalled reader, then sends the latest response", async () => {
     const [slow, quick] = [await open(ADMIN), await open(ADMIN)];
     for (const one of [slow, quick]) await one.watch([CURVES]).then(one.next);
     const [out] = outs as [ServerResponse];
@@ -243,8 +243,8 @@ describe("a watched path", () => {
   });
 });
 
-describe("a wish to watch", () => {
-  test("is taken only from the login that has the stream", async () => {
+describe("a watch request", () => {
+  test("is accepted only from the login that owns the stream", async () => {
     const { watch } = await open(await logIn());
     for (const other of [await logIn(), ADMIN, VIEWER])
       expect((await watch([CURVES], other)).statusCode).toBe(404);
@@ -252,7 +252,7 @@ describe("a wish to watch", () => {
     expect(host.asked).toBe(0);
   });
 
-  test("is refused for other paths, and granted for the rest", async () => {
+  test("rejects unwatchable paths and accepts the rest", async () => {
     const { watch, next } = await open(ADMIN);
     const others = ["/muster/v1/backup", LIVE, `${CURVES}?index=9&wait=5m`, "/muster/v1/hosts/..\\backup"];
     others.push("/2/instances/..", "/2/instances/%2e%2E", `/2/instances/${"x".repeat(1000)}`, "");
@@ -262,7 +262,7 @@ describe("a wish to watch", () => {
     expect((await next())?.data.url).toBe(CURVES);
   });
 
-  test("has a limit for a stream, and one for a user that leaves room for others", async () => {
+  test("is limited per stream and per user", async () => {
     const refusedOf = async (headers: Headers, first: number, count: number) => {
       const urls = upTo(count).map((n) => `/muster/v1/hosts/h${first + n}`);
       return (await (await open(headers)).watch(urls)).json().refused.length as number;

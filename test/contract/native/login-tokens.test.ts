@@ -43,7 +43,7 @@ async function openStackToken(): Promise<string> {
   return String((await post({}, "/v3/auth/tokens", { auth: { identity } })).headers["x-subject-token"]);
 }
 
-test("a token stands for its user in every API, with that user's role, and is not stored", async () => {
+test("a token authenticates in every API with its user's role, and its secret is not stored", async () => {
   const [admin, viewer] = [await make(ADMIN), await make(VIEWER)];
   for (const url of [
     "/muster/v1/cluster",
@@ -60,7 +60,7 @@ test("a token stands for its user in every API, with that user's role, and is no
   expect(encodeState(api.registry.state)).not.toContain(admin.token.split(".")[1]);
 });
 
-test("it makes no further token, nobody makes one for another user, and one of OpenStack's is none", async () => {
+test("rejects creation with a token or for another user, and OpenStack tokens as bearer tokens", async () => {
   const { login } = await make(ADMIN);
   expect((await post(login, PATH, { note: "more" })).statusCode).toBe(403);
   expect((await post(ADMIN, PATH, { note: "hers", user: "eve" })).statusCode).toBe(403);
@@ -68,7 +68,7 @@ test("it makes no further token, nobody makes one for another user, and one of O
   expect(await statusOf(bearer(await openStackToken()))).toBe(401);
 });
 
-test("users see and revoke their own, administrators all", async () => {
+test("users list and revoke their own tokens, administrators all tokens", async () => {
   const [admin, first, second] = [await make(ADMIN), await make(VIEWER), await make(VIEWER)];
   expect([await listed(ADMIN), await listed(VIEWER)]).toEqual([
     ["admin", "eve", "eve"],
@@ -84,7 +84,7 @@ test("users see and revoke their own, administrators all", async () => {
   ]);
 });
 
-test("it ends with its time, and with its user's password", async () => {
+test("expiry or a password change invalidates a token", async () => {
   const [short, long] = [await make(VIEWER, { ttl_s: 60 }), await make(VIEWER)];
   api.clock.jumpWall(short.expiresAt - api.clock.now());
   expect([await statusOf(short.login), await statusOf(long.login)]).toEqual([401, 200]);
@@ -105,7 +105,7 @@ test("a stream of events ends when its token is revoked", async () => {
   expect(await stream.text()).not.toContain("event: changes");
 });
 
-test("a user has a limited number, and logins of OpenStack's clients push none out", async () => {
+test("tokens are limited per user and not evicted by OpenStack logins", async () => {
   const first = await make(ADMIN);
   for (let made = 1; made < SCRIPT_TOKENS_MAX; made += 1) await make(ADMIN);
   expect((await post(ADMIN, PATH, { note: "one more" })).json().error.code).toBe("limit_reached");
@@ -113,7 +113,7 @@ test("a user has a limited number, and logins of OpenStack's clients push none o
   expect(await statusOf(first.login)).toBe(200);
 });
 
-test("the command line makes, lists and revokes them", async () => {
+test("the CLI creates, lists and revokes tokens", async () => {
   await using line = await CommandLine.over(api, userCommands);
   const token = await line.run("users", "tokens", "create", "admin", "--note", "night job", "--ttl", "12h");
   expect(await statusOf(bearer(token))).toBe(200);

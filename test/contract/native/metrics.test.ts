@@ -11,7 +11,7 @@ afterEach(() => api[Symbol.asyncDispose]());
 
 const get = (url: string, headers: Record<string, string> = ADMIN) => api.app.inject({ url, headers });
 
-test("numbers are told to users, in the text format of Prometheus", async () => {
+test("serves metrics in Prometheus text format to authenticated users", async () => {
   expect((await get("/muster/v1/metrics", {})).statusCode).toBe(401);
   const { statusCode, headers, body } = await get("/muster/v1/metrics");
   expect(statusCode).toBe(200);
@@ -19,7 +19,7 @@ test("numbers are told to users, in the text format of Prometheus", async () => 
   expect(body).toContain("# TYPE muster_registry_applied_index gauge\nmuster_registry_applied_index 1\n");
 });
 
-test("requests are counted by dialect and status, and made-up methods as one", async () => {
+test("counts requests by dialect, method and status", async () => {
   await get("/api/v1/zone");
   await get("/api/v1/zone", {});
   await get("/nowhere");
@@ -29,7 +29,7 @@ test("requests are counted by dialect and status, and made-up methods as one", a
   expect(body).toContain('muster_http_requests_total{dialect="none",method="GET",status="404"} 1');
 });
 
-test("routes are counted by their patterns, so that no caller can make up labels", async () => {
+test("labels routes by pattern, so that clients cannot create labels", async () => {
   for (const url of ["/api/v1/zone/7", "/api/v1/zone/8", "/nowhere", "/api/v1/nowhere"]) await get(url);
   const { body } = await get("/muster/v1/metrics");
   const labels = 'method="GET",route="/api/v1/zone/:zone"';

@@ -12,14 +12,14 @@ import type { RemedyCall } from "#shared/model/issues.ts";
 import { GanetiCluster } from "#test/contract/ganeti/recorded.ts";
 import { ADMIN, basic } from "#test/support/fake-api.ts";
 
-// The button of an issue and its command are the same remedy: the real command line asks for what the button asks for.
+// Checks that the CLI command suggested for an issue makes the same API calls as its dashboard button.
 
 let cluster: GanetiCluster;
 let server: Server;
-/** Null: changes are carried out. Else they are only noted here. */
+/** If null, write requests are executed; otherwise they are only recorded here. */
 let noted: RemedyCall[] | null = null;
 let all: Record<keyof typeof remedies, remedies.Remedy>;
-/** Commands say some things by name, and buttons by uuid. */
+/** Maps names, which CLI commands use, to UUIDs, which dashboard buttons use. */
 const uuids = new Map<string, string>();
 
 const send = (method: string, url: string, payload: string, login: object = ADMIN) =>
@@ -48,7 +48,7 @@ beforeAll(async () => {
       }
       const path = url.replace(/(?<=\/)[^/?]+/g, (step) => uuids.get(step) ?? step);
       noted.push({ method, path, ...(body !== "" && { body: JSON.parse(body) }) } as RemedyCall);
-      // The number of a job that has succeeded lets a command go on to its next call.
+      // Return the id of a successful job so that the CLI command proceeds to its next call.
       return url.startsWith("/2/") ? response.end("1") : response.writeHead(409).end("{}");
     });
   });
@@ -77,7 +77,7 @@ beforeAll(async () => {
   ])
     await muster(`muster ${line}`);
   const [{ uuid = "" } = {}] = registry.state.replicaSets.values();
-  // It was put together by hand, and has no name.
+  // The replica set was assembled manually and has no name.
   const shop = { name: uuid, uuid };
 
   const clusters = [{ name: "batch", binary: "worker", hosts: [1] }];
@@ -113,7 +113,7 @@ afterAll(async () => {
 
 const NAMES = Object.keys(remedies) as (keyof typeof remedies)[];
 
-test.each(NAMES)("the command of %s makes the calls of its button", async (name) => {
+test.each(NAMES)("%s: the CLI command makes the same calls as the button", async (name) => {
   const { command, action } = all[name];
   noted = [];
   const end = await muster(command).catch((error: unknown) => {
@@ -123,7 +123,7 @@ test.each(NAMES)("the command of %s makes the calls of its button", async (name)
   expect(noted, String(end)).toEqual(action.calls.map(({ may_fail: _goesOn, ...made }) => made));
 });
 
-test.each(NAMES)("%s is offered to operators exactly if the API lets them", async (name) => {
+test.each(NAMES)("%s is offered to operators if and only if the API permits it", async (name) => {
   const { role, calls } = all[name].action;
   for (const { method, path, body } of calls) {
     const answer = await send(method, path, JSON.stringify(body) ?? "", basic("otto", "mend"));
@@ -132,7 +132,7 @@ test.each(NAMES)("%s is offered to operators exactly if the API lets them", asyn
   }
 });
 
-test("what can lose data is confirmed first", () => {
+test("remedies that can lose data carry a warning", () => {
   expect(NAMES.filter((name) => all[name].action.warning !== null).toSorted()).toEqual([
     "allowFailover",
     "recoverNodes",

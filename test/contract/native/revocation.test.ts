@@ -6,11 +6,11 @@ import { checked } from "#shared/contract/check.ts";
 import { CommandLine } from "#test/support/command-line.ts";
 import { ADMIN, basic, FakeApi, VIEWER } from "#test/support/fake-api.ts";
 
-// Goal: after an administrator's password was stolen, one command shows what was made with it, and takes it back.
+// Tests `muster users revoke`, which lists and revokes what was created with a stolen admin password.
 
 let api: FakeApi;
 let line: CommandLine;
-/** Before the theft. */
+/** A time just before the password was stolen. */
 let since: number;
 
 const ask = (method: "GET" | "POST", url: string, headers: Record<string, string>, payload?: object) =>
@@ -38,7 +38,7 @@ afterEach(async () => {
 const statusOf = async (name: string, password: string): Promise<number> =>
   (await ask("GET", "/v1/cluster", basic(name, password))).statusCode;
 
-test("it is shown, and nothing changes", async () => {
+test("without --yes, lists what the user created and changes nothing", async () => {
   const said = await users("revoke", "ann", "--since", day());
   expect(said.split("\n").map((row) => row.split(/ {2,}/).slice(1))).toEqual([
     ["WHAT", "NAME", "BY"],
@@ -51,7 +51,7 @@ test("it is shown, and nothing changes", async () => {
   expect([await statusOf("ann", "stolen"), await statusOf("backdoor", "stolen")]).toEqual([200, 200]);
 });
 
-test("it is taken back, and the thief is out", async () => {
+test("with --yes, revokes what the user created and resets the password", async () => {
   const member = { peer: "12D3KooWThief", name: "host; reboot" };
   const known = [...api.registry.state.members.values()][0];
   if (known === undefined) throw new Error("no member");
@@ -69,14 +69,14 @@ test("it is taken back, and the thief is out", async () => {
   expect(await statusOf("admin", "secret")).toBe(200);
 });
 
-test("also when the user was deleted, which leaves what they had made", async () => {
+test("revokes what a deleted user left behind", async () => {
   await users("delete", "ann");
   expect(await statusOf("backdoor", "stolen")).toBe(200);
   expect(await users("revoke", "ann", "--since", day(), "--yes")).toContain("backdoor");
   expect(await statusOf("backdoor", "stolen")).toBe(401);
 });
 
-test("by administrators only, for users that there are or were, and times that have been", async () => {
+test("requires an administrator, a current or former user, and a past time", async () => {
   await api.addViewer();
   const url = `/muster/v1/users/ann/made?since_ms=${since}`;
   expect((await ask("GET", url, VIEWER)).statusCode).toBe(403);

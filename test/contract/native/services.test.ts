@@ -50,7 +50,7 @@ const ask = (method: "GET" | "PATCH" | "PUT", path: string, payload?: object, he
     ...(payload === undefined ? {} : { payload }),
   });
 
-/** A cluster whose only host tells of its services. */
+/** Creates a single-host cluster and publishes the host's services. */
 async function withCluster(): Promise<void> {
   await api.createCluster();
   await api.registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
@@ -61,7 +61,7 @@ async function withCluster(): Promise<void> {
   await api.registry.submit({ type: "servicecluster.report", clusters }, { by: "agent" });
 }
 
-test("a service is registered, reports itself and is taken back on the unix socket, with a cluster or without", async () => {
+test("register, heartbeat and deregister work on the Unix socket without a cluster", async () => {
   const body = { cluster: "shop", check: { heartbeat: true } };
   const made = await onSocket("local/services/web", { method: "PUT", body });
   expect([made.status, made.json]).toEqual([
@@ -93,14 +93,14 @@ test("a service is registered, reports itself and is taken back on the unix sock
   ]);
 });
 
-test("nobody else may, not even an administrator", async () => {
+test("local service routes reject even administrators outside the Unix socket", async () => {
   await withCluster();
   const refused = await ask("PUT", "local/services/web", { check: { heartbeat: true } });
   expect([refused.statusCode, refused.json().error.code]).toEqual([403, "forbidden"]);
   expect((await ask("GET", "local/services")).statusCode).toBe(403);
 });
 
-test("the services of all hosts and their clusters are told to any user", async () => {
+test("any user can list services and service clusters", async () => {
   await services.register("web", { cluster: "shop", check: { heartbeat: true } });
   services.beat("web", { state: "pass", output: "well" });
   await withCluster();
@@ -126,7 +126,7 @@ test("the services of all hosts and their clusters are told to any user", async 
   expect((await ask("PATCH", "service-clusters/1", { disabled: true }, VIEWER)).statusCode).toBe(403);
 });
 
-test("nothing new is placed on what is disabled or frozen", async () => {
+test("a disabled or frozen service cluster is closed to new placements", async () => {
   await services.register("web", { cluster: "shop", check: { heartbeat: true } });
   services.beat("web", { state: "pass", output: "" });
   await withCluster();
@@ -156,7 +156,7 @@ test("nothing new is placed on what is disabled or frozen", async () => {
   expect((await ask("PATCH", "service-clusters/9", { disabled: true })).statusCode).toBe(404);
 });
 
-test("the agent tells its version as a service", async () => {
+test("the agent's own service reports its version", async () => {
   services.start();
   await new Promise((resolve) => setImmediate(resolve));
   expect((await onSocket("local/services")).json.services[0]).toMatchObject({

@@ -5,7 +5,8 @@ import { statusTable } from "#agent/cli/status.ts";
 import { AgentStatus, YieldedCluster } from "#shared/contract/native.ts";
 import { ADMIN, FakeApi, VIEWER } from "#test/support/fake-api.ts";
 
-// Two incarnations of a cluster that both live, as the native API shows and ends it: docs/api/native.md.
+// Tests how the native API reports and resolves two live incarnations of one cluster (split brain). See
+// docs/api/native.md.
 
 let api: FakeApi;
 beforeEach(async () => {
@@ -20,7 +21,7 @@ function ask(method: "GET" | "POST", path: string, headers: Record<string, strin
   return api.app.inject({ method, url: `/muster/v1/${path}`, headers });
 }
 
-test("the status names the other incarnation, by a host of it", async () => {
+test("the status names the other incarnation and one of its hosts", async () => {
   expect((await ask("GET", "status")).json().cluster.split).toBeNull();
   api.split = { incarnation: 2, peer: await api.addMember(), partedAt: 7 };
   const status = (await ask("GET", "status")).json();
@@ -29,7 +30,7 @@ test("the status names the other incarnation, by a host of it", async () => {
   expect(statusTable(status)).toMatch(/SPLIT .* incarnation 2 with host-2; .*muster cluster yield/);
 });
 
-test("an administrator lets this side give way", async () => {
+test("an administrator can make this incarnation yield", async () => {
   const onlyHere = { entries: 3, records: ["zones/hall 3"], more: 0 };
   api.yielded = {
     to: 2,
@@ -52,7 +53,7 @@ test("an administrator lets this side give way", async () => {
   });
 });
 
-test("nobody else does, and not without another incarnation", async () => {
+test("yield requires an administrator and another incarnation", async () => {
   await api.addViewer();
   expect((await ask("POST", "cluster/yield", VIEWER)).statusCode).toBe(403);
   expect((await ask("POST", "cluster/yield", {})).statusCode).toBe(401);

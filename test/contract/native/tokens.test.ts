@@ -31,7 +31,7 @@ async function made(payload?: object): Promise<NewJoinToken> {
 }
 
 describe("POST tokens", () => {
-  test("makes a token of this cluster, tells it once, and nothing on the way keeps it", async () => {
+  test("creates a token for this cluster and returns it only once, with no-store", async () => {
     const answer = await ask("POST", "tokens", { ttl_s: 3600, note: "rack 7" });
     expect(answer.statusCode).toBe(201);
     expect(answer.headers["cache-control"]).toBe("no-store");
@@ -48,14 +48,14 @@ describe("POST tokens", () => {
     expect(list.body).not.toContain(body.token);
   });
 
-  test("needs no body: a day, no note", async () => {
+  test("defaults to a one-day TTL and an empty note", async () => {
     const { id } = await made();
     const token = api.registry.state.tokens.get(id);
     expect(token).toMatchObject({ note: "", createdBy: "admin" });
     expect((token?.expiresAt ?? 0) - (token?.createdAt ?? 0)).toBe(86_400_000);
   });
 
-  test("two are never alike", async () => {
+  test("generates unique ids and secrets", async () => {
     const [one, two] = [await made({}), await made({})];
     expect(one.id).not.toBe(two.id);
     expect(decodeToken(one.token).secret).not.toBe(decodeToken(two.token).secret);
@@ -73,7 +73,7 @@ describe("POST tokens", () => {
     expect(api.registry.state.tokens.size).toBe(0);
   });
 
-  test("there is a limit", async () => {
+  test("returns limit_reached at TOKENS_MAX", async () => {
     const { id } = await made();
     const token = api.registry.state.tokens.get(id);
     if (token === undefined) throw new Error("it was made");
@@ -82,14 +82,14 @@ describe("POST tokens", () => {
     expect([answer.statusCode, answer.json().error.code]).toEqual([409, "limit_reached"]);
   });
 
-  test("a condition is refused rather than ignored", async () => {
+  test("rejects If-Match", async () => {
     const answer = await ask("POST", "tokens", {}, { ...ADMIN, "if-match": '"e4c1a2b3-1-42"' });
     expect(answer.statusCode).toBe(400);
   });
 });
 
 describe("GET tokens", () => {
-  test("what became of each, in order of id; nothing that could let anybody in", async () => {
+  test("lists token states by id, without key material", async () => {
     const peer = await api.addMember();
     const [valid, used, expired] = [await made({ note: "a" }), await made({}), await made({ ttl_s: 1 })];
     const { tokens } = api.registry.state;
@@ -97,7 +97,7 @@ describe("GET tokens", () => {
     const one = tokens.get(used.id);
     if (one === undefined) throw new Error("it was made");
     tokens.set(used.id, { ...one, usedBy: peer, usedAt: at });
-    api.clock.jumpWall(at - api.clock.now() + 2000); // The log has a clock of its own here.
+    api.clock.jumpWall(at - api.clock.now() + 2000); // The registry log uses a separate clock.
     const answer = await ask("GET", "tokens");
     const body = answer.json<JoinTokenList>();
     expect(Value.Check(JoinTokenList, body)).toBe(true);
@@ -118,7 +118,7 @@ describe("GET tokens", () => {
     expect(answer.body).not.toMatch(/key/);
   });
 
-  test("a host that is no member any more keeps its peer id", async () => {
+  test("shows only the peer id for a token used by a former member", async () => {
     const { id } = await made();
     const token = api.registry.state.tokens.get(id);
     if (token === undefined) throw new Error("it was made");
@@ -129,7 +129,7 @@ describe("GET tokens", () => {
 });
 
 describe("DELETE tokens/{id}", () => {
-  test("takes it back; a second time there is nothing", async () => {
+  test("revokes the token, and returns 404 when repeated", async () => {
     const { id } = await made();
     expect((await ask("DELETE", `tokens/${id}`)).statusCode).toBe(204);
     expect((await ask("GET", "tokens")).json()).toEqual({ tokens: [] });
@@ -138,7 +138,7 @@ describe("DELETE tokens/{id}", () => {
   });
 });
 
-describe("who may", () => {
+describe("access control", () => {
   const CALLS = [
     ["GET", "tokens"],
     ["POST", "tokens"],
@@ -159,7 +159,7 @@ describe("who may", () => {
     expect(answer.statusCode).toBe(503);
   });
 
-  test("without a majority they are listed, not made", async () => {
+  test("without a quorum, tokens can be listed but not created", async () => {
     await made();
     api.registry.quorum = false;
     expect((await ask("GET", "tokens")).statusCode).toBe(200);
@@ -167,7 +167,7 @@ describe("who may", () => {
   });
 });
 
-test("neither a token nor its secret is ever logged, whatever is called", async () => {
+test("tokens and their secrets are never logged", async () => {
   const { token, id } = await made({ note: "seen" });
   await ask("GET", "tokens");
   await ask("DELETE", `tokens/${id}`);

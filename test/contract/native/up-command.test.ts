@@ -4,7 +4,7 @@ import { upCommand } from "#agent/cli/up.ts";
 import { CommandLine } from "#test/support/command-line.ts";
 import { FakeApi } from "#test/support/fake-api.ts";
 
-test("muster up on a member tells how others join its cluster, and no other one", async () => {
+test("muster up on a member prints the join command and rejects another cluster name", async () => {
   await using api = new FakeApi();
   await api.createCluster();
   const name = api.registry.state.cluster?.name ?? "";

@@ -10,7 +10,8 @@ import { SELF_PEER, VIEWER } from "#test/support/fake-api.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { FakeMesh } from "#test/support/fake-mesh.ts";
 
-// What instances use, over the native API and on the command line: docs/api/native.md. The agent of node3 does not know the question.
+// Tests instance resource usage in the native API and CLI (docs/api/native.md). The agent on node3 does not support
+// usage requests.
 
 const [SECOND, THIRD] = ["12D3KooWnode2", "12D3KooWnode3"];
 const MIB = 2 ** 20;
@@ -20,7 +21,6 @@ let clock: FakeClock;
 let mesh: FakeMesh;
 let cluster: GanetiCluster;
 let line: CommandLine;
-/** The hosts that were asked. */
 let asked: string[];
 
 const instances = (...argv: readonly string[]): Promise<string> => line.run("instances", ...argv);
@@ -60,7 +60,7 @@ afterEach(async () => {
   await cluster[Symbol.asyncDispose]();
 });
 
-test("each host is asked once, and of each instance its use is told, or why not", async () => {
+test("queries each host once and returns each instance's usage or why it is missing", async () => {
   expect(await reasons()).toEqual({
     here: null,
     there: null,
@@ -90,7 +90,7 @@ test("each host is asked once, and of each instance its use is told, or why not"
   expect((await cluster.api.app.inject({ url: "/muster/v1/instances/usage" })).statusCode).toBe(401);
 });
 
-test("a host that hangs is waited for some seconds, and one that is known to be dead is not asked", async () => {
+test("times out on a hung host and skips a dead one", async () => {
   mesh.filter = ({ name, from, to }) => (name === "answer" ? from !== SECOND : asked.push(to) > 0);
   const silent = { here: null, there: "its host does not answer" };
   const waiting = reasons();
@@ -103,7 +103,7 @@ test("a host that hangs is waited for some seconds, and one that is known to be 
   expect(asked).toEqual([THIRD]);
 });
 
-test("the command line shows it", async () => {
+test("the CLI shows instance usage", async () => {
   const list = await instances("list");
   expect(list).toMatch(/ USED +CPU\n/);
   expect(list).toMatch(/^there .* 40\.0 MiB +50%$/m);

@@ -7,7 +7,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { CommandLine } from "./muster.ts";
 import type { Orchestrator } from "./orchestrator.ts";
 
-// The commands of the operator against the API itself: what is read here must be what is written there.
+// Runs CLI commands against the real orchestrator API, to check that both agree on the wire format.
 
 const dir = mkdtempSync(join(tmpdir(), "muster-cli-orchestrator-"));
 let line: CommandLine;
@@ -31,7 +31,7 @@ async function makeSet(): Promise<string> {
   return muster("replicasets create tnt1 tnt2 tnt3 --master tnt2");
 }
 
-test("from nothing to a replica set and back", async () => {
+test("builds a replica set from scratch, applies it and rolls back a change", async () => {
   await api.raiseLevel();
   expect(await muster("zones")).toBe("there is no zone yet; muster zones create NAME makes one");
   expect(await muster("zones create", "rack a")).toBe("rack a is zone 1");
@@ -67,7 +67,7 @@ test("from nothing to a replica set and back", async () => {
     ["REPLICASET", "NODE", "HOST", "ROLE", "STATUS", "REQUESTS/S", "URI"],
     [uuid, "tnt1", "tnt1.public.i", "replica", "online", "-", "tnt1.public.i:3301"],
     [uuid, "tnt2", "tnt2.public.i", "master", "online", "-", "tnt2.public.i:3301"],
-    // Its agent cannot be reached.
+    // The agent on tnt3 is unreachable.
     [uuid, "tnt3", "tnt3.public.i", "replica", "unreachable", "-", "tnt3.public.i:3301"],
   ]);
   await api.call("POST", `/api/v1/replicaset/${uuid}/master`, { instance_uuid: "uuid-1" });
@@ -77,7 +77,7 @@ test("from nothing to a replica set and back", async () => {
   expect(await muster("replicasets")).toMatch(/tnt2\.public\.i {2}master/);
 });
 
-test("a promise is staged by one command", async () => {
+test("replicasets promise stages the durability mode", async () => {
   await makeSet();
   await api.raiseToThird();
   await muster("version apply");
@@ -87,7 +87,7 @@ test("a promise is staged by one command", async () => {
   expect(await muster("version")).toMatch(/change {2}replica set {2}\S+ {2}promise$/);
 });
 
-test("a set gets the name by which applications look for its master, and no other one can have it", async () => {
+test("replicasets name assigns a valid, unique name", async () => {
   await makeSet();
   await api.raiseToThird();
   expect(await muster("replicasets name tnt1 shop")).toMatch(/^\S+ is called shop; muster version apply/);
@@ -98,7 +98,7 @@ test("a set gets the name by which applications look for its master, and no othe
   expect(await muster("replicasets create tnt3 --name cache")).toMatch(/^the replica set \S+ is staged/);
 });
 
-test("a whole version, with what each node does in it", async () => {
+test("version show lists each node with its role", async () => {
   expect(await muster("version show")).toBe(
     "muster: no version is applied yet; muster version apply makes the first",
   );
@@ -126,7 +126,7 @@ test("a whole version, with what each node does in it", async () => {
   expect(JSON.parse(await muster("version show 1 --json"))).toMatchObject({ version: 1, bucket_count: 30 });
 });
 
-describe("errors say what to do next", () => {
+describe("errors suggest the next step", () => {
   test.each([
     [
       "nodes register tnt1 --zone 7 --uri a:1",
@@ -171,7 +171,7 @@ describe("errors say what to do next", () => {
     );
   });
 
-  test("what cannot be applied", async () => {
+  test("an invalid staged configuration", async () => {
     await makeSet();
     await api.call("PUT", "/api/v1/registry/node/uuid-1", { uri: "nowhere" });
     expect(await muster("version apply")).toBe(
@@ -184,8 +184,8 @@ describe("errors say what to do next", () => {
   });
 });
 
-describe("logins into engines", () => {
-  test("come from files, and are shown by no command", async () => {
+describe("database logins", () => {
+  test("are read from files and never printed", async () => {
     await api.raiseLevel();
     await muster("zones create a");
     writeFileSync(join(dir, "login"), "replicator:hush\n");
@@ -200,7 +200,7 @@ describe("logins into engines", () => {
     }
   });
 
-  test("a file with something else", async () => {
+  test("rejects a file without LOGIN:PASSWORD", async () => {
     await api.raiseLevel();
     await muster("zones create a");
     writeFileSync(join(dir, "login"), "hush\n");
@@ -210,7 +210,7 @@ describe("logins into engines", () => {
   });
 });
 
-test("--json is for programs", async () => {
+test("--json prints machine-readable output", async () => {
   await makeSet();
   expect(JSON.parse(await muster("zones --json"))).toEqual([{ id: 1, name: "rack a" }]);
   expect(JSON.parse(await muster("version apply --json"))).toEqual({ version: 1 });
@@ -220,8 +220,8 @@ test("--json is for programs", async () => {
   );
 });
 
-test("what a terminal would obey is spelled out", async () => {
-  // The API takes no such name; one may have been stored before it refused them.
+test("escapes terminal control characters", async () => {
+  // The API rejects names with control characters, but an older version may have stored one.
   api.registry.state.zones.set(1, { id: 1, name: "\u001b[2J\nb" });
   expect((await muster("zones")).split("\n")).toEqual(["ID  NAME", String.raw`1   \u001b[2J\u000ab`]);
   expect(await register(1)).toMatch(/zone \\u001b\[2J\\u000ab$/);

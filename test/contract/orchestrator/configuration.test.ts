@@ -2,8 +2,8 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { Orchestrator, type Said } from "./orchestrator.ts";
 
-// Routers, replica sets, versions and sharding: every example of the Orchestrator API reference, and every error that it names there. Where a sample is
-// a misprint, the test says which.
+// Covers every example and error in the Orchestrator API reference for routers, replica sets, versions and sharding.
+// Misprints in the samples are noted in the tests.
 
 let api: Orchestrator;
 
@@ -39,7 +39,7 @@ const BOTH = [
 ];
 
 describe("Routers API", () => {
-  test("POST, GET and DELETE; repeating changes nothing", async () => {
+  test("adds, lists and deletes routers idempotently", async () => {
     expect((await get("routers")).json).toEqual(ok([]));
     for (const _ of [1, 2]) expect(await post("routers", { uuid: "uuid-1" })).toMatchObject({ json: ok({}) });
     expect((await get("routers")).json).toEqual(ok(["uuid-1"]));
@@ -47,14 +47,14 @@ describe("Routers API", () => {
     expect((await get("routers")).json).toEqual(ok([]));
   });
 
-  test("a node that is not registered is none", async () => {
+  test("rejects an unregistered node", async () => {
     expect(await post("routers", { uuid: "uuid-3" })).toMatchObject({
       status: 404,
       json: { error: { code: 113, message: "node_not_registered" } },
     });
   });
 
-  test("a node that is unregistered is none any more", async () => {
+  test("unregistering a node removes it from the routers", async () => {
     await post("routers", { uuid: "uuid-1" });
     expect((await drop("registry/node/uuid-1")).status).toBe(200);
     expect((await get("routers")).json).toEqual(ok([]));
@@ -84,7 +84,7 @@ describe("Configuring replica sets", () => {
           name: "tnt1",
           ...common,
         },
-        // The sample's uuid-2 lacks zone_id, which its uuid-1 has: both have it here.
+        // The reference sample has `zone_id` for uuid-1 but omits it for uuid-2; muster returns it for both.
         "uuid-2": {
           hostname: "tnt2.public.i",
           off: true,
@@ -101,7 +101,7 @@ describe("Configuring replica sets", () => {
     expect((await get("replicaset")).text).not.toContain("cfg");
   });
 
-  test("passwords are for administrators", async () => {
+  test("masks passwords for viewers", async () => {
     await post("replicaset", { uuid: SET, replicaset: BOTH });
     await post("sharding/cfg");
     await post("version");
@@ -187,7 +187,7 @@ describe("Configuring replica sets", () => {
   });
 });
 
-describe("requests as the reference and its readers make them", () => {
+describe("request variants", () => {
   test("a trailing slash makes no difference", async () => {
     expect((await post("replicaset/", { uuid: SET, replicaset: BOTH })).status).toBe(200);
     expect((await post("routers/", { uuid: "uuid-1" })).status).toBe(200);
@@ -200,7 +200,7 @@ describe("requests as the reference and its readers make them", () => {
     }
   });
 
-  test("the sample of GET replicaset has a body, of which nobody takes notice", async () => {
+  test("GET replicaset ignores the body that the sample sends", async () => {
     await post("replicaset", { uuid: SET, replicaset: BOTH });
     const sample = await api.call("GET", `/api/v1/replicaset/${SET}`, { name: "zone 22" });
     expect(sample.text).toBe((await get(`replicaset/${SET}`)).text);
@@ -212,7 +212,7 @@ describe("requests as the reference and its readers make them", () => {
     expect((await get("sharding/cfg")).json.data.bucket_count).toBe(3000);
   });
 
-  test("the sample of POST node adds the master, which stays what it is", async () => {
+  test("the POST node sample leaves the existing primary unchanged", async () => {
     await post("replicaset", { uuid: SET, replicaset: BOTH });
     const before = (await get("replicaset")).text;
     const sample = {
@@ -225,7 +225,7 @@ describe("requests as the reference and its readers make them", () => {
     expect((await get("replicaset")).text).toBe(before);
   });
 
-  test("a node that is added as the master takes the place of the one before", async () => {
+  test("a node added as primary replaces the previous primary", async () => {
     await post("replicaset", { uuid: SET, replicaset: BOTH.slice(0, 1) });
     await post(`replicaset/${SET}/node`, { instance_uuid: "uuid-2", master: true });
     expect((await get("replicaset")).json.data[SET]).toMatchObject({
@@ -234,7 +234,7 @@ describe("requests as the reference and its readers make them", () => {
     });
   });
 
-  test("a master that was off replicates again; none can be put off", async () => {
+  test("promotion clears `off`, and a primary cannot be set off", async () => {
     await post("replicaset", { uuid: SET, replicaset: BOTH });
     expect((await post(`replicaset/${SET}/master`, { instance_uuid: "uuid-2" })).status).toBe(200);
     expect((await get("replicaset")).json.data[SET]["uuid-2"]).toMatchObject({ master: true, off: false });
@@ -244,7 +244,7 @@ describe("requests as the reference and its readers make them", () => {
     });
   });
 
-  // The status changes with the hosts, of which the registry's versions know nothing.
+  // Replica set status depends on live host state, which registry versions do not track.
   test("the status has no ETag, replica sets have one", async () => {
     await post("replicaset", { uuid: SET, replicaset: BOTH });
     expect((await get("replicaset")).headers["etag"]).toBeDefined();
@@ -316,7 +316,7 @@ describe("errors that the reference names for replica sets", () => {
     ["no master", [{ uuid: "uuid-1" }]],
     ["a master that is off", [{ uuid: "uuid-1", master: true, off: true }]],
     ["a node twice", [BOTH[0], { uuid: "uuid-1" }]],
-  ])("%s", async (_what, replicaset) => {
+  ])("rejects a replica set with %s", async (_what, replicaset) => {
     expect(await post("replicaset", { replicaset })).toMatchObject({
       status: 400,
       json: { error: { code: 1, details: expect.stringMatching(/^replicaset: /) } },
@@ -325,7 +325,7 @@ describe("errors that the reference names for replica sets", () => {
 });
 
 describe("Setting up configuration versions", () => {
-  test("POST raises it by one, GET tells it", async () => {
+  test("POST increments the version and GET returns it", async () => {
     expect((await get("version")).json).toEqual(ok({ version: 0 }));
     for (const version of [1, 2]) {
       expect((await post("version")).json).toEqual(ok({ version }));
@@ -333,7 +333,7 @@ describe("Setting up configuration versions", () => {
     }
   });
 
-  test("what cannot be applied is cfg_error, says where, and raises nothing", async () => {
+  test("an invalid configuration returns cfg_error and creates no version", async () => {
     await post("version");
     await put("registry/node/uuid-2", { uri: "tnt1.public.i:3301" });
     await post("replicaset", { uuid: SET, replicaset: BOTH });
@@ -352,7 +352,7 @@ describe("Setting up configuration versions", () => {
     expect((await post("version")).json).toEqual(ok({ version: 2 }));
   });
 
-  test("what is changed is staged until the next version", async () => {
+  test("changes are staged until the next version", async () => {
     await post("replicaset", { uuid: SET, replicaset: BOTH });
     await post("version");
     expect((await get("version/diff")).json).toEqual(ok({ version: 1, changes: [], warnings: [] }));
@@ -373,7 +373,7 @@ describe("Setting up configuration versions", () => {
     });
   });
 
-  test("going back makes a new version, and stages what it brings back", async () => {
+  test("rollback creates a new version and stages the restored configuration", async () => {
     await post("replicaset", { uuid: SET, replicaset: BOTH });
     await post("version");
     await post("clean/all");
@@ -385,14 +385,14 @@ describe("Setting up configuration versions", () => {
     expect(Object.keys((await get("registry/node")).json.data as object)).toEqual(["uuid-1", "uuid-2"]);
   });
 
-  test.each(["0", "7", "01", "x", "__proto__"])("there is no version %s", async (version) => {
+  test.each(["0", "7", "01", "x", "__proto__"])("returns 404 for version %s", async (version) => {
     expect((await get(`version/${version}`)).status).toBe(404);
     expect((await post(`version/${version}/rollback`)).status).toBe(404);
   });
 });
 
 describe("Configuring sharding", () => {
-  test("POST without a body, then GET: what vshard takes", async () => {
+  test("POST without a body, then GET, returns a vshard configuration", async () => {
     expect((await get("sharding/cfg")).json).toEqual(ok({}));
     await post("zones/weights", { weights: { 1: { 2: 10 }, 2: { 1: 10 } } });
     await put("registry/node/uuid-2", { zone_id: 2 });
@@ -423,7 +423,7 @@ describe("Configuring sharding", () => {
     },
   };
 
-  test("the number of buckets is free until a storage is told it, and stays then", async () => {
+  test("bucket_count is locked once applied to a storage", async () => {
     await post("sharding/cfg", { bucket_count: 50 });
     await post("version");
     await post("sharding/cfg", { bucket_count: 100 });
@@ -435,7 +435,7 @@ describe("Configuring sharding", () => {
     expect((await get("sharding/cfg?version=1")).json.data.bucket_count).toBe(50);
   });
 
-  test("neither clean, nor versions without it, nor a rollback sets it free", async () => {
+  test("bucket_count stays locked after clean, unsharded versions and rollback", async () => {
     await post("sharding/cfg", { bucket_count: 50 });
     await post("version");
     await post("sharding/cfg", { bucket_count: 100 });
@@ -452,7 +452,7 @@ describe("Configuring sharding", () => {
     expect(await buckets()).toBe(100);
   });
 
-  test("who has deleted the data says so, once for each change", async () => {
+  test("force permits one change of bucket_count", async () => {
     await post("replicaset", { uuid: SET, replicaset: BOTH });
     await post("sharding/cfg", { bucket_count: 100 });
     await post("version");
@@ -465,7 +465,7 @@ describe("Configuring sharding", () => {
 });
 
 describe("Resetting cluster configuration", () => {
-  test("clean/cfg keeps the nodes, clean/all forgets them; zones stay", async () => {
+  test("clean/cfg keeps nodes, clean/all removes them, and both keep zones", async () => {
     await post("replicaset", { uuid: SET, replicaset: BOTH });
     await post("routers", { uuid: "uuid-1" });
     await post("sharding/cfg");

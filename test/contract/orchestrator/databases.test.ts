@@ -3,7 +3,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import type { EngineReport, EngineStatus } from "#shared/model/engines.ts";
 import { Orchestrator, type Said } from "./orchestrator.ts";
 
-// How nodes are that are databases on the hosts, and what a failure makes of the answers.
+// Tests how the orchestrator API reports nodes that are databases, including during failures.
 
 const SET = "cc6568a2-63ca-413d-8e39-704b20adb7ae";
 const OTHER = { uuid: null, address: "tnt9.public.i:3301", state: "stopped", lagS: null, error: null };
@@ -11,7 +11,7 @@ const OTHER = { uuid: null, address: "tnt9.public.i:3301", state: "stopped", lag
 let api: Orchestrator;
 const get = (path: string): Promise<Said> => api.call("GET", `/api/v1/${path}`);
 
-/** A database that answers, with its connection to a. */
+/** Returns the status of a responsive database, with its replication link to node `a`. */
 function running(uuid: string, more: Partial<EngineReport> = {}): EngineStatus {
   const link = { uuid: "a", address: "tnt1.public.i:3301", state: "follow", lagS: 0.2, error: null };
   const report = {
@@ -42,7 +42,7 @@ afterEach(() => api.close());
 
 const storage = async () => (await get("replicaset/status")).json.data.cluster.storages[0];
 
-test("a declared database is a detected node, called as its host names it", async () => {
+test("a declared database is detected as a node under its declared name", async () => {
   const engines = [{ uuid: "d", name: "spare", engine: "redis" as const }];
   await api.registry.submit({ type: "member.update", peer: "peer-1", engines }, { by: "agent" });
   expect((await get("registry/nodes/new")).json.data).toContainEqual({
@@ -52,7 +52,7 @@ test("a declared database is a detected node, called as its host names it", asyn
   });
 });
 
-test("a database that is called as its host is the one that is detected, and not the agent", async () => {
+test("a database named after its host is detected instead of the agent", async () => {
   const engines = [{ uuid: "d", name: "tnt1", engine: "tarantool" as const }];
   await api.registry.submit({ type: "member.update", peer: "peer-1", engines }, { by: "agent" });
   const called = async () =>
@@ -62,7 +62,7 @@ test("a database that is called as its host is the one that is detected, and not
   expect(await called()).toEqual([]);
 });
 
-test("a version with an option that a database does not take is refused, and applied nowhere", async () => {
+test("rejects a version with an option that a database does not accept", async () => {
   const put = (uuid: string, cfg: object) => api.call("PUT", `/api/v1/registry/node/${uuid}`, { cfg });
   const apply = async () => (await api.call("POST", "/api/v1/version")).json;
   await put("a", { readahead: 16_320 });
@@ -74,14 +74,14 @@ test("a version with an option that a database does not take is refused, and app
     },
   });
   expect((await get("version")).json.data).toEqual({ version: 1 });
-  // Whoever does not answer is not waited for, and what is applied already keeps no version up.
+  // Validation skips unreachable hosts, and options that are already applied do not block a new version.
   api.alive.delete("peer-2");
   expect(await apply()).toMatchObject({ data: { version: 2 } });
   api.alive.add("peer-2");
   expect(await apply()).toMatchObject({ data: { version: 3 } });
 });
 
-test("the status tells what each database says of itself", async () => {
+test("the status includes each database's own report", async () => {
   api.databases.set("peer-3", [{ ...running("c"), applied: null, error: "memtx_memory: cannot shrink" }]);
   const { replicas, ...master } = await storage();
   expect(master).toMatchObject({
@@ -98,7 +98,7 @@ test("the status tells what each database says of itself", async () => {
   ]);
 });
 
-test("data that a database had before it was made anew is told wherever the database is", async () => {
+test("status and node responses list data retained from a reinitialization", async () => {
   const copy = { name: "x", path: "/srv/c/x", atMs: 5, bytes: 7, reason: "it has writes that a lacks" };
   api.databases.set("peer-3", [{ ...running("c"), copies: [copy] }]);
   const told = [{ path: copy.path, at_ms: 5, bytes: 7, reason: copy.reason }];
@@ -108,7 +108,7 @@ test("data that a database had before it was made anew is told wherever the data
   expect(a).not.toHaveProperty("copies");
 });
 
-test("a promise is staged with the set, and the status tells which one holds and what may be lost", async () => {
+test("the status reports the staged and effective durability modes and the possible loss", async () => {
   const at = (uuid: string, changes: number, promise?: "safe") => {
     const status = running(uuid);
     const position = JSON.stringify({ 1: changes });
@@ -140,7 +140,7 @@ test("a promise is staged with the set, and the status tells which one holds and
   expect(await promised()).toMatchObject({ wanted: "fast", holds: "safe" });
 });
 
-test("the master is the one that takes writes, whoever was wished for", async () => {
+test("the status shows the actual primary, not the configured one", async () => {
   const grant = {
     type: "master.grant",
     replicaset: SET,
@@ -155,7 +155,7 @@ test("the master is the one that takes writes, whoever was wished for", async ()
   expect([nodes.a.master, nodes.b.master], "that is the staged configuration").toEqual([true, false]);
 });
 
-test("what does not answer is null: a database, its agent, a host that hangs", async () => {
+test("the status is null for a down database, an unreachable agent or a hung host", async () => {
   api.databases.set("peer-1", [{ ...running("a"), report: null }]);
   api.databases.delete("peer-2");
   api.databases.set("peer-3", null);
@@ -170,7 +170,7 @@ test("what does not answer is null: a database, its agent, a host that hangs", a
   expect(replicas).toMatchObject([silent, silent]);
 });
 
-test("all registered nodes can be asked at once", async () => {
+test("registry/nodes/status covers all registered nodes", async () => {
   await api.call("POST", "/api/v1/registry/node", { uuid: "uuid-1", uri: "tnt1.public.i:1", zone_id: 1 });
   const online = { status: "online", total_rps: 7, applied_version: 1, error: null };
   expect((await get("registry/nodes/status")).json.data).toEqual({
@@ -181,7 +181,7 @@ test("all registered nodes can be asked at once", async () => {
   });
 });
 
-test("a registered node that is a database tells which version it follows, and its ETag goes with that", async () => {
+test("a database node reports its applied version and error, which affect its ETag", async () => {
   await api.call("POST", "/api/v1/registry/node", { uuid: "uuid-1", uri: "tnt1.public.i:1", zone_id: 1 });
   const before = await get("registry/node/a");
   expect(before.json.data.a).toMatchObject({ uri: "tnt1.public.i:3301", applied_version: 1, error: null });
@@ -204,7 +204,7 @@ test("a registered node that is a database tells which version it follows, and i
 describe("the configuration for vshard", () => {
   const sharded = async () => (await get("sharding/cfg")).json;
 
-  test("has no sets of Redis", async () => {
+  test("excludes Redis replica sets", async () => {
     const engines = [{ uuid: "r", name: "cache", engine: "redis" as const }];
     await api.registry.submit({ type: "member.update", peer: "peer-2", engines }, { by: "agent" });
     await api.call("POST", "/api/v1/registry/node", { uuid: "r", uri: "tnt2.public.i:1", zone_id: 1 });
@@ -213,7 +213,7 @@ describe("the configuration for vshard", () => {
     expect(Object.keys((await sharded()).data.sharding as object)).toEqual([SET]);
   });
 
-  test("is refused where vshard could not read a login, which is not told", async () => {
+  test("rejects a login that vshard cannot parse, without revealing it", async () => {
     await api.call("POST", "/api/v1/sharding/cfg");
     await api.call("PUT", "/api/v1/registry/node/b", { user: "app:hu@sh" });
     const { error } = await sharded();

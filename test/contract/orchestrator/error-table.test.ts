@@ -5,7 +5,7 @@ import { describe, expect, test } from "vitest";
 import { toOrchestratorError } from "#agent/api/dialects/orchestrator/errors.ts";
 import { errorExamples } from "#test/support/error-examples.ts";
 
-// Numbers of errors are a promise: the page that makes it and the code must say the same.
+// Error codes are a stable contract, so docs/api/COMMON.md and the implementation must agree.
 
 const PAGE = readFileSync(new URL("../../../docs/api/COMMON.md", import.meta.url), "utf8");
 
@@ -25,10 +25,10 @@ const given = errorExamples().map((error): Row => {
   return { code, name: error.kind, status };
 });
 
-/** Those with a number of their own. */
+/** Errors with a dedicated numeric code. */
 const numbered = given.filter(({ code }) => code < 1000);
 
-/** Numbers that only errors of other APIs have, in the page's words: `210 to 215, 217`. */
+/** Codes reserved for errors of other APIs, as written in the docs: `210 to 215, 217`. */
 const [, takenText = ""] = /^Taken by errors of other APIs: (.*)\.$/m.exec(PAGE) ?? [];
 const taken = takenText.split(", ").flatMap((range) => {
   const [first = 0, last = first] = range.split(" to ").map(Number);
@@ -36,24 +36,24 @@ const taken = takenText.split(", ").flatMap((range) => {
 });
 
 describe("the error table", () => {
-  test("says what the code does, in the order of the numbers", () => {
+  test("matches the implementation and is sorted by code", () => {
     const own = numbered.filter(({ code }) => !taken.includes(code));
     expect(promised).toEqual(own.toSorted((a, b) => a.code - b.code));
     expect(numbered.map(({ code }) => code)).toEqual(expect.arrayContaining(taken));
   });
 
-  test("gives no number twice, and 0 to none", () => {
+  test("has unique, non-zero codes", () => {
     expect(new Set(numbered.map(({ code }) => code)).size).toBe(numbered.length);
     expect(numbered.every(({ code }) => code > 0)).toBe(true);
   });
 
-  test("leaves to all others the number of their status", () => {
+  test("other errors use 1000 plus their HTTP status", () => {
     const others = given.filter((row) => !numbered.includes(row));
     expect(others.length).toBeGreaterThan(0);
     for (const { code, name, status } of others) expect(code, name).toBe(1000 + status);
   });
 
-  test("keeps the statuses of a kind together", () => {
+  test("uses 404 for missing objects and 409 for conflicts", () => {
     for (const { name, status } of given) {
       if (/_not_(found|registered|discovered)$/.test(name)) expect(status, name).toBe(404);
       if (/_(exists|in_use)$/.test(name)) expect(status, name).toBe(409);

@@ -2,8 +2,8 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { Orchestrator, type Said } from "./orchestrator.ts";
 
-// Every error of the covered part of the Orchestrator API reference, and what may go wrong with any request. The reference gives the names; place, status
-// and code are our own promise (docs/api/COMMON.md).
+// Covers every error in the supported part of the Orchestrator API reference, and generic request errors. The reference
+// defines only the names; their place in the body, status and code are defined in docs/api/COMMON.md.
 
 let api: Orchestrator;
 beforeEach(async () => {
@@ -15,7 +15,7 @@ afterEach(() => api.close());
 
 const NODE = { zone_id: 1, uuid: "uuid-2", uri: "tnt2.public.i:3301", cfg: {} };
 
-/** The envelope of a failure; `details` must be a sentence, or the very one given. */
+/** Returns the expected error response. If `details` is omitted, any sentence matches. */
 function failure(status: number, code: number, message: string, details?: string): object {
   const sentence: unknown = details ?? expect.stringMatching(/\w+ \w+/);
   return { status, json: { error: { code, message, details: sentence }, data: {}, status: false } };
@@ -95,20 +95,20 @@ describe("errors that the reference names", () => {
     expect(await api.call(...call)).toMatchObject(gives);
   });
 
-  test("the envelope, byte by byte", async () => {
+  test("the error envelope matches byte for byte", async () => {
     expect((await api.call("GET", "/api/v1/zone/9")).text).toBe(
       '{"error":{"code":102,"message":"zone_not_found","details":"the zone 9 does not exist"},"data":{},"status":false}',
     );
   });
 
-  test("a zone is renamed to another's name", async () => {
+  test("renaming a zone to a taken name returns zone_exists", async () => {
     expect(await api.call("PUT", "/api/v1/zone/1", { name: "two" })).toMatchObject(
       failure(409, 101, "zone_exists"),
     );
     expect((await api.call("PUT", "/api/v1/zone/1", { name: "one" })).status).toBe(200);
   });
 
-  test("a node moves to a zone that is not there", async () => {
+  test("moving a node to an unknown zone returns zone_not_found", async () => {
     expect(await api.call("PUT", "/api/v1/registry/node/uuid-1", { zone_id: 9 })).toMatchObject(
       failure(404, 102, "zone_not_found"),
     );
@@ -117,7 +117,7 @@ describe("errors that the reference names", () => {
 
 describe("paths", () => {
   test.each(["abc", "0", "-1", "01", "1.0", "9007199254740993", "%00", "__proto__"])(
-    "no zone is called %s",
+    "the zone id %s returns zone_not_found",
     async (id) => {
       for (const method of ["GET", "DELETE"] as const) {
         expect(await api.call(method, `/api/v1/zone/${id}`)).toMatchObject(
@@ -146,17 +146,17 @@ describe("paths", () => {
     expect((await api.call("POST", "/api/v1/zone/", { name: "slash" })).status).toBe(200);
   });
 
-  test.each(["__proto__", "constructor", "a%2Fb"])("the uuid %s is a name like any other", async (uuid) => {
+  test.each(["__proto__", "constructor", "a%2Fb"])("the uuid %s gets no special treatment", async (uuid) => {
     expect(await api.call("GET", `/api/v1/registry/node/${uuid}`)).toMatchObject(
       failure(404, 113, "node_not_registered"),
     );
   });
 
-  test("what is not there is said in the same form", async () => {
+  test("an unknown path returns 404 in the error envelope", async () => {
     expect(await api.call("GET", "/api/v1/nowhere")).toMatchObject(failure(404, 2, "not_found"));
   });
 
-  test("what cannot be done is, too, with what can", async () => {
+  test("an unsupported method returns 405 with Allow", async () => {
     const answer = await api.call("PATCH", "/api/v1/zone/1", {});
     expect(answer).toMatchObject(failure(405, 3, "method_not_allowed"));
     expect(answer.headers["allow"]).toBe("DELETE, GET, HEAD, PUT");
@@ -210,7 +210,7 @@ describe("bodies", () => {
     { call: node({ cfg: null }), says: "cfg: must be object" },
     { call: put({ zone_id: null }), says: "zone_id: must be integer" },
     { call: put("7"), says: "body: must be object" },
-  ])("%j", async ({ call, says }) => {
+  ])("rejects %j", async ({ call, says }) => {
     const before = (await api.call("GET", "/api/v1/registry/node")).text;
     const answer = await api.call(...call);
     expect(answer).toMatchObject(failure(400, 1, "bad_request"));
@@ -218,12 +218,12 @@ describe("bodies", () => {
     expect((await api.call("GET", "/api/v1/registry/node")).text).toBe(before);
   });
 
-  test("a body over the limit", async () => {
+  test("an oversized body returns 413", async () => {
     const answer = await api.call("POST", "/api/v1/zone", { name: "x".repeat(1024 * 1024) });
     expect(answer).toMatchObject(failure(413, 4, "too_large"));
   });
 
-  test("a cfg over its limit", async () => {
+  test("an oversized cfg returns 413", async () => {
     const answer = await api.call("PUT", "/api/v1/registry/node/uuid-1", {
       cfg: { a: "x".repeat(64 * 1024) },
     });
@@ -238,7 +238,7 @@ describe("bodies", () => {
     expect(await node()).toEqual(read);
   });
 
-  test("a DELETE may have a body, of which nobody takes notice", async () => {
+  test("DELETE ignores a body", async () => {
     expect((await api.call("DELETE", "/api/v1/zone/3", {})).status).toBe(200);
     expect((await api.call("DELETE", "/api/v1/zone/2", "")).status).toBe(200);
   });
@@ -248,7 +248,7 @@ const SET = { replicaset: [{ uuid: "uuid-1", master: true }] };
 
 type Write = readonly [method: "POST" | "PUT" | "DELETE", path: string, body: object | undefined];
 
-describe("who may", () => {
+describe("access control", () => {
   const READS = [
     "zone",
     "zone/1",
@@ -286,7 +286,7 @@ describe("who may", () => {
   ];
 
   test.each(WRITES.filter(([, path]) => !/zone|registry/.test(path)))(
-    "%s %s waits until the whole cluster is upgraded",
+    "%s %s returns upgrade_required until all members are upgraded",
     async (method, path, body) => {
       const before = api.registry.state.index;
       const answer = await api.call(method, path, body);
@@ -297,7 +297,7 @@ describe("who may", () => {
     },
   );
 
-  test("nobody without credentials, nor with wrong ones", async () => {
+  test("missing or wrong credentials return 401", async () => {
     for (const authorization of [undefined, "Basic eDp5", "Bearer x"]) {
       const answer: Said = await api.call("GET", "/api/v1/registry/node", undefined, { authorization });
       expect(answer).toMatchObject(failure(401, 5, "unauthenticated"));
@@ -309,7 +309,7 @@ describe("who may", () => {
     );
   });
 
-  test("a viewer reads", async () => {
+  test("a viewer can read", async () => {
     for (const path of READS) expect((await api.asViewer("GET", `/api/v1/${path}`)).status, path).toBe(200);
   });
 
@@ -329,11 +329,11 @@ describe("who may", () => {
     }
   });
 
-  test.each(WRITES)("a viewer does not %s %s", async (method, path, body) => {
+  test.each(WRITES)("a viewer cannot %s %s", async (method, path, body) => {
     expect(await api.asViewer(method, path, body)).toMatchObject(failure(403, 6, "forbidden"));
   });
 
-  test.each(WRITES)("without a majority there is no %s %s, and it says so", async (method, path, body) => {
+  test.each(WRITES)("without a quorum, %s %s returns quorum_lost", async (method, path, body) => {
     api.registry.quorum = false;
     const answer = await api.call(method, path, body);
     expect(answer).toMatchObject(failure(503, 202, "quorum_lost"));
@@ -341,23 +341,23 @@ describe("who may", () => {
     expect(Number(answer.headers["retry-after"])).toBeGreaterThan(0);
   });
 
-  test("without a majority a write is refused before its body is looked at", async () => {
+  test("without a quorum, a write is rejected before its body is parsed", async () => {
     api.registry.quorum = false;
     expect(await api.call("POST", "/api/v1/zone", "{")).toMatchObject(failure(503, 202, "quorum_lost"));
   });
 
-  test("without a majority reads go on", async () => {
+  test("reads succeed without a quorum", async () => {
     api.registry.quorum = false;
     for (const path of READS) expect((await api.call("GET", `/api/v1/${path}`)).status, path).toBe(200);
   });
 
-  test("before there is a cluster there is nothing to read", async () => {
+  test("reads return not_in_cluster before bootstrap", async () => {
     api.bootstrap.state = { name: "idle" };
     expect(await api.call("GET", "/api/v1/zone")).toMatchObject(failure(503, 201, "not_in_cluster"));
   });
 });
 
-describe("writing once", () => {
+describe("idempotency keys", () => {
   const key = { "idempotency-key": "4f1d" };
 
   test("the same request under the same key takes effect once", async () => {

@@ -2,14 +2,14 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { Orchestrator } from "./orchestrator.ts";
 
-// Every example of the covered part of the Orchestrator API reference, in its order. Bodies are compared as values: the reference's own order of keys
-// differs from one sample to the next. Where a sample is a misprint, the test says which.
+// Covers, in order, every example in the supported part of the Orchestrator API reference. Bodies are compared as
+// values because key order varies between samples. Misprints are noted in the tests.
 
 let api: Orchestrator;
 beforeEach(async () => void (api = await Orchestrator.start()));
 afterEach(() => api.close());
 
-/** The reference's envelope of a success. */
+/** Wraps `data` in the orchestrator API's success envelope. */
 const ok = (data: unknown): unknown => ({ error: { code: 0, message: "ok" }, data, status: true });
 
 async function zones(...names: readonly string[]): Promise<void> {
@@ -33,7 +33,7 @@ const NODE_2 = {
 
 describe("Configuring the zones", () => {
   test("POST /api/v1/zone", async () => {
-    // The sample asks for "zone 1" and answers with zone 2, "zone 2": here they belong together.
+    // Misprint in the reference: the sample creates "zone 1" but shows the response for "zone 2".
     const first = await api.call("POST", "/api/v1/zone", { name: "zone 1" });
     const second = await api.call("POST", "/api/v1/zone", { name: "zone 2" });
     expect(first).toMatchObject({ status: 200, json: ok({ id: 1, name: "zone 1" }) });
@@ -53,7 +53,7 @@ describe("Configuring the zones", () => {
     );
   });
 
-  test("GET /api/v1/zone before there is one", async () => {
+  test("GET /api/v1/zone with no zones", async () => {
     expect((await api.call("GET", "/api/v1/zone")).json).toEqual(ok([]));
   });
 
@@ -91,7 +91,7 @@ describe("Configuring the zone weights", () => {
   });
 });
 
-test("a weight that is given one way only is taken, and warned of", async () => {
+test("accepts a one-way weight with a warning", async () => {
   await zones("a", "b");
   const post = await api.call("POST", "/api/v1/zones/weights", { weights: { 1: { 2: 5 }, 2: { 2: 0 } } });
   const warnings = ["zone 1 has a weight to zone 2, and zone 2 none to zone 1"];
@@ -143,7 +143,7 @@ describe("Configuring registry", () => {
           cfg: { listen: "0.0.0.0:3301", memtx_memory: 100000 },
           zone: 1,
         },
-        // The sample's uuid-2 lacks zone_id, which its uuid-1 has: both have it here.
+        // The reference sample has `zone_id` for uuid-1 but omits it for uuid-2; muster returns it for both.
         "uuid-2": {
           user: "user1:pass1",
           hostname: "tnt2.public.i",
@@ -156,14 +156,14 @@ describe("Configuring registry", () => {
         },
       }),
     );
-    // The one with the most fields, byte by byte, as the sample orders them.
+    // Compare the node with the most fields byte for byte, in the sample's key order.
     expect(all.text).toContain(
       '"uuid-1":{"user":"user1:pass1","hostname":"tnt1.public.i","repl_user":"repl_user2:repl_pass2",' +
         '"uri":"tnt1.public.i:3301","zone_id":1,"name":"tnt1","cfg":{"listen":"0.0.0.0:3301","memtx_memory":100000},"zone":1}',
     );
   });
 
-  test("GET /api/v1/registry/node before there is one", async () => {
+  test("GET /api/v1/registry/node with no nodes", async () => {
     expect((await api.call("GET", "/api/v1/registry/node")).json).toEqual(ok({}));
   });
 
@@ -189,7 +189,7 @@ describe("Configuring registry", () => {
         },
       }),
     );
-    // Logins that were never given are not shown.
+    // Unset logins are omitted from the response.
     expect((await api.call("GET", "/api/v1/registry/node/uuid-1")).json.data["uuid-1"]).toEqual({
       hostname: "tnt1.public.i",
       uri: "tnt1.public.i:3301",
@@ -211,7 +211,7 @@ describe("Configuring registry", () => {
     expect((await api.call("GET", "/api/v1/registry/nodes/new")).json.data).toHaveLength(3);
   });
 
-  test("GET /api/v1/registry/node follows every change, and shows nothing of a refused one", async () => {
+  test("GET /api/v1/registry/node reflects accepted changes and no rejected ones", async () => {
     const uris = async (): Promise<string[]> => {
       const { json } = await api.call("GET", "/api/v1/registry/node");
       return Object.entries(json.data as Record<string, { uri: string }>).map(

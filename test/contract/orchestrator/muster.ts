@@ -10,11 +10,11 @@ import { musterCommand } from "#agent/cli/program.ts";
 
 import { Orchestrator } from "./orchestrator.ts";
 
-/** The commands of the operator in this process, over HTTP against the API itself. */
+/** Runs CLI commands in-process against the real API over HTTP. */
 export class CommandLine {
   readonly api: Orchestrator;
   readonly #server: Server;
-  /** Called with each request before it is answered. */
+  /** Hook called before each request is handled. */
   onRequest: (method: string, path: string) => Promise<void> = async () => undefined;
 
   private constructor(api: Orchestrator) {
@@ -39,7 +39,7 @@ export class CommandLine {
     return line;
   }
 
-  /** What a command prints; an error is `muster: …`, as the process says it. */
+  /** Runs a CLI command and returns its output. Errors appear as `muster: …`, as in the real process. */
   async muster(line: string, ...more: readonly string[]): Promise<string> {
     const url = `http://127.0.0.1:${(this.#server.address() as AddressInfo).port}`;
     let printed = "";

@@ -6,7 +6,7 @@ import { afterAll, afterEach, beforeEach, describe, expect, test } from "vitest"
 
 import { CommandLine } from "./muster.ts";
 
-// What an operator changes once there are replica sets. What is staged is looked up in the registry itself.
+// Tests CLI commands that modify an existing configuration. Staged changes are checked in the registry.
 
 const APPLY = "muster version apply applies it";
 const dir = mkdtempSync(join(tmpdir(), "muster-cli-operator-"));
@@ -28,12 +28,12 @@ afterEach(() => line.close());
 afterAll(() => rmSync(dir, { recursive: true }));
 
 describe("replica sets", () => {
-  test("another node becomes the master", async () => {
+  test("replicasets master stages a new primary", async () => {
     expect(await muster("replicasets master tnt2")).toBe(`tnt2 is the master of ${set}; ${APPLY}`);
     expect(staged().replicaSets.get(set)?.master).toBe("uuid-2");
   });
 
-  test("nodes are added, put off and on, and taken out; the set is called by its uuid or a node", async () => {
+  test("adds, disables, enables and removes nodes of a set identified by uuid or node", async () => {
     expect(await muster("replicasets add TNT1 tnt3")).toBe(`tnt3 belongs to ${set}; ${APPLY}`);
     expect(await muster("replicasets off tnt3")).toBe(`tnt3 is off; ${APPLY}`);
     expect(staged().replicaSets.get(set)?.nodes[2]).toEqual({ uuid: "uuid-3", off: true });
@@ -56,18 +56,18 @@ describe("replica sets", () => {
     ["remove tnt1", /is the master of its set; muster replicasets master NODE appoints another one first$/],
     ["add nowhere tnt3", /^muster: there is no replica set nowhere, nor one with such a node/],
     ["delete tnt3", /^muster: there is no replica set tnt3/],
-  ])("%s says what to do next", async (text, says) => {
+  ])("%s fails with a hint", async (text, says) => {
     const before = staged().index;
     expect(await muster(`replicasets ${text}`)).toMatch(says);
     expect(staged().index).toBe(before);
   });
 
-  test("the only node of a set is not taken out", async () => {
+  test("refuses to remove a set's only node", async () => {
     await muster("replicasets remove tnt2");
     expect(await muster("replicasets remove tnt1")).toMatch(/replicasets delete tnt1 deletes the set$/);
   });
 
-  test("why a database does not follow the newest version is told below the table", async () => {
+  test("prints database configuration errors below the table", async () => {
     const engines = [{ uuid: "db", name: "db", engine: "tarantool" as const }];
     await line.api.registry.submit({ type: "member.update", peer: "peer-1", engines }, { by: "agent" });
     await muster("nodes register db --zone 1 --uri a:1");
@@ -89,8 +89,8 @@ describe("replica sets", () => {
   });
 });
 
-describe("options of databases", () => {
-  test("numbers are numbers, and what is not named stays", async () => {
+describe("database options", () => {
+  test("parses value types and keeps options that are not given", async () => {
     expect(await muster("nodes cfg tnt1")).toBe("tnt1 has no options of its own");
     await muster("nodes cfg tnt1 readahead=32640 listen=0.0.0.0:3301 maxmemory=512mb checks=true id=007");
     expect(staged().nodes.get("uuid-1")?.cfg).toEqual({
@@ -109,7 +109,7 @@ describe("options of databases", () => {
     ]);
   });
 
-  test("all databases of a set at once", async () => {
+  test("replicasets cfg updates every database in the set", async () => {
     await muster("nodes cfg tnt2 own=1");
     const said = await muster("replicasets cfg tnt1 readahead=1");
     expect(said).toMatch(/tnt1 +readahead +1\ntnt2 +own +1\ntnt2 +readahead +1\n/);
@@ -119,7 +119,7 @@ describe("options of databases", () => {
     });
   });
 
-  test("from a file as Windows saves it", async () => {
+  test("reads JSON files, including UTF-16, and rejects invalid ones", async () => {
     writeFileSync(file, '\uFEFF{\r\n  "readahead": 1\r\n}\r\n', "utf16le");
     await muster(`nodes cfg tnt1 own=1`);
     await muster(`nodes cfg tnt1 --file ${file}`);
@@ -145,7 +145,7 @@ describe("options of databases", () => {
     );
   });
 
-  test("what somebody else changes in between is kept", async () => {
+  test("preserves concurrent changes", async () => {
     let others = 0;
     line.onRequest = async (method) => {
       if (method !== "PUT" || others === 2) return;
@@ -171,7 +171,7 @@ test("nodes are changed and unregistered", async () => {
   );
 });
 
-test("logins come from files as Windows saves them", async () => {
+test("reads a login from a UTF-16 file with CRLF", async () => {
   writeFileSync(file, "\uFEFFshop:hüsh\r\n", "utf16le");
   await muster(`nodes change tnt3 --login-file ${file}`);
   const [node] = Object.values(
@@ -180,7 +180,7 @@ test("logins come from files as Windows saves them", async () => {
   expect(node).toMatchObject({ user: "shop:hüsh" });
 });
 
-test("a host that cannot read logins shows and changes everything else", async () => {
+test("commands still work on a host that cannot decrypt logins", async () => {
   writeFileSync(file, "shop:hush");
   await muster(`nodes change tnt1 --login-file ${file}`);
   line.api.loginKeys.clear();
@@ -196,7 +196,7 @@ test("a host that cannot read logins shows and changes everything else", async (
   expect(await muster("nodes cfg tnt1")).toMatch(/readahead +1$/);
 });
 
-test("routers", async () => {
+test("adds, lists and removes routers", async () => {
   expect(await muster("routers")).toBe("there is no router yet; muster routers add NODE makes one");
   expect(await muster("routers add tnt2 tnt3")).toBe(`tnt2 is a router\ntnt3 is a router\n${APPLY}`);
   expect((await muster("routers")).split("\n").map((row) => row.split(/ {2,}/))).toEqual([
@@ -214,11 +214,11 @@ test("zones are renamed and deleted", async () => {
   expect(await muster("zones delete 1")).toMatch(/still stores .*; muster nodes change moves them/);
 });
 
-describe("weights of zones", () => {
+describe("zone weights", () => {
   const TABLE = ["FROM \\ TO  rack a  rack b", "rack a     0       10", "rack b     10      0"].join("\n");
   const BOTH = { 1: { 2: 10 }, 2: { 1: 10 } };
 
-  test("set both ways, or one way with a warning before they are applied", async () => {
+  test("sets both directions by default and warns about one-way weights", async () => {
     expect(await muster("zones weights")).toMatch(/^there are no weights; /);
     expect(await muster("zones weights set 1 2 10")).toBe(`rack a and rack b are 10 apart; ${APPLY}`);
     expect(staged().weights).toEqual(BOTH);
@@ -309,7 +309,7 @@ describe("sharding", () => {
     expect(await muster("sharding --node tnt3")).toBe("muster: --node goes with --role router");
   });
 
-  test("another number needs the data to be gone", async () => {
+  test("changing an applied bucket count requires --force", async () => {
     await muster("sharding set --buckets 100");
     await muster("version apply");
     await muster("sharding set --buckets 200");
@@ -321,7 +321,7 @@ describe("sharding", () => {
   });
 });
 
-test("clean is staged, and says how to come back", async () => {
+test("version clean is staged and prints how to undo it", async () => {
   expect(await muster("version clean")).toBe(`the staged configuration is clean; ${APPLY}`);
   expect([staged().replicaSets.size, staged().nodes.size]).toEqual([0, 3]);
   await muster("version apply");
@@ -331,7 +331,7 @@ test("clean is staged, and says how to come back", async () => {
   expect(staged().nodes.size).toBe(0);
 });
 
-test("whether a lost master is replaced by itself", async () => {
+test("cluster set toggles automatic failover", async () => {
   expect(await muster("cluster get")).toMatch(/^automatic failover +on$/m);
   expect(await muster("cluster set --automatic-failover off")).toMatch(/^automatic failover +off$/m);
   expect(staged().cluster?.settings.automaticFailover).toBe(false);

@@ -25,7 +25,7 @@ import { RecordingLog } from "#test/support/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 
 const ADMIN = basic("admin@example.com:secret");
-/** This dialect asks for no numbers. */
+/** The orchestrator API does not use metrics. */
 const NOTHING_MEASURED: Metrics = {
   contentType: "text/plain",
   render: () => Promise.resolve(""),
@@ -33,7 +33,6 @@ const NOTHING_MEASURED: Metrics = {
 };
 const VIEWER = basic("viewer:secret");
 
-/** What the orchestrator answered: status, and the body as text and as JSON. */
 export interface Said {
   readonly status: number;
   readonly text: string;
@@ -42,14 +41,14 @@ export interface Said {
   readonly headers: Readonly<Record<string, unknown>>;
 }
 
-/** The real server and the real reducers over a cluster of one that has `tnt1`, `tnt2` and `tnt3` as members. */
+/** The real API server and reducers on a single-node registry with members `tnt1`, `tnt2` and `tnt3`. */
 export class Orchestrator {
   readonly registry = new LocalRegistry();
   readonly clock = new FakeClock();
   readonly log = new RecordingLog();
-  /** The key with which logins are encrypted once the level has risen. */
+  /** Key that encrypts database logins once the rules level is raised. */
   readonly loginKey = LoginKey.draw();
-  /** Keys that this agent has. */
+  /** Login encryption keys available to this agent. */
   readonly loginKeys = new Map([[this.loginKey.id, this.loginKey]]);
   readonly logins = new SealedLogins({
     registry: this.registry,
@@ -60,7 +59,7 @@ export class Orchestrator {
   readonly bootstrap = new FakeBootstrap({ at: epochMs(0) });
   /** Members that can be reached. */
   readonly alive = new Set(["peer-1", "peer-2"]);
-  /** What hosts say of their databases; null: nothing, for ever. */
+  /** Database statuses by peer id. Null simulates a host that never responds. */
   readonly databases = new Map<string, readonly EngineStatus[] | null>();
   readonly #passwords = new FakePasswords();
   readonly #app = new CalledApi(
@@ -108,19 +107,19 @@ export class Orchestrator {
     return orchestrator;
   }
 
-  /** Of databases, with a host that can reach each. */
+  /** Database backups, each with a host that can access it. */
   backups: readonly FoundBackup[] = [];
-  /** Hosts that live, and do not tell of their backups. */
+  /** Live hosts that do not respond to backup queries. */
   readonly untold = new Set<string>();
 
-  /** As when every member has today's program. */
+  /** Upgrades all members, raises the rules level to 2 and activates the login key. */
   async raiseLevel(): Promise<void> {
     await this.#raiseTo(2, "0.2.0");
     const { id } = this.loginKey;
     await this.registry.submit({ type: "login_key.use", id, instead_of: null, as_of: 0 }, { by: "agent" });
   }
 
-  /** After raiseLevel. */
+  /** Raises the rules level to 3. Call `raiseLevel` first. */
   async raiseToThird(): Promise<void> {
     await this.#raiseTo(3, "0.3.0");
   }
@@ -133,7 +132,7 @@ export class Orchestrator {
     await this.registry.submit({ type: "level.raise", to }, { by: "agent" });
   }
 
-  /** A request as curl makes it: the body is JSON, whatever the Content-Type says; a text is sent as it is. */
+  /** Sends a request as curl does: a JSON body with a form Content-Type. A string body is sent verbatim. */
   async call(
     method: NonNullable<InjectOptions["method"]>,
     path: string,

@@ -6,19 +6,19 @@ import type { Prng } from "#shared/lib/prng.ts";
 
 import type { Said } from "./orchestrator.ts";
 
-// What clients of the orchestrator API may do, what they see, and what must hold of it.
+// Random orchestrator API calls, and the invariants of the state that clients can read.
 
 type Method = "GET" | "POST" | "PUT" | "DELETE";
 export interface Call {
   readonly method: Method;
-  /** As the page has it. */
+  /** Route as written in docs/api/orchestrator.md. */
   readonly route: string;
-  /** In place of what is in braces. */
+  /** Value for the route's `{…}` placeholder. */
   readonly id?: string;
   readonly body?: unknown;
 }
 
-/** What the page says that a call may be refused with, beside what any call may. */
+/** The API docs, which list each call's errors in addition to the generic ones. */
 const PAGE = readFileSync(new URL("../../../docs/api/orchestrator.md", import.meta.url), "utf8");
 const REFUSALS: ReadonlyMap<string, readonly (string | undefined)[]> = new Map(
   [...PAGE.matchAll(/^\| `([A-Z]+) ([^`]+)` \|([^|\n]*\|[^|\n]*)\|$/gm)].map(([, method, path, errors]) => [
@@ -39,7 +39,7 @@ export const READS = [
 ] as const;
 export type Seen = Readonly<Record<(typeof READS)[number], Said>>;
 
-/** Mostly about replica sets that the clients have seen. */
+/** Returns a random API call, biased towards replica sets that exist in `seen`. */
 export function randomCall(prng: Prng, seen: Seen): Call {
   const uuid = `uuid-${1 + prng.below(4)}`;
   const sets = Object.keys(seen.replicaset.json.data as object);
@@ -105,7 +105,7 @@ type Nodes = Readonly<
   Record<string, { readonly master: boolean; readonly off: boolean; readonly zone: number }>
 >;
 
-/** What holds in every moment, as clients see it. */
+/** Asserts the invariants that client-visible state must always satisfy. */
 export function keepsTheRules(seen: Seen): void {
   const zones = (seen.zone.json.data as { readonly id: number }[]).map(({ id }) => id);
   const nodes = seen["registry/node"].json.data as Nodes;
@@ -122,17 +122,16 @@ export function keepsTheRules(seen: Seen): void {
   );
 }
 
-/** Where a call goes. */
 export function pathOf({ route, id = "" }: Call): string {
   return `/api/v1/${route.replace(/\{\w+\}/, id)}`;
 }
 
-/** Every name that the answer to a call may have, unless something is wrong with the cluster. */
+/** Returns the result names (`ok` or an error) that a call may produce in a healthy cluster. */
 export function namesFor({ method, route }: Call): readonly (string | undefined)[] {
   return ["ok", "bad_request", "not_found", ...(REFUSALS.get(`${method} ${route}`) ?? [])];
 }
 
-/** All that clients can read, by their means. */
+/** Reads all client-visible state through the API. */
 export async function look(get: (path: string) => Promise<Said>): Promise<Seen> {
   const pairs = await Promise.all(READS.map(async (path) => [path, await get(`/api/v1/${path}`)] as const));
   return Object.fromEntries(pairs) as Seen;

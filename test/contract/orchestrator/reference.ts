@@ -2,20 +2,20 @@ import { expect } from "vitest";
 
 import type { Said } from "./orchestrator.ts";
 
-// Every call of the Orchestrator API reference with its own bodies, and every error that it names, in the order in which an operator would go: each call
-// builds on those before.
+// Walkthrough of every call and error in the Orchestrator API reference, using its sample bodies. Each step depends on
+// the earlier ones.
 
 type Method = "GET" | "POST" | "PUT" | "DELETE";
 
 interface Step {
-  /** As docs/api/orchestrator.md has it. */
+  /** Method and route as written in docs/api/orchestrator.md. */
   readonly call: `${Method} ${string}`;
-  /** In place of what is in braces. */
+  /** Value for the route's `{…}` placeholder. */
   readonly id?: string;
   readonly body?: object;
-  /** The error's name; `ok` when left out. */
+  /** Expected error name. Defaults to `ok`. */
   readonly gives?: string;
-  /** What the answer has at least. */
+  /** Subset that the response's `data` must contain. */
   readonly data?: unknown;
 }
 
@@ -177,7 +177,7 @@ export const STEPS: readonly Step[] = [
   { call: "POST version", data: { version: 2 } },
 ];
 
-/** What a refused call may not change. */
+/** Paths whose responses a rejected call must not change. */
 const READS = [
   "zone",
   "zones/weights",
@@ -189,7 +189,7 @@ const READS = [
   "sharding/cfg",
 ];
 
-/** One agent's API. */
+/** Sends a request to one agent's API. */
 export type Ask = (
   method: Method,
   path: string,
@@ -197,14 +197,14 @@ export type Ask = (
   headers: Readonly<Record<string, string>>,
 ) => Promise<Pick<Said, "status" | "text" | "json" | "headers">>;
 
-/** Sends each step to the next agent. The nodes that the samples call `uuid-1`, `uuid-2`, `uuid-3` have these uuids. */
+/** Runs the steps round-robin across agents. `uuids` replace `uuid-1` to `uuid-3` in the samples. */
 export async function walk(agents: readonly Ask[], uuids: readonly string[]): Promise<void> {
   const real = (text: string): string =>
     text.replaceAll(/uuid-([123])/g, (_, n) => uuids[Number(n) - 1] ?? "");
   const told = <T>(value: T): T => JSON.parse(real(JSON.stringify(value))) as T;
   let index = "0";
   let turn = 0;
-  /** As curl sends it; the next agent has seen what the one before has answered. */
+  /** Sends a request to the next agent. Reads pass `min_index` so that they see all earlier writes. */
   const send: Ask = async (method, path, body, headers) => {
     const ask = agents[(turn += 1) % agents.length] as Ask;
     const answer = await ask(

@@ -5,10 +5,11 @@ import { Prng } from "#shared/lib/prng.ts";
 import { Orchestrator, type Said } from "./orchestrator.ts";
 import { keepsTheRules, look, namesFor, pathOf, randomCall, READS, type Call } from "./random-calls.ts";
 
-// Goal: whatever several clients send, in whatever order, every answer keeps the rules of docs/api/orchestrator.md: a replica set has one master, a node is in
-// one set, no zone is deleted under a node; a refused call changes nothing, and is refused with an error that the page lists for it; an answer that changes
-// has another ETag. Method: random calls over HTTP, a few at a time, judged by what a client can read. What the commands themselves do is in
-// test/sim/registry.test.ts. The seed decides everything; SIM_SEED=k runs only that one.
+// Sends small batches of random HTTP calls and checks the invariants of docs/api/orchestrator.md: one primary per
+// replica set, a node in at most one set, no deleted zone with nodes, rejected calls change nothing and return a
+// documented error, and a changed response has a new ETag.
+//
+// The commands themselves are tested in test/sim/registry.test.ts. Runs are deterministic; SIM_SEED=k runs one seed.
 
 const one = process.env["SIM_SEED"];
 const seeds = one === undefined ? Array.from({ length: 12 }, (_, i) => i + 1) : [Number(one)];
@@ -24,7 +25,7 @@ afterEach(() => api.close());
 const send = (call: Call): Promise<Said> => api.call(call.method, pathOf(call), call.body);
 const get = (path: string): Promise<Said> => api.call("GET", path);
 
-test.each(seeds)("many clients, any order (SIM_SEED=%i)", async (seed) => {
+test.each(seeds)("invariants hold under random concurrent calls (SIM_SEED=%i)", async (seed) => {
   const prng = new Prng(seed);
   for (const name of ["zone 1", "zone 2"]) await send({ method: "POST", route: "zone", body: { name } });
   for (const n of [1, 2, 3]) {

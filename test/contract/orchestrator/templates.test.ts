@@ -2,7 +2,7 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { Orchestrator } from "./orchestrator.ts";
 
-// What a playbook of Ansible sends whose values come from variables: texts only.
+// Ansible playbooks send values that come from variables as strings, so the API must coerce them.
 
 let api: Orchestrator;
 beforeEach(async () => {
@@ -17,7 +17,7 @@ const post = async (path: string, body: object) => {
 };
 const get = async (path: string) => (await api.call("GET", `/api/v1/${path}`)).json.data;
 
-test("numbers and flags may be texts, but what is the engine's stays as it is", async () => {
+test("coerces strings to numbers and booleans, except in the engine's cfg", async () => {
   for (const name of ["1", "true"]) await post("zone", { name });
   expect(await get("zone")).toEqual([
     { id: 1, name: "1" },

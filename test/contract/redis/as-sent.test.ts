@@ -28,7 +28,7 @@ function send(
 const CREATE = { cluster: { name: "my.cluster" }, credentials: { username: "me", password: "secret" } };
 
 describe("before there is a cluster", () => {
-  test("null and an empty text count as not given, in every field", async () => {
+  test("treats null and empty strings as unset in every field", async () => {
     const nothing = {
       ...CREATE,
       cluster: { name: "my.cluster", nodes: null, wait_command: "" },
@@ -51,7 +51,7 @@ describe("before there is a cluster", () => {
     await plain[Symbol.asyncDispose]();
   });
 
-  test("a value that is wrong still is", async () => {
+  test("still rejects an invalid value", async () => {
     const answer = await send("POST", "/v1/bootstrap/create_cluster", { ...CREATE, max_retries: "many" });
     expect(answer.json()).toMatchObject({
       error_code: "config_error",
@@ -59,7 +59,7 @@ describe("before there is a cluster", () => {
     });
   });
 
-  test("a mistyped action is told so", async () => {
+  test("an unknown action returns 404 and lists the valid ones", async () => {
     for (const path of ["create_clustr", "validate/join", "validate"]) {
       const answer = await send("POST", `/v1/bootstrap/${path}`, CREATE);
       expect([answer.statusCode, answer.json<{ description: string }>().description]).toEqual([
@@ -69,12 +69,12 @@ describe("before there is a cluster", () => {
     }
   });
 
-  test("slashes too many change nothing", async () => {
+  test("ignores duplicate slashes", async () => {
     expect((await send("GET", "//v1/bootstrap")).statusCode).toBe(200);
     expect((await send("GET", "/v1//bootstrap?x=//y")).statusCode).toBe(200);
   });
 
-  test("a packed body is read, and one that cannot be is refused by that name", async () => {
+  test("accepts a gzip body and rejects undecodable or oversized ones", async () => {
     const packed = gzipSync(JSON.stringify(CREATE));
     const post = (payload: Buffer, encoding: string) =>
       api.app.inject({
@@ -95,14 +95,14 @@ describe("before there is a cluster", () => {
     expect((await post(gzipSync(Buffer.alloc(4_000_000, " ")), "gzip")).statusCode).toBe(413);
   });
 
-  test("a mistake in JSON is told with its place, and nothing of the text", async () => {
+  test("reports the position of a JSON error without quoting the body", async () => {
     const answer = await send("POST", "/v1/bootstrap/create_cluster", '{"password": "hidden",\n "a": }');
     expect(answer.json<{ description: string }>().description).toBe(
       "body: must be valid JSON; the first mistake is in line 2, column 7",
     );
   });
 
-  test("a number that would be changed is refused", async () => {
+  test("rejects a number that would lose precision", async () => {
     const answer = await send("POST", "/v1/bootstrap/create_cluster", '{"more": 12345678901234567891}');
     expect(answer.json<{ description: string }>().description).toContain("12345678901234567891");
   });
@@ -111,7 +111,7 @@ describe("before there is a cluster", () => {
 describe("in a cluster", () => {
   beforeEach(() => api.createCluster());
 
-  test("older clients log in, and names that look the same are the same", async () => {
+  test("accepts Latin-1 credentials and normalizes Unicode user names", async () => {
     const verifier = api.passwords.verifier("Grüße");
     await api.registry.submit(
       { type: "user.create", name: "René", role: "viewer", verifier },
@@ -123,14 +123,14 @@ describe("in a cluster", () => {
     expect((await send("GET", "/v1/nodes", undefined, basic("rene", "Grüße"))).statusCode).toBe(401);
   });
 
-  test("a user is found by the name that events give", async () => {
+  test("finds a user by name or uid", async () => {
     await api.addViewer();
     expect((await send("GET", "/v1/users/eve")).json()).toMatchObject({ uid: 2, email: "eve" });
     expect((await send("GET", "/v1/users/2")).json()).toMatchObject({ uid: 2, email: "eve" });
     expect((await send("GET", "/v1/users/eva")).statusCode).toBe(404);
   });
 
-  test("a certificate that was cut does not take the place of a good one", async () => {
+  test("a truncated certificate does not replace a valid one", async () => {
     const { certificate } = await issue({ name: "root", ca: true });
     expect((await send("PUT", "/v1/cluster", { mtls_trusted_ca: certificate })).statusCode).toBe(200);
     const lines = certificate.trim().split("\n");
@@ -140,7 +140,7 @@ describe("in a cluster", () => {
     expect(api.registry.state.cluster?.trustedCa).toBe(certificate);
   });
 
-  test("an address that was set wrongly while a node was down can be mended", async () => {
+  test("a wrong address set while a node was down can be corrected", async () => {
     const peer = await api.addMember();
     await api.registry.submit({ type: "member.configure", peer, addr: "10.9.9.9" }, { by: "admin" });
     api.membership.hear({ peer, name: "host-2", facts: seedFacts(), apiUrls: [], meshAddrs: [] });

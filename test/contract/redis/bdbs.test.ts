@@ -5,10 +5,11 @@ import type { EngineReport } from "#shared/model/engines.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import { ADMIN, FakeApi, seedFacts, SELF_PEER, VIEWER } from "#test/support/fake-api.ts";
 
-// Goal: databases as clients of Redis Enterprise make and find them: facts databases, "Redis Enterprise databases", and the vendor's reference.
+// Tests creating and reading databases as Redis Enterprise clients do. Sources: the vendor's reference and "Redis
+// Enterprise databases" in the `databases` fact sheet.
 
 const SIZE = 1_073_741_824;
-/** Database requests, "Example JSON body" of POST /v1/bdbs. */
+/** The "Example JSON body" for POST /v1/bdbs in the vendor's reference ("Database requests"). */
 const SMALLEST = { name: "test-database", type: "redis", memory_size: SIZE };
 
 let api: FakeApi;
@@ -30,7 +31,7 @@ async function must(command: Command): Promise<void> {
   expect(result, command.type).toMatchObject({ ok: true });
 }
 
-/** The host has a Redis and room. */
+/** Simulates a report from a host that has Redis installed and free memory. */
 function hear(peer: string, more: object = {}): void {
   const facts = seedFacts();
   facts.live.memory_free = 8 * SIZE;
@@ -62,7 +63,7 @@ async function call(
 
 const post = (body: object, query = "") => call("POST", `/v1/bdbs${query}`, body);
 
-/** What the hosts and the leader do: the set is there afterwards, and the job has ended. */
+/** Emulates the hosts and the leader: creates the requested replica set and finishes the job. */
 async function carryOut(uid: number, nodes = ["a"]): Promise<void> {
   const job = [...api.registry.state.jobs.values()].at(-1);
   const [step] = job?.ops[0]?.steps ?? [];
@@ -94,7 +95,7 @@ async function end(id: number, error: Refusal | null = null): Promise<void> {
 const FULL: Refusal = { kind: "change_refused", facts: { what: "make it", reason: "no port is free" } };
 
 describe("POST /v1/bdbs", () => {
-  test("answers with the database, which is pending, and GET tells of it until it is active", async () => {
+  test("returns a pending database, which GET later reports as active", async () => {
     const made = await post(SMALLEST);
     const known = {
       ...SMALLEST,
@@ -129,7 +130,7 @@ describe("POST /v1/bdbs", () => {
     expect((await post({ ...SMALLEST, name: "another" })).json.uid).toBe(2);
   });
 
-  test("a database that is made safe reports the persistence in effect", async () => {
+  test("a database in `safe` mode reports the effective persistence", async () => {
     await post({ ...SMALLEST, data_persistence: "disabled" });
     await carryOut(1, ["a", "b"]);
     const [uuid = ""] = api.registry.state.replicaSets.keys();
@@ -141,7 +142,7 @@ describe("POST /v1/bdbs", () => {
     expect((await call("PUT", "/v1/bdbs/1", { name: "renamed" })).json).toMatchObject(durable);
   });
 
-  test("a password is in no record but encrypted, and in no answer", async () => {
+  test("stores the password only encrypted and never returns it", async () => {
     const made = await post({ ...SMALLEST, authentication_redis_pass: "of-the-script" });
     expect(made.status).toBe(200);
     expect(JSON.stringify([made.json, [...api.registry.state.jobs.values()]])).not.toContain("of-the-script");
@@ -186,13 +187,13 @@ describe("POST /v1/bdbs", () => {
         eviction_policy: "noeviction",
       },
     ],
-  ])("%j is carried out", async (more, order, shown) => {
+  ])("applies %j", async (more, order, shown) => {
     const made = await post({ ...SMALLEST, ...more });
     expect([made.status, made.json]).toEqual([200, expect.objectContaining(shown)]);
     expect(api.registry.state.jobs.get(1)?.ops[0]?.steps[0]).toMatchObject({ order: { set: order } });
   });
 
-  test("what tunes the vendor's proxy is ignored, and so is what asks for nothing", async () => {
+  test("ignores vendor proxy settings and no-op values", async () => {
     const more = {
       proxy_policy: "single",
       conns: 5,
@@ -240,7 +241,7 @@ describe("POST /v1/bdbs", () => {
     [{ data_persistence: "snapshot" }, "invalid_data_persistence"],
     [{ data_persistence: "aof", persistence: "disabled" }, "invalid_data_persistence"],
     [{ rack_aware: true }, "not_rack_aware"],
-  ])("%j: %s, and nothing is made", async (more, code, status = 406) => {
+  ])("%j returns %s and creates nothing", async (more, code, status = 406) => {
     for (const query of ["", "?dry_run"]) {
       const refused = await post({ ...SMALLEST, ...more }, query);
       expect([refused.status, refused.json.error_code]).toEqual([status, code]);
@@ -249,14 +250,14 @@ describe("POST /v1/bdbs", () => {
     expect((await post(SMALLEST)).json.uid, "no uid is spent").toBe(1);
   });
 
-  test("where too few hosts can take a copy, the answer names each of them", async () => {
+  test("names the unsuitable hosts if too few can hold a replica", async () => {
     hear(other, { engines: [] });
     const refused = await post({ ...SMALLEST, replication: true });
     expect([refused.status, refused.json.error_code]).toEqual([406, "invalid_replication"]);
     expect(refused.json.description).toContain("host-2 has no redis: install redis-server");
   });
 
-  test("with rack_aware the copies are in different racks, or there are none", async () => {
+  test("rack_aware requires replicas in different racks", async () => {
     const rack = (peer: string, rack_id: string) => must({ type: "member.configure", peer, rack_id });
     await rack(SELF_PEER, "r1");
     await rack(other, "r1");
@@ -276,7 +277,7 @@ describe("POST /v1/bdbs", () => {
     expect(moved).toMatchObject({ status: 406, json: { error_code: "rack_awareness_violation" } });
   });
 
-  test("right after the bootstrap it waits until the nodes have heard of each other", async () => {
+  test("waits for host reports right after bootstrap", async () => {
     const [{ addedAt } = { addedAt: 0 }] = api.registry.state.members.values();
     api.clock.jumpWall(addedAt - api.clock.now());
     api.membership.views.delete(other);
@@ -297,7 +298,7 @@ describe("POST /v1/bdbs", () => {
     await untilSaid([200, 406], 5000);
   });
 
-  test("a uid, a name and a port are taken once", async () => {
+  test("rejects a duplicate uid, name or port", async () => {
     expect((await post({ ...SMALLEST, uid: 3, port: 12_000 })).json.uid).toBe(3);
     await carryOut(3);
     const codes = [{ uid: 3, name: "b" }, {}, { name: "b", port: 10_000 }].map(async (more) => {
@@ -311,7 +312,7 @@ describe("POST /v1/bdbs", () => {
     ]);
   });
 
-  test("a rehearsal is told what there would be", async () => {
+  test("a dry run returns the database without creating it", async () => {
     for (const path of ["/v1/bdbs?dry_run", "/v1/bdbs?dry_run=true", "/v1/bdbs/dry-run"]) {
       const said = await call("POST", path, SMALLEST);
       expect([said.status, said.json.name, said.json.action_uid]).toEqual([200, SMALLEST.name, undefined]);
@@ -319,7 +320,7 @@ describe("POST /v1/bdbs", () => {
     expect((await call("GET", "/v1/bdbs")).json).toEqual([]);
   });
 
-  test("one that could not be made says so until it is deleted, or another one has its name", async () => {
+  test("creation-failed is reported until the database is deleted or its name is reused", async () => {
     await post(SMALLEST);
     await end(1, FULL);
     expect((await call("GET", "/v1/bdbs/1")).json).toMatchObject({ status: "creation-failed" });
@@ -346,8 +347,8 @@ describe("PUT /v1/bdbs/{uid}", () => {
     await carryOut(1);
   });
 
-  // Database requests, "Example JSON body" of PUT.
-  test("makes a replica and keeps its data in a file; the limit counts both copies", async () => {
+  // The "Example JSON body" for PUT in the vendor's reference ("Database requests").
+  test("enables replication and AOF, with memory_size covering primary and replica", async () => {
     const changed = await put({ replication: true, data_persistence: "aof" });
     expect([changed.status, changed.json]).toEqual([
       200,
@@ -368,13 +369,13 @@ describe("PUT /v1/bdbs/{uid}", () => {
     expect(await put({ name: "b" })).toMatchObject({ status: 409, json: { error_code: "busy" } });
   });
 
-  test("what GET shows can be sent back, and changes nothing", async () => {
+  test("sending back the GET response changes nothing", async () => {
     const { json } = await call("GET", "/v1/bdbs/1");
     expect(await put(json)).toEqual({ status: 200, json });
     expect(api.registry.state.jobs.size).toBe(1);
   });
 
-  test("takes another name, port, limit and policy; a rehearsal changes nothing", async () => {
+  test("changes name, port, memory limit and eviction policy, except in a dry run", async () => {
     const wish = { name: "b", port: 12_000, memory_size: SIZE / 4, eviction_policy: "allkeys-lru" };
     expect(await put(wish, "?dry_run")).toMatchObject({ status: 200, json: { ...wish, status: "active" } });
     expect(api.registry.state.jobs.size).toBe(1);
@@ -384,7 +385,7 @@ describe("PUT /v1/bdbs/{uid}", () => {
     expect(orders()).toMatchObject([{ order }]);
   });
 
-  test("a limit below what the data takes is refused, also one that a replica brings about", async () => {
+  test("rejects a memory limit below current usage, including after adding a replica", async () => {
     const counts = { memory: (SIZE / 8) * 5 };
     const report = { counts } as unknown as EngineReport;
     api.databases.set(SELF_PEER, [{ uuid: "a", applied: 1, error: null, report }]);
@@ -394,7 +395,7 @@ describe("PUT /v1/bdbs/{uid}", () => {
     expect((await put({ replication: true, memory_size: 2 * SIZE })).status).toBe(200);
   });
 
-  test("a new password is that of clients that name no user, and is applied with a change", async () => {
+  test("sets the default user's password through a change job", async () => {
     expect((await put({ authentication_redis_pass: "new" })).status).toBe(200);
     expect(api.registry.state.nodes.get("a")?.user).toBe("default:new");
     expect(orders()).toMatchObject([{ order: { what: "change_database" } }]);
@@ -417,7 +418,7 @@ describe("PUT /v1/bdbs/{uid}", () => {
 });
 
 describe("a database", () => {
-  test("is found whoever has made it, with what is true of it", async () => {
+  test("is listed with its actual settings even if created through another API", async () => {
     const engines = [{ uuid: "db", name: "shop", engine: "redis" as const }];
     await must({ type: "member.update", peer: other, engines });
     await must({ type: "zone.create", name: "a" });
@@ -437,7 +438,7 @@ describe("a database", () => {
     });
   });
 
-  test("has the addresses of the hosts that lead to it: the outer ones where there are any", async () => {
+  test("lists the addresses of its proxy hosts, preferring external ones", async () => {
     await post(SMALLEST);
     await carryOut(1);
     await must({ type: "member.configure", peer: SELF_PEER, external_addrs: ["192.0.2.1"] });
@@ -447,7 +448,7 @@ describe("a database", () => {
     expect(await addresses()).toEqual(["192.0.2.1"]);
   });
 
-  test("that something is done with can be neither changed nor deleted: 409", async () => {
+  test("returns 409 for DELETE while a job is running on it", async () => {
     await post(SMALLEST);
     const busy = { status: 409, json: { error_code: "busy" } };
     expect(await call("DELETE", "/v1/bdbs/1")).toMatchObject(busy);
@@ -461,19 +462,19 @@ describe("a database", () => {
     const [uuid = ""] = api.registry.state.replicaSets.keys();
     await must({ type: "replicaset.delete", uuid });
     expect((await call("GET", "/v1/bdbs/1")).json).toMatchObject({ status: "delete-pending" });
-    // The last backup, which may fail; then the database goes.
+    // The database is deleted even if its final backup fails.
     const outcome = { ok: false as const, error: FULL };
     await must({ type: "job.report", id: 2, turn: 1, task: 0, log: [], outcome });
     await end(2);
     expect((await call("GET", "/v1/bdbs/1")).status).toBe(404);
   });
 
-  test("whose name is given already while it is made: a repeated request makes no second one", async () => {
+  test("reserves its name during creation, so a retry creates no duplicate", async () => {
     await post(SMALLEST);
     expect(await post(SMALLEST)).toMatchObject({ status: 409, json: { error_code: "db_name_exists" } });
   });
 
-  test("availability: 200 while it takes writes, else 503", async () => {
+  test("availability returns 200 while it accepts writes, otherwise 503", async () => {
     const look = () =>
       call("GET", "/v1/bdbs/1/availability?extend_check=lag&availability_lag_tolerance_ms=100");
     expect(await look()).toMatchObject({ status: 404, json: { error_code: "db_not_found" } });
@@ -494,7 +495,7 @@ describe("a database", () => {
     expect(await look()).toMatchObject({ status: 503, json: { error_code: "no_quorum" } });
   });
 
-  test("stats are those of the one that takes writes, since it has started", async () => {
+  test("stats come from the primary and are averaged over its uptime", async () => {
     await post(SMALLEST);
     expect(await call("GET", "/v1/bdbs/stats/1")).toMatchObject({ json: { error_code: "bdb_not_active" } });
     await carryOut(1);
@@ -538,7 +539,7 @@ describe("a database", () => {
   });
 });
 
-test("actions are the jobs of databases", async () => {
+test("/v1/actions exposes database jobs", async () => {
   await post(SMALLEST);
   const action = {
     action_uid: "1",
@@ -556,11 +557,11 @@ test("actions are the jobs of databases", async () => {
   });
 });
 
-test("there are no modules", async () => {
+test("/v1/modules is empty", async () => {
   expect(await call("GET", "/v1/modules")).toEqual({ status: 200, json: [] });
 });
 
-test("viewers see all of it and change nothing", async () => {
+test("viewers can read but not write", async () => {
   await api.addViewer();
   await post(SMALLEST);
   for (const path of ["/v1/bdbs", "/v1/bdbs/1", "/v1/actions/1", "/v1/modules", "/v1/bdbs/stats/last"])

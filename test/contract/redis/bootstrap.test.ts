@@ -19,7 +19,7 @@ function get(url: string, headers: Record<string, string> = {}) {
 
 describe("GET /v1/bootstrap", () => {
   test.each(["/v1/bootstrap", "/v1/boostrap", "/bootstrap", "/v1/bootstrap/"])(
-    "%s answers in the shape of the reference's example",
+    "%s matches the reference's example response",
     async (path) => {
       await api.createCluster();
       api.bootstrap.uid = 3;
@@ -62,7 +62,7 @@ describe("GET /v1/bootstrap", () => {
     },
   );
 
-  test("before a cluster there is no uid, and a size that could not be found out is left out", async () => {
+  test("omits the uid before bootstrap, and omits unknown sizes", async () => {
     const folder = api.inventory.facts.live.storage.find(({ kind }) => kind === "ephemeral");
     if (folder !== undefined) folder.size = null;
     const info = (await get("/v1/bootstrap")).json().local_node_info;
@@ -84,7 +84,7 @@ describe("GET /v1/bootstrap", () => {
     ["recovering_cluster", { name: "running", action: "recover_cluster", ...at }],
     ["error", { name: "error", action: "join_cluster", ...at, endedAt: SEED_TIME, failure }],
   ];
-  test.each(STATES)("says %s", async (word, state) => {
+  test.each(STATES)("reports the state %s", async (word, state) => {
     api.bootstrap.state = state;
     const answer = await get("/v1/bootstrap");
     expect(answer.json().bootstrap_status.state).toBe(word);
@@ -101,7 +101,7 @@ describe("GET /v1/bootstrap", () => {
     });
   });
 
-  test("what an error says beside its message is shown, too", async () => {
+  test("error_details includes fields other than the message", async () => {
     const details = { message: "m", failed_nodes: [{ uid: 2, rack_id: "r" }], replace_candidate: 2 };
     const repair = { code: "repair_required", details } as const;
     api.bootstrap.state = {
@@ -114,7 +114,7 @@ describe("GET /v1/bootstrap", () => {
     expect((await get("/v1/bootstrap")).json().bootstrap_status.error_details).toEqual(details);
   });
 
-  test("the parts of an attempt are shown as they go", async () => {
+  test("reports the steps of a running attempt", async () => {
     api.bootstrap.state = { name: "running", action: "join_cluster", ...at };
     const later = epochMs(SEED_TIME + 1000);
     api.bootstrap.steps = [
@@ -136,7 +136,7 @@ describe("GET /v1/bootstrap", () => {
     });
   });
 
-  describe("of a member whose recovery failed", () => {
+  describe("after a member's failed recovery", () => {
     const refused = {
       code: "config_error",
       details: { message: "a member still answers", field: "action" },
@@ -163,20 +163,20 @@ describe("GET /v1/bootstrap", () => {
       api.clock.jumpWall(SEED_TIME + 61_000 - api.clock.now());
     });
 
-    test("says error with the reason, and goes on saying so", async () => {
+    test("reports the error for an hour", async () => {
       expect(await word()).toEqual(TOLD);
       api.clock.jumpWall(3_599_999);
       expect(await word()).toEqual(TOLD);
     });
 
-    test("says completed once nobody can poll for it any more, and the cluster has a leader", async () => {
+    test("reports completed after an hour if the cluster has a leader", async () => {
       api.clock.jumpWall(3_600_000);
       expect(await word()).toMatchObject({ state: "completed", end_time: "2014-08-29T11:19:49Z" });
       api.registry.quorum = false;
       expect(await word()).toEqual(TOLD);
     });
 
-    test("the next attempt takes its place", async () => {
+    test("a new attempt replaces the error", async () => {
       api.bootstrap.state = { name: "running", action: "recover_cluster", attempt: 3, startedAt: SEED_TIME };
       expect(await word()).toMatchObject({ state: "recovering_cluster" });
     });
@@ -192,7 +192,7 @@ describe("GET /v1/bootstrap", () => {
     expect(api.passwords.hashes).toBe(0);
   });
 
-  test("a node in a cluster wants valid credentials", async () => {
+  test("a cluster member requires valid credentials", async () => {
     await api.createCluster();
     const refused = await get("/v1/bootstrap");
     expect(refused.statusCode).toBe(401);
@@ -223,7 +223,7 @@ describe("GET /v1/bootstrap", () => {
     expect(named.json()).toHaveProperty("local_node_info");
   });
 
-  test("HEAD is answered like GET, without a body", async () => {
+  test("HEAD returns 200 without a body", async () => {
     const answer = await api.app.inject({ method: "HEAD", url: "/v1/bootstrap" });
     expect([answer.statusCode, answer.body]).toEqual([200, ""]);
   });

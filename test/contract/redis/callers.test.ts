@@ -16,7 +16,7 @@ function post(path: string, payload: object | string, headers: Record<string, st
   return api.app.inject({ method: "POST", url: path, payload, headers });
 }
 
-describe("who may start a bootstrap", () => {
+describe("bootstrap access control", () => {
   function from(remoteAddress: string, allow: FakeApi) {
     return allow.app.inject({
       method: "POST",
@@ -33,14 +33,14 @@ describe("who may start a bootstrap", () => {
     ["::ffff:127.0.0.1", 200],
     ["10.0.0.1", 403],
     ["::ffff:10.0.0.1", 403],
-    // An address that contains ::1 is no loopback address.
+    // An address that merely contains `::1` is not a loopback address.
     ["2001:db8::1", 403],
     ["fe80::1%eth0", 403],
   ])("from %s: %i", async (address, status) => {
     expect((await from(address, api)).statusCode).toBe(status);
   });
 
-  test("a stranger is told why, in this API's form", async () => {
+  test("the error for a remote client names bootstrap.allow_from", async () => {
     const answer = await from("10.0.0.1", api);
     expect(answer.json().error_code).toBe("forbidden");
     expect(answer.json().description).toContain("bootstrap.allow_from");
@@ -55,7 +55,7 @@ describe("who may start a bootstrap", () => {
     ["2001:db8:1::5", 200],
     ["2001:db8:2::5", 403],
     ["172.16.3.3", 200],
-  ])("bootstrap.allow_from decides about %s: %i", async (address, status) => {
+  ])("with bootstrap.allow_from, %s gets %i", async (address, status) => {
     const allowing = new FakeApi({
       bootstrapAllowFrom: [
         { address: "10.0.0.0", prefixLength: 8 },
@@ -68,7 +68,7 @@ describe("who may start a bootstrap", () => {
     expect((await from(address, allowing)).statusCode).toBe(status);
   });
 
-  test("with bootstrap.callers=socket nobody on an address, not on this host either; looking is free", async () => {
+  test("bootstrap.callers=socket rejects even loopback POSTs but allows GET", async () => {
     await using closed = new FakeApi({ bootstrapSocketOnly: true });
     for (const path of ["create_cluster", "join_cluster", "validate/create_cluster"]) {
       const url = `/v1/bootstrap/${path}`;
@@ -80,7 +80,7 @@ describe("who may start a bootstrap", () => {
     expect((await closed.app.inject({ method: "GET", url: "/v1/bootstrap" })).statusCode).toBe(200);
   });
 
-  test("looking is for everybody, before there is a cluster", async () => {
+  test("any client can read the status before a cluster exists", async () => {
     const answer = await api.app.inject({ method: "GET", url: "/v1/bootstrap", remoteAddress: "10.0.0.1" });
     expect(answer.statusCode).toBe(200);
   });
@@ -90,7 +90,7 @@ describe("who may start a bootstrap", () => {
     "/v1/boostrap/recover_cluster",
     "/bootstrap/recover_cluster",
     "/v1/bootstrap/validate/recover_cluster",
-  ])("on a member only an administrator: %s", async (path) => {
+  ])("on a member, %s requires an administrator", async (path) => {
     await api.createCluster();
     await api.addViewer();
     const refused = await post(path, {}, VIEWER);
@@ -103,7 +103,7 @@ describe("who may start a bootstrap", () => {
     ["over HTTPS", { "sec-fetch-site": "cross-site" }],
     ["over plain HTTP", { origin: "http://evil.example", host: "10.0.0.1:8080" }],
     ["by a name that leads here", { origin: "http://evil.example", host: "evil.example" }],
-  ])("a page of another site cannot start one through this host's browser: %s", async (_how, page) => {
+  ])("rejects a cross-site request from a local browser: %s", async (_how, page) => {
     const headers = { ...page, "content-type": "text/plain" };
     const answer = await post("/v1/bootstrap/create_cluster", JSON.stringify(SMALLEST), headers);
     expect([answer.statusCode, answer.json().error_code]).toEqual([403, "forbidden"]);
@@ -115,9 +115,9 @@ describe("who may start a bootstrap", () => {
     ["127.0.0.1", "host-1.example:9443", 200],
     ["127.0.0.1", "host-1.prod.example", 200],
     ["127.0.0.1", "10.0.0.1:9443", 200],
-    // A script elsewhere calls this host as its own resolver has it.
+    // Remote scripts may use any host name that their own DNS resolves to this host.
     ["10.1.2.3", "database.example", 200],
-  ])("from %s for the host %s: %i", async (remoteAddress, host, status) => {
+  ])("a request from %s with Host %s gets %i", async (remoteAddress, host, status) => {
     await using called = new FakeApi({ bootstrapAllowFrom: [{ address: "10.1.0.0", prefixLength: 16 }] });
     const answer = await called.app.inject({
       method: "POST",

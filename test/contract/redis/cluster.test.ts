@@ -5,7 +5,7 @@ import { ADMIN, FakeApi, VIEWER } from "#test/support/fake-api.ts";
 
 import { CREATE } from "./requests.ts";
 
-// Goal: the cluster itself as clients of this API ask for it after a bootstrap: cluster, policy, license, schemas.
+// Tests the Redis Enterprise cluster, policy, license and schema routes that clients use after bootstrap.
 
 let api: FakeApi;
 beforeEach(async () => {
@@ -40,12 +40,12 @@ describe("/v1/cluster", () => {
     incarnation: 1,
   };
 
-  test("tells what is true of it", async () => {
+  test("GET returns the cluster's settings", async () => {
     const answer = await get("/v1/cluster");
     expect([answer.statusCode, answer.json()]).toEqual([200, SHOWN]);
   });
 
-  test("PUT changes what is passed and answers with the whole; the rest is ignored", async () => {
+  test("PUT updates supported fields, ignores others and returns the cluster", async () => {
     const dns_suffixes = [{ name: "db.example", cluster_default: true }];
     const changes = { mtls_trusted_ca: CA, dns_suffixes };
     const answer = await put("/v1/cluster", {
@@ -59,7 +59,7 @@ describe("/v1/cluster", () => {
     expect((await put("/v1/cluster", { mtls_trusted_ca: "" })).json()).toEqual({ ...SHOWN, dns_suffixes });
   });
 
-  test("password_min_length is kept, and holds for new passwords", async () => {
+  test("password_min_length is stored and enforced for new passwords", async () => {
     const user = { email: "eve", password: "seven77" };
     const create = () => api.app.inject({ method: "POST", url: "/v1/users", payload: user, headers: ADMIN });
     await api.registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
@@ -82,7 +82,7 @@ describe("/v1/cluster", () => {
     expect((await put("/v1/cluster", { password_min_length: 1 })).json()).toEqual(SHOWN);
   });
 
-  test("older agents do not know password_min_length: 503, and what was shown may be sent back", async () => {
+  test("with older agents, password_min_length returns 503 unless unchanged", async () => {
     for (const path of ["/v1/cluster", "/v1/cluster?dry_run"]) {
       const answer = await put(path, { password_min_length: 8 });
       expect([answer.statusCode, answer.json().error_code]).toEqual([503, "upgrade_required"]);
@@ -96,7 +96,7 @@ describe("/v1/cluster", () => {
     ["login_lockout_threshold", 5, 0],
     ["encrypt_pkeys", true, false],
     ["min_control_TLS_version", "1.3", "1.2"],
-  ])("%s: %j is not supported, which is said; %j is how it is", async (field, more, same) => {
+  ])("%s: rejects %j as unsupported and accepts %j", async (field, more, same) => {
     const refused = await put("/v1/cluster", { [field]: more, mtls_trusted_ca: CA });
     expect([refused.statusCode, refused.json().error_code, refused.json().error_details.field]).toEqual([
       406,
@@ -108,7 +108,7 @@ describe("/v1/cluster", () => {
   });
 
   test.each(["dry_run", "dry_run=true", "dry_run=1"])(
-    "?%s says what would be and changes nothing",
+    "?%s returns the result without applying it",
     async (query) => {
       const before = api.registry.state.index;
       const answer = await put(`/v1/cluster?${query}`, { mtls_trusted_ca: CA });
@@ -120,7 +120,7 @@ describe("/v1/cluster", () => {
     },
   );
 
-  test("?dry_run=false changes it; anything else is refused", async () => {
+  test("?dry_run=false applies the change; an invalid value returns 400", async () => {
     await put("/v1/cluster?dry_run=false", { mtls_trusted_ca: CA });
     expect((await get("/v1/cluster")).json().mtls_trusted_ca).toBe(CA);
     expect((await put("/v1/cluster?dry_run=perhaps", {})).statusCode).toBe(400);
@@ -154,7 +154,7 @@ describe("/v1/cluster", () => {
 });
 
 describe("/v1/cluster/policy", () => {
-  test("tells the policy, and changes what is passed of it", async () => {
+  test("GET returns the policy and PUT updates the given fields", async () => {
     const before = { rack_aware: false, ...POLICY_DEFAULT };
     expect((await get("/v1/cluster/policy")).json()).toEqual(before);
     const answer = await put("/v1/cluster/policy", { default_shards_placement: "dense", unknown: 1 });
@@ -168,7 +168,7 @@ describe("/v1/cluster/policy", () => {
     });
   });
 
-  test("rack awareness goes on once all nodes have racks, and never off", async () => {
+  test("rack awareness requires racks on all nodes and cannot be disabled", async () => {
     const early = await put("/v1/cluster/policy", { rack_aware: true });
     expect([early.statusCode, early.json().error_code]).toEqual([406, "change_refused"]);
     expect(early.json().description).toContain("host-1.example");
@@ -179,7 +179,7 @@ describe("/v1/cluster/policy", () => {
     expect([back.statusCode, back.json().error_code]).toEqual([406, "change_refused"]);
   });
 
-  test("is as it was at first again, but for the racks", async () => {
+  test("restore_default resets the policy", async () => {
     const before = (await get("/v1/cluster/policy")).json();
     await put("/v1/cluster/policy", { default_shards_placement: "dense", shards_overbooking: false });
     const restored = await put("/v1/cluster/policy/restore_default", {});
@@ -195,7 +195,7 @@ describe("/v1/cluster/policy", () => {
     expect([answer.statusCode, answer.json().error_details.field]).toEqual([400, field]);
   });
 
-  test("a change that was not read before is refused by If-Match", async () => {
+  test("a stale If-Match returns 412", async () => {
     const { etag } = (await get("/v1/cluster/policy")).headers;
     const mine = { ...ADMIN, "if-match": String(etag) };
     expect((await put("/v1/cluster/policy", { shards_overbooking: false }, mine)).statusCode).toBe(200);
@@ -204,14 +204,14 @@ describe("/v1/cluster/policy", () => {
 });
 
 describe("/v1/license", () => {
-  test("404 while there is none, then the text under both names", async () => {
+  test("returns 404 until set, then the text as both license and key", async () => {
     const none = await get("/v1/license");
     expect([none.statusCode, none.json().error_code]).toEqual([404, "not_found"]);
     const set = await put("/v1/license", { license: LICENSE });
     const shown = {
       license: LICENSE,
       key: LICENSE,
-      // Typed clients read no license without it.
+      // Typed clients cannot parse a license without `expired`.
       expired: false,
       features: [],
       shards_limit: 0,
@@ -222,11 +222,11 @@ describe("/v1/license", () => {
     };
     expect([set.statusCode, set.json()]).toEqual([200, shown]);
     expect((await get("/v1/license")).json()).toEqual(shown);
-    // A Terraform module looks for this text.
+    // A Terraform module searches the response for `shards_limit`.
     expect(set.body).toContain('"shards_limit"');
   });
 
-  test("one that is none: 406 with what is wrong; the old one stays", async () => {
+  test("an invalid license returns 406 and keeps the old one", async () => {
     await put("/v1/license", { license: LICENSE });
     const answer = await put("/v1/license", { license: "abc" });
     expect([answer.statusCode, answer.json().error_code]).toEqual([406, "invalid_license"]);
@@ -234,7 +234,7 @@ describe("/v1/license", () => {
     expect((await get("/v1/license")).json().license).toBe(LICENSE);
   });
 
-  test("an empty text takes it away", async () => {
+  test("an empty string removes the license", async () => {
     await put("/v1/license", { license: LICENSE });
     const answer = await put("/v1/license", { license: "" });
     expect([answer.statusCode, answer.body]).toEqual([200, ""]);
@@ -248,7 +248,7 @@ describe("/v1/license", () => {
 });
 
 describe("/v1/jsonschema", () => {
-  test("has a schema of each object that this API takes or shows", async () => {
+  test("serves a schema for each object of this API", async () => {
     const all = (await get("/v1/jsonschema")).json();
     const names = [
       "bdb",
@@ -273,14 +273,14 @@ describe("/v1/jsonschema", () => {
     });
   });
 
-  test.each(["shard", "__proto__", "constructor"])("has none of %s: 406", async (name) => {
+  test.each(["shard", "__proto__", "constructor"])("returns 406 for the unknown object %s", async (name) => {
     const answer = await get(`/v1/jsonschema?object=${name}`);
     expect([answer.statusCode, answer.json().error_code]).toEqual([406, "unknown_object"]);
   });
 });
 
-describe("who may", () => {
-  test("look: every user; change: administrators", async () => {
+describe("access control", () => {
+  test("reads need a user; writes need an administrator and a quorum", async () => {
     await api.addViewer();
     await put("/v1/license", { license: LICENSE });
     const paths = ["/v1/cluster", "/v1/cluster/policy", "/v1/license"];
@@ -300,7 +300,7 @@ describe("who may", () => {
     }
   });
 
-  test("before a cluster: nobody, 503", async () => {
+  test("returns 503 before a cluster exists", async () => {
     const idle = new FakeApi();
     await using _ = idle;
     const paths = [

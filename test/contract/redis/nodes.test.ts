@@ -5,7 +5,8 @@ import type { Command } from "#shared/registry/commands.ts";
 import { ADMIN, FakeApi, seedFacts, VIEWER } from "#test/support/fake-api.ts";
 import { wantInstance } from "#test/support/instances.ts";
 
-// Goal: members as the nodes that clients of this API look for after a bootstrap: facts redis-bootstrap, "calls that clients make next".
+// Tests members as Redis Enterprise nodes, which clients query after bootstrap. Source: "calls that clients make next"
+// in the `redis-bootstrap` fact sheet.
 
 let api: FakeApi;
 let other: string;
@@ -30,7 +31,7 @@ async function activate(): Promise<void> {
   await api.registry.submit({ type: "member.activate", peer: other }, { by: "agent" });
 }
 
-/** This agent hears of the other host, with twice the memory. */
+/** Simulates a gossip report from the second host, which has twice the memory. */
 function hear(): void {
   const facts = seedFacts();
   facts.static.memory_total *= 2;
@@ -76,7 +77,7 @@ const OWN = {
 };
 
 describe("GET /v1/nodes", () => {
-  test("lists all members by uid, with all that is true of them", async () => {
+  test("lists all members by uid with their details", async () => {
     await activate();
     hear();
     const answer = await get("/v1/nodes");
@@ -86,11 +87,11 @@ describe("GET /v1/nodes", () => {
     ]);
   });
 
-  test("/v1/nodes/{uid} is one of them", async () => {
+  test("/v1/nodes/{uid} returns one node", async () => {
     expect((await get("/v1/nodes/1")).json()).toEqual(OWN);
   });
 
-  test.each(["9", "x", "01", "1.0", "-1"])("there is no node %s: 404 node_not_found", async (uid) => {
+  test.each(["9", "x", "01", "1.0", "-1"])("the uid %s returns 404 node_not_found", async (uid) => {
     for (const path of [`/v1/nodes/${uid}`, `/v1/nodes/${uid}/status`, `/v1/nodes/check/${uid}`]) {
       const answer = await get(path);
       expect([answer.statusCode, answer.json().error_code]).toEqual([404, "node_not_found"]);
@@ -98,14 +99,14 @@ describe("GET /v1/nodes", () => {
     expect((await put(`/v1/nodes/${uid}`, {})).json().error_code).toBe("node_not_found");
   });
 
-  test("of a host that was not heard of, it tells what the registry knows", async () => {
+  test("falls back to registry data for a host that has not reported", async () => {
     await api.registry.submit({ type: "member.update", peer: other, memory_bytes: 4096 }, { by: "agent" });
     const node = (await get("/v1/nodes/2")).json();
     expect(node).toMatchObject({ uid: 2, addr: "10.0.0.1", total_memory: 4096 });
     expect(node).not.toHaveProperty("cores");
   });
 
-  test("status: provisioning, active, down; and down once the cluster counts it as failed", async () => {
+  test("status is provisioning, then active, and down when dead or marked failed", async () => {
     const status = async (): Promise<unknown> => (await get("/v1/nodes/2")).json().status;
     expect(await status()).toBe("provisioning");
     await activate();
@@ -119,7 +120,7 @@ describe("GET /v1/nodes", () => {
     expect(await status()).toBe("down");
   });
 
-  test("needs no majority", async () => {
+  test("needs no quorum", async () => {
     api.registry.quorum = false;
     expect((await get("/v1/nodes")).statusCode).toBe(200);
     expect((await put("/v1/nodes/1", { accept_servers: false })).json().error_code).toBe("quorum_lost");
@@ -127,7 +128,7 @@ describe("GET /v1/nodes", () => {
 });
 
 describe("PUT /v1/nodes/{uid}", () => {
-  test("changes what an administrator may change, and answers with the node", async () => {
+  test("updates the writable fields and returns the node", async () => {
     const changes = {
       external_addr: ["1.2.3.4", "2001:db8::1"],
       accept_servers: false,
@@ -141,7 +142,7 @@ describe("PUT /v1/nodes/{uid}", () => {
     expect((await get("/v1/nodes/1")).json()).toEqual({ ...OWN, ...changes });
   });
 
-  test("a rack is given once", async () => {
+  test("rack_id can be set only once", async () => {
     expect((await put("/v1/nodes/1", { rack_id: "r1" })).statusCode).toBe(200);
     expect((await put("/v1/nodes/1", { rack_id: "R1" })).json().rack_id).toBe("r1");
     expect((await put("/v1/nodes/1", { rack_id: "" })).json().rack_id).toBe("r1");
@@ -149,7 +150,7 @@ describe("PUT /v1/nodes/{uid}", () => {
     expect([again.statusCode, again.json().error_code]).toEqual([406, "node_already_has_rack_id"]);
   });
 
-  test("an address is changed only of a node that is down", async () => {
+  test("addr can be changed only while the node is down", async () => {
     await activate();
     hear();
     const online = await put("/v1/nodes/2", { addr: "10.0.0.22" });
@@ -185,14 +186,14 @@ describe("PUT /v1/nodes/{uid}", () => {
   });
 
   test.each(["::", "::1", "1::", "1:2:3:4:5:6:7:8", "::ffff:1.2.3.4", "64:ff9b::192.0.2.33", "0.0.0.0"])(
-    "%s is an address",
+    "accepts the address %s",
     async (address) => {
       const answer = await put("/v1/nodes/1", { external_addr: [address] });
       expect(answer.json().external_addr).toEqual([address]);
     },
   );
 
-  test("is for administrators", async () => {
+  test("requires an administrator", async () => {
     await api.addViewer();
     expect((await get("/v1/nodes", VIEWER)).statusCode).toBe(200);
     expect((await put("/v1/nodes/1", { rack_id: "r1" }, VIEWER)).statusCode).toBe(403);
@@ -216,7 +217,7 @@ describe("GET /v1/nodes/status", () => {
     node_overbooking_depth: 0,
   };
 
-  test("is a map by uid; who leads is master", async () => {
+  test("returns a map by uid, with role `master` for the leader", async () => {
     const answer = await get("/v1/nodes/status");
     expect(answer.json()["1"]).toEqual(OWN_STATUS);
     expect(answer.json()["2"]).toMatchObject({
@@ -227,7 +228,7 @@ describe("GET /v1/nodes/status", () => {
     expect(Object.keys(answer.json())).toEqual(["1", "2"]);
   });
 
-  test("/v1/nodes/{uid}/status is one of them", async () => {
+  test("/v1/nodes/{uid}/status returns one node's status", async () => {
     expect((await get("/v1/nodes/1/status")).json()).toEqual(OWN_STATUS);
     api.registry.quorum = false;
     expect((await get("/v1/nodes/1/status")).json().role).toBe("slave");
@@ -235,7 +236,7 @@ describe("GET /v1/nodes/status", () => {
 });
 
 describe("checks", () => {
-  test("the cluster is well only while all members are alive and a leader is known", async () => {
+  test("the cluster check passes only with all members alive and a known leader", async () => {
     const joining = (await get("/v1/cluster/check")).json();
     expect(joining).toEqual({
       cluster_test_result: false,
@@ -263,20 +264,20 @@ describe("checks", () => {
     expect((await get("/v1/cluster/check")).json().cluster_test_result).toBe(false);
   });
 
-  test("a join whose host has died keeps nobody waiting", async () => {
+  test("the cluster check ignores a joining host that has died", async () => {
     hear();
     lose();
     const nodes = [{ node_uid: "1", result: true }];
     expect((await get("/v1/cluster/check")).json()).toEqual({ cluster_test_result: true, nodes });
   });
 
-  test("of one node, and of each", async () => {
+  test("/v1/nodes/check checks one node or all", async () => {
     expect((await get("/v1/nodes/check/1")).json()).toEqual({ node_uid: 1, result: true });
     expect((await get("/v1/nodes/check/2")).json()).toMatchObject({ node_uid: 2, result: false });
     expect((await get("/v1/nodes/check")).json()).toHaveLength(2);
   });
 
-  test("master_healthcheck says whether a leader is known", async () => {
+  test("master_healthcheck reports whether a leader is known", async () => {
     const url = "/v1/local/node/master_healthcheck";
     expect((await get(url)).json()).toEqual({ status: "active" });
     api.registry.quorum = false;
@@ -293,20 +294,23 @@ describe("POST /v1/nodes/{uid}/actions/{action}", () => {
       payload: JSON.stringify(payload ?? null),
     });
 
-  test.each([undefined, {}, { wait_for_persistence: true }])("remove with %j takes it out", async (body) => {
-    await activate();
-    expect((await get("/v1/nodes/2/actions")).json()).toEqual({ actions: [] });
-    const gone = await act("remove", body);
-    expect([gone.statusCode, gone.json()]).toEqual([
-      200,
-      { name: "remove", node_uid: "2", status: "completed", progress: 100 },
-    ]);
-    expect(api.removals).toEqual([{ peer: other, force: true }]);
-    expect((await get("/v1/nodes/2")).statusCode).toBe(404);
-    expect((await act("remove")).json().error_code).toBe("node_not_found");
-  });
+  test.each([undefined, {}, { wait_for_persistence: true }])(
+    "remove with body %j removes the node",
+    async (body) => {
+      await activate();
+      expect((await get("/v1/nodes/2/actions")).json()).toEqual({ actions: [] });
+      const gone = await act("remove", body);
+      expect([gone.statusCode, gone.json()]).toEqual([
+        200,
+        { name: "remove", node_uid: "2", status: "completed", progress: 100 },
+      ]);
+      expect(api.removals).toEqual([{ peer: other, force: true }]);
+      expect((await get("/v1/nodes/2")).statusCode).toBe(404);
+      expect((await act("remove")).json().error_code).toBe("node_not_found");
+    },
+  );
 
-  test("remove is refused while something runs there", async () => {
+  test("remove is rejected while the node has instances", async () => {
     await activate();
     await api.registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
     const instance = { ...wantInstance(1), nics: [], host: other };
@@ -317,7 +321,7 @@ describe("POST /v1/nodes/{uid}/actions/{action}", () => {
     expect(api.removals).toEqual([]);
   });
 
-  test("remove is refused while a database there takes the writes of its replica set", async () => {
+  test("remove is rejected while the node hosts a primary", async () => {
     await activate();
     const submit = (command: Command) => api.registry.submit(command, { by: "agent" });
     const set = "cc6568a2-63ca-413d-8e39-704b20adb7ae";
@@ -334,7 +338,7 @@ describe("POST /v1/nodes/{uid}/actions/{action}", () => {
     expect(refused.json().description).toContain(`it takes the writes of the replica sets ${set}; move them`);
   });
 
-  test("others are not known", async () => {
+  test("other actions return action_not_supported", async () => {
     const { statusCode, json } = await act("maintenance_on");
     expect([statusCode, json().error_code]).toEqual([406, "action_not_supported"]);
   });

@@ -21,7 +21,7 @@ function get(url: string, headers: Record<string, string> = {}) {
   return api.app.inject({ method: "GET", url, headers });
 }
 
-describe("everything else of the API", () => {
+describe("unsupported routes and generic errors", () => {
   test.each(["/v1/shards", "/v1/proxies/1", "/v1/redis_acls", "/v1/bootstrap/validate", "/v1"])(
     "%s: 503 before a cluster, then 401, then 404",
     async (path) => {
@@ -45,7 +45,7 @@ describe("everything else of the API", () => {
     ["POST", "/v1/bdbs/1/actions/import"],
     ["PUT", "/v1/bdbs/1/actions/export_reset_status"],
     ["POST", "/v1/bdbs/1/command"],
-  ] as const)("%s %s: 501 that says what there is instead, to whoever may ask", async (method, url) => {
+  ] as const)("%s %s returns 501 with an alternative to authenticated users", async (method, url) => {
     const send = (headers = {}) => api.app.inject({ method, url, headers });
     expect((await send()).statusCode).toBe(503);
     await api.createCluster();
@@ -57,7 +57,7 @@ describe("everything else of the API", () => {
     ]);
   });
 
-  test("a method that a path does not have: 405 that says which it has", async () => {
+  test("an unsupported method returns 405 with Allow", async () => {
     const put = await api.app.inject({ method: "PUT", url: "/v1/bootstrap" });
     expect([put.statusCode, put.headers["allow"], put.json().error_code]).toEqual([
       405,
@@ -68,7 +68,7 @@ describe("everything else of the API", () => {
     expect([look.statusCode, look.headers["allow"]]).toEqual([405, "POST"]);
   });
 
-  test("a kind of error that is no fault of a field has a code and a sentence", async () => {
+  test("non-validation errors have a code and a description", async () => {
     const kinds: AppError[] = [
       new AppError("quorum_lost", { leader: null, missing: ["host-2"] }),
       new AppError("outcome_unknown", { key: "k" }),

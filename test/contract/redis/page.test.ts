@@ -18,7 +18,7 @@ import { BOOTSTRAP_ERROR_CODES } from "#shared/bootstrap/machine.ts";
 import { PROMISED_ERRORS } from "#test/contract/promised-errors.ts";
 import { FakeApi } from "#test/support/fake-api.ts";
 
-// Goal: docs/api/redis.md says what the code does: every path, every field of the request, every code that api/COMMON.md has not.
+// Checks that docs/api/redis.md lists every route, request field, and error code not in api/COMMON.md.
 
 const PAGE = readFileSync(new URL("../../../docs/api/redis.md", import.meta.url), "utf8");
 const COMMON = readFileSync(new URL("../../../docs/api/COMMON.md", import.meta.url), "utf8");
@@ -29,12 +29,12 @@ function section(heading: string): string {
   return rest.split("\n## ")[0] ?? "";
 }
 
-/** What stands in backticks in a text, blocks of code left out. */
+/** Returns the inline code spans of a Markdown text, ignoring fenced blocks. */
 function named(text: string): string[] {
   return [...text.replaceAll(/^```.*?^```/gms, "").matchAll(/`([^`]+)`/g)].map(([, name = ""]) => name);
 }
 
-/** The first cells of a section's tables, headers left out. */
+/** Returns the first cell of each table row in a section, excluding headers. */
 function rowsOf(heading: string): string[] {
   const lines = section(heading).split("\n");
   return lines.filter((line) => line.startsWith("| `")).map((line) => line.split(" | ")[0] ?? "");
@@ -44,14 +44,14 @@ interface Node {
   readonly properties?: Readonly<Record<string, Node>>;
 }
 
-/** The paths of a schema's fields, lists not entered. */
+/** Returns the dotted paths of a schema's fields, without descending into arrays. */
 function fieldsOf(schema: Node, prefix = ""): string[] {
   return Object.entries(schema.properties ?? {}).flatMap(([name, field]) =>
     field.properties === undefined ? [`${prefix}${name}`] : fieldsOf(field, `${prefix}${name}.`),
   );
 }
 
-/** Errors that no call of this dialect can meet: between agents, and of other APIs' records. */
+/** Errors that the Redis Enterprise API never returns: agent-to-agent errors and those of other APIs. */
 const ELSEWHERE = [
   "request_expired",
   "unknown_command",
@@ -74,7 +74,7 @@ const ELSEWHERE = [
 ];
 
 describe("docs/api/redis.md", () => {
-  test("has every route of the dialect, and no other", async () => {
+  test("lists exactly the dialect's routes", async () => {
     const api = new FakeApi();
     await using _ = api;
     const routes: string[] = [];
@@ -91,12 +91,12 @@ describe("docs/api/redis.md", () => {
     expect(promised.toSorted()).toEqual(routes.toSorted());
   });
 
-  test("has every field of the request, and no other", () => {
+  test("lists exactly the bootstrap request's fields", () => {
     const promised = rowsOf("The request").flatMap(named);
     expect(promised.toSorted()).toEqual(fieldsOf(BootstrapBody as Node).toSorted());
   });
 
-  test("leaves every field that is shown to the served document", async () => {
+  test("response fields are all in the served OpenAPI document", async () => {
     const api = new FakeApi();
     await using _ = api;
     const { body } = await api.app.inject("/muster/v1/openapi/redis.json");
@@ -116,19 +116,19 @@ describe("docs/api/redis.md", () => {
       for (const field of fieldsOf(view as Node)) expect(body, field).toContain(`"${field}":{`);
   });
 
-  test("has every code of the bootstrap with what to do", () => {
+  test("lists every bootstrap error code with a remedy", () => {
     expect(rowsOf("Bootstrap errors").flatMap(named)).toEqual([...BOOTSTRAP_ERROR_CODES]);
     const rows = section("Bootstrap errors").match(/^\| `\w+` \|[^|]*\|$/gm) ?? [];
     expect(rows).toHaveLength(BOOTSTRAP_ERROR_CODES.length);
     for (const row of rows) expect(row.split("|").at(-2)?.trim(), row).not.toBe("");
   });
 
-  test("has every code with its status", () => {
+  test("lists every error code with its status", () => {
     const rows = [...section("Errors").matchAll(/^\| ((?:`\w+`(?:, )?)+) \| (\d+) \|/gm)];
     const listed = rows.flatMap(([, codes = "", status]) =>
       named(codes).map((code) => `${code} ${String(status)}`),
     );
-    // A bad request is a `config_error` here.
+    // The Redis Enterprise API reports `bad_request` as `config_error`.
     const common = [...COMMON.matchAll(/^\| \d+ \| `(\w+)` \| (\d+) \|/gm)]
       .filter(([, kind = ""]) => kind in PROMISED_ERRORS && ![...ELSEWHERE, "bad_request"].includes(kind))
       .map(([, kind, status]) => `${kind} ${status}`);

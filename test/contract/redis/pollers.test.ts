@@ -4,8 +4,8 @@ import { BOOTSTRAP_ERROR_CODES, type BootstrapState } from "#shared/bootstrap/ma
 import { epochMs } from "#shared/lib/time.ts";
 import { basic, FakeApi, SEED_TIME } from "#test/support/fake-api.ts";
 
-// Goal: the loops of public scripts that bootstrap such nodes, over HTTP: what each one looks at, in the order in which it does.
-// The states come from the test; against real agents the same loops run in test/e2e.
+// Replays the polling loops of public Redis Enterprise bootstrap scripts over HTTP. The test sets the bootstrap states;
+// test/e2e runs the same loops against real agents.
 
 let api: FakeApi;
 beforeEach(() => {
@@ -39,11 +39,11 @@ function set(name: "running" | "error", action: "create_cluster" | "join_cluster
 }
 
 describe("a template that polls without credentials", () => {
-  test("creates, waits for completed or error; from outside 401 on /v1/cluster is ready", async () => {
+  test("sees the bootstrap progress, then 401 on /v1/cluster as the ready signal", async () => {
     expect((await get("/v1/cluster")).statusCode).toBe(503);
     const body = { action: "create_cluster", cluster: { name: "c.example" }, credentials: USER, license: "" };
     const started = await post("/v1/bootstrap/create_cluster", body);
-    // jq -r .error_code of nothing prints nothing; of anything else something, even null.
+    // The body must be empty: for any JSON object, `jq -r .error_code` prints something, if only `null`.
     expect([started.statusCode, started.body]).toEqual([200, ""]);
     expect(await stateOf()).toBe("initiated");
     set("running", "create_cluster");
@@ -53,20 +53,20 @@ describe("a template that polls without credentials", () => {
     expect((await get("/v1/cluster")).statusCode).toBe(401);
   });
 
-  test("a joiner that starts first sees error, asks again, and gets in", async () => {
+  test("can retry a join that failed because it started too early", async () => {
     const body = { action: "join_cluster", cluster: { nodes: ["10.0.0.1"] }, credentials: USER };
     expect((await post("/v1/bootstrap/join_cluster", body)).statusCode).toBe(200);
     set("error", "join_cluster");
     expect(await stateOf()).toBe("error");
     const again = await post("/v1/bootstrap/join_cluster", body);
     expect([again.statusCode, again.body]).toEqual([200, ""]);
-    // Never the former error.
+    // A retry must never report the previous attempt's error.
     expect(await stateOf()).toBe("initiated");
   });
 });
 
-describe("a role that sends credentials from the first call on", () => {
-  test("an idle node does not mind them; the second run changes nothing", async () => {
+describe("an Ansible role that always sends credentials", () => {
+  test("is accepted by an idle node and sees completed on a second run", async () => {
     const ready = await get("/v1/bootstrap", LOGIN);
     expect(ready.statusCode).toBe(200);
     expect(ready.json().bootstrap_status.state).toBe("idle");
@@ -96,13 +96,13 @@ describe("a role that sends credentials from the first call on", () => {
     expect(await stateOf(LOGIN)).toBe("completed");
   });
 
-  test("a node is known by its own address in available_addresses", async () => {
+  test("finds the node's address in available_addresses", async () => {
     const { local_node_info: info } = (await get("/v1/bootstrap", LOGIN)).json();
     const listed = info.available_addresses.map(({ address }: { readonly address: string }) => address);
     expect(listed).toContain("172.16.50.122");
   });
 
-  test("one joins only while the cluster's check is true", async () => {
+  test("sees the cluster check fail while another node is joining", async () => {
     await api.createCluster();
     const check = async (): Promise<unknown> =>
       (await get("/v1/cluster/check", LOGIN)).json().cluster_test_result;
@@ -112,8 +112,8 @@ describe("a role that sends credentials from the first call on", () => {
   });
 });
 
-describe("scripts that go on after the bootstrap", () => {
-  test("re-runnable: nodes first, then a greppable refusal, then as many active nodes as wanted", async () => {
+describe("post-bootstrap scripts", () => {
+  test("a rerun gets a greppable 409 and can count active nodes", async () => {
     expect((await get("/v1/nodes", LOGIN)).statusCode).toBe(503);
     await api.createCluster();
     const body = { action: "create_cluster", cluster: { name: "c" }, credentials: USER };
@@ -127,7 +127,7 @@ describe("scripts that go on after the bootstrap", () => {
     expect(nodes[0]?.uid).toBe(1);
   });
 
-  test("what ends at shards and ACLs ends in a clean 404", async () => {
+  test("shard and ACL routes return 404", async () => {
     await api.createCluster();
     for (const url of ["/v1/shards", "/v1/redis_acls"]) {
       const answer = await get(url, LOGIN);
@@ -143,8 +143,8 @@ describe("scripts that go on after the bootstrap", () => {
   });
 });
 
-describe("the code of an error", () => {
-  test.each(BOOTSTRAP_ERROR_CODES)("%s is told by GET, with a message", async (code) => {
+describe("bootstrap error codes", () => {
+  test.each(BOOTSTRAP_ERROR_CODES)("GET reports %s with its message", async (code) => {
     const failure = { code, details: { message: "what is wrong and what to do" } };
     const times = { startedAt: SEED_TIME, endedAt: epochMs(SEED_TIME) };
     api.bootstrap.state = { name: "error", action: "join_cluster", attempt: 1, ...times, failure };

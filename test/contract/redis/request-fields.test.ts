@@ -5,7 +5,7 @@ import { FakeApi } from "#test/support/fake-api.ts";
 
 import { SMALLEST } from "./requests.ts";
 
-// Goal: each field of the bootstrap object is read, or refused by its name, or ignored as docs/api/redis.md says.
+// Checks that each bootstrap request field is used, rejected or ignored as docs/api/redis.md specifies.
 
 let api: FakeApi;
 beforeEach(() => {
@@ -15,7 +15,7 @@ afterEach(async () => {
   await api[Symbol.asyncDispose]();
 });
 
-/** The smallest request with one more field, given by its path. */
+/** Returns the minimal bootstrap request with `value` set at the dotted `path`. */
 function withField(path: string, value: unknown): object {
   const body = structuredClone(SMALLEST) as Record<string, unknown>;
   const steps = path.split(".");
@@ -38,7 +38,7 @@ const SUFFIX = {
   slaves: ["10.0.0.9"],
 };
 
-/** Field, a value, and what the domain gets of it. */
+/** Field path, input value, and the expected part of the internal bootstrap request. */
 const READ: readonly (readonly [path: string, value: unknown, gets: object])[] = [
   ["cluster.name", "my.cluster", { clusterName: "my.cluster" }],
   ["cnm_https_port", 19_443, { apiPort: 19_443 }],
@@ -74,7 +74,7 @@ const READ: readonly (readonly [path: string, value: unknown, gets: object])[] =
   ["node.bigstore_driver", "speedb", { bigstore: { driver: "speedb" } }],
 ];
 
-/** Fields that are checked and change nothing. */
+/** Request fields that are validated but have no effect. */
 const IGNORED: readonly (readonly [path: string, value: unknown])[] = [
   ["action", ""],
   ["license", ""],
@@ -97,7 +97,7 @@ const IGNORED: readonly (readonly [path: string, value: unknown])[] = [
   ["cluster.nodes", [""]],
 ];
 
-/** Field, a value of a wrong type or out of its range. */
+/** Request fields with a value of the wrong type or out of range. */
 const WRONG: readonly (readonly [path: string, value: unknown, field?: string])[] = [
   ["action", 1],
   ["action", "destroy_cluster"],
@@ -177,14 +177,14 @@ const WRONG: readonly (readonly [path: string, value: unknown, field?: string])[
   ["witness_disk", "sda"],
 ];
 
-describe("a field of the request", () => {
-  test.each(READ)("%s of %j reaches the domain", async (path, value, gets) => {
+describe("bootstrap request fields", () => {
+  test.each(READ)("%s = %j is passed to the bootstrap", async (path, value, gets) => {
     const answer = await post(withField(path, value));
     expect([answer.statusCode, answer.body]).toEqual([200, ""]);
     expect(api.bootstrap.started[0]?.request).toMatchObject(gets);
   });
 
-  test.each(IGNORED)("%s of %j changes nothing", async (path, value) => {
+  test.each(IGNORED)("%s = %j is ignored", async (path, value) => {
     expect((await post(SMALLEST)).statusCode).toBe(200);
     api.bootstrap.state = { name: "idle" };
     expect((await post(withField(path, value))).statusCode).toBe(200);
@@ -193,7 +193,7 @@ describe("a field of the request", () => {
   });
 
   const wrong = WRONG.map(([path, value, field = path]) => ({ path, value, field }));
-  test.each(wrong)("$path of $value is refused by name", async ({ path, value, field }) => {
+  test.each(wrong)("$path = $value is rejected with the field's name", async ({ path, value, field }) => {
     const answer = await post(withField(path, value));
     expect([answer.statusCode, answer.json().error_code]).toEqual([400, "config_error"]);
     const { field: told, rule, message } = answer.json().error_details as Readonly<Record<string, string>>;
@@ -202,7 +202,7 @@ describe("a field of the request", () => {
     expect(api.bootstrap.state).toEqual({ name: "idle" });
   });
 
-  test("rack awareness is asked for by the policy, or beside a rack by the cluster", async () => {
+  test("rack awareness follows policy.rack_aware, or cluster.rack_aware if a rack is given", async () => {
     const rackAware = async (body: object): Promise<BootstrapRequest["rackAware"] | undefined> => {
       api.bootstrap.state = { name: "idle" };
       await post({ ...SMALLEST, ...body });
@@ -216,7 +216,7 @@ describe("a field of the request", () => {
     expect(await rackAware({ cluster })).toBe(false);
   });
 
-  test("a join proves itself by a token or by a certificate, too", async () => {
+  test("a join accepts a token or a client certificate", async () => {
     const pem = (what: string): string => `-----BEGIN ${what}-----\nMIIB\n-----END ${what}-----\n`;
     const certificate = { client_cert: pem("CERTIFICATE"), client_key: pem("PRIVATE KEY") };
     for (const credentials of [

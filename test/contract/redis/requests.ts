@@ -1,4 +1,4 @@
-/** Bootstrap requests, "Example JSON body", "Create cluster". */
+/** The "Create cluster" example body from "Bootstrap requests" in the Redis Enterprise reference. */
 export const CREATE = {
   action: "create_cluster",
   cluster: { nodes: [], name: "my.cluster" },
@@ -15,7 +15,7 @@ export const CREATE = {
   credentials: { username: "my_username", password: "my_password" },
 };
 
-/** Bootstrap requests, "Example JSON body", "Join cluster". */
+/** The "Join cluster" example body from "Bootstrap requests" in the Redis Enterprise reference. */
 export const JOIN = {
   action: "join_cluster",
   cluster: { nodes: ["1.1.1.1", "2.2.2.2"] },
@@ -31,7 +31,7 @@ export const JOIN = {
   credentials: { username: "my_username", password: "my_password" },
 };
 
-/** All that a script needs to send to create a cluster. */
+/** The minimal request body that creates a cluster. */
 export const SMALLEST = {
   cluster: { name: "docker-cluster" },
   credentials: { username: "admin", password: "redis" },

@@ -30,7 +30,7 @@ function get(url: string, headers: Record<string, string> = {}) {
 
 describe("POST /v1/bootstrap/{action}", () => {
   test.each(["/v1/bootstrap", "/v1/boostrap", "/bootstrap"])(
-    "%s/create_cluster takes the reference's example and answers 200 with nothing at all",
+    "%s/create_cluster accepts the reference's example and returns an empty 200",
     async (path) => {
       const answer = await post(`${path}/create_cluster`, CREATE);
       expect([answer.statusCode, answer.body, answer.headers["content-length"]]).toEqual([200, "", "0"]);
@@ -66,7 +66,7 @@ describe("POST /v1/bootstrap/{action}", () => {
     },
   );
 
-  test("takes the reference's example of a join", async () => {
+  test("accepts the reference's join example", async () => {
     expect((await post("/v1/bootstrap/join_cluster", JOIN)).statusCode).toBe(200);
     const [started] = api.bootstrap.started;
     expect(started?.action).toBe("join_cluster");
@@ -78,7 +78,7 @@ describe("POST /v1/bootstrap/{action}", () => {
     expect(started?.request).not.toHaveProperty("clusterName");
   });
 
-  test("one node may be given as a text, with another port", async () => {
+  test("accepts cluster.nodes as a string, and a custom port", async () => {
     await post("/v1/bootstrap/join_cluster", {
       ...JOIN,
       cluster: { nodes: "1.1.1.1" },
@@ -94,7 +94,7 @@ describe("POST /v1/bootstrap/{action}", () => {
     });
   });
 
-  test("what real clients send besides is ignored, and empty texts are no texts", async () => {
+  test("ignores extra client fields and treats empty strings as unset", async () => {
     const answer = await post("/v1/bootstrap/create_cluster", {
       ...SMALLEST,
       cluster: { name: "docker-cluster", clobber: true, rack_aware: "yes" },
@@ -115,7 +115,7 @@ describe("POST /v1/bootstrap/{action}", () => {
   });
 
   test.each(["", "text/plain", "application/x-www-form-urlencoded", "no/such;;thing=", "///"])(
-    "the body is JSON, whatever Content-Type says: %j",
+    "parses the body as JSON with Content-Type %j",
     async (type) => {
       const headers: Record<string, string> = type === "" ? {} : { "content-type": type };
       const answer = await post("/v1/bootstrap/create_cluster", JSON.stringify(SMALLEST), headers);
@@ -123,7 +123,7 @@ describe("POST /v1/bootstrap/{action}", () => {
     },
   );
 
-  test("409 while one runs and once one is completed", async () => {
+  test("returns 409 during and after a bootstrap", async () => {
     await post("/v1/bootstrap/create_cluster", SMALLEST);
     const second = await post("/v1/bootstrap/join_cluster", JOIN);
     expect(second.statusCode).toBe(409);
@@ -137,7 +137,7 @@ describe("POST /v1/bootstrap/{action}", () => {
     expect([after.statusCode, after.json().error_code]).toEqual([409, "already_in_cluster"]);
   });
 
-  test("accepted again after an error", async () => {
+  test("can be retried after an error", async () => {
     const failure = { code: "connect_error", details: { message: "m" } } as const;
     const at = { attempt: 1, startedAt: SEED_TIME, endedAt: SEED_TIME } as const;
     api.bootstrap.state = { name: "error", action: "join_cluster", ...at, failure };
@@ -191,12 +191,12 @@ describe("POST /v1/bootstrap/{action}", () => {
     expect(api.bootstrap.state).toEqual({ name: "idle" });
   });
 
-  test("a join that names nobody is refused", async () => {
+  test("rejects a join with no nodes", async () => {
     const answer = await post("/v1/bootstrap/join_cluster", { credentials, cluster: { nodes: [] } });
     expect([answer.statusCode, answer.json().error_details.field]).toEqual([400, "cluster.nodes"]);
   });
 
-  test("a recovery that names no copy is refused where this host holds none", async () => {
+  test("recovery requires recovery_filename if the host has no registry copy", async () => {
     const answer = await post("/v1/bootstrap/recover_cluster", SMALLEST);
     expect([answer.statusCode, answer.json().error_code, answer.json().error_details.field]).toEqual([
       400,
@@ -205,7 +205,7 @@ describe("POST /v1/bootstrap/{action}", () => {
     ]);
   });
 
-  test("a recovery from a file needs nobody's password", async () => {
+  test("recovery from a file needs no credentials", async () => {
     const answer = await post("/v1/bootstrap/recover_cluster", { recovery_filename: "/backup.json" });
     expect([answer.statusCode, answer.body]).toEqual([200, ""]);
     expect(api.bootstrap.started[0]).toMatchObject({
@@ -214,7 +214,7 @@ describe("POST /v1/bootstrap/{action}", () => {
     });
   });
 
-  test("a member may recover what has no leader, and nothing else", async () => {
+  test("a member accepts only recovery, and only without a leader", async () => {
     await api.createCluster();
     api.bootstrap.lost = 1;
     expect((await post("/v1/bootstrap/recover_cluster", {})).statusCode).toBe(401);
@@ -226,7 +226,7 @@ describe("POST /v1/bootstrap/{action}", () => {
     expect([led.statusCode, led.json().error_code]).toEqual([409, "already_in_cluster"]);
   });
 
-  test("a license that is none is refused with what is wrong with it", async () => {
+  test("rejects an invalid license and names the violation", async () => {
     const answer = await post("/v1/bootstrap/create_cluster", { ...SMALLEST, license: "abc" });
     expect([answer.statusCode, answer.json()]).toEqual([
       406,
@@ -238,12 +238,12 @@ describe("POST /v1/bootstrap/{action}", () => {
     ]);
   });
 
-  test("a body that nests without end is refused", async () => {
+  test("rejects a deeply nested body", async () => {
     const answer = await post("/v1/bootstrap/create_cluster", `${"[".repeat(1000)}${"]".repeat(1000)}`);
     expect([answer.statusCode, answer.json().error_code]).toEqual([400, "config_error"]);
   });
 
-  test("a failure of ours is told with an incident, and no more", async () => {
+  test("an internal error exposes only an incident id", async () => {
     api.bootstrap.start = () => Promise.reject(new Error("the disk said: secret"));
     const answer = await post("/v1/bootstrap/create_cluster", SMALLEST);
     expect([answer.statusCode, answer.json().error_code]).toEqual([500, "internal_error"]);
@@ -252,7 +252,7 @@ describe("POST /v1/bootstrap/{action}", () => {
     expect(answer.json().description).toContain(((logged?.fields ?? {}) as { incident: string }).incident);
   });
 
-  test("nothing of any credentials is logged, or told to anybody", async () => {
+  test("credentials never appear in logs or responses", async () => {
     const secret = "s3cr3t";
     const credentials = {
       username: "my_username",

@@ -23,7 +23,7 @@ const users = (...argv: readonly string[]): Promise<string> => line.run("users",
 const statusFor = async (name: string, password: string): Promise<number> =>
   (await api.app.inject({ url: "/v1/cluster", headers: basic(name, password) })).statusCode;
 
-test("users are made, changed and deleted from the command line", async () => {
+test("muster users creates, updates and deletes users", async () => {
   const drawn = /^eve@example\.com may log in: (\S+) \(shown this once\)$/.exec(
     await users("create", "eve@example.com"),
   )?.[1];

@@ -2,7 +2,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { ADMIN, basic, FakeApi, VIEWER } from "#test/support/fake-api.ts";
 
-// Goal: users as clients of this API make and change them; nothing of a password ever comes back or is logged.
+// Tests user management in the Redis Enterprise API. Password data must never be returned or logged.
 
 let api: FakeApi;
 beforeEach(async () => {
@@ -32,7 +32,7 @@ const login = (user: { readonly email: string; readonly password: string }) =>
   basic(user.email, user.password);
 
 describe("/v1/users", () => {
-  test("begins with the administrator", async () => {
+  test("initially lists only the administrator", async () => {
     expect((await call("GET", "/v1/users")).json()).toEqual([
       {
         uid: 1,
@@ -48,7 +48,7 @@ describe("/v1/users", () => {
     ]);
   });
 
-  test("a user is made, shown, changed, and taken out again", async () => {
+  test("creates, reads, updates and deletes a user", async () => {
     const made = await call("POST", "/v1/users", {
       ...ALICE,
       email_alerts: true,
@@ -85,7 +85,7 @@ describe("/v1/users", () => {
     expect((await call("GET", "/v1/users", undefined, fresh)).statusCode).toBe(401);
   });
 
-  test("nothing of any password came back or was logged", async () => {
+  test("password data never appears in responses or logs", async () => {
     await call("POST", "/v1/users", ALICE);
     await call("POST", "/v1/users", { ...ALICE, password: 7 });
     await call("PUT", "/v1/users/2", { password: "look\u0000ing-glass" });
@@ -95,7 +95,7 @@ describe("/v1/users", () => {
     }
   });
 
-  test("without a role a user may only look", async () => {
+  test("the role defaults to viewer", async () => {
     const { role: _, ...plain } = ALICE;
     expect((await call("POST", "/v1/users", plain)).json().role).toBe("viewer");
   });
@@ -108,7 +108,7 @@ describe("/v1/users", () => {
     [{ role: "", role_uids: [1] }, "admin"],
     [{ role_uids: [3, 5] }, "viewer"],
     [{ role: "admin", role_uids: [1] }, "admin"],
-  ])("%j is %s", async (given, role) => {
+  ])("%j maps to the role %s", async (given, role) => {
     const { role: _, ...plain } = ALICE;
     expect((await call("POST", "/v1/users", { ...plain, ...given })).json().role).toBe(role);
   });
@@ -153,7 +153,7 @@ describe("/v1/users", () => {
     expect(api.registry.state.users.size).toBe(1);
   });
 
-  test("a name is taken once, and kept", async () => {
+  test("the email is unique and immutable", async () => {
     await call("POST", "/v1/users", ALICE);
     const twice = await call("POST", "/v1/users", ALICE);
     expect([twice.statusCode, twice.json().error_code]).toEqual([409, "email_already_exists"]);
@@ -161,7 +161,7 @@ describe("/v1/users", () => {
     expect([renamed.statusCode, renamed.json().error_code]).toEqual([406, "email_fixed"]);
   });
 
-  test("the last administrator stays one", async () => {
+  test("the last administrator cannot be deleted or demoted", async () => {
     for (const answer of [
       await call("DELETE", "/v1/users/1"),
       await call("PUT", "/v1/users/1", { role: "viewer" }),
@@ -172,7 +172,7 @@ describe("/v1/users", () => {
     expect((await call("DELETE", "/v1/users/1")).statusCode).toBe(200);
   });
 
-  test.each(["9", "x", "01"])("there is no user %s: 404", async (uid) => {
+  test.each(["9", "x", "01"])("the uid %s returns 404", async (uid) => {
     for (const answer of [
       await call("GET", `/v1/users/${uid}`),
       await call("PUT", `/v1/users/${uid}`, {}),
@@ -182,7 +182,7 @@ describe("/v1/users", () => {
     }
   });
 
-  test("who may look may not change", async () => {
+  test("a viewer can read but not write", async () => {
     await api.addViewer();
     expect((await call("GET", "/v1/users", undefined, VIEWER)).json()).toHaveLength(2);
     expect((await call("POST", "/v1/users", ALICE, VIEWER)).statusCode).toBe(403);
@@ -190,7 +190,7 @@ describe("/v1/users", () => {
     expect((await call("DELETE", "/v1/users/2", undefined, VIEWER)).statusCode).toBe(403);
   });
 
-  test("an idempotency key has no meaning for a password, and one for the rest", async () => {
+  test("rejects Idempotency-Key only on requests that contain a password", async () => {
     const key = { ...ADMIN, "idempotency-key": "k" };
     const answer = await call("POST", "/v1/users", ALICE, key);
     expect([answer.statusCode, answer.json().error_details.field]).toEqual([400, "Idempotency-Key"]);
@@ -198,7 +198,7 @@ describe("/v1/users", () => {
     expect((await call("DELETE", "/v1/users/2", undefined, key)).statusCode).toBe(200);
   });
 
-  test("a change that was not read before is refused by If-Match", async () => {
+  test("a stale If-Match returns 412", async () => {
     const { etag } = (await call("GET", "/v1/users/1")).headers;
     const mine = { ...ADMIN, "if-match": String(etag) };
     expect((await call("PUT", "/v1/users/1", { name: "A" }, mine)).statusCode).toBe(200);
@@ -207,7 +207,7 @@ describe("/v1/users", () => {
 });
 
 describe("/v1/roles", () => {
-  test("a client finds the number of a role there, and the user has it", async () => {
+  test("lists role uids that can be assigned to users", async () => {
     await api.addViewer();
     const roles = (await call("GET", "/v1/roles", undefined, VIEWER)).json();
     expect(roles).toEqual([
@@ -240,7 +240,7 @@ describe("/v1/users/password", () => {
     );
   });
 
-  test("no second one is added, and the only one is not deleted", async () => {
+  test("rejects adding a second password or deleting the only one", async () => {
     const body = { username: "admin", old_password: "a", new_password: "b" };
     for (const [method, code] of [
       ["POST", "one_password_only"],

@@ -6,7 +6,7 @@ import { ADMIN, FakeApi, SEED_TIME } from "#test/support/fake-api.ts";
 
 import { CREATE, JOIN, SMALLEST } from "./requests.ts";
 
-// Goal: a rehearsal answers 200 or 406, and 409 where the action would; it starts nothing.
+// A bootstrap dry run returns 200 or 406, or 409 where the real action would. It never starts anything.
 
 let api: FakeApi;
 beforeEach(() => {
@@ -22,19 +22,22 @@ function validate(action: string, payload: object | string, headers: Record<stri
 }
 
 describe("POST /v1/bootstrap/validate/{action}", () => {
-  test.each(["/v1/bootstrap", "/v1/boostrap", "/bootstrap"])("%s: 200 and nothing at all", async (path) => {
-    for (const [action, payload] of [
-      ["create_cluster", CREATE],
-      ["join_cluster", JOIN],
-    ] as const) {
-      const url = `${path}/validate/${action}`;
-      const answer = await api.app.inject({ method: "POST", url, payload });
-      expect([answer.statusCode, answer.body]).toEqual([200, ""]);
-    }
-    expect(api.bootstrap.state).toEqual({ name: "idle" });
-  });
+  test.each(["/v1/bootstrap", "/v1/boostrap", "/bootstrap"])(
+    "%s returns an empty 200 for a valid request",
+    async (path) => {
+      for (const [action, payload] of [
+        ["create_cluster", CREATE],
+        ["join_cluster", JOIN],
+      ] as const) {
+        const url = `${path}/validate/${action}`;
+        const answer = await api.app.inject({ method: "POST", url, payload });
+        expect([answer.statusCode, answer.body]).toEqual([200, ""]);
+      }
+      expect(api.bootstrap.state).toEqual({ name: "idle" });
+    },
+  );
 
-  /** One failure of each code of the bootstrap requests, with what its table says of `error_details`. */
+  /** One failure per bootstrap error code, with the `error_details` that the reference specifies. */
   const FAILURES: readonly BootstrapFailure[] = [
     {
       code: "connect_error",
@@ -56,7 +59,7 @@ describe("POST /v1/bootstrap/validate/{action}", () => {
     { code: "config_error", details: { message: "m", field: "node.identity.uid", rule: "r" } },
     { code: "internal_error", details: { message: "m", incident: "i-1" } },
   ];
-  test.each(FAILURES)("$code is told with its details, as GET would after the action", async (failure) => {
+  test.each(FAILURES)("$code has the same details as GET after the real action", async (failure) => {
     api.bootstrap.validation = { ok: false, failure };
     const answer = await validate("join_cluster", JOIN);
     const { code: error_code, details: error_details } = failure;
@@ -80,7 +83,7 @@ describe("POST /v1/bootstrap/validate/{action}", () => {
     ["a wrong type", { ...SMALLEST, max_retries: "3" }, "max_retries"],
     ["what the domain refuses", { ...SMALLEST, cluster: { name: "no name!" } }, "cluster.name"],
     ["another action", { ...SMALLEST, action: "join_cluster" }, "action"],
-  ])("%s is a finding, too: 406 config_error", async (_what, body, field) => {
+  ])("%s: returns 406 config_error", async (_what, body, field) => {
     const answer = await validate("create_cluster", body);
     expect([answer.statusCode, answer.json()]).toMatchObject([
       406,
@@ -92,7 +95,7 @@ describe("POST /v1/bootstrap/validate/{action}", () => {
     ]);
   });
 
-  test("of a recovery it tells what would be done and what lost", async () => {
+  test("a recovery dry run returns the plan and the expected losses", async () => {
     const copy: CopyInfo = {
       source: "agent",
       where: "10.0.0.2:9443",
@@ -149,7 +152,7 @@ describe("POST /v1/bootstrap/validate/{action}", () => {
     ]);
   });
 
-  test("409 where the action would not be taken", async () => {
+  test("returns 409 where the real action would", async () => {
     api.bootstrap.state = { name: "initiated", action: "join_cluster", attempt: 1, startedAt: SEED_TIME };
     const busy = await validate("join_cluster", JOIN);
     expect([busy.statusCode, busy.json().error_code]).toEqual([409, "bootstrap_in_progress"]);
@@ -161,19 +164,19 @@ describe("POST /v1/bootstrap/validate/{action}", () => {
     }
   });
 
-  test("a member without a leader may rehearse a recovery", async () => {
+  test("a member without a leader can validate a recovery", async () => {
     await api.createCluster();
     api.bootstrap.lost = 1;
     expect((await validate("recover_cluster", {}, ADMIN)).statusCode).toBe(200);
   });
 
-  test("it is for those who may start one", async () => {
+  test("rejects clients that may not start a bootstrap", async () => {
     const url = "/v1/bootstrap/validate/create_cluster";
     const remote = { method: "POST", url, payload: SMALLEST, remoteAddress: "10.0.0.1" } as const;
     expect((await api.app.inject(remote)).statusCode).toBe(403);
   });
 
-  test("a failure of ours is told with an incident, and no more", async () => {
+  test("an internal error does not expose its message", async () => {
     api.bootstrap.validate = () => Promise.reject(new Error("the disk said: redis"));
     const answer = await validate("create_cluster", SMALLEST);
     expect([answer.statusCode, answer.json().error_code]).toEqual([500, "internal_error"]);

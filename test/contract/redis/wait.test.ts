@@ -8,7 +8,7 @@ import { SystemClock } from "#agent/clock/system-clock.ts";
 import { BOOTSTRAP_WAITERS_MAX } from "#shared/lib/limits.ts";
 import { ADMIN, FakeApi, SEED_TIME } from "#test/support/fake-api.ts";
 
-// Goal: `?wait=` on GET /v1/bootstrap answers when the state changes, and neither before nor never.
+// Checks that GET /v1/bootstrap with `?wait=` blocks until the state changes or the wait times out.
 
 let api: FakeApi;
 beforeEach(() => {
@@ -24,7 +24,7 @@ const RUNNING = { name: "running", ...attempt } as const;
 const failure = { code: "connect_error", details: { message: "m" } } as const;
 const ERROR = { name: "error", ...attempt, endedAt: SEED_TIME, failure } as const;
 
-/** A read under way; `settled` tells whether it has been answered. */
+/** An in-flight read; `settled` becomes true when the response arrives. */
 class Pending {
   readonly answer: Promise<LightMyRequestResponse>;
   settled = false;
@@ -43,7 +43,7 @@ class Pending {
   }
 }
 
-/** Starts a read and lets it get as far as it gets. */
+/** Starts a read and runs the event loop until the read blocks or completes. */
 async function begin(query: string, headers: Record<string, string> = {}): Promise<Pending> {
   const pending = new Pending(query, headers);
   await turns();
@@ -55,7 +55,7 @@ async function turns(count = 20): Promise<void> {
 }
 
 describe("GET /v1/bootstrap?wait=", () => {
-  test("answers at the next state", async () => {
+  test("returns on the next state change", async () => {
     api.bootstrap.state = INITIATED;
     const pending = await begin("wait=30s");
     expect(pending.settled).toBe(false);
@@ -63,7 +63,7 @@ describe("GET /v1/bootstrap?wait=", () => {
     expect(await pending.word()).toBe("joining_cluster");
   });
 
-  test("steps of the attempt wake nobody", async () => {
+  test("does not return on step progress", async () => {
     api.bootstrap.state = RUNNING;
     const pending = await begin("wait=30s");
     api.bootstrap.steps = [{ name: "contact", state: "running", start: SEED_TIME, end: null }];
@@ -74,7 +74,7 @@ describe("GET /v1/bootstrap?wait=", () => {
     expect(await pending.word()).toBe("error");
   });
 
-  test("answers with the same state when the time is over", async () => {
+  test("returns the unchanged state on timeout", async () => {
     api.bootstrap.state = RUNNING;
     const pending = await begin("wait=30s");
     await api.clock.advance(29_999);
@@ -84,7 +84,7 @@ describe("GET /v1/bootstrap?wait=", () => {
     expect(await pending.word()).toBe("joining_cluster");
   });
 
-  test("with state=, answers at once what has come between two calls", async () => {
+  test("returns immediately if the state differs from ?state=", async () => {
     api.bootstrap.state = ERROR;
     expect(await (await begin("wait=30s&state=joining_cluster")).word()).toBe("error");
     const pending = await begin("wait=30s&state=error");
@@ -101,14 +101,14 @@ describe("GET /v1/bootstrap?wait=", () => {
     },
   );
 
-  test("who was let in without a name is told the word alone, once this host is a member", async () => {
+  test("an anonymous waiter gets only the state once the host is a member", async () => {
     api.bootstrap.state = RUNNING;
     const pending = await begin("wait=30s");
     await api.createCluster();
     expect((await pending.answer).json()).toEqual({ bootstrap_status: { state: "completed" } });
   });
 
-  test("a member wants a name from those who wait, too", async () => {
+  test("a member requires credentials from waiters", async () => {
     await api.createCluster();
     expect((await new Pending("wait=30s").answer).statusCode).toBe(401);
     const pending = await begin("wait=30s", ADMIN);
@@ -116,7 +116,7 @@ describe("GET /v1/bootstrap?wait=", () => {
     expect(await pending.word()).toBe("idle");
   });
 
-  test("only so many may wait, half of them from one address; the others are told to come again", async () => {
+  test("limits one address to half the waiters and returns 503 beyond that", async () => {
     const waiting = [];
     for (let i = 0; i < BOOTSTRAP_WAITERS_MAX / 2; i += 1) waiting.push(new Pending("wait=30s"));
     await turns();
@@ -133,13 +133,13 @@ describe("GET /v1/bootstrap?wait=", () => {
     await again.answer;
   });
 
-  test("a server that closes answers those who wait", async () => {
+  test("responds to waiters on shutdown", async () => {
     const pending = await begin("wait=30s");
     await api.app.close();
     expect(await pending.word()).toBe("idle");
   });
 
-  test("a caller that hangs up makes room", async () => {
+  test("a client disconnect frees its slot", async () => {
     const deps = { app: api.app, clock: new SystemClock(), log: api.log };
     const listen = [{ type: "tcp", scheme: "http", address: "127.0.0.1", port: 0 }] as const;
     const listeners = new Listeners(deps, { listen, tls: null, hostAddresses: () => [] });

@@ -21,7 +21,7 @@ const verifier = new FakePasswords().verifier("other");
 const ANN: Command = { type: "user.create", name: "ann", role: "admin", verifier };
 const RECEIVER = { name: "r", type: "webhook", cluster_id: "c1", action: "CLUSTER_SCALE_OUT" };
 
-test("whoever may only look sees clusters, and no ids of receivers", async () => {
+test("a viewer can list clusters but not receivers, and cannot run actions", async () => {
   await api.addViewer();
   await api.must("POST", "/v1/receivers", { receiver: RECEIVER });
   const statuses = [];
@@ -33,7 +33,7 @@ test("whoever may only look sees clusters, and no ids of receivers", async () =>
   expect(answer.json()).toMatchObject({ code: 403, error: { type: "Forbidden", message } });
 });
 
-test("the id of a receiver is in no log and no event", async () => {
+test("receiver ids appear in neither logs nor events", async () => {
   const changes: string[] = [];
   using _ = api.registry.onChange((some) => changes.push(...some.map(({ id }) => id)));
   const made = await api.must<{ receiver: { id: string } }>("POST", "/v1/receivers", { receiver: RECEIVER });
@@ -45,7 +45,7 @@ test("the id of a receiver is in no log and no event", async () => {
   expect(JSON.stringify([api.log.lines, changes])).not.toContain(id);
 });
 
-test("a password in a profile is kept nowhere, and shown to nobody", async () => {
+test("a profile's admin_pass is never stored or returned", async () => {
   await api.addViewer();
   const spec = { ...PROFILE, properties: { ...PROFILE.properties, admin_pass: "hunter2" } };
   const answers = [
@@ -61,7 +61,7 @@ test("a password in a profile is kept nowhere, and shown to nobody", async () =>
   );
 });
 
-test("what sets up a guest is shown to administrators only", async () => {
+test("user_data is masked for viewers", async () => {
   await api.addViewer();
   const told = { user_data: "password: hunter2", colour: "red" };
   const specs = {
@@ -86,7 +86,7 @@ test.each<[string, readonly Command[]]>([
   ["is no administrator any more", [{ type: "user.update", name: "ann", role: "viewer" }]],
   ["is gone", [{ type: "user.delete", name: "ann" }]],
   ["is gone, and another one has the name", [{ type: "user.delete", name: "ann" }, ANN]],
-])("a receiver acts no more when its maker %s", async (_what, changes) => {
+])("a webhook returns 403 when its creator %s", async (_what, changes) => {
   await api.registry.submit(ANN, { by: "admin" });
   const authorization = `Basic ${Buffer.from("ann:other").toString("base64")}`;
   const made = await api.ask("POST", "/v1/receivers", { receiver: RECEIVER }, { headers: { authorization } });
@@ -101,7 +101,7 @@ test.each<[string, readonly Command[]]>([
   expect((await trigger()).statusCode).toBe(403);
 });
 
-test("a list is the same text until something in it changes", async () => {
+test("a cached list reflects an update", async () => {
   const list = async () =>
     (await api.ask("GET", "/v1/clusters?name=c1")).json<{ clusters: { timeout: number }[] }>();
   expect((await list()).clusters).toMatchObject([{ timeout: 3600 }]);
@@ -109,7 +109,7 @@ test("a list is the same text until something in it changes", async () => {
   expect((await list()).clusters).toMatchObject([{ timeout: 60 }]);
 });
 
-test("docs/api/senlin.md has every path of the dialect, and no other", async () => {
+test("docs/api/senlin.md lists exactly the dialect's paths", async () => {
   const page = readFileSync(new URL("../../../docs/api/senlin.md", import.meta.url), "utf8");
   const other = new Clustering();
   await using _ = other;

@@ -2,8 +2,8 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { Clustering, PROFILE } from "./clustering.ts";
 
-// Goal: whoever makes or deletes members one after the other needs not wait for each.
-// Method: requests come while the hosts have done nothing yet; then everything is let happen.
+// Clients can create or delete cluster nodes without waiting for each action. The tests send all requests before the
+// hosts act, then let the cluster settle.
 
 let api: Clustering;
 beforeEach(async () => {
@@ -22,7 +22,7 @@ const nodes = async () => (await api.must<{ nodes: Node[] }>("GET", "/v1/nodes?s
 const cluster = async () =>
   (await api.must<{ cluster: Record<string, unknown> }>("GET", "/v1/clusters/c1")).cluster;
 
-/** How the actions of this name have ended. */
+/** Returns the statuses of all actions with the given name. */
 async function ends(name: string): Promise<readonly string[]> {
   const all = await api.must<{ actions: { status: string }[] }>("GET", `/v1/actions?action=${name}`);
   return all.actions.map(({ status }) => status);
@@ -30,7 +30,7 @@ async function ends(name: string): Promise<readonly string[]> {
 
 const more = (n: number) => ({ node: { name: `n${n}`, profile_id: "p1", cluster_id: "c1", role: `r${n}` } });
 
-test("members are deleted in a row", async () => {
+test("accepts back-to-back node deletions", async () => {
   const [first, second, third, last] = await nodes();
   for (const node of [first, second, third])
     expect((await api.ask("DELETE", `/v1/nodes/${node?.id}`)).statusCode).toBe(202);
@@ -40,7 +40,7 @@ test("members are deleted in a row", async () => {
   expect(await ends("NODE_DELETE")).toEqual(["SUCCEEDED", "SUCCEEDED", "SUCCEEDED"]);
 });
 
-test("one that is deleted twice is gone, and the cluster wants one less", async () => {
+test("deleting a node twice lowers desired_capacity once", async () => {
   const [first, second] = await nodes();
   for (const id of [first?.id, second?.id, second?.id]) await api.ask("DELETE", `/v1/nodes/${id}`);
   await api.settle();
@@ -48,13 +48,13 @@ test("one that is deleted twice is gone, and the cluster wants one less", async 
   expect(await ends("NODE_DELETE")).toEqual(["SUCCEEDED", "SUCCEEDED", "SUCCEEDED"]);
 });
 
-test("members are made in a loop, and all at once", async () => {
+test("accepts sequential and concurrent node creations", async () => {
   const made: string[] = [];
   for (const n of [1, 2, 3]) {
     const said = await api.ask("POST", "/v1/nodes", more(n));
     expect(said.statusCode, said.body).toBe(202);
     const { id } = said.json<{ node: Node }>().node;
-    // Command lines look at what they have made.
+    // CLI clients read a node back immediately after creating it.
     expect((await api.ask("GET", `/v1/nodes/${id}`)).json()).toMatchObject({ node: { role: `r${n}` } });
     made.push(id);
   }
@@ -70,7 +70,7 @@ test("members are made in a loop, and all at once", async () => {
   expect(new Set(await ends("NODE_CREATE"))).toEqual(new Set(["SUCCEEDED"]));
 });
 
-test("one that cannot be made is the fault of its own action only", async () => {
+test("a failed node creation fails only its own action", async () => {
   await api.ask("POST", "/v1/nodes", more(1));
   const { node } = (await api.ask("POST", "/v1/nodes", more(2))).json<{ node: Node }>();
   api.broken.set(api.registry.state.elasticNodes.get(node.id)?.instance ?? "", "killed");
@@ -79,7 +79,7 @@ test("one that cannot be made is the fault of its own action only", async () => 
   expect(await api.must("GET", `/v1/nodes/${node.id}`)).toMatchObject({ node: { status: "ERROR" } });
 });
 
-test("while a cluster shrinks, one more and one less are counted on what it will be", async () => {
+test("during a scale-in, node changes adjust the target capacity", async () => {
   await api.ask("POST", "/v1/clusters/c1/actions", { scale_in: { count: 2 } });
   expect((await api.ask("POST", "/v1/nodes", more(1))).statusCode).toBe(202);
   expect((await api.ask("GET", "/v1/clusters/c1")).json()).toMatchObject({
@@ -91,14 +91,14 @@ test("while a cluster shrinks, one more and one less are counted on what it will
   expect([await cluster(), (await nodes()).length]).toMatchObject([{ desired_capacity: 2 }, 2]);
 });
 
-test("a cluster that is being deleted gets no new member", async () => {
+test("a cluster that is being deleted rejects new nodes", async () => {
   await api.ask("DELETE", "/v1/clusters/c1");
   expect((await api.ask("POST", "/v1/nodes", more(1))).statusCode).toBe(409);
   await api.settle();
   expect(await nodes()).toEqual([]);
 });
 
-test("other actions of a busy cluster are refused, as by the original", async () => {
+test("a busy cluster rejects other actions, as in Senlin", async () => {
   await api.ask("POST", "/v1/nodes", more(1));
   expect((await api.ask("POST", "/v1/clusters/c1/actions", { scale_out: {} })).statusCode).toBe(409);
 });

@@ -14,29 +14,28 @@ import { ADMIN, FakeApi, seedFacts, SELF_PEER } from "#test/support/fake-api.ts"
 
 const MIB = 1024 * 1024;
 
-/** What a call may have beside its path. */
 interface Ask {
-  /** OpenStack-API-Version; null sends none. */
+  /** Value of the `OpenStack-API-Version` header; null omits it. */
   readonly version?: string | null;
   readonly headers?: Record<string, string>;
 }
 
 type Method = "GET" | "POST" | "PATCH" | "DELETE" | "PUT";
 
-/** An agent whose host runs whatever it is asked to at once, and tells so; and which leads. */
+/** A leader agent with a fake host that immediately reports instances in their desired state. */
 export class Clustering extends FakeApi {
-  /** Instances that do not run, with the reason. */
+  /** Failure reasons by UUID, for instances to report as failed. */
   readonly broken = new Map<string, string>();
-  /** Systems that the host offers. */
+  /** Instance systems (images) that the host offers. */
   systems = ["cirros-0.3.5-x86_64-disk", "i"];
-  /** Where the host balances loads; null: it does not. */
+  /** The host's load balancer address, or null if it has none. */
   balancer: string | null = null;
   readonly #nodes = new ElasticClusters(this);
   readonly #jobs = new Jobs(this);
   #tasks: HostTasks | null = null;
   #nowMs = 0;
 
-  /** `webhooksTo`: see the setting of that name. */
+  /** Starts the fixture. `webhooksTo` corresponds to the `senlin.webhooks_to` setting. */
   static async started({
     webhooksTo = [],
     level = 3,
@@ -78,7 +77,7 @@ export class Clustering extends FakeApi {
     });
   }
 
-  /** The same, which must succeed; lets everything happen that follows, and answers with the body. */
+  /** Sends a request that must succeed, lets the resulting work finish, and returns the body. */
   async must<T>(method: Method, path: string, body?: unknown): Promise<T> {
     const answer = await this.ask(method, path, body);
     if (answer.statusCode >= 300) throw new Error(`${method} ${path}: ${answer.statusCode} ${answer.body}`);
@@ -86,7 +85,7 @@ export class Clustering extends FakeApi {
     return (answer.body === "" ? null : answer.json()) as T;
   }
 
-  /** Hosts and leader do what there is to do, for so many seconds at least. */
+  /** Runs the host and the leader's controllers until idle, and for at least `seconds` of virtual time. */
   async settle(seconds = 0): Promise<void> {
     let untilMs = this.#nowMs + Math.max(5000, seconds * 1000);
     while (this.#nowMs < untilMs) {
@@ -104,7 +103,7 @@ export class Clustering extends FakeApi {
     if (wrong.length > 0) throw new Error(wrong.join("\n"));
   }
 
-  /** What the host's agent does with its instances. */
+  /** Emulates the host's agent: confirms instance deletions and reports instance states. */
   async #work(): Promise<void> {
     for (const { uuid, term, deleting } of this.registry.state.instances.values()) {
       if (deleting) await this.registry.submit({ type: "instance.deleted", uuid, term }, { by: "agent" });

@@ -5,8 +5,8 @@ import { ElasticClusters } from "#agent/duties/elastic-clusters.ts";
 import { Clustering, PROFILE } from "./clustering.ts";
 import recorded from "./recorded.json" with { type: "json" };
 
-// Goal: what is asked of elastic clusters becomes true of instances, and is told as the Senlin clusters API does.
-// Method: the real server over the real reducers; the host is faked, the leader's duties are real.
+// Checks that elastic cluster requests take effect on instances and are reported as in Senlin's API. The server,
+// reducers and leader controllers are real; the host is faked.
 
 interface Cluster {
   readonly id: string;
@@ -35,7 +35,7 @@ interface Action {
 
 let api: Clustering;
 beforeEach(async () => {
-  // As while older agents are among them: who takes a request plans what it wants.
+  // At rules level 2, as with older agents present, the agent that receives a request also plans it.
   api = await Clustering.started({ level: 2 });
   await api.must("POST", "/v1/profiles", { profile: { name: "p1", spec: PROFILE } });
 });
@@ -55,7 +55,7 @@ async function nodes(of = "c1"): Promise<readonly Node[]> {
   return (await api.must<{ nodes: Node[] }>("GET", `/v1/nodes?cluster_id=${of}&sort=index`)).nodes;
 }
 
-/** Has the cluster do something, to its end, and answers with how that ended. */
+/** Runs a cluster action to completion and returns its final state. */
 async function act(what: object, of = "c1"): Promise<Action> {
   const { action } = await api.must<{ action: string }>("POST", `/v1/clusters/${of}/actions`, what);
   return (await api.must<{ action: Action }>("GET", `/v1/actions/${action}`)).action;
@@ -69,7 +69,7 @@ async function attach(type: string, properties: object, name = type): Promise<vo
 }
 
 describe("a cluster", () => {
-  test("is made with its nodes, which are instances that run", async () => {
+  test("is created with a running instance per node", async () => {
     const made = await create({ desired_capacity: "3", config: { "node.name.format": "web-$3I" } });
     expect(made).toMatchObject({
       status: "ACTIVE",
@@ -106,7 +106,7 @@ describe("a cluster", () => {
     expect((await nodes()).map(({ index }) => index).at(-1), "numbers are never given twice").toBe(7);
   });
 
-  test("is deleted with all that belongs to it", async () => {
+  test("with a policy needs force to delete, which removes its nodes and instances", async () => {
     await create({ desired_capacity: 2 });
     await attach("deletion", {});
     const refused = await api.ask("DELETE", "/v1/clusters/c1");
@@ -121,7 +121,7 @@ describe("a cluster", () => {
     expect(await api.must("GET", `/v1/actions/${action}`)).toMatchObject({ action: { status: "SUCCEEDED" } });
   });
 
-  test("is deleted with its policies and receivers where a setting wants that", async () => {
+  test("can be deleted with policies and receivers attached if deletesInUse is set", async () => {
     await api[Symbol.asyncDispose]();
     api = await Clustering.started({ deletesInUse: true });
     await api.must("POST", "/v1/profiles", { profile: { name: "p1", spec: PROFILE } });
@@ -136,17 +136,17 @@ describe("a cluster", () => {
     expect((await api.ask("DELETE", "/v1/policies/deletion")).statusCode).toBe(204);
   });
 
-  test("has its nodes looked at as soon as there may be news of them", async () => {
+  test("schedules a node reconcile right after creation", async () => {
     const leader = new ElasticClusters(api);
     const looks: number[] = [];
-    // It led before there was anything to do.
+    // Run the controller once while idle, as on an established leader.
     leader.run({ state: api.registry.state, nowMs: 0, runAgain: (inMs) => void looks.push(inMs) });
     const cluster = { name: "c1", profile_id: "p1", desired_capacity: 1 };
     expect((await api.ask("POST", "/v1/clusters", { cluster })).statusCode).toBe(202);
     expect(Math.min(...looks)).toBeLessThan(100);
   });
 
-  test("whose nodes cannot run says so, and the action has failed", async () => {
+  test("reports ERROR and a failed action if its nodes cannot start", async () => {
     api.systems = [];
     await api.settle();
     const made = await create({ desired_capacity: 2, min_size: 1 });
@@ -160,7 +160,7 @@ describe("a cluster", () => {
     expect(await cluster()).toMatchObject({ status: "ACTIVE" });
   });
 
-  test("is locked while an action is at work on it, and free when that is canceled", async () => {
+  test("is locked during an action and unlocked when it is canceled", async () => {
     await create({ desired_capacity: 1 });
     const begun = await api.ask("POST", "/v1/clusters/c1/actions", { scale_out: {} });
     const { action } = begun.json<{ action: string }>();
@@ -187,7 +187,7 @@ describe("a cluster", () => {
 });
 
 describe("nodes", () => {
-  test("join, are replaced and leave, or are deleted", async () => {
+  test("can be added, replaced and deleted", async () => {
     await create({ desired_capacity: 1 });
     for (const name of ["n1", "n2"])
       await api.must("POST", "/v1/nodes", {
@@ -210,7 +210,7 @@ describe("nodes", () => {
     expect(await api.must("GET", `/v1/actions/${action}`)).toMatchObject({ action: { status: "SUCCEEDED" } });
   });
 
-  test("are made in a cluster under a name of its own", async () => {
+  test("get a generated name in a cluster and respect max_size", async () => {
     await create({ desired_capacity: 1, max_size: 2 });
     const node = { name: "any", profile_id: "p1", cluster_id: "c1", role: "slave" };
     const made = await api.must<{ node: Node }>("POST", "/v1/nodes", { node });
@@ -223,7 +223,7 @@ describe("nodes", () => {
     });
   });
 
-  test("can be operated on, and tell their attributes", async () => {
+  test("support operations and attribute queries", async () => {
     await create({ desired_capacity: 2, config: { "node.name.format": "n$I" } });
     const ops = await api.must<{ action: string }>("POST", "/v1/clusters/c1/ops", {
       reboot: { type: "SOFT" },
@@ -242,7 +242,7 @@ describe("nodes", () => {
     expect(await cluster()).toMatchObject({ status: "WARNING" });
   });
 
-  test("are adopted from instances that run", async () => {
+  test("cannot be adopted from an instance that already backs a node", async () => {
     await create({ desired_capacity: 1 });
     const [node] = await nodes();
     await act({ del_nodes: { nodes: [node?.id] } });
@@ -255,7 +255,7 @@ describe("nodes", () => {
 });
 
 describe("policies", () => {
-  test("say which nodes go first, and what becomes of them", async () => {
+  test("a deletion policy selects the nodes and whether to destroy them", async () => {
     await create({ desired_capacity: 3 });
     await attach("deletion", { criteria: "OLDEST_FIRST", destroy_after_deletion: false, grace_period: 1 });
     const [oldest] = await nodes();
@@ -264,7 +264,7 @@ describe("policies", () => {
     expect(await cluster()).toMatchObject({ desired_capacity: 2, status: "ACTIVE" });
   });
 
-  test("say how far a cluster scales, and how often", async () => {
+  test("a scaling policy sets the step size and cooldown", async () => {
     await create({ desired_capacity: 1, max_size: 4 });
     const adjustment = { number: 5, best_effort: true, cooldown: 3600 };
     await attach("scaling", { event: "CLUSTER_SCALE_OUT", adjustment });
@@ -276,7 +276,7 @@ describe("policies", () => {
     expect(Number(again.headers["retry-after"])).toBeGreaterThan(3000);
   });
 
-  test("let a cluster scale as far as was asked, or not at all", async () => {
+  test("scaling past a limit fails without best_effort", async () => {
     await create({ desired_capacity: 1 });
     await attach("scaling", { event: "CLUSTER_SCALE_IN", adjustment: { best_effort: false } });
     const limit = "The target capacity (-1) is less than the cluster's min_size (0).";
@@ -287,7 +287,7 @@ describe("policies", () => {
     expect(await cluster()).toMatchObject({ desired_capacity: 1, status: "ACTIVE" });
   });
 
-  test("bring failed nodes back", async () => {
+  test("a health policy recreates failed nodes", async () => {
     await create({ desired_capacity: 2 });
     await api.must("POST", "/v1/policies", {
       policy: {
@@ -316,7 +316,7 @@ describe("policies", () => {
     expect(healed?.physical_id).not.toBe(victim?.physical_id);
   });
 
-  test("balance the load of nodes that run, and let one go before it is stopped", async () => {
+  test("a load balancing policy adds running nodes and removes them before they stop", async () => {
     const { id } = await create({ desired_capacity: 2 });
     const properties = { vip: { protocol_port: 8080 } };
     const spec = { type: "senlin.policy.loadbalance", version: "1.3", properties };
@@ -344,7 +344,7 @@ describe("policies", () => {
     await api.settle();
     expect([await members(), await nodes()]).toMatchObject([[{ cluster_id: id }], [{ cluster_id: id }]]);
 
-    // So it is in an update, batch by batch.
+    // A rolling update also removes each batch from the load balancer first.
     await act({ scale_out: { count: 2 } });
     await attach("batch", { min_in_service: 2, pause_time: 1 });
     await api.must("POST", "/v1/profiles", { profile: { name: "p2", spec: PROFILE } });
@@ -362,7 +362,7 @@ describe("policies", () => {
     });
   });
 
-  test("place nodes by region, and refuse places that are not there", async () => {
+  test("placement policies apply region caps and reject unknown zones", async () => {
     const [region, zone] = [[{ name: "RegionOne", cap: 2 }], [{ name: "Narnia" }]];
     const wish = (type: string, properties: object) => ({
       policy: { name: type, spec: { type: `senlin.policy.${type}`, version: "1.0", properties } },
@@ -383,7 +383,7 @@ describe("policies", () => {
     });
   });
 
-  test("update nodes in batches", async () => {
+  test("a batch policy updates all nodes", async () => {
     await create({ desired_capacity: 3 });
     await attach("batch", { min_in_service: 2, pause_time: 2 });
     await api.must("POST", "/v1/profiles", { profile: { name: "p2", spec: PROFILE } });
@@ -398,7 +398,7 @@ describe("policies", () => {
   test.each([
     ["do not start", 0],
     ["end during the pause", 1],
-  ])("leave the other nodes alone when the first updated ones %s", async (_when, afterS) => {
+  ])("a rolling update stops when the first updated nodes %s", async (_when, afterS) => {
     await create({ desired_capacity: 3 });
     await attach("batch", { min_in_service: 2, pause_time: 20 });
     await api.must("POST", "/v1/profiles", { profile: { name: "p2", spec: PROFILE } });
@@ -413,13 +413,13 @@ describe("policies", () => {
     expect(after.toSorted()).toEqual(["ACTIVE as before", "ACTIVE as before", "ERROR anew"]);
     const { actions } = await api.must<{ actions: Action[] }>("GET", "/v1/actions?action=CLUSTER_UPDATE");
     expect(actions).toMatchObject([{ status: "FAILED", status_reason: "Failed in updating nodes." }]);
-    // What is made from now on is as before.
+    // After the failed update, new nodes use the old profile.
     expect(await cluster()).toMatchObject({ profile_name: "p1", status: "WARNING" });
     expect(await act({ scale_out: { count: 1 } })).toMatchObject({ status: "SUCCEEDED" });
   });
 });
 
-test("receivers let others scale a cluster without a login", async () => {
+test("a webhook receiver scales a cluster without a login", async () => {
   await create({ desired_capacity: 1 });
   const receiver = {
     name: "r",
@@ -441,7 +441,7 @@ test("receivers let others scale a cluster without a login", async () => {
   expect((await api.app.inject({ method: "POST", url: other + search })).statusCode).toBe(404);
 });
 
-describe("whoever knows a webhook's URL", () => {
+describe("webhook caller parameters", () => {
   const trigger = async (action: string, params: object, body: object) => {
     const receiver = { name: "r", type: "webhook", cluster_id: "c1", action, params };
     const made = await api.must<{ receiver: { id: string } }>("POST", "/v1/receivers", { receiver });
@@ -456,7 +456,7 @@ describe("whoever knows a webhook's URL", () => {
     ["CLUSTER_RESIZE", { adjustment_type: "CHANGE_IN_CAPACITY" }, { number: 2 }, 3],
     ["CLUSTER_SCALE_OUT", {}, { count: 2, alarm_name: "busy" }, 3],
     ["CLUSTER_SCALE_OUT", { count: null }, { count: "3" }, 4],
-  ])("%s with %j may say %j", async (action, params, body, size) => {
+  ])("%s with %j accepts %j", async (action, params, body, size) => {
     expect(await trigger(action, params, body)).toBe(202);
     expect(await cluster()).toMatchObject({ desired_capacity: size, max_size: 5 });
   });
@@ -467,14 +467,14 @@ describe("whoever knows a webhook's URL", () => {
     ["CLUSTER_SCALE_OUT", { count: 1 }, { count: 4 }, 202],
     ["CLUSTER_RESIZE", { max_size: 5 }, { adjustment_type: "EXACT_CAPACITY", min_size: 4 }, 202],
     ["CLUSTER_DETACH_POLICY", {}, { policy_id: "deletion" }, 400],
-  ])("%s with %j obeys its maker, not %j", async (action, params, body, status) => {
+  ])("%s with %j cannot be overridden by %j", async (action, params, body, status) => {
     expect(await trigger(action, params, body)).toBe(status);
     const { desired_capacity: size, max_size: most, min_size: least } = await cluster();
     expect([size <= 2, most, least]).toEqual([true, 5, 0]);
   });
 });
 
-describe("answers have the recorded form", () => {
+describe("responses compared with Senlin recordings", () => {
   const ENTITIES = {
     "GET /v1/clusters/{id}": "/v1/clusters/c1",
     "GET /v1/nodes/{id}": "/v1/nodes/NODE",
@@ -486,7 +486,7 @@ describe("answers have the recorded form", () => {
     "GET /v1/services": "/v1/services",
   } as const;
 
-  test("field by field", async () => {
+  test("have the same fields", async () => {
     const { id } = await create({ desired_capacity: 1 });
     await attach("deletion", {});
     const { actions } = await api.must<{ actions: Action[] }>("GET", "/v1/actions");
@@ -502,7 +502,7 @@ describe("answers have the recorded form", () => {
   });
 });
 
-/** The names of all fields of the first thing that an answer shows. */
+/** Returns a response's top-level key and the field names of its first entity. */
 function fieldsOf(body: unknown): readonly string[] {
   const [what] = Object.entries(body as Record<string, unknown>);
   const one = [what?.[1]].flat()[0];

@@ -2,7 +2,8 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 
 import { Clustering, PROFILE } from "./clustering.ts";
 
-// What is wrong with a request itself is told first, whatever it names: OpenStack's acceptance tests ask for `cluster_id` and the like, which are nowhere.
+// Malformed requests are rejected before the resource is looked up, because OpenStack's acceptance tests use
+// nonexistent ids such as `cluster_id`.
 
 let api: Clustering;
 beforeAll(async () => {
@@ -71,7 +72,7 @@ test.each([
     { receiver: { action: "x" } },
     "Value 'x' is not acceptable for field 'action'.",
   ],
-] as const)("%s %s with %j", async (method, path, body, message) => {
+] as const)("%s %s with %j returns 400", async (method, path, body, message) => {
   const answer = await api.ask(method, `/v1${path}`, body);
   expect([answer.statusCode, answer.json()]).toMatchObject([400, { error: { message } }]);
 });
@@ -80,13 +81,13 @@ test.each([
   ["clusters", { recover: { how: "well" } }],
   ["clusters", { scale_out: { count: 0 } }],
   ["nodes", { recover: { how: "well" } }],
-])("whether there is such a thing is told before its parameters are judged: %s, %j", async (kind, body) => {
+])("returns 404 before validating action parameters: %s, %j", async (kind, body) => {
   const answer = await api.ask("POST", `/v1/${kind}/none/actions`, body);
   const message = `The ${kind.slice(0, -1)} 'none' could not be found.`;
   expect([answer.statusCode, answer.json()]).toMatchObject([404, { error: { message } }]);
 });
 
-test("a profile with an unknown flavor is kept, and its nodes say why they cannot be", async () => {
+test("a profile with an unknown flavor is stored, and its nodes fail with the reason", async () => {
   const wish = { node: { name: "n1", profile_id: "odd" } };
   const made = await api.must<{ node: { id: string } }>("POST", "/v1/nodes", wish);
   const { node } = await api.must<{ node: object }>("GET", `/v1/nodes/${made.node.id}`);

@@ -6,8 +6,8 @@ import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
 import { Clustering, PROFILE } from "./clustering.ts";
 
-// Goal: nodes that a deletion policy has a hook for go when somebody lets them or when time is up, and webhooks hear of each.
-// Method: the real server, reducers, duties and tasks; the webhook is a server of this test.
+// With a deletion hook, a node is deleted when a client completes its lifecycle action or the timeout expires, and the
+// webhook is called for each node. The server, reducers, controllers and tasks are real; the webhook is a test server.
 
 interface Action {
   readonly id: string;
@@ -25,7 +25,7 @@ let api: Clustering;
 const servers: Server[] = [];
 afterEach(() => api[Symbol.asyncDispose]());
 
-/** A cluster of three nodes with such a hook. */
+/** Creates a three-node cluster whose deletion policy has the given hooks. */
 async function begin(hooks: object, options: Parameters<typeof Clustering.started>[0] = {}): Promise<void> {
   api = await Clustering.started(options);
   await api.must("POST", "/v1/profiles", { profile: { name: "p1", spec: PROFILE } });
@@ -45,10 +45,10 @@ const waiting = async (): Promise<readonly Action[]> =>
 const nodes = async (): Promise<readonly string[]> =>
   (await api.must<{ nodes: { id: string }[] }>("GET", "/v1/nodes?cluster_id=c1")).nodes.map(({ id }) => id);
 
-describe("nodes that are to go", () => {
+describe("nodes held by a deletion hook", () => {
   beforeEach(() => begin({ type: "zaqar", params: { queue: "q" }, timeout: 60 }));
 
-  test("wait until somebody lets them, each by itself", async () => {
+  test("each wait for their own complete_lifecycle", async () => {
     const { action } = await act({ scale_in: { count: 2 } });
     const [first, second] = await waiting();
     expect(await nodes()).toHaveLength(3);
@@ -69,7 +69,7 @@ describe("nodes that are to go", () => {
     expect(await actionOf(first?.id ?? "")).toMatchObject({ status: "SUCCEEDED" });
     expect(await actionOf(action)).toMatchObject({ status: "WAITING", depends_on: [second?.id] });
 
-    // Once more changes nothing.
+    // Repeating `complete_lifecycle` has no effect.
     await act(done);
     await act({ complete_lifecycle: { lifecycle_action_token: second?.id } });
     expect(await actionOf(action)).toMatchObject({ status: "SUCCEEDED", depends_on: [] });
@@ -77,7 +77,7 @@ describe("nodes that are to go", () => {
     expect(cluster).toMatchObject({ status: "ACTIVE", desired_capacity: 1 });
   });
 
-  test("go when time is up", async () => {
+  test("are deleted on timeout", async () => {
     const { action } = await act({ scale_in: {} });
     expect(await nodes()).toHaveLength(3);
     await api.settle(60);
@@ -85,7 +85,7 @@ describe("nodes that are to go", () => {
     expect(await actionOf(action)).toMatchObject({ status: "SUCCEEDED" });
   });
 
-  test("stay when the action is canceled, whoever lets them go then", async () => {
+  test("remain if the action is canceled, even after complete_lifecycle", async () => {
     const { action } = await act({ scale_in: {} });
     const [one] = await waiting();
     await api.must("PATCH", `/v1/actions/${one?.id}`, { action: { status: "CANCELLED" } });
@@ -94,7 +94,7 @@ describe("nodes that are to go", () => {
     expect(await nodes()).toHaveLength(3);
   });
 
-  test("are known by their tokens only", async () => {
+  test("an unknown lifecycle token returns 404", async () => {
     const token = crypto.randomUUID();
     const body = { complete_lifecycle: { lifecycle_action_token: token } };
     const answer = await api.ask("POST", "/v1/clusters/c1/actions", body);
@@ -103,7 +103,7 @@ describe("nodes that are to go", () => {
     });
   });
 
-  test("and are named are held as well, unless that is forced", async () => {
+  test("include directly deleted nodes, unless forced", async () => {
     const [first, second] = await nodes();
     await api.must("DELETE", `/v1/nodes/${first}`);
     const [one] = await waiting();
@@ -114,7 +114,7 @@ describe("nodes that are to go", () => {
   });
 });
 
-/** A server that answers as it is told to, with what it has heard. */
+/** Starts a webhook server that records requests and gets each response from the callback. */
 async function listening(answer: (n: number) => readonly [status: number, location?: string]) {
   const heard: { readonly token: string; readonly node: string }[] = [];
   const take = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
@@ -135,7 +135,7 @@ describe("a webhook", () => {
     for (const server of servers.splice(0)) server.close();
   });
 
-  test("hears of each node, again when it did not take it, and its answer is shown to nobody", async () => {
+  test("is called for each node and retried on failure; jobs omit its query and response", async () => {
     const { heard, port } = await listening((n) => (n === 1 ? [503] : [204]));
     await begin(hook(`http://localhost:${port}/drain?key=hidden`), { webhooksTo: [LOOPBACK] });
     const { action } = await act({ scale_in: { count: 2 } });
@@ -153,7 +153,7 @@ describe("a webhook", () => {
     expect(JSON.stringify(api.log.lines)).not.toContain("hidden");
   });
 
-  test("cannot send the agent elsewhere", async () => {
+  test("cannot redirect the agent", async () => {
     const other = await listening(() => [204]);
     const { heard, port } = await listening(() => [307, `http://127.0.0.1:${other.port}/`]);
     await begin(hook(`http://127.0.0.1:${port}/`), { webhooksTo: [LOOPBACK] });
@@ -164,18 +164,21 @@ describe("a webhook", () => {
     expect(other.heard).toEqual([]);
   });
 
-  test.each(["127.0.0.1", "localhost"])("at %s is not called where no setting allows it", async (host) => {
-    const { heard, port } = await listening(() => [204]);
-    await begin(hook(`http://${host}:${port}/`));
-    const { action } = await act({ scale_in: {} });
-    const logs = (): string => JSON.stringify([...api.registry.state.jobs.values()].map(({ log }) => log));
-    await vi.waitFor(() => expect(logs()).toContain("senlin.webhooks_to"));
-    await api.settle(25);
-    expect(await actionOf(action)).toMatchObject({ status: "SUCCEEDED" });
-    expect(heard).toEqual([]);
-  });
+  test.each(["127.0.0.1", "localhost"])(
+    "at %s is not called unless senlin.webhooks_to allows it",
+    async (host) => {
+      const { heard, port } = await listening(() => [204]);
+      await begin(hook(`http://${host}:${port}/`));
+      const { action } = await act({ scale_in: {} });
+      const logs = (): string => JSON.stringify([...api.registry.state.jobs.values()].map(({ log }) => log));
+      await vi.waitFor(() => expect(logs()).toContain("senlin.webhooks_to"));
+      await api.settle(25);
+      expect(await actionOf(action)).toMatchObject({ status: "SUCCEEDED" });
+      expect(heard).toEqual([]);
+    },
+  );
 
-  test.each(["ftp://a/", "http://me:secret@a/", "drain", ""])("cannot be %j", async (url) => {
+  test.each(["ftp://a/", "http://me:secret@a/", "drain", ""])("cannot have the URL %j", async (url) => {
     api = await Clustering.started();
     const spec = { type: "senlin.policy.deletion", version: "1.1", properties: { hooks: hook(url) } };
     const answer = await api.ask("POST", "/v1/policies", { policy: { name: "d", spec } });

@@ -2,7 +2,7 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 
 import { Clustering, PROFILE } from "./clustering.ts";
 
-// What is said of nodes that cannot take each other's places, and what a client's version leaves out.
+// Tests node replacement errors and behaviour that depends on the client's version.
 
 let api: Clustering;
 beforeAll(async () => {
@@ -38,7 +38,7 @@ test.each([
 test.each([
   ["1.5", true],
   ["1.6", false],
-])("`profile_only` in version %s: nodes get the new profile, too: %s", async (version, isNew) => {
+])("`profile_only` in API version %s also updates nodes: %s", async (version, isNew) => {
   const profileOf = async (path: string): Promise<string> => {
     const shown = await api.must<Record<string, { profile_name: string }>>("GET", path);
     return Object.values(shown)[0]?.profile_name ?? "";
@@ -53,7 +53,7 @@ test.each([
   expect(await profileOf("/v1/nodes/c1-1")).toBe(isNew ? profile_id : before);
 });
 
-test("a node that is made in a cluster has the profile that was asked for, also after a recovery", async () => {
+test("a cluster node keeps its requested profile after a recovery", async () => {
   const at3 = await Clustering.started();
   await using _ = at3;
   const small = { ...PROFILE, properties: { ...PROFILE.properties, flavor: "1x64" } };
@@ -72,7 +72,7 @@ test("a node that is made in a cluster has the profile that was asked for, also 
   expect((await at3.ask("DELETE", "/v1/profiles/small")).statusCode).toBe(409);
 });
 
-test("gophercloud, which fails on a whole list otherwise, gets events without what is known of their clusters", async () => {
+test("events have a null cluster for gophercloud, which cannot parse it", async () => {
   const eventFor = async (headers: Record<string, string>) =>
     (await api.ask("GET", "/v1/events?limit=1", undefined, { headers })).json<{ events: object[] }>()
       .events[0];
@@ -84,7 +84,7 @@ test("gophercloud, which fails on a whole list otherwise, gets events without wh
   });
 });
 
-test("an action that waits for nobody is let go all the same, and one that is not there is not", async () => {
+test("complete_lifecycle accepts an action that is not waiting, but not an unknown one", async () => {
   const { action } = await api.must<{ action: string }>("POST", "/v1/clusters/c2/actions", { check: {} });
   const letGo = (token: string) =>
     api.ask("POST", "/v1/clusters/c2/actions", { complete_lifecycle: { lifecycle_action_token: token } });

@@ -4,7 +4,7 @@ import { VIEWER } from "#test/support/fake-api.ts";
 
 import { Clustering, PROFILE } from "./clustering.ts";
 
-// Goal: what a receiver of the type `message` is told is done once, also when the cluster is busy.
+// Each notification to a `message` receiver is executed exactly once, even if the cluster is busy.
 
 let api: Clustering;
 let id: string;
@@ -31,7 +31,7 @@ const actions = async () =>
     )
   ).actions;
 
-test("a message waits until its cluster is free, and each is acted on once", async () => {
+test("messages queue while the cluster is busy and each runs once", async () => {
   await api.ask("POST", "/v1/clusters/c1/actions", { scale_out: {} });
   expect((await api.ask("POST", "/v1/clusters/c1/actions", { scale_out: {} })).statusCode).toBe(409);
   const answer = await notify(MORE);
@@ -47,7 +47,7 @@ test("a message waits until its cluster is free, and each is acted on once", asy
   ]);
 });
 
-test("one that cannot be carried out is an action that has failed, and says why", async () => {
+test("a message that cannot be executed becomes a failed action with a reason", async () => {
   await notify({ ...MORE, params: { count: 10 } });
   const adjustment = { number: 1, cooldown: 3600 };
   const spec = {
@@ -70,7 +70,7 @@ test("one that cannot be carried out is an action that has failed, and says why"
   ]);
 });
 
-test("there is an end to how many wait, and what nobody could act on is refused", async () => {
+test("limits the queue and rejects invalid or unauthorized messages", async () => {
   await api.ask("POST", "/v1/clusters/c1/actions", { scale_out: {} });
   const statuses = [];
   for (let n = 0; n < 33; n += 1) statuses.push((await notify({ ...MORE, params: { count: 1 } })).statusCode);
@@ -87,7 +87,7 @@ test("there is an end to how many wait, and what nobody could act on is refused"
   expect((await notify(MORE, { headers: { authorization: "" } })).statusCode).toBe(401);
 });
 
-test("its id is no secret, and opens no webhook", async () => {
+test("a message receiver's id cannot trigger a webhook", async () => {
   const answer = await api.app.inject({ method: "POST", url: `/v1/webhooks/${id}/trigger?V=2` });
   expect(answer.statusCode).toBe(404);
   const { receivers } = await api.must<{ receivers: object[] }>("GET", "/v1/receivers?type=message");

@@ -8,7 +8,7 @@ import { Clustering, PROFILE } from "./clustering.ts";
 const POLICY = { type: "senlin.policy.deletion", version: "1.0", properties: {} };
 
 let api: Clustering;
-/** The cluster c has the nodes `in` and `spare`, and the policy `bound`; the node `apart` is in none. */
+/** Creates cluster `c` with nodes `in` and `spare` and policy `bound`, plus a standalone node `apart`. */
 beforeAll(async () => {
   api = await Clustering.started();
   const verifier = new FakePasswords().verifier("operates");
@@ -45,7 +45,7 @@ test.each<[string, object]>([
   ["clusters/c/actions", { replace_nodes: { nodes: { in: "apart" } } }],
   ["nodes/apart/ops", { rebuild: {} }],
   ["nodes/apart/actions", { recover: {} }],
-])("an operator changes no rule of a cluster, and empties no node outside one: %s %j", async (path, body) => {
+])("an operator cannot reconfigure a cluster or wipe a standalone node: %s %j", async (path, body) => {
   const { index } = api.registry.state;
   const answer = await asOperator(path, body);
   expect([answer.statusCode, api.registry.state.index], answer.body).toEqual([403, index]);
@@ -64,7 +64,7 @@ test.each<[string, object]>([
   ["clusters/c/actions", { scale_out: {} }],
   ["clusters/c/actions", { resize: { adjustment_type: "EXACT_CAPACITY", number: 4, max_size: 4 } }],
   ["clusters/c/actions", { scale_in: {} }],
-])("an operator runs and repairs: %s %j", async (path, body) => {
+])("an operator can scale and repair: %s %j", async (path, body) => {
   const answer = await asOperator(path, body);
   expect(answer.statusCode, answer.body).toBe(202);
   await api.settle();

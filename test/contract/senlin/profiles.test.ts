@@ -17,7 +17,7 @@ interface Node {
   readonly physical_id: string | null;
 }
 
-/** In a cluster with an older agent. */
+/** Recreates the fixture at rules level 2, as in a cluster with an older agent. */
 async function early(): Promise<void> {
   await api[Symbol.asyncDispose]();
   api = await Clustering.started({ level: 2 });
@@ -34,7 +34,7 @@ async function node(name: string, profile_id: string): Promise<Node> {
 
 const DOCKER = "container.dockerinc.docker";
 
-test("a container is an instance of the system that its image names, which is told the command", async () => {
+test("a container profile maps image to the instance's system and passes the command", async () => {
   const made = await profile("web", DOCKER, { image: "i", command: "serve 80", name: "any" });
   expect([made.statusCode, made.json()]).toMatchObject([201, { profile: { type: `${DOCKER}-1.0` } }]);
   const { id, status, physical_id } = await node("n1", "web");
@@ -54,7 +54,7 @@ test("a container is an instance of the system that its image names, which is to
   expect(refused.json()).toMatchObject({ error: { code: 400, message } });
 });
 
-test("a container runs on the host of the node that its profile names, which stays as long as the profile", async () => {
+test("a container runs on its host_node's host, and deleting that node needs force", async () => {
   const unknown = await profile("lost", DOCKER, { image: "i", host_node: "bed" });
   const message = "Failed in creating profile lost: The host_node 'bed' could not be found.";
   expect(unknown.json()).toMatchObject({ error: { code: 400, type: "InvalidSpec", message } });
@@ -64,7 +64,7 @@ test("a container runs on the host of the node that its profile names, which sta
   const other = await api.addMember();
   await api.registry.submit({ type: "member.activate", peer: other }, { by: "agent" });
   const { report } = api.membership.view(SELF_PEER);
-  // It has more room than the host of the other node.
+  // The second host has more free capacity, so placement would otherwise prefer it.
   const { facts, instances = null } = report ?? { facts: seedFacts() };
   const empty = instances === null ? {} : { instances: { ...instances, used: 0, instances: [] } };
   api.membership.hear({ peer: other, name: "host-2", facts, apiUrls: [], meshAddrs: [], ...empty });
@@ -82,7 +82,7 @@ test("a container runs on the host of the node that its profile names, which sta
   });
 });
 
-test("a container does not run where no node of the cluster is that its profile names", async () => {
+test("a container fails while its host_cluster has no nodes", async () => {
   await profile("plain", "muster.instance", { system: "i" });
   await api.must("POST", "/v1/clusters", { cluster: { name: "beds", profile_id: "plain" } });
   await profile("beside", DOCKER, { image: "i", host_cluster: "beds" });
@@ -93,7 +93,7 @@ test("a container does not run where no node of the cluster is that its profile 
   expect(kept.json()).toMatchObject({ error: { code: 409, type: "ResourceInUse" } });
 });
 
-test("a stack has a profile, and its nodes say that there is none", async () => {
+test("a Heat stack profile is accepted, but its nodes fail", async () => {
   const template = { heat_template_version: "2014-10-16" };
   const bare = await profile("s", "os.heat.stack", { parameters: {} });
   expect(bare.json()).toMatchObject({ error: { code: 400, type: "InvalidSpec" } });
@@ -109,7 +109,7 @@ test("a stack has a profile, and its nodes say that there is none", async () => 
   expect(changed.json()).toMatchObject({ error: { code: 400, message } });
 });
 
-test("a policy may say how long nodes take to answer once all agents know that", async () => {
+test("timeout_member_data requires rules level 3", async () => {
   await early();
   const properties = { vip: { timeout_member_data: 7_200_000 } };
   const spec = { type: "senlin.policy.loadbalance", version: "1.3", properties };
@@ -119,7 +119,7 @@ test("a policy may say how long nodes take to answer once all agents know that",
   expect((await make()).statusCode).toBe(201);
 });
 
-test("user data may have 64 KiB once all agents know that, and what is longer makes no profile", async () => {
+test("user_data is limited to 1 KiB below rules level 3 and to 64 KiB from it", async () => {
   await early();
   const make = (name: string, length: number) =>
     profile(name, "os.nova.server", { image: "i", flavor: "m1.nano", user_data: "x".repeat(length) });

@@ -3,9 +3,8 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { Clustering, PROFILE } from "./clustering.ts";
 import recorded from "./recorded.json" with { type: "json" };
 
-// Goal: this API refuses what a real Senlin 14.0.0 did, in the same words, and its answers have the same form, save where docs/api/senlin.md says
-// otherwise.
-// Method: the recorded requests are put to an agent with a cluster of one node, as the original had.
+// Checks that errors match a real Senlin 14.0.0 in format and wording, except as listed in docs/api/senlin.md. Recorded
+// requests are replayed against a one-node cluster, as in the recording.
 
 interface RecordedError {
   readonly request: string;
@@ -17,7 +16,7 @@ interface RecordedError {
 }
 
 let api: Clustering;
-/** The cluster of the recordings' paths. */
+/** Id of the cluster substituted into recorded paths. */
 let cluster: string;
 
 beforeAll(async () => {
@@ -33,14 +32,14 @@ beforeAll(async () => {
 });
 afterAll(() => api[Symbol.asyncDispose]());
 
-/** What the recording says of states that this agent is not in: they have tests of their own. */
+/** Recorded errors that need state this fixture lacks; separate tests cover them. */
 const ELSEWHERE =
   /cooldown|already locked|conflicts with|is in status|still referenced|still attached|Authentication required|Multiple results|greater than the cluster's|not members|to be replaced|is not attached|NovaClient|Notifying non-message|not authorized/;
-/** Requests that are answered in another way: "Differences" of docs/api/senlin.md. */
+/** Requests whose responses deliberately differ from Senlin's. See "Differences" in docs/api/senlin.md. */
 const DIFFERENT =
   /attach_policy|GET \/v1\/clusters\/ |attrs\/ |webhooks|^GET \/clusters|"\{|GET \/v2|clusters\/ |0\.9$/;
 
-/** Its body did not reach the original. */
+/** Identifies a recorded request whose body never reached Senlin. */
 const LOST = '{"profile":{"name":"mp","spec"';
 
 const errors = (recorded.errors as readonly RecordedError[]).filter((one) => {
@@ -54,13 +53,13 @@ function titleOf({ request, version, body }: RecordedError): string {
   return [request, version, body === undefined ? "" : JSON.stringify(body).slice(0, 120)].join(" ");
 }
 
-describe("refuses as recorded", () => {
+describe("returns the recorded errors", () => {
   test.each(errors.map((one) => [titleOf(one), one] as const))("%s", async (_title, one) => {
     const [method = "", path = ""] = one.request.split(" ");
     const isMissing = one.message?.includes("00000000") === true;
     const own = path.replace("<uuid>", isMissing ? "00000000-0000-0000-0000-000000000000" : cluster);
     const answer = await api.ask(method as "GET", own, one.body, { version: one.version });
-    // What the original crashed at is the request's fault here.
+    // Requests that crashed Senlin with 500 return 400 in muster.
     const status = one.status === 500 ? 400 : one.status;
     const { error } = answer.json<{ error?: { message: string; type: string } }>();
     expect([answer.statusCode, masked(error?.message)]).toEqual([status, masked(one.message)]);
@@ -68,7 +67,7 @@ describe("refuses as recorded", () => {
   });
 });
 
-/** Ids are drawn anew. */
+/** Replaces UUIDs, which differ in every run, with a placeholder. */
 function masked(message: string | undefined): string | undefined {
   return message?.replaceAll(/[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}/g, "<uuid>");
 }

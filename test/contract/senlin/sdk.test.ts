@@ -7,8 +7,8 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 
 import { Clustering } from "./clustering.ts";
 
-// Goal: the clustering proxy of openstacksdk, on which OpenStack's command line is built, finds its way and reads every answer.
-// Method: Debian's own package (python3-openstacksdk), over HTTP, with HTTP Basic.
+// Checks that openstacksdk's clustering proxy, which the OpenStack CLI uses, discovers the API and parses every
+// response. Uses Debian's python3-openstacksdk over HTTP with Basic auth.
 
 const SCRIPT = new URL("../../support/clustering-sdk.py", import.meta.url).pathname;
 
@@ -30,7 +30,7 @@ afterAll(async () => {
   await api[Symbol.asyncDispose]();
 });
 
-/** What the proxy's method gives, once everything has happened that follows. */
+/** Calls an openstacksdk method, lets the resulting work finish, and returns the result. */
 async function sdk<T>(method: string, args: readonly unknown[] = [], named: object = {}): Promise<T> {
   child.stdin.write(`${JSON.stringify([method, args, named])}\n`);
   const { value } = await lines.next();
@@ -46,7 +46,7 @@ interface Thing {
   readonly status: string;
 }
 
-test("a cluster is made, scaled, watched and deleted", async () => {
+test("the SDK creates, scales, inspects and deletes a cluster", async () => {
   const spec = { type: "muster.instance", version: "1.0", properties: { system: "i", memory: 16 } };
   expect(await sdk("create_profile", [], { name: "web", spec })).toMatchObject({
     type: "muster.instance-1.0",
@@ -89,7 +89,7 @@ test("a cluster is made, scaled, watched and deleted", async () => {
   expect(await sdk("clusters", [], { limit: 1 })).toEqual([]);
 });
 
-test("pages are followed to their end", async () => {
+test("the SDK follows pagination to the end", async () => {
   const spec = { type: "muster.instance", version: "1.0", properties: { system: "i" } };
   for (const name of ["a", "b", "c"]) await sdk("create_profile", [], { name: `page-${name}`, spec });
   const profiles = await sdk<Thing[]>("profiles", [], { limit: 2, sort: "name:desc" });

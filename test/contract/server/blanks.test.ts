@@ -2,7 +2,8 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { ADMIN, FakeApi } from "#test/support/fake-api.ts";
 
-// Goal: a blank around an address or a name, as it comes out of a table or a script, makes no difference in any API; what is the caller's own stays.
+// Every API trims whitespace around names and addresses, as tables and scripts produce it. Opaque values such as
+// passwords and metadata are preserved.
 
 let api: FakeApi;
 beforeEach(async () => {
@@ -19,7 +20,7 @@ async function done(method: "POST" | "PUT", url: string, payload: object): Promi
   expect(answer.statusCode, answer.body).toBeLessThan(300);
 }
 
-test("a bootstrap request", async () => {
+test("trims a bootstrap request's fields, except the password", async () => {
   const cluster = { name: " my.cluster\t", nodes: [" 10.0.0.1 ", ""] };
   const credentials = { username: " me@example.com ", password: " a b " };
   const answer = await api.app.inject({
@@ -35,7 +36,7 @@ test("a bootstrap request", async () => {
   });
 });
 
-test("members", async () => {
+test("trims names and addresses in every API, but not cfg or metadata", async () => {
   await api.createCluster();
   const { registry } = api;
   await registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });

@@ -37,7 +37,7 @@ test("nesting is refused before parsing, except in strings, and an unknown path 
   expect((await post("/muster/nothing", "[")).statusCode).toBe(404);
 });
 
-test("an anonymous address has a share of the large bodies in progress", async () => {
+test("limits concurrent large bodies per anonymous address", async () => {
   const bodies = Array.from({ length: LARGE_BODIES_MAX / 2 + 1 }, () => new PassThrough());
   const headers = { "transfer-encoding": "chunked" };
   const responses = bodies.map(async (payload) =>

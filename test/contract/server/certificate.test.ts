@@ -49,8 +49,8 @@ function fits({ certificate, key }: TlsIdentity): boolean {
   return new X509Certificate(certificate).checkPrivateKey(createPrivateKey(key));
 }
 
-describe("the certificate that an agent makes", () => {
-  test("is for this host's names and addresses, ten years, ECDSA P-256, signed by its own key", async () => {
+describe("the generated certificate", () => {
+  test("is self-signed ECDSA P-256, valid ten years, for the host's names and addresses", async () => {
     const made = await ensure();
     const x509 = new X509Certificate(made.certificate);
     for (const name of ["host-1.example", "localhost", "api.example"])
@@ -67,19 +67,19 @@ describe("the certificate that an agent makes", () => {
     expect(x509.validFromDate.getTime()).toBeLessThan(Date.now());
   });
 
-  test("names a host whole whose name is longer than a common name may be", async () => {
+  test("covers a hostname that exceeds the common name limit", async () => {
     const hostname = `${"a".repeat(60)}.${"b".repeat(60)}.example`;
     const { certificate } = await ensure({ hostname });
     expect(new X509Certificate(certificate).checkHost(hostname)).toBe(hostname);
   });
 
-  test("has a key that is its owner's only, and both are used again, whatever the host is called now", async () => {
+  test("has a 0600 key and is reused after a hostname change", async () => {
     const made = await ensure();
     expect(((await stat(pathOf("key"))).mode & 0o777).toString(8)).toBe("600");
     expect(await ensure({ hostname: "other", addresses: [] })).toEqual(made);
   });
 
-  test("is whole on the disk before it has its name, and its name is too before the key", async () => {
+  test("is fsynced before its rename, and made durable before the key", async () => {
     const synced = await syncsDuring(() => ensure());
     const size = async (name: string): Promise<number> => (await stat(join(directory, name))).size;
     const { certificate, key } = NAMES;
@@ -91,7 +91,7 @@ describe("the certificate that an agent makes", () => {
     ]);
   });
 
-  test("is made anew with another key when the start was cut short between the two files", async () => {
+  test("is regenerated if a crash left it without a key", async () => {
     const made = await ensure();
     await rm(pathOf("key"));
     const again = await ensure();
@@ -122,14 +122,14 @@ describe("the certificate that an agent makes", () => {
   });
 });
 
-describe("an operator's files", () => {
-  test("are used as they are, expired or for other names", async () => {
+describe("operator-provided certificate files", () => {
+  test("are used even if expired or issued for other names", async () => {
     const own = await issue({ name: "elsewhere.example", from: -9, to: -1, keys: "rsa" });
     await put(own);
     expect(await ensure()).toEqual({ certificate: own.certificate, key: own.key });
   });
 
-  test("are read as an editor saves them: with a byte-order mark, and Windows line ends", async () => {
+  test("may have a BOM and CRLF line endings", async () => {
     const made = await ensure();
     for (const file of ["certificate", "key"] as const) {
       await writeFile(pathOf(file), `\uFEFF${made[file].replaceAll("\n", "\r\n")}`);
@@ -137,7 +137,7 @@ describe("an operator's files", () => {
     expect(fits(await ensure())).toBe(true);
   });
 
-  test("are not replaced when they are put there while the agent makes its own", async () => {
+  test("are not overwritten if they appear during generation", async () => {
     const own = await issue({ name: "host-1.example" });
     const onChild = (): void => {
       unsubscribe("child_process", onChild);
@@ -148,7 +148,7 @@ describe("an operator's files", () => {
     expect(await readFile(pathOf("key"), "utf8")).toBe(own.key);
   });
 
-  test("are left alone when one of the two is missing, which is named", async () => {
+  test("are untouched if one is missing, and the error names it", async () => {
     const own = await issue({ name: "host-1.example" });
     for (const [there, missing] of [
       ["certificate", "key"],
@@ -162,13 +162,13 @@ describe("an operator's files", () => {
     }
   });
 
-  test("are left alone when they are links that lead nowhere yet", async () => {
+  test("are untouched if they are dangling symlinks", async () => {
     for (const which of ["certificate", "key"] as const) await symlink("/nowhere/live.pem", pathOf(which));
     await expect(ensure()).rejects.toThrow("it is a link to a file that is not there");
     expect((await readdir(directory)).length).toBe(2);
   });
 
-  test("are left alone and named when they do not fit, or cannot be read", async () => {
+  test("are untouched and reported if mismatched or unparsable", async () => {
     await ensure();
     await put({ key: (await issue({ name: "other" })).key });
     await expect(ensure()).rejects.toThrow(`${pathOf("key")}: it is not the key of`);
@@ -178,7 +178,7 @@ describe("an operator's files", () => {
   });
 });
 
-describe("the certificate while an agent runs", () => {
+describe("certificate reloading", () => {
   const clock = new FakeClock(Date.now());
   let log: RecordingLog;
   let served: TlsIdentity[];
@@ -191,7 +191,7 @@ describe("the certificate while an agent runs", () => {
   });
   afterEach(() => keeper[Symbol.dispose]());
 
-  test("is another one once it is read anew, and its end is known", async () => {
+  test("serves a replaced certificate and updates notAfter", async () => {
     expect(keeper.notAfter).toBeNull();
     await keeper.start();
     await keeper.reload();
@@ -204,7 +204,7 @@ describe("the certificate while an agent runs", () => {
     expect(log.lines.filter(({ level }) => level !== "info")).toEqual([]);
   });
 
-  test("stays when the files cannot be used, and the log names them", async () => {
+  test("keeps the current certificate and logs an error if the files are invalid", async () => {
     await keeper.start();
     await put({ certificate: "half a fi" });
     await keeper.reload();
@@ -216,7 +216,7 @@ describe("the certificate while an agent runs", () => {
     expect(served).toHaveLength(1);
   });
 
-  test("is looked at once a day, and the log says when it has expired", async () => {
+  test("checks daily and warns about expiry", async () => {
     await put(await issue({ name: "host-1.example", to: 0.5 }));
     await keeper.start();
     expect(log.lines).toEqual([]);
@@ -228,7 +228,7 @@ describe("the certificate while an agent runs", () => {
   });
 });
 
-test("an API is called by the addresses it listens on and what is advertised, but not by wildcards and interfaces", () => {
+test("certificate names include listen and advertised addresses, but no wildcard or scoped ones", () => {
   const tcp = (scheme: "http" | "https", address: string) =>
     ({ type: "tcp", scheme, address, port: 1 }) as const;
   const listen = [

@@ -11,12 +11,12 @@ afterEach(async () => {
   await api[Symbol.asyncDispose]();
 });
 
-/** Sent at once, awaited or not. */
+/** Sends a GET immediately, whether or not the result is awaited. */
 async function get(url: string, headers: Record<string, string> = {}, remoteAddress = "10.0.0.1") {
   return await api.app.inject({ method: "GET", url, headers, remoteAddress });
 }
 
-/** Adds a user who may only look: there is no command for that yet, so it is put into the state itself. */
+/** Adds a viewer directly to the registry state. */
 function addViewer(name: string, password: string): void {
   const verifier = api.passwords.verifier(password);
   api.registry.state.users.set(name, {
@@ -34,14 +34,14 @@ function addViewer(name: string, password: string): void {
 const ZONE = { method: "POST", url: "/api/v1/zone", payload: { name: "z" } } as const;
 
 describe("before there is a cluster", () => {
-  test("routes of the cluster are 503 in their dialect's form, with or without credentials", async () => {
+  test("cluster routes return 503 in their dialect's format", async () => {
     const answer = await get("/api/v1/registry/node", ADMIN);
     expect(answer.statusCode).toBe(503);
     expect(answer.json()).toMatchObject({ status: false, error: { message: "not_in_cluster" } });
     expect((await get("/muster/v1/members")).json().error.code).toBe("not_in_cluster");
   });
 
-  test("this host is told to callers on it only", async () => {
+  test("host details are served to loopback clients only", async () => {
     expect((await get("/muster/v1/status", {}, "127.0.0.1")).statusCode).toBe(200);
     expect((await get("/muster/v1/hosts", {}, "::1")).statusCode).toBe(200);
     const stranger = await get("/muster/v1/status");
@@ -61,7 +61,7 @@ describe("in a cluster", () => {
     expect(done.statusCode).toBe(200);
   });
 
-  test("a member that recovers its cluster is one all the while", async () => {
+  test("a member keeps authenticating and serving requests during recovery", async () => {
     const { state } = api.bootstrap;
     if (state.name !== "completed") throw new Error("it is no member");
     const { name: _name, ...how } = state;
@@ -79,7 +79,7 @@ describe("in a cluster", () => {
     }
   });
 
-  test("callers on a loopback address need credentials like everybody", async () => {
+  test("loopback clients need credentials", async () => {
     expect((await get("/muster/v1/status", {}, "127.0.0.1")).statusCode).toBe(401);
   });
 
@@ -102,7 +102,7 @@ describe("in a cluster", () => {
     expect([api.passwords.hashes, api.passwords.dummies]).toEqual([1, 1]);
   });
 
-  test("a user name is written in UTF-8, a password may hold colons, and blanks at both ends", async () => {
+  test("accepts UTF-8 user names, and passwords with colons and surrounding spaces", async () => {
     addViewer("zoë", " a:b:ç ");
     expect((await get("/muster/v1/status", basic("zoë", " a:b:ç "))).statusCode).toBe(200);
     for (const cut of ["a:b:ç ", " a:b:ç"]) {
@@ -116,14 +116,14 @@ describe("in a cluster", () => {
     ["a word of a later standard", 403],
     ["same-origin", 200],
     ["none", 200],
-  ])("a browser that says %s of its page may change something: %i; reading is free", async (site, status) => {
+  ])("with Sec-Fetch-Site %s, a write returns %i and a read succeeds", async (site, status) => {
     const headers = { ...ADMIN, "sec-fetch-site": site };
     const answer = await api.app.inject({ ...ZONE, headers });
     expect([answer.statusCode, api.registry.state.zones.size]).toEqual([status, status === 200 ? 1 : 0]);
     expect((await get("/api/v1/zone", headers)).statusCode).toBe(200);
   });
 
-  test("over plain HTTP a browser says of which page it is; another site's makes no administrator", async () => {
+  test("rejects a write from another Origin over plain HTTP", async () => {
     const user = { email: "eve", password: "secret", role: "admin" };
     const create = (origin: string) =>
       api.app.inject({
@@ -137,7 +137,7 @@ describe("in a cluster", () => {
     expect((await create("http://10.0.0.1:8080")).statusCode).toBe(200);
   });
 
-  test("open paths ask for nothing", async () => {
+  test("public paths need no credentials", async () => {
     for (const path of ["/muster/v1/health/live", "/muster/v1/health/ready", "/muster/v1/mesh"]) {
       expect((await get(path)).statusCode).toBe(200);
     }
@@ -148,7 +148,7 @@ describe("in a cluster", () => {
     ["POST", "/muster/v1/leave"],
     ["DELETE", "/muster/v1/members/host-2"],
     ["GET", "/muster/v1/backup"],
-  ] as const)("%s %s: a majority says whether the user still may", async (method, url) => {
+  ] as const)("%s %s rechecks permissions after a read barrier", async (method, url) => {
     await api.addMember();
     const { registry } = api;
     const user = { type: "user.create", name: "eve", role: "admin" } as const;
@@ -163,7 +163,7 @@ describe("in a cluster", () => {
     expect((await api.app.inject({ method, url, headers: ADMIN })).statusCode).toBeLessThan(300);
   });
 
-  test("a write without a majority is refused at once, naming who is missing; reads go on", async () => {
+  test("without a quorum, writes fail fast and name the missing hosts, while reads succeed", async () => {
     const peer = await api.addMember();
     const status = api.registry.status.bind(api.registry);
     api.registry.status = () => ({
@@ -180,14 +180,14 @@ describe("in a cluster", () => {
     expect((await get("/api/v1/registry/node", ADMIN)).statusCode).toBe(200);
   });
 
-  test("a member whose registry is not loaded yet calls no password wrong", async () => {
+  test("returns 503 instead of 401 until the registry is loaded", async () => {
     api.registry.state.cluster = null;
     api.registry.state.users.clear();
     const answer = await get("/v1/bootstrap", ADMIN);
     expect([answer.statusCode, answer.json().error_code]).toEqual([503, "quorum_lost"]);
   });
 
-  test("who asked goes into the log of the cluster, with the caller's key", async () => {
+  test("Idempotency-Key deduplicates a write and rejects a different one", async () => {
     const first = await api.app.inject({ ...ZONE, headers: { ...ADMIN, "idempotency-key": "k-1" } });
     const again = await api.app.inject({ ...ZONE, headers: { ...ADMIN, "idempotency-key": "k-1" } });
     expect([again.statusCode, again.json()]).toEqual([200, first.json()]);
@@ -195,13 +195,13 @@ describe("in a cluster", () => {
     expect((await api.app.inject(other)).statusCode).toBe(422);
   });
 
-  test.each(["", "a b", "ü", "x".repeat(129)])("no Idempotency-Key: %j", async (key) => {
+  test.each(["", "a b", "ü", "x".repeat(129)])("rejects the invalid Idempotency-Key %j", async (key) => {
     const answer = await api.app.inject({ ...ZONE, headers: { ...ADMIN, "idempotency-key": key } });
     expect([answer.statusCode, answer.body.includes("Idempotency-Key")]).toEqual([400, true]);
   });
 });
 
-describe("guessing", () => {
+describe("login throttling", () => {
   beforeEach(() => api.createCluster());
 
   async function guess(times: number, remoteAddress: string, user = "admin"): Promise<number> {
@@ -212,7 +212,7 @@ describe("guessing", () => {
     return last;
   }
 
-  /** What becomes of it without any time passing; null: it waits. */
+  /** Returns the status code if the request completes without advancing time, or null if it is delayed. */
   async function atOnce(answer: Promise<{ readonly statusCode: number }>): Promise<number | null> {
     let status: number | null = null;
     void answer.then(({ statusCode }) => (status = statusCode));
@@ -220,7 +220,7 @@ describe("guessing", () => {
     return status;
   }
 
-  test("a source that fails again and again gets one answer in two seconds", async () => {
+  test("limits a repeatedly failing source to one attempt per two seconds", async () => {
     expect(await guess(11, "10.0.0.9")).toBe(401);
     const next = get("/muster/v1/status", basic("admin", "x"), "10.0.0.9");
     expect(await atOnce(next)).toBeNull();
@@ -229,7 +229,7 @@ describe("guessing", () => {
     expect((await next).statusCode).toBe(401);
   });
 
-  test("whoever knows the password gets in, from the address of a guesser, too", async () => {
+  test("a correct password succeeds from a throttled address", async () => {
     await guess(10, "10.0.0.9");
     const guesses = Array.from({ length: 20 }, (_, i) => guess(1, "10.0.0.9", `user-${i}`));
     await api.clock.advance(0);
@@ -241,7 +241,7 @@ describe("guessing", () => {
     await Promise.all(guesses);
   });
 
-  test("whoever knows the password gets in while it is guessed at from many addresses", async () => {
+  test("a correct password succeeds during a distributed brute-force attack", async () => {
     const guesses = Array.from({ length: 100 }, (_, i) =>
       get("/muster/v1/status", basic("admin", `wrong-${i}`), `10.9.0.${i % 10}`),
     );
@@ -250,26 +250,26 @@ describe("guessing", () => {
     await api.clock.advance(2000);
     expect(await atOnce(known)).toBe(200);
     await api.clock.advance(600_000);
-    // The last ones found no place in the line, whether they had to be slowed down or not.
+    // The last login attempts overflow the queue, whether or not they were throttled.
     expect(new Set((await Promise.all(guesses)).map(({ statusCode }) => statusCode))).toEqual(
       new Set([401, 429, 503]),
     );
   });
 
-  test("a guesser does not learn at once that a password is right which another one uses", async () => {
+  test("a cached correct password is still delayed for a throttled source", async () => {
     addViewer("eve", "look");
     const EVE = basic("eve", "look");
     for (const who of [ADMIN, EVE]) expect((await get("/muster/v1/status", who)).statusCode).toBe(200);
     for (const source of ["10.0.0.7", "10.0.0.8", "10.0.0.9"]) await guess(10, source);
-    await guess(1, "10.0.0.9", "nobody"); // It closes the line.
+    await guess(1, "10.0.0.9", "nobody"); // This failure starts the login delay.
     expect(await atOnce(get("/muster/v1/status", ADMIN, "10.0.0.9"))).toBeNull();
-    // At the same address, as behind a proxy, but guessed at by nobody; and the same one from elsewhere.
+    // Not delayed: an untargeted user at the same address (as behind a proxy), or the targeted user at another address.
     expect(await atOnce(get("/muster/v1/status", EVE, "10.0.0.9"))).toBe(200);
     expect(await atOnce(get("/muster/v1/status", ADMIN))).toBe(200);
     await api.clock.advance(2000);
   });
 
-  test("a script with an old password costs one hash and nobody's time", async () => {
+  test("repeating one wrong password costs one hash and triggers no throttling", async () => {
     for (let i = 0; i < 50; i += 1) {
       const answer = await get("/muster/v1/status", basic("admin", "old"), "10.0.0.9");
       expect(answer.statusCode).toBe(401);
@@ -278,7 +278,7 @@ describe("guessing", () => {
     expect(await atOnce(get("/muster/v1/status", ADMIN, "10.0.0.9"))).toBe(200);
   });
 
-  test("a password that was wrong is right once it is the user's", async () => {
+  test("a previously rejected password works once it is set", async () => {
     expect((await get("/muster/v1/status", basic("admin", "new"))).statusCode).toBe(401);
     const user = api.registry.state.users.get("admin");
     if (user === undefined) throw new Error("no admin");
@@ -286,7 +286,7 @@ describe("guessing", () => {
     expect((await get("/muster/v1/status", basic("admin", "new"))).statusCode).toBe(200);
   });
 
-  test("addresses of one IPv6 subscriber are one source", async () => {
+  test("addresses in one IPv6 /64 count as one source", async () => {
     for (let i = 0; i < 11; i += 1) await guess(1, `2001:db8::${i + 1}`, `user-${i}`);
     expect(await atOnce(get("/muster/v1/status", basic("x", "x"), "2001:db8::ffff"))).toBeNull();
     expect(await atOnce(get("/muster/v1/status", basic("x", "x"), "2001:db8:0:1::1"))).toBe(401);
@@ -294,10 +294,10 @@ describe("guessing", () => {
   });
 });
 
-describe("checked passwords are remembered", () => {
+describe("password verification cache", () => {
   beforeEach(() => api.createCluster());
 
-  test("a second request costs no hash; five minutes later one does", async () => {
+  test("skips hashing for five minutes", async () => {
     await get("/muster/v1/status", ADMIN);
     await get("/api/v1/registry/node", ADMIN, "10.0.0.2");
     expect(api.passwords.hashes).toBe(1);
@@ -306,7 +306,7 @@ describe("checked passwords are remembered", () => {
     expect(api.passwords.hashes).toBe(2);
   });
 
-  test("many at once share one hash", async () => {
+  test("concurrent requests share one hash", async () => {
     api.passwords.hold();
     const answers = Promise.all(Array.from({ length: 20 }, () => get("/muster/v1/status", ADMIN)));
     await new Promise((resolve) => setImmediate(resolve));
@@ -315,7 +315,7 @@ describe("checked passwords are remembered", () => {
     expect(api.passwords.hashes).toBe(1);
   });
 
-  test("a new password is in force at once, the old one is not", async () => {
+  test("a password change takes effect immediately", async () => {
     await get("/muster/v1/status", ADMIN);
     const user = api.registry.state.users.get("admin");
     if (user === undefined) throw new Error("no admin");
@@ -324,7 +324,7 @@ describe("checked passwords are remembered", () => {
     expect((await get("/muster/v1/status", basic("admin", "new"))).statusCode).toBe(200);
   });
 
-  test("a password changed during the check: the old one is not let in, the new one is", async () => {
+  test("rejects the old password if it changes during verification", async () => {
     api.passwords.hold();
     const answer = get("/muster/v1/status", ADMIN);
     await new Promise((resolve) => setImmediate(resolve));
@@ -337,7 +337,7 @@ describe("checked passwords are remembered", () => {
     expect((await get("/muster/v1/status", basic("admin", "new"))).statusCode).toBe(200);
   });
 
-  test("a user deleted during the check is not let in", async () => {
+  test("rejects a user deleted during verification", async () => {
     api.passwords.hold();
     const answer = get("/muster/v1/status", ADMIN);
     await new Promise((resolve) => setImmediate(resolve));
@@ -346,7 +346,7 @@ describe("checked passwords are remembered", () => {
     expect((await answer).statusCode).toBe(401);
   });
 
-  test("a check that could not be made is no failed login", async () => {
+  test("a verification error does not count as a failed login", async () => {
     const verify = api.passwords.verify.bind(api.passwords);
     api.passwords.verify = () => Promise.reject(new AppError("overloaded", { what: "password checks" }));
     for (let i = 0; i < 12; i += 1) {

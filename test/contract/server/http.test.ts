@@ -18,24 +18,24 @@ function get(url: string, headers: Record<string, string> = {}) {
   return api.app.inject({ method: "GET", url, headers: { ...ADMIN, ...headers } });
 }
 
-/** One path of each dialect that needs a user and reads. */
+/** One authenticated read path for each dialect under test. */
 const READS = ["/v1/bootstrap", "/api/v1/registry/node", "/muster/v1/members"];
 
-describe("every read says how fresh it is", () => {
-  test.each(READS)("%s", async (path) => {
+describe("freshness headers", () => {
+  test.each(READS)("are set on %s", async (path) => {
     const { headers } = await get(path);
     expect(headers["x-muster-index"]).toBe("1");
     expect(headers["x-muster-leader"]).toBe("host-1.example");
     expect(headers["x-muster-age-ms"]).toBe("0");
   });
 
-  test("also when it cannot be answered", async () => {
+  test("are set on error responses", async () => {
     api.registry.quorum = false;
     const answer = await get("/muster/v1/members?consistency=linearizable");
     expect([answer.statusCode, answer.headers["x-muster-index"]]).toEqual([503, "1"]);
   });
 
-  test("a leader that is no member (any more) is told by its peer id; an unknown age or leader is left out", async () => {
+  test("name a non-member leader by peer id, and omit an unknown age or leader", async () => {
     const status = api.registry.status.bind(api.registry);
     api.registry.status = () => ({ ...status(), leader: "12D3KooWGone", ageMs: null });
     const { headers } = await get("/muster/v1/members");
@@ -44,8 +44,8 @@ describe("every read says how fresh it is", () => {
     expect((await get("/muster/v1/members")).headers).not.toHaveProperty("x-muster-leader");
   });
 
-  test("the index is that of what was read, not of what came after", async () => {
-    // Another write is applied between the handler's look and the answer.
+  test("carry the index at the time of the read", async () => {
+    // Apply another write between the handler's read and the response.
     api.app.addHook("preSerialization", async () => {
       if (api.registry.state.index === 1) await api.addMember();
     });
@@ -55,7 +55,7 @@ describe("every read says how fresh it is", () => {
     expect(answer.headers["x-muster-index"]).toBe("1");
   });
 
-  test("a write says the index at which it can be read", async () => {
+  test("carry a write's index", async () => {
     const write = await api.app.inject({
       method: "POST",
       url: "/api/v1/zone",
@@ -65,14 +65,14 @@ describe("every read says how fresh it is", () => {
     expect(write.headers["x-muster-index"]).toBe(String(api.registry.state.index));
   });
 
-  test("strangers are told nothing of it", async () => {
+  test("are omitted for unauthenticated clients", async () => {
     const answer = await api.app.inject({ method: "GET", url: "/muster/v1/members" });
     expect(Object.keys(answer.headers).filter((name) => name.startsWith("x-muster"))).toEqual([]);
   });
 });
 
-describe("every read can be asked to be fresh", () => {
-  test.each(READS)("%s takes consistency and min_index", async (path) => {
+describe("read consistency parameters", () => {
+  test.each(READS)("%s accepts consistency and min_index", async (path) => {
     for (const query of [
       "consistency=stale",
       "consistency=default",
@@ -85,7 +85,7 @@ describe("every read can be asked to be fresh", () => {
     }
   });
 
-  test.each(READS)("%s refuses what it cannot read", async (path) => {
+  test.each(READS)("%s rejects invalid values", async (path) => {
     for (const query of [
       "consistency=strong",
       "min_index=-1",
@@ -100,7 +100,7 @@ describe("every read can be asked to be fresh", () => {
     }
   });
 
-  test("linearizable asks for a barrier; without a majority it is 503 in the dialect's form", async () => {
+  test("linearizable uses a read barrier and returns 503 without a quorum", async () => {
     let barriers = 0;
     const readBarrier = api.registry.readBarrier.bind(api.registry);
     api.registry.readBarrier = () => {
@@ -122,7 +122,7 @@ describe("every read can be asked to be fresh", () => {
     expect((await get("/v1/bootstrap?consistency=stale")).statusCode).toBe(200);
   });
 
-  test("min_index waits for that index, as long as it is told to", async () => {
+  test("min_index waits for the index, up to the given timeout", async () => {
     const waits: unknown[] = [];
     api.registry.waitForIndex = async (index: number, options?: { readonly timeoutMs: number }) => {
       waits.push([index, options?.timeoutMs]);
@@ -137,7 +137,7 @@ describe("every read can be asked to be fresh", () => {
     expect(waits[1]).toEqual([3, 5000]);
   });
 
-  test("an index that does not come in time is 503", async () => {
+  test("returns 503 if the index is not reached in time", async () => {
     const answer = await get("/muster/v1/members?min_index=99&wait=1ms");
     expect([answer.statusCode, answer.json().error]).toEqual([
       503,
@@ -149,13 +149,13 @@ describe("every read can be asked to be fresh", () => {
     ]);
   });
 
-  test("credentials are asked for first", async () => {
+  test("authenticates before waiting", async () => {
     const url = "/muster/v1/members?min_index=99&wait=10m";
     expect((await api.app.inject({ method: "GET", url })).statusCode).toBe(401);
   });
 });
 
-describe("limits and forms", () => {
+describe("limits and error formats", () => {
   const FORMS = [
     ["/v1/nothing", "error_code"],
     ["/api/v1/nothing", "status"],
@@ -163,13 +163,13 @@ describe("limits and forms", () => {
     ["/nothing", "error"],
     ["/v1x", "error"],
   ] as const;
-  test.each(FORMS)("404 of %s in its dialect's form", async (path, key) => {
+  test.each(FORMS)("%s returns 404 in its dialect's format", async (path, key) => {
     const answer = await get(path);
     expect(answer.statusCode).toBe(404);
     expect(answer.json()).toHaveProperty(key);
   });
 
-  test("where no dialect owns the path, clients of Ganeti's API can read it, too", async () => {
+  test("a 404 outside all dialects also has Ganeti's error fields", async () => {
     const answer = await get("/nothing");
     expect(answer.json()).toMatchObject({
       error: { code: "not_found" },
@@ -179,7 +179,7 @@ describe("limits and forms", () => {
     });
   });
 
-  test("405 of each dialect, with Allow", async () => {
+  test("each dialect returns 405 with Allow", async () => {
     for (const url of ["/v1/bootstrap", "/api/v1/zone", "/muster/v1/members"]) {
       const answer = await api.app.inject({ method: "PATCH", url, headers: ADMIN });
       expect([url, answer.statusCode]).toEqual([url, 405]);
@@ -192,13 +192,13 @@ describe("limits and forms", () => {
     expect([answer.statusCode, answer.json().status]).toEqual([400, false]);
   });
 
-  test("a body that is too large", async () => {
+  test("an oversized body returns 413", async () => {
     const payload = JSON.stringify({ name: "x".repeat(HTTP_BODY_BYTES_MAX) });
     const answer = await api.app.inject({ method: "POST", url: "/api/v1/zone", payload, headers: ADMIN });
     expect([answer.statusCode, answer.json().error.message]).toEqual([413, "too_large"]);
   });
 
-  test("a URL that is too long", async () => {
+  test("an overlong URL returns 413", async () => {
     const answer = await get(`/muster/v1/members?x=${"y".repeat(HTTP_URL_BYTES_MAX)}`);
     expect([answer.statusCode, answer.json().error.code]).toEqual([413, "too_large"]);
   });
@@ -215,7 +215,7 @@ describe("limits and forms", () => {
     }
   });
 
-  test("a body may nest 64 levels deep, however short it is", async () => {
+  test("limits body nesting to 64 levels", async () => {
     for (const [levels, rule] of [
       [64, "must be object"],
       [65, "must not nest deeper than 64 levels"],
@@ -226,7 +226,7 @@ describe("limits and forms", () => {
     }
   });
 
-  test("request ids: the caller's own, or a new one", async () => {
+  test("echoes a valid request id and replaces an invalid one", async () => {
     expect((await get("/muster/v1/members", { "x-request-id": "abc-1" })).headers["x-request-id"]).toBe(
       "abc-1",
     );
@@ -234,14 +234,14 @@ describe("limits and forms", () => {
     expect(made).toMatch(/^[0-9a-f-]{36}$/);
   });
 
-  test("nothing is cached, framed or sniffed", async () => {
+  test("headers forbid caching, framing and MIME sniffing", async () => {
     const { headers } = await get("/muster/v1/members");
     expect(headers["cache-control"]).toBe("no-store");
     expect(headers["x-content-type-options"]).toBe("nosniff");
     expect(headers["content-security-policy"]).toContain("frame-ancestors 'none'");
   });
 
-  test("a defect is 500 with an incident that the log explains", async () => {
+  test("an unexpected error returns 500 with a logged incident id", async () => {
     api.membership.view = () => {
       throw new TypeError("secret detail");
     };
@@ -255,7 +255,7 @@ describe("limits and forms", () => {
     expect(err.message).toBe("secret detail");
   });
 
-  test("the log tells who asked for what, and no secrets", async () => {
+  test("the request log has user and path but no secrets", async () => {
     await get("/muster/v1/members?token=hush");
     const [line] = api.log.matching("request");
     expect(line?.level).toBe("debug");
@@ -272,7 +272,7 @@ describe("limits and forms", () => {
     expect(all).not.toContain(ADMIN.authorization.slice(6));
   });
 
-  test("probes are no news, even when the answer is that this agent is not ready", async () => {
+  test("logs health probes at debug level even when not ready", async () => {
     const status = api.registry.status();
     api.registry.status = () => ({ ...status, halted: "entry 7 is of a type this version does not know" });
     expect((await get("/muster/v1/health/ready")).statusCode).toBe(503);
@@ -280,17 +280,17 @@ describe("limits and forms", () => {
     expect(api.log.matching("request").map(({ level }) => level)).toEqual(["debug", "debug"]);
   });
 
-  test("a route without a gate stops the server", async () => {
+  test("startup fails if a route declares no gate", async () => {
     api.app.onServer((app) => app.get("/forgotten", async () => "x"));
     await expect(api.app.ready()).rejects.toThrow("GET /forgotten declares no gate");
   });
 
-  test("so does a route that nobody would reach", async () => {
+  test("startup fails if a route is under another dialect's path", async () => {
     api.app.onServer((app) => app.get("/2/elsewhere", { config: { gate: READS_REGISTRY } }, async () => "x"));
     await expect(api.app.ready()).rejects.toThrow("/2/elsewhere is a path of another server");
   });
 
-  test("a dialect gets its routes when it is first asked, once, however its path is written", async () => {
+  test("registers a dialect's routes once, on first use, for any path spelling", async () => {
     const routes: string[] = [];
     api.app.addHook("onRoute", ({ url }) => void routes.push(url));
     expect((await get("/muster/v1/health/live")).statusCode).toBe(200);
@@ -300,7 +300,7 @@ describe("limits and forms", () => {
     expect(routes.filter((url) => url === "/version" || url.startsWith("/v1"))).toEqual(["/version"]);
   });
 
-  test("every AppError of a route comes out in its dialect's form", async () => {
+  test("an AppError is returned in the dialect's format", async () => {
     api.registry.submit = () => Promise.reject(new AppError("outcome_unknown", { key: "k-9" }));
     const answer = await api.app.inject({
       method: "DELETE",
@@ -311,7 +311,7 @@ describe("limits and forms", () => {
   });
 });
 
-describe("a body that nobody could tell apart from another, or show", () => {
+describe("ambiguous or unprintable bodies", () => {
   test.each([
     [
       "no UTF-8",
@@ -323,7 +323,7 @@ describe("a body that nobody could tell apart from another, or show", () => {
     ["a control character", Buffer.from('{"name":"a\\u0000b"}'), "must be visible text"],
     ["half a surrogate pair", Buffer.from('{"name":"\\ud800"}'), "must be visible text"],
     ["a change of direction", Buffer.from('{"name":"a\\u202eb"}'), "must be visible text"],
-  ])("%s is refused with the rule", async (_what, payload, rule) => {
+  ])("%s: returns 400 with the violated rule", async (_what, payload, rule) => {
     const answer = await api.app.inject({ method: "POST", url: "/api/v1/zone", headers: ADMIN, payload });
     expect(answer.statusCode).toBe(400);
     expect(answer.json().status).toBe(false);

@@ -89,8 +89,8 @@ async function call(request: typeof httpRequest, options: RequestOptions & { ca?
   };
 }
 
-describe("one connection, many requests", () => {
-  test("plain HTTP that others can reach is warned of; a loopback address and HTTPS are not", async () => {
+describe("connection security", () => {
+  test("warns about plain HTTP on non-loopback addresses only", async () => {
     const on = (scheme: "http" | "https", address: string) =>
       ({ type: "tcp", scheme, address, port: 0 }) as const;
     await open([on("http", "127.0.0.2"), on("http", "::1"), on("https", "0.0.0.0")]);
@@ -101,7 +101,7 @@ describe("one connection, many requests", () => {
     ]);
   });
 
-  test("who logs in is asked anew each time: another header, a new password, a role, a user that is gone", async () => {
+  test("authenticates every request on a keep-alive connection", async () => {
     await api.createCluster();
     await api.addViewer();
     const { urls } = await open([HTTP]);
@@ -139,7 +139,7 @@ describe("one connection, many requests", () => {
   });
 });
 
-describe("where it listens", () => {
+describe("listeners", () => {
   test("https, http and a unix socket serve the same app", async () => {
     const path = join(directory, "run", "muster.sock");
     const listeners = await open([HTTPS, HTTP, { type: "unix", path }]);
@@ -159,7 +159,7 @@ describe("where it listens", () => {
     expect(answers.map(({ status }) => status)).toEqual([200, 200, 200]);
   });
 
-  test("port 0 is told as the real port, a wildcard as this host's addresses", async () => {
+  test("reports the actual port for port 0, and host addresses for a wildcard", async () => {
     const wildcard: ApiListener = { ...HTTP, address: "0.0.0.0" };
     const listeners = await open([wildcard], ["10.1.1.1", "2001:db8::1"]);
     const [url] = listeners.urls;
@@ -170,12 +170,12 @@ describe("where it listens", () => {
     ).toBe(200);
   });
 
-  test("a wildcard on a host without addresses is told as loopback", async () => {
+  test("reports a wildcard as loopback on a host without addresses", async () => {
     const { urls } = await open([{ ...HTTP, address: "0.0.0.0" }]);
     expect(urls[0]).toMatch(/^http:\/\/127\.0\.0\.1:/);
   });
 
-  test("both families are served on one port, each told with its addresses", async () => {
+  test("serves IPv4 and IPv6 on one port and reports both", async () => {
     const port = await freePort();
     const listen = ["0.0.0.0", "::"].map((address) => ({ ...HTTP, address, port }));
     const listeners = await open(listen, ["10.1.1.1", "2001:db8::1"]);
@@ -213,7 +213,7 @@ describe("where it listens", () => {
     }
   });
 
-  test("a port that is taken is named, and nothing stays open", async () => {
+  test("a port in use is named in the error, and other listeners are closed", async () => {
     const taken = createServer();
     taken.listen(0, "127.0.0.1");
     await once(taken, "listening");
@@ -229,7 +229,7 @@ describe("where it listens", () => {
     taken.close();
   });
 
-  test("each closes connections beyond so many, and those on which nothing moves", async () => {
+  test("every listener has a connection limit and an idle timeout", async () => {
     const listen = vi.spyOn(Server.prototype, "listen");
     await open([HTTPS, HTTP, { type: "unix", path: join(directory, "s") }]);
     const limits = listen.mock.contexts.map((server) => {
@@ -240,7 +240,7 @@ describe("where it listens", () => {
     expect(limits).toEqual(Array.from({ length: 3 }, () => [HTTP_CONNECTIONS_MAX, 900_000]));
   });
 
-  test("another certificate is shown to those who come from now on; who is there already stays", async () => {
+  test("a new certificate applies to new connections and keeps existing ones open", async () => {
     const listeners = await open([HTTPS]);
     const shownTo = async (): Promise<[TLSSocket, string]> => {
       const socket = tlsConnect({ port: portOf(listeners.urls[0]), rejectUnauthorized: false });
@@ -259,7 +259,7 @@ describe("where it listens", () => {
     for (const socket of [early, late]) socket.destroy();
   });
 
-  test("who speaks plain HTTP to the HTTPS port is told so", async () => {
+  test("plain HTTP on the HTTPS port gets 400 with a hint", async () => {
     const { urls } = await open([HTTPS]);
     const answer = await call(httpRequest, {
       host: "127.0.0.1",
@@ -302,7 +302,7 @@ describe("where it listens", () => {
 });
 
 describe("the unix socket", () => {
-  test("is for owner and group, and needs no credentials: who may open it is an administrator", async () => {
+  test("has mode 0660 and grants admin access without credentials", async () => {
     await api.createCluster();
     const path = join(directory, "s");
     const { urls } = await open([{ type: "unix", path }, HTTP]);
@@ -314,7 +314,7 @@ describe("the unix socket", () => {
       path: "/muster/v1/members/nobody",
     });
     expect([removed.status, JSON.parse(removed.body).error.code]).toEqual([404, "member_not_found"]);
-    // The same app asks everybody else.
+    // The same app still requires credentials over TCP.
     const tcp = await call(httpRequest, {
       host: "127.0.0.1",
       port: portOf(urls[0]),
@@ -323,7 +323,7 @@ describe("the unix socket", () => {
     expect(tcp.status).toBe(401);
   });
 
-  test("can be the only way to a first bootstrap", async () => {
+  test("can be the only listener that accepts a bootstrap", async () => {
     await api[Symbol.asyncDispose]();
     api = new FakeApi({ bootstrapSocketOnly: true });
     const socketPath = join(directory, "s");
@@ -331,17 +331,17 @@ describe("the unix socket", () => {
     const create = { method: "POST", path: "/v1/bootstrap/create_cluster" };
     const refused = await call(httpRequest, { ...create, host: "127.0.0.1", port: portOf(urls[0]) });
     expect(refused.status).toBe(403);
-    // Let in, and told that it has said nothing.
+    // The socket request is authorized and fails only because its body is empty.
     const taken = await call(httpRequest, { ...create, socketPath });
     expect([taken.status, JSON.parse(taken.body).error_code]).toEqual([400, "config_error"]);
   });
 
-  test("a socket that a killed agent left is replaced", async () => {
+  test("replaces a stale socket left by a killed agent", async () => {
     const path = join(directory, "s");
     const left = createServer();
     left.listen(`${path}.old`);
     await once(left, "listening");
-    // Node removes the path it made; renamed, the file stays behind as after kill -9.
+    // Node unlinks the socket's original path on close, so renaming leaves a stale file, as `kill -9` does.
     await rename(`${path}.old`, path);
     await new Promise((resolve) => left.close(resolve));
     expect((await stat(path)).isSocket()).toBe(true);
@@ -349,7 +349,7 @@ describe("the unix socket", () => {
     expect((await call(httpRequest, { socketPath: path, path: "/v1/bootstrap" })).status).toBe(200);
   });
 
-  test("one that another process answers on is left alone", async () => {
+  test("does not replace a socket that another process listens on", async () => {
     const path = join(directory, "s");
     const other = createServer();
     other.listen(path);
@@ -359,14 +359,14 @@ describe("the unix socket", () => {
     await new Promise((resolve) => other.close(resolve));
   });
 
-  test("a file that is no socket is left alone", async () => {
+  test("does not replace a regular file", async () => {
     const path = join(directory, "s");
     await writeFile(path, "precious");
     await expect(open([{ type: "unix", path }])).rejects.toThrow(`${path} is there and is no socket`);
     expect(await readFile(path, "utf8")).toBe("precious");
   });
 
-  test("is gone after the stop", async () => {
+  test("is removed on shutdown", async () => {
     const path = join(directory, "s");
     const listeners = await open([{ type: "unix", path }]);
     await listeners.close(100);
@@ -374,7 +374,7 @@ describe("the unix socket", () => {
   });
 });
 
-/** A request that is being handled until `go` is called. */
+/** Blocks linearizable reads until `go` is called. `handled` resolves once a read is blocked. */
 function slow(): { readonly handled: Promise<void>; readonly go: () => void } {
   const [handled, go] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   const readBarrier = api.registry.readBarrier.bind(api.registry);
@@ -386,7 +386,7 @@ function slow(): { readonly handled: Promise<void>; readonly go: () => void } {
   return { handled: handled.promise, go: () => go.resolve() };
 }
 
-describe("stopping", () => {
+describe("shutdown", () => {
   test("a running request is finished, then the connection is closed", async () => {
     const { urls } = await open([HTTP]);
     const agent = new Agent({ keepAlive: true });
@@ -403,7 +403,7 @@ describe("stopping", () => {
     agent.destroy();
   });
 
-  test("callers that the system had let in before are served, on every kind of listener", async () => {
+  test("serves connections in the accept backlog, on TCP and Unix listeners", async () => {
     const path = join(directory, "muster.sock");
     const listeners = await open([{ type: "unix", path }, HTTP]);
     const callers = [connect({ path }), connect({ host: "127.0.0.1", port: portOf(listeners.urls[0]) })];
@@ -413,7 +413,7 @@ describe("stopping", () => {
       for await (const chunk of caller) text += String(chunk);
       return text;
     });
-    // The connections are made in the next tick; the server hears of them a turn later.
+    // The clients connect on the next tick; the server accepts them one event loop iteration later.
     await new Promise((resolve) => process.nextTick(resolve));
     await listeners.close(10_000);
     for (const answer of await Promise.all(answers)) {
@@ -422,7 +422,7 @@ describe("stopping", () => {
     }
   });
 
-  test("one that does not end in time is cut", async () => {
+  test("aborts a request that exceeds the grace period", async () => {
     const { urls } = await open([HTTP]);
     const { handled, go } = slow();
     const path = "/v1/bootstrap?consistency=linearizable";
@@ -434,13 +434,13 @@ describe("stopping", () => {
     go();
   });
 
-  test("who has not finished the TLS handshake, or said anything, is cut as well", async () => {
-    // Else the handshake's own deadline would end them some time.
+  test("closes connections that have sent nothing, including before the TLS handshake", async () => {
+    // Disable socket timeouts so that the TLS handshake timeout cannot be what closes the connections.
     const deadlines = vi.spyOn(Socket.prototype, "setTimeout").mockReturnThis();
     const { urls } = await open([HTTPS, HTTP]);
     const callers = urls.flatMap((url) => [0, 1, 2].map(() => connect(portOf(url), "127.0.0.1")));
     await Promise.all(callers.map((caller) => once(caller, "connect")));
-    // By a reset or in order: `once` would take the former for a failure.
+    // Accept either a reset or an orderly close; `once` would reject on a reset.
     const closed = callers.map(
       (caller) => new Promise((resolve) => caller.resume().on("error", resolve).on("close", resolve)),
     );
@@ -467,11 +467,11 @@ describe("stopping", () => {
   });
 });
 
-describe("starting anew", () => {
+describe("listener handover on restart", () => {
   const REQUEST = "http.server.request.start";
   const path = (): string => join(directory, "muster.sock");
 
-  /** Resolves once so many more requests have arrived, whether anybody answers them or not. */
+  /** Resolves once `count` more requests have arrived, whether or not they are handled. */
   function arrived(count: number): Promise<void> {
     return new Promise((resolve) => {
       let left = count;
@@ -479,13 +479,13 @@ describe("starting anew", () => {
         left -= 1;
         if (left > 0) return;
         unsubscribe(REQUEST, seen);
-        setImmediate(resolve); // It is told just before the server hears of it.
+        setImmediate(resolve); // The diagnostics event precedes the server's.
       };
       subscribe(REQUEST, seen);
     });
   }
 
-  /** Another app takes over. It can be told by the reason that it gives for being idle. */
+  /** Hands the listeners over to a new app, which is identifiable by its bootstrap idle reason. */
   async function nextLife(former: Listeners): Promise<FakeApi> {
     const later = new FakeApi();
     later.bootstrap.state = { name: "idle", reason: "another life" };
@@ -498,7 +498,7 @@ describe("starting anew", () => {
 
   const reasonIn = ({ body }: Answer): unknown => JSON.parse(body).bootstrap_status.reason;
 
-  test("who calls between two lives is answered by the next, who called before by the former; nothing closes", async () => {
+  test("the old app finishes its requests, the new app gets held ones, and sockets stay open", async () => {
     const listeners = await open([{ type: "unix", path: path() }, HTTP]);
     const { urls, sockets } = listeners;
     const agent = new Agent({ keepAlive: true, maxSockets: 1 });
@@ -533,7 +533,7 @@ describe("starting anew", () => {
     agent.destroy();
   });
 
-  test("what the former life does not end in time is cut, and holds nobody up", async () => {
+  test("aborts an old request that exceeds the grace period", async () => {
     const listeners = await open([HTTP]);
     const { handled, go } = slow();
     const options = { host: "127.0.0.1", port: portOf(listeners.urls[0]) };
@@ -547,7 +547,7 @@ describe("starting anew", () => {
     go();
   });
 
-  test("what a caller asked for that has hung up meanwhile is not done", async () => {
+  test("drops a held request whose client has disconnected", async () => {
     const listeners = await open([HTTP]);
     await listeners.handOn(1000);
     const body = JSON.stringify({
@@ -565,12 +565,12 @@ describe("starting anew", () => {
     await came;
     const closed = once(caller, "close");
     caller.resume().end();
-    await closed; // By the server, which has seen that nobody is there.
+    await closed; // The server has detected the disconnect and closed the socket.
     const later = await nextLife(listeners);
     expect(later.bootstrap.started).toEqual([]);
   });
 
-  test("a stop instead: who waits is answered all the same", async () => {
+  test("serves held requests if a shutdown follows instead", async () => {
     const listeners = await open([{ type: "unix", path: path() }]);
     listeners.hold();
     const came = arrived(1);
@@ -581,7 +581,7 @@ describe("starting anew", () => {
     expect([status, headers.connection]).toEqual([200, "close"]);
   });
 
-  test("nobody waits for ever for a life that does not come", async () => {
+  test("drops held requests if no app takes over in time", async () => {
     const deps = { app: api.app, clock: api.clock, log: api.log };
     const listeners = new Listeners(deps, { listen: [HTTP], tls: null, hostAddresses: () => [] });
     opened.push(listeners);
@@ -600,8 +600,8 @@ describe("starting anew", () => {
   });
 });
 
-describe("a caller that hangs up", () => {
-  test("is waited for no longer, and is no defect", async () => {
+describe("a client disconnect", () => {
+  test("aborts a blocking read without logging an error", async () => {
     const { urls } = await open([HTTP]);
     const waiting = Promise.withResolvers<AbortSignal>();
     const gone = Promise.withResolvers<void>();
@@ -626,7 +626,7 @@ describe("a caller that hangs up", () => {
     expect(api.log.matching("request failed")).toEqual([]);
   });
 
-  test("a write that was read whole is not given up while its caller waits, and is when it hangs up", async () => {
+  test("aborts a pending write, which the end of the body does not", async () => {
     await api.createCluster();
     const { urls } = await open([HTTP]);
     const submit = api.registry.submit.bind(api.registry);
@@ -641,7 +641,7 @@ describe("a caller that hangs up", () => {
     sent.on("error", () => undefined);
     sent.end('{"name":"z"}');
     await submitted.promise;
-    // The body has been read long ago: other requests have been answered since.
+    // Complete another request to ensure that the server has read the write's whole body.
     await call(httpRequest, { ...options, method: "GET", path: "/v1/bootstrap", headers: ADMIN });
     const signal = api.writes[0]?.signal;
     expect(signal?.aborted).toBe(false);
@@ -651,7 +651,7 @@ describe("a caller that hangs up", () => {
   });
 });
 
-describe("what is no request", () => {
+describe("malformed requests", () => {
   async function raw(port: number, text: string): Promise<string> {
     const socket = connect(port, "127.0.0.1");
     socket.end(text);
@@ -660,7 +660,7 @@ describe("what is no request", () => {
     return Buffer.concat(chunks).toString();
   }
 
-  test("no HTTP: 400; too many headers: 431", async () => {
+  test("returns 400 for non-HTTP data and 431 for oversized headers", async () => {
     const { urls } = await open([HTTP]);
     const port = portOf(urls[0]);
     expect(await raw(port, "HELO\r\n\r\n")).toMatch(/^HTTP\/1\.1 400 .*"bad_request"/s);
@@ -670,7 +670,7 @@ describe("what is no request", () => {
     );
   });
 
-  test("HTTP on the TLS port is cut off, and TLS goes on", async () => {
+  test("plain HTTP on the TLS port fails without affecting TLS clients", async () => {
     const { urls } = await open([HTTPS]);
     const port = portOf(urls[0]);
     expect(await raw(port, "GET / HTTP/1.1\r\nhost: a\r\n\r\n").catch(() => "")).not.toContain("200");

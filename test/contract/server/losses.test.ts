@@ -50,7 +50,7 @@ function report(
   );
 }
 
-/** A managed database, as `muster databases create` registers it. */
+/** Registers a managed database as `muster databases create` does. */
 async function create(uuid: string, name: string, port: number): Promise<void> {
   const nodes = NODES.filter((node) => node.startsWith(name)).map((node, i) => ({
     uuid: node,
@@ -82,7 +82,7 @@ async function create(uuid: string, name: string, port: number): Promise<void> {
 const applied = () => appliedConfiguration(api.registry.state)?.replicaSets.map(({ name }) => name);
 const raise = () => submit({ type: "level.raise", to: 4 });
 
-/** Version 1 has shop, version 2 also cache. */
+/** Configuration version 1 contains the database `shop`; version 2 adds `cache`. */
 beforeEach(async () => {
   api = await Clustering.started();
   const engines = NODES.map((uuid) => ({ uuid, name: uuid, engine: "redis" as const }));
@@ -157,7 +157,7 @@ describe("a dry run", () => {
     expect([api.registry.state, api.removals, api.leaves]).toEqual([before, [], []]);
   });
 
-  test("of a webhook names the instance that would go", async () => {
+  test("of a webhook names the instance that would be deleted", async () => {
     await api.must("POST", "/v1/receivers", {
       receiver: { name: "shrink", type: "webhook", cluster_id: "farm", action: "CLUSTER_SCALE_IN" },
     });
@@ -215,7 +215,7 @@ describe("a dry run", () => {
       const end = await muster.run(...words, ...own, "--dry-run").catch((error: unknown) => error);
       if (!(end instanceof DryRun)) refused.push(words.join(" "));
     }
-    // This cluster has no backup, no second host and no mirrored disks.
+    // These commands fail because the test cluster has no backup, second host or mirrored disks.
     expect(refused).toEqual([
       "databases restore",
       "instances move",
@@ -226,7 +226,7 @@ describe("a dry run", () => {
   });
 });
 
-describe("a memory limit below the data", () => {
+describe("a memory limit below current usage", () => {
   const change = (body: object, query = "") => call(`PATCH /muster/v1/databases/sets/shop${query}`, body);
 
   test.each([{ memory_mb: 8 }, { options: { MaxMemory: "8mb" } }])("needs force: %j", async (body) => {
@@ -243,7 +243,7 @@ describe("a memory limit below the data", () => {
     expect((await call("POST /api/v1/version?force=true")).statusCode).toBe(200);
   });
 
-  test("is assumed of a database that does not answer, but not of an empty one", async () => {
+  test("is assumed for an unresponsive database, but not for an empty one", async () => {
     api.databases.clear();
     expect((await change({ memory_mb: 128 })).statusCode).toBe(409);
     report({ keys: 0, memory: 2 * MIB });
@@ -285,7 +285,7 @@ test("a password change in Redis's API that fails leaves nothing staged", async 
   expect([jobs.get(1)?.status, nodes.get("cache-a")?.user]).toEqual(["error", "default:old"]);
 });
 
-test("a rollback or a clean that cannot spare a managed database yet is refused", async () => {
+test("below rules level 4, rejects a rollback or clean that would affect a managed database", async () => {
   for (const path of ["version/1/rollback?force=true", "clean/all"])
     expect((await call(`POST /api/v1/${path}`)).json().error.message).toBe("upgrade_required");
   expect((await call("POST /api/v1/version/2/rollback")).statusCode).toBe(200);
@@ -351,13 +351,13 @@ describe("managed databases", () => {
       expect((await call("POST /api/v1/version")).statusCode).toBe(409);
       await call("POST /api/v1/version?force=true");
       expect(applied()).toEqual(["shop"]);
-      // While its nodes are registered its replicas still run, so a rollback undoes the removal.
+      // While a removed database's nodes are registered, its replicas still run, so a rollback restores it.
       await call("POST /api/v1/version/2/rollback");
       expect(applied()).toEqual(what === "cfg" ? ["shop", "cache"] : ["shop"]);
     },
   );
 
-  test("a failover is no staged change, and no unrelated version asks for the former primary", async () => {
+  test("a failover is not a staged change, and unrelated versions do not revert it", async () => {
     await release("shop-b");
     await submit({ type: "master.released", replicaset: SHOP, term: master()?.term ?? 0, position: "1" });
     expect(await diff()).toEqual([]);
@@ -402,7 +402,7 @@ test("data disks follow an instance that is moved before its reinstall has succe
 });
 
 test("Redis's API deletes a database whose final backup fails, but keeps its files", async () => {
-  // The host of this cluster knows no database tasks, so each one fails.
+  // The test host implements no database tasks, so each one fails.
   const planned: unknown[] = [];
   using _watch = api.registry.onChange(() =>
     planned.push(...(api.registry.state.jobs.get(1)?.ops[0]?.steps ?? [])),

@@ -10,18 +10,18 @@ import { templated, type Document } from "#agent/api/openapi/document.ts";
 import { DESCRIPTIONS } from "#agent/api/openapi/published.ts";
 import { FakeApi } from "#test/support/fake-api.ts";
 
-// That answers are as the documents say is tested by all tests of the APIs: see test/support/described.ts.
+// All API tests validate responses against the OpenAPI documents; see test/support/described.ts.
 
 const FOLDER = "/muster/v1/openapi";
 
-/** Redocly's strictest set, and some rules more. */
+/** Lints an OpenAPI document with Redocly's strictest ruleset and a few extra rules. */
 async function problemsIn(source: string): Promise<string[]> {
   const config = await createConfig({
     extends: ["recommended-strict"],
     rules: {
       "operation-tag-defined": "error",
       "path-params-defined": "error",
-      // The paths are those of other products.
+      // Ambiguous paths are dictated by the emulated products.
       "no-ambiguous-paths": "off",
     },
   });
@@ -29,7 +29,7 @@ async function problemsIn(source: string): Promise<string[]> {
   return problems.map(({ ruleId, location }) => `${ruleId} ${location[0]?.pointer}`);
 }
 
-/** OpenStack answers its list of versions with 300. */
+/** OpenStack's version lists return 300, so those operations have no 2xx response. */
 const EXPECTED: Partial<Record<ServerName, string[]>> = {
   senlin: ["operation-2xx-response #/paths/~1clustering/get/responses"],
   cinder: ["operation-2xx-response #/paths/~1volume/get/responses"],
@@ -40,7 +40,7 @@ describe.each(Object.keys(DESCRIPTIONS) as ServerName[])("the API %s", (name) =>
   let text: string;
   let document: Document;
   beforeAll(async () => {
-    // Their routes are served where there are any; nothing here calls them.
+    // These stubs only make their routes register; the tests never call them.
     api = new FakeApi(
       { identity: true },
       { consoles: {} as never, usages: {} as never, lastDay: {} as never },
@@ -51,12 +51,12 @@ describe.each(Object.keys(DESCRIPTIONS) as ServerName[])("the API %s", (name) =>
   });
   afterAll(() => api[Symbol.asyncDispose]());
 
-  test("has a document, for anybody, in which a linter finds nothing", async () => {
+  test("has a public OpenAPI document that passes the linter", async () => {
     expect(document.openapi).toBe("3.1.0");
     expect(await problemsIn(text)).toEqual(EXPECTED[name] ?? []);
   });
 
-  test("describes no route that is not there", () => {
+  test("describes only existing routes", () => {
     const { base, chapters } = DESCRIPTIONS[name];
     const keys = Object.values(chapters).flatMap(({ operations }) => Object.keys(operations));
     const lost = keys.filter((key) => {
@@ -66,12 +66,12 @@ describe.each(Object.keys(DESCRIPTIONS) as ServerName[])("the API %s", (name) =>
     expect(lost).toEqual([]);
   });
 
-  test.skipIf(name === "native")("describes every route with its answer", () => {
+  test.skipIf(name === "native")("describes every route with its response", () => {
     expect(document.tags.map((tag) => tag.name)).not.toContain("More");
     expect(text).not.toContain('"2XX"');
   });
 
-  test("has a page with every operation, which runs and loads nothing", async () => {
+  test("has an HTML page with every operation and no scripts or external resources", async () => {
     const { body, headers } = await api.app.inject(`${FOLDER}/${name}`);
     expect(headers["content-type"]).toBe("text/html; charset=utf-8");
     const style = /<style>(.*)<\/style>/s.exec(body)?.[1] ?? "";
@@ -87,7 +87,7 @@ describe.each(Object.keys(DESCRIPTIONS) as ServerName[])("the API %s", (name) =>
   });
 });
 
-test("a route without a description is told by its schemas and its gate", async () => {
+test("an undescribed route is documented from its schemas and gate", async () => {
   await using api = new FakeApi();
   api.app.onServer((app) => {
     const body = Type.Object({ size: Type.Integer({ description: "<b>Large</b>" }) });
@@ -109,7 +109,7 @@ test("a route without a description is told by its schemas and its gate", async 
   expect((await api.app.inject(FOLDER)).body).toContain("&#60;b&#62;Large");
 });
 
-test("a document makes no server but that of its API, and an unknown one names those that there are", async () => {
+test("a document starts only its own API's server; an unknown name lists the valid ones", async () => {
   await using api = new FakeApi();
   let servers = 0;
   api.app.onServer(() => (servers += 1));

@@ -119,7 +119,7 @@ async function atLevel3(): Promise<void> {
   expect((await call(VIEWER, "GET", "/v1/roles/100")).json().name).toBe("Operator");
 }
 
-test("there are no operators while a host may not know what they are", async () => {
+test("the operator role requires rules level 3", async () => {
   await api.registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
   const refused = await addOperator();
   expect([refused.statusCode, refused.json().error_code]).toEqual([503, "upgrade_required"]);
@@ -157,7 +157,7 @@ test("viewers may use methods other than GET only on the listed routes", async (
   expect(admitted).toEqual(VIEWER_NON_GETS.toSorted());
 });
 
-test("an operator's job is carried out", async () => {
+test("an operator's job runs", async () => {
   await atLevel3();
   const changed = await call(OPERATOR, "POST", `/2/nodes/${api.agent.name}/modify`, {
     ndparams: { spindle_count: 4 },
@@ -168,7 +168,7 @@ test("an operator's job is carried out", async () => {
   });
 });
 
-test("the log lets no operator change users, hosts or settings, though an agent still takes them for an administrator", async () => {
+test("the registry rejects an operator's admin commands even if an agent submits them", async () => {
   await atLevel3();
   const peer = await api.addMember();
   const user = api.registry.state.users.get("otto");
@@ -197,7 +197,7 @@ test("the log lets no operator change users, hosts or settings, though an agent 
   expect([...api.registry.state.members.keys()]).toEqual([SELF_PEER, peer]);
 });
 
-test("the last administrator does not become an operator", async () => {
+test("the last administrator cannot be demoted to operator", async () => {
   await atLevel3();
   const refused = await call(ADMIN, "PUT", "/v1/users/admin", { role: "operator" });
   expect([refused.statusCode, refused.json().error_code]).toEqual([406, "change_refused"]);

@@ -18,7 +18,7 @@ test.each([
   ["GET", "/api/v1/registry/node?consistency=stale"],
   ["GET", "/muster/v1/members"],
   ["POST", "/api/v1/zone"],
-])("a damaged registry is not served: %s %s is 503 and says why", async (method, url) => {
+])("with a corrupt registry, %s %s returns 503 with the reason", async (method, url) => {
   const headers = { ...ADMIN, "content-type": "application/json" };
   const payload = method === "POST" ? '{"name":"a"}' : undefined;
   const answer = await api.app.inject({
@@ -31,7 +31,7 @@ test.each([
   expect(answer.body).toContain(WHY);
 });
 
-test("what this agent says of itself is served all the same", async () => {
+test("status and readiness still respond and report the corruption", async () => {
   const status = await api.app.inject({ url: "/muster/v1/status", headers: ADMIN });
   expect(status.statusCode).toBe(200);
   expect(status.json().registry.halted).toBe(WHY);

@@ -7,7 +7,10 @@ import { ADMIN, FakeApi, VIEWER } from "#test/support/fake-api.ts";
 const under = (bases: readonly string[], routes: string): string[] =>
   bases.flatMap((base) => routes.split(",").map((route) => route.trim().replace(" ", ` ${base}`)));
 
-/** Writes that destroy no workload's data and stop no writes. Some delete the registry record that they name; the orchestrator's only stage a change. */
+/**
+ * Write routes that neither destroy workload data nor interrupt writes. Some delete the registry record they name; the
+ * orchestrator routes only stage changes.
+ */
 const HARMLESS = [
   ...under(
     ["/muster/v1"],
@@ -73,7 +76,7 @@ const HARMLESS = [
 const routes: Route[][] = [];
 let api: FakeApi;
 beforeAll(async () => {
-  // The routes of consoles exist only with this port; none of them is called here.
+  // Console routes are registered only if this dependency is present; the tests never call them.
   api = new FakeApi({ identity: true }, { consoles: {} as never });
   api.app.onServer((app) => routes.push(app.declared));
   await api.createCluster();
@@ -95,7 +98,7 @@ test.each(["/muster/v1/dry-run/api/v1/zone", "/muster//v1/dry-run//api/v1/zone"]
   },
 );
 
-test("a dry run needs the rights of its call", async () => {
+test("a dry run needs the same permissions as the real call", async () => {
   const request = { method: "POST", url: "/muster/v1/dry-run/muster/v1/leave" } as const;
   const statuses = [];
   for (const headers of [{}, VIEWER, ADMIN])

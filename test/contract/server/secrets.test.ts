@@ -21,7 +21,7 @@ async function call(method: "GET" | "POST" | "PUT", url: string, payload?: objec
 }
 const asViewer = (url: string) => call("GET", url, undefined, VIEWER);
 
-/** The administrator reads first, so that a cached response would leak. */
+/** Asserts that only administrators see the secret. The administrator reads first, to expose cache leaks. */
 async function expectForAdminsOnly(...urls: readonly string[]): Promise<void> {
   for (const url of urls) {
     expect((await call("GET", url)).body, url).toContain(SECRET);
@@ -42,7 +42,7 @@ test("secret options of a node are masked, and masks that are written back chang
   expect((await call("GET", path)).json().data[uuid]).toMatchObject({ ...node, cfg: { ...node.cfg, hz: 5 } });
 });
 
-test("secret parameters of a program are masked, also in its jobs", async () => {
+test("secret instance parameters are masked, including in jobs", async () => {
   const job = async (method: "GET" | "POST" | "PUT", path: string, body?: object): Promise<void> => {
     const { answer, text } = await cluster.job(
       (await cluster.ask({ method, path, user: "writer", body })).answer,

@@ -44,7 +44,7 @@ beforeAll(async () => {
 });
 afterAll(() => rm(directory, { recursive: true }));
 
-/** "trusted", or the client's error. */
+/** Performs a TLS handshake and returns "trusted" or the client's error. */
 async function handshake(tls: TlsIdentity | undefined, ca: string | undefined): Promise<string> {
   await using server = createServer({ cert: tls?.certificate, key: tls?.key }, (socket) => socket.destroy());
   await once(server.listen(0, "127.0.0.1"), "listening");
@@ -54,12 +54,12 @@ async function handshake(tls: TlsIdentity | undefined, ca: string | undefined): 
     .finally(() => socket.destroy());
 }
 
-test("a copy of the certificate from before the cluster proves the host before and after", async () => {
+test("a certificate pinned before bootstrap verifies the host before and after", async () => {
   expect(await handshake(served[0], copies[0])).toBe("trusted");
   expect(await handshake(served[1], copies[0])).toBe("trusted");
 });
 
-test("the cluster's CA proves the host, and so does a later copy of its certificate", async () => {
+test("the cluster CA and a later pinned certificate both verify the host", async () => {
   expect(await handshake(served[1], authority.certificate)).toBe("trusted");
   expect(await handshake(served[1], copies[1])).toBe("trusted");
 });
@@ -67,7 +67,7 @@ test("the cluster's CA proves the host, and so does a later copy of its certific
 test.each([
   { dnsNames: ["bank.example"], addresses: ["127.0.0.1"] },
   { addresses: ["127.0.0.1", "10.0.0.2"] },
-])("the early copy does not let the cluster's CA vouch for %j", async (names) => {
+])("a certificate pinned before bootstrap does not trust the cluster CA for %j", async (names) => {
   const { certificate, key } = await make({ ...names, issuer: authority });
   const cross = await readFile(join(directory, "api-cross-certificate.pem"), "utf8");
   const forged = { certificate: certificate.replace(authority.certificate, cross), key };

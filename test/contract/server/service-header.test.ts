@@ -2,8 +2,8 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { ADMIN, FakeApi } from "#test/support/fake-api.ts";
 
-// Goal: a path that several APIs have is answered by the one that the request means, and everything about the answer follows that choice:
-// `/v1/nodes` is Redis Enterprise's unless the request names OpenStack's clustering service.
+// Tests the routing of paths shared by several APIs. For example, `/v1/nodes` belongs to Redis Enterprise unless the
+// request names OpenStack's clustering service. The whole response follows the chosen API.
 
 const CLUSTERING = { "OpenStack-API-Version": "clustering 1.5" };
 
@@ -19,7 +19,7 @@ type Method = "GET" | "POST" | "DELETE";
 const call = (url: string, headers: Record<string, string> = {}, method: Method = "GET") =>
   api.app.inject({ method, url, headers: { ...ADMIN, "x-request-id": "r-1", ...headers } });
 
-test("nothing of redis is done for a request that names the clustering service", async () => {
+test("a request for the clustering service never reaches the Redis API", async () => {
   const body = { email: "bob", password: "bob's" };
   const headers = { ...ADMIN, ...CLUSTERING };
   const answer = await api.app.inject({ method: "POST", url: "/v1/users", headers, payload: body });
@@ -28,7 +28,7 @@ test("nothing of redis is done for a request that names the clustering service",
 });
 
 test.each(["/v1/nodes", "/v1/nodes/1", "/v1/cluster", "/v1/clustersize", "/v1/bootstrap"])(
-  "GET %s is the same whatever other services a request names",
+  "GET %s ignores headers that name other services",
   async (url) => {
     const plain = await call(url);
     expect(plain.body).not.toContain("clustering");
@@ -37,7 +37,7 @@ test.each(["/v1/nodes", "/v1/nodes/1", "/v1/cluster", "/v1/clustersize", "/v1/bo
   },
 );
 
-test("other APIs answer whatever service a request names", async () => {
+test("other APIs ignore the service header", async () => {
   expect((await call("/api/v1/zone", CLUSTERING)).json()).toMatchObject({ status: true });
   expect((await call("/muster/v1/status", CLUSTERING)).statusCode).toBe(200);
 });
@@ -45,7 +45,7 @@ test("other APIs answer whatever service a request names", async () => {
 describe("GET /", () => {
   const KEYSTONEAUTH = { "user-agent": "openstacksdk/0.101.0 keystoneauth1/5.0.0 python-requests/2.28.1" };
 
-  test("is the volume service's for its clients, and Ganeti's for all other programs", async () => {
+  test("goes to Cinder for volume clients and to Ganeti for other programs", async () => {
     const told = await call("/", { "OpenStack-API-Version": "volume 3.70" });
     expect([told.statusCode, told.json()]).toMatchObject([300, { versions: [{ id: "v3.0" }] }]);
     const browser = { accept: "*/*", "sec-fetch-dest": "empty", "user-agent": "Mozilla/5.0" };
@@ -54,19 +54,16 @@ describe("GET /", () => {
     }
   });
 
-  test.each(["/", "/v1", "/v1/"])(
-    "%s of clients that look for the clustering API is that API's",
-    async (url) => {
-      for (const headers of [KEYSTONEAUTH, CLUSTERING]) {
-        expect((await call(url, headers)).body).toContain("application/vnd.openstack.clustering-v1+json");
-      }
-      expect((await call("/v1/nodes", KEYSTONEAUTH)).json()).toEqual({ nodes: [] });
-    },
-  );
+  test.each(["/", "/v1", "/v1/"])("%s goes to Senlin for clustering clients", async (url) => {
+    for (const headers of [KEYSTONEAUTH, CLUSTERING]) {
+      expect((await call(url, headers)).body).toContain("application/vnd.openstack.clustering-v1+json");
+    }
+    expect((await call("/v1/nodes", KEYSTONEAUTH)).json()).toEqual({ nodes: [] });
+  });
 });
 
 describe("the clustering API", () => {
-  test("answers who asks for it, and nobody else", async () => {
+  test("serves a shared path only when requested", async () => {
     expect((await call("/v1/nodes", CLUSTERING)).json()).toEqual({ nodes: [] });
     expect((await call("/v1/nodes")).json()).toMatchObject([{ uid: 1 }]);
   });
@@ -80,7 +77,7 @@ describe("the clustering API", () => {
     });
   });
 
-  test("has its own form for refusals, missing paths and methods", async () => {
+  test("uses its own error format for bad credentials, paths and methods", async () => {
     const titles = [
       await call("/v1/nodes", { ...CLUSTERING, authorization: "Basic eDp5" }),
       await call("/v1/users", { ...CLUSTERING, authorization: "Basic eDp5" }),
@@ -93,7 +90,7 @@ describe("the clustering API", () => {
     });
   });
 
-  test("is counted under its own name", async () => {
+  test("is counted as senlin in metrics", async () => {
     await call("/v1/nodes", CLUSTERING);
     const { body } = await call("/muster/v1/metrics");
     expect(body).toContain('muster_http_requests_total{dialect="senlin",method="GET",status="200"} 1');

@@ -28,7 +28,7 @@ async function serve(): Promise<void> {
   await once(server, "listening");
 }
 
-/** A caller whom the server knows, and who has said nothing yet. */
+/** Returns a client socket that the server has accepted and that has sent nothing yet. */
 async function caller(): Promise<Socket> {
   const known = once(server, "connection");
   const socket = connect((server.address() as AddressInfo).port, "127.0.0.1");
@@ -42,30 +42,30 @@ async function statusOf(socket: Socket): Promise<string | undefined> {
   return String(answer).split("\r\n")[0];
 }
 
-/** This process does nothing for that long, as after SIGSTOP. */
+/** Blocks the process for `ms`, as SIGSTOP would. */
 function standStill(ms: number): void {
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
 }
 
-describe("a late request", () => {
-  test("is one that does not come", async () => {
+describe("the request timeout", () => {
+  test("returns 408 if no request arrives", async () => {
     expect(await statusOf(await caller())).toBe("HTTP/1.1 408 Request Timeout");
   });
 
-  test("is one that does not end", async () => {
+  test("returns 408 for an incomplete request", async () => {
     const socket = await caller();
     socket.write(REQUEST.slice(0, -2));
     expect(await statusOf(socket)).toBe("HTTP/1.1 408 Request Timeout");
   });
 
-  test("is not one that waited while this process stood still", async () => {
+  test("does not affect a request that arrived during a process stall", async () => {
     const socket = await caller();
     socket.write(REQUEST);
     standStill(LIMIT_MS * 3);
     expect(await statusOf(socket)).toBe("HTTP/1.1 200 OK");
   });
 
-  test("is one of which only a part waited, and the rest does not come", async () => {
+  test("returns 408 for a request that stays incomplete after a stall", async () => {
     const socket = await caller();
     socket.write(REQUEST.slice(0, -2));
     standStill(LIMIT_MS * 3);
@@ -73,14 +73,14 @@ describe("a late request", () => {
   });
 });
 
-test("no HTTP at all is told so", async () => {
+test("non-HTTP data gets 400", async () => {
   const socket = await caller();
   socket.write("hello\r\n\r\n");
   expect(await statusOf(socket)).toBe("HTTP/1.1 400 Bad Request");
 });
 
-describe("a connection ends", () => {
-  /** A caller who says nothing and does not hang up. Resolves once the server has closed its side for good. */
+describe("the server closes a connection", () => {
+  /** Connects a client that sends nothing and never disconnects. Resolves once the server closes the socket. */
   async function outwait(): Promise<void> {
     const known = once(server, "connection") as Promise<[Socket]>;
     const { port } = server.address() as AddressInfo;
@@ -90,11 +90,11 @@ describe("a connection ends", () => {
     caller.destroy();
   }
 
-  test("when its caller is told that it is late, and stays", async () => {
+  test("when the client stays connected after a 408", async () => {
     await outwait();
   });
 
-  test("when its TLS handshake does not", async () => {
+  test("when the TLS handshake times out", async () => {
     server.close();
     server = createHttpsServer({ handshakeTimeout: LIMIT_MS });
     await serve();

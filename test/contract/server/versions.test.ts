@@ -83,7 +83,7 @@ describe("the ETag", () => {
     expect(head.headers.etag).toBe(await tagOf(path));
   });
 
-  test.each(UNVERSIONED)("is not given for %s, which tells more than the registry", async (path) => {
+  test.each(UNVERSIONED)("is omitted for %s, which includes non-registry data", async (path) => {
     expect((await call("GET", path)).headers).not.toHaveProperty("etag");
   });
 
@@ -101,14 +101,14 @@ describe("the ETag", () => {
     },
   );
 
-  test("changes with what is shown, and with nothing else", async () => {
+  test("changes only for the affected resource", async () => {
     const before = await Promise.all(VERSIONED.map(tagOf));
     await change({ type: "zone.rename", id: 2, name: "c" });
     const after = await Promise.all(VERSIONED.map(tagOf));
     expect(VERSIONED.filter((_path, n) => before[n] !== after[n])).toEqual(["/api/v1/zone"]);
   });
 
-  test("of a record that was deleted and made again is a new one; of one that is gone there is none", async () => {
+  test("is absent for a deleted record and new for a recreated one", async () => {
     const url = `/api/v1/registry/node/${NODE}`;
     const first = await tagOf(url);
     await change({ type: "node.unregister", uuid: NODE });
@@ -118,7 +118,7 @@ describe("the ETag", () => {
     expect(await tagOf(url)).not.toBe(first);
   });
 
-  test.each([1, 2, 3])("stands for one body, however writes and reads meet (seed %i)", async (seed) => {
+  test.each([1, 2, 3])("identifies one body under concurrent reads and writes (seed %i)", async (seed) => {
     const random = new Prng(seed);
     const bodies = new Map<string, string>();
     const reads: Promise<void>[] = [];
@@ -128,7 +128,7 @@ describe("the ETag", () => {
       expect(bodies.get(key) ?? body).toBe(body);
       bodies.set(key, body);
     };
-    // A write is applied wherever the server lets go of a request.
+    // Randomly apply a write at each point where request handling yields.
     for (const hook of ["onRequest", "preValidation", "preSerialization"] as const) {
       api.app.addHook(hook, async () => {
         if (random.chance(0.5)) await change({ type: "zone.rename", id: 1, name: `n${random.below(1e9)}` });
@@ -155,7 +155,7 @@ describe("If-None-Match", () => {
     expect((await call("HEAD", path, { "if-none-match": headers.etag })).statusCode).toBe(304);
   });
 
-  test("takes a list, weak tags and *; another version is answered in full", async () => {
+  test("accepts lists, weak tags and *, and returns 200 on a mismatch", async () => {
     const tag = await tagOf("/api/v1/zone");
     const codes = [];
     for (const header of [`"x", ${tag}`, `W/${tag}`, `"a,b",W/"c" , ${tag}`, "*", `"x"`, `"22222222-1-1"`]) {
@@ -164,16 +164,16 @@ describe("If-None-Match", () => {
     expect(codes).toEqual([304, 304, 304, 304, 200, 200]);
   });
 
-  test.each(["x", `"x`, "W/x", `"a" b`])("%j is no list of tags", async (header) => {
+  test.each(["x", `"x`, "W/x", `"a" b`])("rejects the malformed value %j", async (header) => {
     const answer = await call("GET", "/api/v1/zone", { "if-none-match": header });
     expect([answer.statusCode, answer.json().error.message]).toEqual([400, "bad_request"]);
   });
 
-  test("and a blocking read: 304 when the time passed without a change", async () => {
+  test("returns 304 when a blocking read times out unchanged", async () => {
     const { headers } = await call("GET", "/api/v1/zone");
     const known = { "if-none-match": headers.etag };
     const url = `/api/v1/zone?index=${String(headers["x-muster-index"])}&wait=1s`;
-    const waits = () => expect.poll(() => api.clock.timers, { interval: 1 }).toBe(2); // Beside the event streams' own.
+    const waits = () => expect.poll(() => api.clock.timers, { interval: 1 }).toBe(2); // One timer belongs to the event streams.
     const pending = call("GET", url, known);
     await waits();
     await api.clock.advance(2000);
@@ -184,7 +184,7 @@ describe("If-None-Match", () => {
     expect((await woken).statusCode).toBe(200);
   });
 
-  test("is not for writes: what exists is never created twice anyway", async () => {
+  test("is rejected on writes", async () => {
     const answer = await call("POST", "/api/v1/zone", { "if-none-match": "*" }, { name: "new" });
     expect([answer.statusCode, answer.json().error.message]).toEqual([400, "bad_request"]);
   });
@@ -194,10 +194,10 @@ describe("If-Match", () => {
   interface Write {
     readonly method: "PUT" | "POST" | "DELETE";
     readonly url: string;
-    /** Where its tag is read. */
+    /** URL from which the ETag is read. */
     readonly read: string;
     readonly body?: object;
-    /** Another's change of the same. */
+    /** A competing change to the same resource. */
     readonly rival: Command;
   }
 
@@ -237,14 +237,14 @@ describe("If-Match", () => {
   const send = ({ method, url, body }: Write, match: string) =>
     call(method, url, { "if-match": match }, body);
 
-  test.each(WRITES)("$method $url takes place while nothing has changed", async (write) => {
+  test.each(WRITES)("$method $url succeeds with the current ETag", async (write) => {
     const tag = await tagOf(write.read);
     expect((await send(write, tag)).statusCode).toBe(200);
-    // It changed the very thing, so the same tag is no good a second time.
+    // The write changed the resource, so the ETag is now stale.
     expect((await send(write, tag)).statusCode).toBe(412);
   });
 
-  test.each(WRITES)("$method $url after another's change is 412 in the dialect's form", async (write) => {
+  test.each(WRITES)("$method $url returns 412 after a competing change", async (write) => {
     const tag = await tagOf(write.read);
     await change(write.rival);
     const before = api.registry.state.index;
@@ -253,12 +253,12 @@ describe("If-Match", () => {
       412,
       { code: 8, message: "precondition_failed" },
     ]);
-    // Known here to be in vain, it costs the cluster nothing.
+    // The agent rejects a stale ETag locally, without appending a log entry.
     expect(api.registry.state.index).toBe(before);
     expect((await send(write, await tagOf(write.read))).statusCode).toBe(200);
   });
 
-  test("POST registry/node is about the list of nodes", async () => {
+  test("POST registry/node uses the node list's ETag", async () => {
     await change({ type: "node.unregister", uuid: NODE });
     const tag = await tagOf("/api/v1/registry/node");
     const body = { uuid: NODE, zone_id: 1, uri: "u" };
@@ -267,7 +267,7 @@ describe("If-Match", () => {
     expect((await call("POST", "/api/v1/registry/node", { "if-match": tag }, body)).statusCode).toBe(412);
   });
 
-  test("weights that were never set have a version, too", async () => {
+  test("unset weights have an ETag", async () => {
     const fresh = new FakeApi();
     await fresh.createCluster();
     const url = "/api/v1/zones/weights";
@@ -279,7 +279,7 @@ describe("If-Match", () => {
     await fresh[Symbol.asyncDispose]();
   });
 
-  test("a member is removed only as it was seen; its tag is in the list and with its host", async () => {
+  test("member removal checks the ETag from the member list or host", async () => {
     const seen = async (): Promise<string> =>
       (await call("GET", "/muster/v1/members")).json().members[1].etag;
     const tag = await seen();
@@ -288,14 +288,14 @@ describe("If-Match", () => {
     const url = "/muster/v1/members/host-2";
     const refused = await call("DELETE", url, { "if-match": tag });
     expect([refused.statusCode, refused.json().error]).toMatchObject([412, { code: "precondition_failed" }]);
-    // What is heard of a host is no change of its record.
+    // A liveness change does not modify the member record or its ETag.
     const heard = await seen();
     api.membership.views.set("12D3KooWOther", { ...api.membership.view("12D3KooWOther"), liveness: "dead" });
     expect(await seen()).toBe(heard);
     expect((await call("DELETE", url, { "if-match": heard })).statusCode).toBe(204);
   });
 
-  test("* wants something to be there; that there is nothing is told as ever", async () => {
+  test("* matches an existing record; a missing one returns 404", async () => {
     expect((await call("PUT", "/api/v1/zone/1", { "if-match": "*" }, { name: "x" })).statusCode).toBe(200);
     expect((await call("PUT", "/api/v1/zone/9", { "if-match": "*" }, { name: "y" })).statusCode).toBe(404);
   });
@@ -317,7 +317,7 @@ describe("If-Match", () => {
     expect([answer.statusCode, api.registry.state.index]).toEqual([status, index]);
   });
 
-  test("on a read: 412 unless it is the present version", async () => {
+  test("a read returns 412 unless the ETag is current", async () => {
     const tag = await tagOf("/api/v1/zone");
     const codes = [];
     for (const header of [tag, "*", `"x", ${tag}`, `"x"`, `W/${tag}`]) {
@@ -326,7 +326,7 @@ describe("If-Match", () => {
     expect(codes).toEqual([200, 200, 200, 412, 412]);
   });
 
-  test("belongs to the request that an idempotency key stands for", async () => {
+  test("is part of the request identified by an idempotency key", async () => {
     const key = { "idempotency-key": "k", "if-match": await tagOf("/api/v1/zone/1") };
     const put = () => call("PUT", "/api/v1/zone/1", key, { name: "mine" });
     expect((await put()).statusCode).toBe(200);

@@ -15,11 +15,10 @@ import { ADMIN as LOGIN, FakeApi, VIEWER } from "#test/support/fake-api.ts";
 import { wantInstance } from "#test/support/instances.ts";
 import { RegistryLog } from "#test/support/registry-log.ts";
 
-/** The volume API has no clusters for those who do not ask for a version; all others ignore that. */
+/** The volume API needs the version header to expose clusters; the other APIs ignore it. */
 const ADMIN = { ...LOGIN, "openstack-api-version": "volume 3.7" };
 
 const MINUTE = 60_000;
-/** How often deadlines are looked at. */
 const LOOK_MS = 100;
 
 let api: FakeApi;
@@ -34,7 +33,7 @@ const NODE = "00000000-0000-4000-8000-686f73742d32";
 const SET = "set-1";
 const NOBODY = [{ of: "opcode" as const, is: ["=", "OP_ID", "NONE"] }];
 const FILTER = "00000000-0000-4000-8000-000000000001";
-/** What makes each kind of answer change. */
+/** One sample command for each kind of registry change. */
 const CHANGES = {
   zone: { type: "zone.rename", id: 1, name: "other" },
   otherZone: { type: "zone.create", name: "new" },
@@ -69,7 +68,7 @@ const CHANGES = {
 } as const satisfies Record<string, Command>;
 type Kind = keyof typeof CHANGES;
 
-/** All that a version of the configuration would freeze, and that one was. */
+/** Changes to the staged configuration, plus applying a version. */
 const STAGED = [
   "zone",
   "otherZone",
@@ -85,7 +84,7 @@ const AROUND_INSTANCES = ["instance", "member", "group", "network", "cluster"] a
 const AROUND_ACTIONS = ["job", "elasticCluster", "elasticNode"] as const;
 const AROUND_CLUSTERS = ["elasticCluster", "elasticNode", "profile"] as const;
 
-/** Every route that shows something of the registry, and which changes it shows. */
+/** Every route that reads the registry, with the kinds of change that wake its blocking reads. */
 const ROUTES: Readonly<Record<string, { readonly path: string; readonly woken: readonly Kind[] }>> = {
   "/api/v1/zone": { path: "/api/v1/zone", woken: ["zone", "otherZone"] },
   "/api/v1/zone/:zone": { path: "/api/v1/zone/1", woken: ["zone"] },
@@ -192,10 +191,13 @@ const ROUTES: Readonly<Record<string, { readonly path: string; readonly woken: r
   "/v3/clusters/:name": { path: "/v3/clusters/web", woken: ["services", "member"] },
 };
 
-/** The same routes at other places. */
+/** Matches alternative paths of the Cinder routes. */
 const ALIASES = /^\/(?:volume\/v3|v3\/:project)\/./;
 
-/** Reads that show this agent and not the registry, or questions of which nobody knows before what they show; and a backup, which is a file and no view of it. */
+/**
+ * Read routes that do not block on registry changes: agent-local data, queries whose topics are not known in advance,
+ * and the backup download.
+ */
 const OTHERS = [
   "/",
   "/2",
@@ -318,7 +320,7 @@ async function populate(): Promise<void> {
   });
   const params = { id: "action-1", target: farm, of: "farm", cluster: farm };
   await change({ ...CHANGES.job, ops: [{ name: "CLUSTER_CHECK", params, steps: [] }] });
-  // A database that could not be made.
+  // Add a database whose creation failed.
   const database = {
     uid: 7,
     name: "d",
@@ -344,7 +346,7 @@ async function change(command: Command): Promise<number> {
   return index;
 }
 
-/** A read under way. */
+/** An in-flight read request. */
 class Pending {
   readonly answer: Promise<LightMyRequestResponse>;
   settled = false;
@@ -362,7 +364,7 @@ class Pending {
   }
 }
 
-/** Starts a read and lets it get as far as it gets. */
+/** Starts a read and runs the event loop until the read blocks or completes. */
 async function begin(url: string, method: "GET" | "HEAD" = "GET"): Promise<Pending> {
   const pending = new Pending(url, method);
   await turns();
@@ -376,7 +378,7 @@ async function turns(count = 20): Promise<void> {
 const index = (): number => api.registry.state.index;
 
 describe("the route table", () => {
-  test("every read of the registry, in every dialect, says what it shows", async () => {
+  test("every registry read route declares its topics", async () => {
     const shown: string[] = [];
     const others: string[] = [];
     api.app.addHook("onRoute", ({ method, url, config }) => {
@@ -386,12 +388,12 @@ describe("the route table", () => {
     await api.app.ready();
     expect(shown.toSorted()).toEqual(Object.keys(ROUTES).toSorted());
     expect(others.toSorted()).toEqual(expect.arrayContaining(OTHERS));
-    // What is new here shows the registry, or is no business of it: decide.
+    // Add each new read route to `ROUTES` if it reads the registry, or else to `NON_REGISTRY_ROUTES`.
     expect(others.filter((url) => !OTHERS.includes(url) && !url.endsWith("/metrics"))).toEqual([]);
   });
 
   test.each(Object.values(ROUTES))(
-    "$path takes every parameter and says how fresh it is",
+    "$path accepts all consistency parameters and sets freshness headers",
     async ({ path }) => {
       await populate();
       for (const query of [
@@ -424,7 +426,7 @@ describe("the route table", () => {
 });
 
 describe("a blocking read", () => {
-  test.each(Object.values(ROUTES))("of $path waits for a change of what it shows: $woken", async (route) => {
+  test.each(Object.values(ROUTES))("of $path wakes only on: $woken", async (route) => {
     await populate();
     for (const [kind, command] of Object.entries(CHANGES)) {
       const pending = await begin(`${route.path}?index=${index()}&wait=1m`);
@@ -438,7 +440,7 @@ describe("a blocking read", () => {
     }
   });
 
-  test("shows what woke it, and is answered at once when that came before", async () => {
+  test("returns the changed data, immediately if the change already happened", async () => {
     await populate();
     const before = index();
     const pending = await begin(`/api/v1/zone/1?index=${before}`);
@@ -448,7 +450,7 @@ describe("a blocking read", () => {
     expect(again.json().data).toEqual([{ id: 1, name: "other" }]);
   });
 
-  test("with HEAD waits as well", async () => {
+  test("works with HEAD", async () => {
     await populate();
     const pending = await begin(`/api/v1/zone?index=${index()}`, "HEAD");
     expect(pending.settled).toBe(false);
@@ -461,24 +463,21 @@ describe("a blocking read", () => {
     ["", 5 * MINUTE],
     ["&wait=10m", 10 * MINUTE],
     ["&wait=0s", 0],
-  ])(
-    "is answered with what is there when its time is over, a sixteenth later at most: %s",
-    async (wait, ms) => {
-      await populate();
-      const pending = await begin(`/api/v1/zone?index=${index()}${wait}`);
-      if (ms > 0) {
-        await api.clock.advance(ms - 1);
-        expect(pending.settled).toBe(false);
-      }
-      await api.clock.advance(ms / 16 + 1 + LOOK_MS);
-      await turns();
-      expect(pending.settled).toBe(true);
-      expect((await pending.answer).statusCode).toBe(200);
-      expect(api.clock.timers).toBe(1); // The event streams' own.
-    },
-  );
+  ])("returns current data on timeout, with at most 1/16 jitter: %s", async (wait, ms) => {
+    await populate();
+    const pending = await begin(`/api/v1/zone?index=${index()}${wait}`);
+    if (ms > 0) {
+      await api.clock.advance(ms - 1);
+      expect(pending.settled).toBe(false);
+    }
+    await api.clock.advance(ms / 16 + 1 + LOOK_MS);
+    await turns();
+    expect(pending.settled).toBe(true);
+    expect((await pending.answer).statusCode).toBe(200);
+    expect(api.clock.timers).toBe(1); // Only the event stream timer remains.
+  });
 
-  test("those who came together do not leave together", async () => {
+  test("has jitter, so simultaneous reads time out at different times", async () => {
     await populate();
     const all = await Promise.all(
       Array.from({ length: 64 }, () => begin(`/api/v1/zone?index=${index()}&wait=10m`)),
@@ -495,7 +494,7 @@ describe("a blocking read", () => {
     await Promise.all(all.map(({ answer }) => answer));
   });
 
-  test("waits for an index that is not there yet, and for a change after that", async () => {
+  test("with a future index waits for a change after that index", async () => {
     await populate();
     const pending = await begin(`/api/v1/zone?index=${index() + 1}`);
     await change(CHANGES.zone);
@@ -508,7 +507,7 @@ describe("a blocking read", () => {
     expect((await pending.answer).json().data).toHaveLength(3);
   });
 
-  test("of one record hears of its creation, its end and its second life", async () => {
+  test("of one record wakes on its deletion and recreation", async () => {
     await populate();
     await change({ type: "replicaset.delete", uuid: SET });
     const url = `/api/v1/registry/node/${NODE}`;
@@ -520,7 +519,7 @@ describe("a blocking read", () => {
     expect(created.settled).toBe(false);
     await change({ type: "node.register", uuid: NODE, zone_id: 1, uri: "again", cfg: {} });
     expect((await created.answer).statusCode).toBe(200);
-    // Both between two calls.
+    // Deletion and recreation are also detected when they happen between two reads.
     const before = index();
     await change({ type: "node.unregister", uuid: NODE });
     expect((await new Pending(`${url}?index=${before}`).answer).statusCode).toBe(404);
@@ -528,7 +527,7 @@ describe("a blocking read", () => {
     expect((await new Pending(`${url}?index=${before}`).answer).statusCode).toBe(200);
   });
 
-  test("is woken by a snapshot, and what the snapshot changed is not waited for", async () => {
+  test("wakes on a snapshot and does not wait for changes that it contains", async () => {
     await populate();
     const before = index();
     const pending = await begin(`/api/v1/zone?index=${before}`);
@@ -542,7 +541,7 @@ describe("a blocking read", () => {
     await api.clock.advance(2000);
   });
 
-  test("takes a barrier or an index first, and waits from then on", async () => {
+  test("applies the read barrier and min_index before blocking", async () => {
     await populate();
     const pending = await begin(`/api/v1/zone?consistency=linearizable&min_index=1&index=${index()}`);
     await change(CHANGES.zone);
@@ -552,7 +551,7 @@ describe("a blocking read", () => {
     expect(refused.statusCode).toBe(503);
   });
 
-  test("is told when the agent leaves its cluster meanwhile", async () => {
+  test("returns not_in_cluster if the agent leaves during the wait", async () => {
     await populate();
     const pending = await begin(`/api/v1/zone?index=${index()}`);
     api.bootstrap.state = { name: "idle" };
@@ -561,7 +560,7 @@ describe("a blocking read", () => {
     expect([statusCode, json().error.message]).toEqual([503, "not_in_cluster"]);
   });
 
-  test("shows nothing to a user who has been deleted meanwhile", async () => {
+  test("returns 401 if the user is deleted during the wait", async () => {
     await populate();
     await api.addViewer();
     const url = `/api/v1/zone?index=${index()}`;
@@ -572,7 +571,7 @@ describe("a blocking read", () => {
     expect((await answer).statusCode).toBe(401);
   });
 
-  test("is no news in the log, however long it took", async () => {
+  test("is logged at debug level regardless of duration", async () => {
     await populate();
     const pending = await begin(`/api/v1/zone?index=${index()}&wait=1m`);
     await api.clock.advance(2 * MINUTE);
@@ -580,18 +579,18 @@ describe("a blocking read", () => {
     expect(api.log.matching("request").map(({ level }) => level)).toEqual(["debug"]);
   });
 
-  test("index and wait are a dialect's own where nothing of the registry is shown", async () => {
+  test("index and wait are ignored on non-registry routes", async () => {
     await populate();
     expect((await new Pending("/v1/jsonschema?index=x&wait=y").answer).statusCode).toBe(200);
   });
 });
 
-describe("a reader that always asks for what follows", () => {
-  /** What a zone list showed, as one text. */
+describe("a client that chains blocking reads", () => {
+  /** Serializes the zone list of a response for comparison. */
   const shown = (answer: LightMyRequestResponse): string => JSON.stringify(answer.json().data);
 
   test.each([1, 2, 3, 4, 5])(
-    "sees the end of any sequence of changes, whatever happens between (seed %i)",
+    "sees the final state despite snapshots and restarts (seed %i)",
     async (seed) => {
       const random = new Prng(seed);
       await populate();
@@ -602,7 +601,7 @@ describe("a reader that always asks for what follows", () => {
         while (!writer.done || from !== String(index())) {
           const at = index();
           const pending = new Pending(`/api/v1/zone?index=${from}&wait=${random.below(20)}s`);
-          // A reader that restarts gives up its call, and goes on from the index that it has.
+          // Simulate a client restart: abandon the request and resume from the last index.
           if (random.below(4) === 0) {
             await turns(random.below(3));
             continue;
@@ -638,8 +637,8 @@ describe("a reader that always asks for what follows", () => {
   );
 });
 
-describe("how many may wait", () => {
-  test("is limited, half of it for one user at one address, told in the dialect's form; who hangs up makes room", async () => {
+describe("waiter limits and shutdown", () => {
+  test("limits one user and address to half the waiters, and frees a slot on disconnect", async () => {
     await populate();
     await api.addViewer();
     const deps = { app: api.app, clock: new SystemClock(), log: api.log };
@@ -696,7 +695,7 @@ describe("how many may wait", () => {
     await listeners.close(0);
   });
 
-  test("a server that closes answers those who wait", async () => {
+  test("responds to waiters on shutdown", async () => {
     await populate();
     const pending = await begin(`/api/v1/zone?index=${index()}`);
     const closing = api.app.close();

@@ -4,17 +4,17 @@ import { join } from "node:path";
 import { run } from "#test/netns/commands.ts";
 import { pause } from "#test/netns/load.ts";
 
-/** EXT4_IOC_SHUTDOWN with EXT4_GOING_FLAGS_NOLOGFLUSH: what the file system has not sent to its device by now is gone. */
+/** EXT4_IOC_SHUTDOWN with EXT4_GOING_FLAGS_NOLOGFLUSH: discards data not yet written to the device. */
 const LOSE = `
   open(my $disk, "<", $ARGV[0]) or die "$!\\n";
   my $how = pack("L", 2);
   ioctl($disk, 0x8004587d, $how) or die "$!\\n";
 `;
 
-/** Longest that processes may take to be gone after they were killed. Milliseconds. */
+/** Maximum time for killed processes to exit. */
 const END_MS_MAX = 30_000;
 
-/** A small disk at a folder. When the power fails, it loses what nobody has synced, as a real one may. */
+/** A small mounted disk image that loses unsynced data on a simulated power failure. */
 export class Disk implements AsyncDisposable {
   readonly #folder: string;
   #image: string;
@@ -28,7 +28,7 @@ export class Disk implements AsyncDisposable {
     const memory = `${folder}.disk`;
     for (const path of [folder, memory]) await mkdir(path);
     await run("mount", "-t", "tmpfs", "none", memory);
-    // Processes of all hosts see mounts of their own, in which it would stay mounted for ever.
+    // Make the mount shared, or the disk would stay mounted forever in each host's mount namespace.
     await run("mount", "--bind", folder, folder);
     await run("mount", "--make-shared", folder);
     const image = join(memory, "image");
@@ -41,13 +41,13 @@ export class Disk implements AsyncDisposable {
     return disk;
   }
 
-  /** To be called as soon as all that uses it has ended by force. */
+  /** Discards unsynced data. Call immediately after killing all processes that use the disk. */
   async losePower(): Promise<void> {
     await run("perl", "-e", LOSE, this.#folder);
   }
 
   async comeBack(): Promise<void> {
-    // The last processes may still be on their way out.
+    // Retry the unmount, since killed processes may still be exiting.
     for (const lateMs = performance.now() + END_MS_MAX; ; await pause(20)) {
       try {
         await run("umount", this.#folder);
@@ -56,7 +56,8 @@ export class Disk implements AsyncDisposable {
         if (performance.now() > lateMs) throw error;
       }
     }
-    // Whoever has made a mount namespace meanwhile keeps the dead file system alive, and a second mount of the same disk would be that one.
+    // Mount a copy of the image. A mount namespace created in the meantime keeps the shut-down file system alive, and
+    // mounting the same image would reuse it.
     const before = this.#image;
     this.#image = `${before}+`;
     await run("cp", "--sparse=always", before, this.#image);

@@ -6,37 +6,39 @@ import { TarantoolProcess } from "#test/engines/tarantool-process.ts";
 import { APPLICATION } from "#test/support/application.ts";
 import type { Kind } from "#test/support/databases.ts";
 
-/** Longest that an application waits for an answer. Milliseconds. */
 const ANSWER_MS_MAX = 1500;
 
-/** What became of a call. `refused`: certainly not done. `unknown`: it was sent, and no answer came. `away`: nobody was there to send it to. */
+/**
+ * Outcome of a database call. `refused`: definitely not applied. `unknown`: sent without a response. `away`: the
+ * connection failed, so nothing was sent.
+ */
 type Told<T> =
   | { readonly type: "done"; readonly value: T }
   | { readonly type: "refused" | "unknown" | "away"; readonly said: string };
 
-/** One application's connection to one database, made anew whenever it breaks. */
+/** An application's connection to one database. Reconnects after a failure. */
 export interface Door {
   isMaster(): Promise<Told<boolean>>;
   write(key: string, value: string): Promise<Told<unknown>>;
   remove(keys: readonly string[]): Promise<Told<unknown>>;
-  /** Which of these keys it has. */
+  /** Returns the given keys that exist in the database. */
   has(keys: readonly string[]): Promise<Told<readonly string[]>>;
-  /** All keys with their values, in the order of the keys. */
+  /** Returns all key-value pairs, sorted by key. */
   all(): Promise<Told<readonly (readonly [key: string, value: string])[]>>;
   close(): void;
 }
 
-/** One application's connection to the port of a set, which leads to whoever takes the writes. */
+/** An application's connection to a replica set's proxy port, which routes to the primary. */
 export interface SetDoor extends Pick<Door, "remove"> {
-  /** Answers with the folder of the database that took it, which is called like that. */
+  /** Writes a key and returns the accepting database's directory, whose base name is the database name. */
   write(key: string, value: string): Promise<Told<string>>;
 }
 
-/** Opens doors to databases of one kind, each through a unix socket. */
+/** Creates clients for one database engine, each connected through a Unix socket. */
 export interface Doorkeeper extends AsyncDisposable {
   readonly open: (socket: string) => Door;
   readonly openSet: (socket: string) => SetDoor;
-  /** Makes what has to be there before anybody writes. */
+  /** Creates the schema that writes require. */
   readonly prepare: (master: Door) => Promise<Told<unknown>>;
 }
 
@@ -67,7 +69,7 @@ const clientOf = (path: string) =>
     socket: { path, reconnectStrategy: false },
     username: APPLICATION.name,
     password: APPLICATION.password,
-  }).on("error", () => {}); // What was under way rejects with it.
+  }).on("error", () => {}); // Pending commands reject with the same error.
 
 class RedisDoor implements Door {
   readonly #path: string;
@@ -85,7 +87,7 @@ class RedisDoor implements Door {
     return this.#send(["SET", key, value]);
   }
 
-  /** Who it is, and the write, go over one connection in one piece. */
+  /** Pipelines INFO and SET on one connection to identify the server that accepts the write. */
   writeThere(key: string, value: string): Promise<Told<string>> {
     return this.#ask(async (client) => {
       const [info] = await Promise.all([
@@ -119,7 +121,7 @@ class RedisDoor implements Door {
       for (const [at, key] of keys.entries()) found.push([key, (values.value as string[])[at] ?? ""]);
       cursor = next;
     } while (cursor !== "0");
-    // A scan may tell a key twice.
+    // SCAN may return a key twice.
     return { type: "done", value: [...new Map(found)].toSorted(byKey) };
   }
 
@@ -159,7 +161,7 @@ class RedisDoor implements Door {
   }
 }
 
-/** Runs in a Tarantool that is nobody's database, and keeps the connections there. */
+/** Lua code for a client-only Tarantool process, which caches the database connections. */
 const CALL = `
   local id, place, login, timeout, code, values = ...
   local doors = rawget(_G, 'doors') or {}
@@ -190,7 +192,7 @@ const HAS = `
   for _, key in ipairs(...) do if box.space.kept:get(key) then table.insert(found, key) end end
   return found
 `;
-/** Of values that fill the memory, the beginning tells enough: an answer has a limit. */
+/** Reads a page of tuples. Truncates large filler values because the response size is limited. */
 const ALL = `
   local found = {}
   for _, tuple in box.space.kept:pairs((...), {iterator = 'GT'}) do

@@ -6,21 +6,21 @@ import type { DatabaseHost } from "./host.ts";
 import type { Member } from "./used-set.ts";
 import type { World } from "./world.ts";
 
-/** Ends a fault. */
+/** Reverts an injected fault. */
 type Heal = () => Promise<void>;
 
-/** On whom: 0 is the host of the master at that moment, 1 and 2 are the others. */
+/** Target of a fault: 0 is the current primary's host, 1 and 2 are the other hosts. */
 type Role = 0 | 1 | 2;
 
 interface Target {
   readonly world: World;
   readonly kind: Kind;
-  /** The drawn host first. */
+  /** All hosts, with the fault's target first. */
   readonly hosts: readonly [DatabaseHost, DatabaseHost, DatabaseHost];
 }
 
 interface Fault {
-  /** How often it is drawn, compared with others. */
+  /** Relative probability that this fault is selected. */
   readonly weight: number;
   readonly begin: (target: Target) => Promise<Heal>;
 }
@@ -29,10 +29,10 @@ const nothing: Heal = async () => {};
 
 const wait = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms));
 
-/** Some faults leave no majority, and no writes, until they are over. Milliseconds. */
+/** Limits the wait for writes to resume, since some faults prevent a quorum until they are healed. */
 const WAITS_MS_MAX = 15_000;
 
-/** Waits until a set takes writes again, if it can. */
+/** Waits until the replica set accepts writes again or the timeout expires. */
 async function goesOn(world: World, kind: Kind): Promise<void> {
   const writes = world.sets
     .get(kind)
@@ -48,7 +48,7 @@ const all = async (begun: readonly Promise<Heal>[]): Promise<Heal> => {
   };
 };
 
-/** Without power nobody reads the disk, and nothing runs there that could fail. */
+/** Returns a handler that ignores errors while the host is powered off: its disk is unreadable and nothing runs. */
 function unlessDark(host: DatabaseHost): (error: unknown) => null {
   return (error) => {
     if (host.hasPower) throw error;
@@ -60,7 +60,7 @@ function signal(pid: number | null, name: NodeJS.Signals): void {
   try {
     if (pid !== null) process.kill(pid, name);
   } catch {
-    // It has ended.
+    // The process has already exited.
   }
 }
 
@@ -68,7 +68,7 @@ function memberOn(world: World, kind: Kind, { agent }: DatabaseHost): Member | u
   return world.sets.get(kind)?.members.find((member) => member.host === agent);
 }
 
-/** Has the set of that kind take its writes at this host, as soon as that is possible. */
+/** Requests a switchover of the engine's replica set to the given host. */
 async function switchTo(world: World, kind: Kind, host: DatabaseHost): Promise<void> {
   const to = memberOn(world, kind, host);
   const sets = await host.agent.call("/api/v1/replicaset", { auth: AUTH, timeoutMs: 5000 }).catch(() => null);
@@ -80,7 +80,7 @@ async function switchTo(world: World, kind: Kind, host: DatabaseHost): Promise<v
   await ask(world, "for the switch", host, "/api/v1/version");
 }
 
-/** As an operator does, who is told when it is not possible. */
+/** Sends a POST as an operator would, and records failures in the timeline instead of throwing. */
 async function ask(
   world: World,
   what: string,
@@ -96,7 +96,7 @@ async function ask(
   }
 }
 
-/** What can happen to hosts with databases. */
+/** Faults that can be injected into database hosts. */
 const FAULTS = {
   "power cut": { weight: 4, begin: ({ hosts: [host] }) => host.cutPower() },
   "power cut of two": {
@@ -202,7 +202,7 @@ const FAULTS = {
   "full disk while a copy is made anew": {
     weight: 2,
     begin: async ({ world, kind, hosts: [drawn, other] }) => {
-      // A master keeps its data.
+      // Pick a replica, since a primary cannot be reinitialized.
       const host = world.sets.get(kind)?.master.host === drawn.agent ? other : drawn;
       const { uuid = "", name } = memberOn(world, kind, host) ?? {};
       const path = `/muster/v1/databases/${uuid}/renew`;
@@ -224,9 +224,9 @@ const FAULTS = {
 } satisfies Record<string, Fault>;
 
 export interface Step {
-  /** It begins once all sets take writes again, as far as they can. */
+  /** Whether to wait, up to a timeout, for all replica sets to accept writes before injecting the fault. */
   readonly waits: boolean;
-  /** After the one before began. Milliseconds. */
+  /** Delay after the start of the previous fault. */
   readonly afterMs: number;
   readonly fault: keyof typeof FAULTS;
   readonly kind: Kind;
@@ -239,7 +239,7 @@ const AFTER_MS = [0, 3000] as const;
 const SHORT_MS = [200, 3000] as const;
 const LONG_MS = [3000, 12_000] as const;
 
-/** What a seed has in store. */
+/** Generates a random fault schedule from the seeded generator. */
 export function drawSteps(random: Prng, kinds: readonly Kind[] = KINDS): readonly Step[] {
   const names = (Object.keys(FAULTS) as (keyof typeof FAULTS)[]).flatMap((name) =>
     Array.from({ length: FAULTS[name].weight }, () => name),
@@ -249,13 +249,13 @@ export function drawSteps(random: Prng, kinds: readonly Kind[] = KINDS): readonl
     afterMs: random.between(...AFTER_MS),
     fault: random.pick(names),
     kind: random.pick(kinds),
-    // Half of them hit a master.
+    // Half of the faults target a primary.
     role: random.pick([0, 0, 1, 2] as const),
     lastsMs: random.chance(0.7) ? random.between(...SHORT_MS) : random.between(...LONG_MS),
   }));
 }
 
-/** Lets it all happen. Resolves when the last fault is over. */
+/** Injects the scheduled faults. Resolves when the last one is healed. */
 export async function suffer(world: World, steps: readonly Step[]): Promise<void> {
   const over: Promise<void>[] = [];
   for (const { waits, afterMs, fault, kind, role, lastsMs } of steps) {
@@ -266,7 +266,7 @@ export async function suffer(world: World, steps: readonly Step[]): Promise<void
     const name = `${fault} (${host.agent.name}, ${kind})`;
     world.tell(`>>> ${name}, for ${lastsMs} ms`);
     const happens = async (): Promise<void> => {
-      // A full memory lasts until the set has dealt with it.
+      // The full-memory fault is not counted as self-healing: it lasts until the replica set has handled it.
       const counts = Number(fault !== "full memory");
       world.faults += counts;
       try {
@@ -279,7 +279,7 @@ export async function suffer(world: World, steps: readonly Step[]): Promise<void
       world.tell(`<<< ${name}`);
     };
     const done = happens();
-    done.catch(() => {}); // It is looked at when all are over.
+    done.catch(() => {}); // The `Promise.all` after the loop reports the error.
     over.push(done);
   }
   await Promise.all(over);

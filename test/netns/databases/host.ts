@@ -11,28 +11,25 @@ import type { Network } from "#test/netns/network.ts";
 
 import { Disk } from "./disk.ts";
 
-/** Of the agent and its databases, with the copies that these keep of their data. */
+/** Disk size for the agent and its databases, including their on-disk copies of the data. */
 const DISK_MIB = 320;
-/** As a service manager starts an agent again that has ended. Milliseconds. */
+/** Delay before restarting an exited agent, as a service manager would. */
 const RESTART_MS = 500;
 
-/** Ends a fault of a host. Where several have the same effect, that lasts until the last one is over. */
+/** Reverts a host fault. An effect shared by several faults lasts until the last one is reverted. */
 type Heal = () => Promise<void>;
 
-/**
- * One host with an agent, which is started whenever it has ended, and databases; with a place for applications, which faults of the host leave
- * alone.
- */
+/** A test host with databases, an automatically restarted agent, and a client relay that host faults do not affect. */
 export class DatabaseHost implements AsyncDisposable {
   readonly agent: AgentProcess;
   readonly databases: readonly Database[];
-  /** Its number in the network. */
+  /** Host number in the test network. */
   readonly number: number;
-  /** When its power failed. Milliseconds since the epoch. */
+  /** Times of the host's power failures, in milliseconds since the epoch. */
   readonly powerCutsMs: number[] = [];
   readonly #network: Network;
   readonly #tell: (text: string) => void;
-  /** Why it is off, why its agent is to stay away, why its disk is full. */
+  /** Active faults by effect: power off, agent stopped, disk full. */
   readonly #reasons = { dark: new Set<object>(), stopped: new Set<object>(), full: new Set<object>() };
   readonly #over = new AbortController();
   readonly #stack = new AsyncDisposableStack();
@@ -40,7 +37,7 @@ export class DatabaseHost implements AsyncDisposable {
   #relay: ChildProcess | null = null;
   #keeping: Promise<void> = Promise.resolve();
   #hasPower = true;
-  /** What must not happen at once: the power goes or comes back, the agent starts. */
+  /** Serializes power changes and agent starts. */
   #queue: Promise<unknown> = Promise.resolve();
 
   constructor(
@@ -58,7 +55,7 @@ export class DatabaseHost implements AsyncDisposable {
     this.databases = options.databases;
   }
 
-  /** @param addresses where applications on this host can go */
+  /** @param addresses Addresses that clients on this host can connect to. */
   async start(addresses: readonly string[]): Promise<void> {
     this.#disk = this.#stack.use(await Disk.make(this.agent.dir, DISK_MIB));
     await mkdir(this.#doors);
@@ -75,17 +72,17 @@ export class DatabaseHost implements AsyncDisposable {
     return this.#hasPower;
   }
 
-  /** The socket through which an application on this host reaches an address. */
+  /** Returns the Unix socket through which a client on this host reaches `address`. */
   doorTo(address: string): string {
     return join(this.#doors, address.replace(":", "-"));
   }
 
-  /** All that runs here ends at once, the cable is dead, and what was not synced is lost. */
+  /** Simulates a power failure: kills the host's processes, cuts its network and discards unsynced data. */
   async cutPower(): Promise<Heal> {
     return this.#because("dark", () => this.#inTurn(() => this.#setPower()));
   }
 
-  /** The agent alone ends. */
+  /** Stops only the agent, leaving the databases running. */
   async stopAgent(signal: "SIGTERM" | "SIGKILL"): Promise<Heal> {
     return this.#because("stopped", async (isStopped) => {
       if (isStopped) await this.agent.stop(signal);
@@ -97,14 +94,14 @@ export class DatabaseHost implements AsyncDisposable {
       if (!this.#hasPower) return;
       if (isFull) {
         await fill(this.agent.dir).catch((error: unknown) => {
-          // The power may fail while it fills.
+          // A power failure may interrupt filling the disk.
           if (this.#hasPower) throw error;
         });
       } else await this.#freeDisk();
     });
   }
 
-  /** The whole host stands still, as a virtual machine does that is moved. */
+  /** Suspends the host's processes, as during a VM migration. */
   async freeze(): Promise<Heal> {
     await this.#signalAll("SIGSTOP");
     return async () => {
@@ -112,7 +109,7 @@ export class DatabaseHost implements AsyncDisposable {
     };
   }
 
-  /** Everything here ends for good; its disk can still be read. */
+  /** Permanently stops all processes on the host. Its disk stays readable. */
   async end(): Promise<void> {
     this.#over.abort();
     await this.#keeping;
@@ -162,10 +159,10 @@ export class DatabaseHost implements AsyncDisposable {
       this.#hasPower = false;
       await this.#network.unplug(this.number);
       await this.#signalAll("SIGKILL");
-      // On a busy machine somebody has written until now.
+      // Record the time after the kill: on a busy machine, writes may have continued until now.
       this.powerCutsMs.push(Date.now());
       await disk.losePower();
-      // What was just being started may have been missed.
+      // The first kill may have missed processes that were just starting.
       while (await this.#signalAll("SIGKILL")) await pause(20);
     }
     this.#hasPower = isWanted;
@@ -186,12 +183,12 @@ export class DatabaseHost implements AsyncDisposable {
     const isStopped = () => this.#reasons.stopped.size > 0;
     if (!this.#hasPower || isStopped() || this.agent.running) return;
     this.#tell(`the agent of ${this.agent.name} starts (exit code before: ${this.agent.exitCode})`);
-    // A full disk may not even take its settings.
+    // On a full disk, even writing the agent's settings may fail.
     await this.agent.launch().catch((error: unknown) => this.#tell(String(error)));
     if (isStopped()) await this.agent.stop("SIGKILL");
   }
 
-  /** Resolves with whether there was anybody. */
+  /** Signals all of the host's processes except the relay. Returns whether there were any. */
   async #signalAll(signal: NodeJS.Signals): Promise<boolean> {
     const all = await this.#network.pidsOn(this.number);
     const pids = all.filter((pid) => pid !== this.#relay?.pid);
@@ -199,7 +196,7 @@ export class DatabaseHost implements AsyncDisposable {
       try {
         process.kill(pid, signal);
       } catch {
-        // It has ended meanwhile.
+        // The process has already exited.
       }
     }
     return pids.length > 0;

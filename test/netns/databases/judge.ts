@@ -2,32 +2,32 @@ import type { World } from "./world.ts";
 import { lateWrites, reignsIn, type Reign } from "./reigns.ts";
 import type { Acknowledged, UsedSet } from "./used-set.ts";
 
-/** What is wrong with a set after all, in words; empty lists when all is well. */
+/** Consistency violations found in a replica set. All lists are empty on success. */
 interface Verdict {
-  /** Acknowledged, and gone although another database had them, or the promise was that none is. */
+  /** Acknowledged writes that were lost despite being replicated or written in `safe` mode. */
   readonly lost: readonly string[];
-  /** Two took writes at a time. */
+  /** Writes accepted by a former primary after its successor had accepted one (split brain). */
   readonly late: readonly string[];
-  /** Refused as not done, and there all the same; or with a value that nobody wrote. */
+  /** Keys that exist although their write was rejected, or that hold a value no client wrote. */
   readonly untrue: readonly string[];
 }
 
 export interface Judged {
   readonly verdict: Verdict;
   readonly acknowledged: number;
-  /** Acknowledged, and gone: nobody else had them. */
+  /** Number of acknowledged writes lost before they reached a replica. */
   readonly unseen: number;
-  /** The same: all hosts that had them lost their power within the moment that databases take to sync. */
+  /** Number of acknowledged writes lost because every host that had them lost power before syncing. */
   readonly unsynced: number;
 }
 
-/** Databases sync once a second; a busy disk takes longer. Milliseconds. */
+/** Maximum time for a write to reach disk. Databases sync once a second, but a busy disk takes longer. */
 const SYNC_MS_MAX = 3000;
 
-/** Waits until all has come back, and judges each set by what its clients were told. No agent runs afterwards. */
+/** Waits for recovery, then checks each replica set against its clients' history. Stops all agents. */
 export async function judge(world: World): Promise<ReadonlyMap<string, Judged>> {
   const sets = [...world.sets];
-  // Whoever takes writes by now may have been without the last removal.
+  // The current primary may have missed the last removal of the filler values.
   for (const [, set] of sets) await set.freeMemory();
   for (const [, set] of sets) await set.untilMore(20);
   world.tell("all sets take writes again");
@@ -72,7 +72,10 @@ function judgeSet(
   };
 }
 
-/** Whether another one had a write before a successor was chosen. What a replica gets later, from a master that was cut off, comes too late for that one. */
+/**
+ * Returns whether a replica had the write before the next primary was elected. Data that arrives later from a
+ * partitioned primary is too late for its successor.
+ */
 function wasSeenInTime(
   { by, toMs, seenAt }: Acknowledged,
   reigns: readonly Pick<Reign, "node" | "fromMs">[],
@@ -81,7 +84,7 @@ function wasSeenInTime(
   return [...seenAt.values()].some((ms) => ms <= chosenMs);
 }
 
-/** Whether all that had a write lost their power before it had to be on their disks. */
+/** Returns whether every host that had the write lost power before its disk sync was due. */
 function wasUnsynced(write: Acknowledged, { members }: UsedSet, { hosts }: World): boolean {
   return [write.by, ...write.seenAt.keys()].every((name) => {
     const agent = members.find((member) => member.name === name)?.host;

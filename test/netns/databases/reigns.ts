@@ -9,15 +9,15 @@ import { RecordingLog } from "#test/support/recording-log.ts";
 
 import type { Acknowledged } from "./used-set.ts";
 
-/** A node of a replica set was named as its master: from then on it may take writes, until another one is. */
+/** The period in which a node is its replica set's primary and may accept writes. Ends with the next promotion. */
 export interface Reign {
   readonly replicaset: string;
-  /** Its uuid. */
+  /** UUID of the primary. */
   readonly node: string;
   readonly fromMs: number;
 }
 
-/** What the logs of agents tell that do not run. Null: no agent has the beginning any more. */
+/** Reads the history of primaries from stopped agents' registry logs. Returns null if none has the log's start. */
 export async function reignsIn(agents: readonly AgentProcess[]): Promise<readonly Reign[] | null> {
   const entries = commonLog(await Promise.all(agents.map(entriesOf)));
   if (entries[0]?.index !== 1) return null;
@@ -36,8 +36,8 @@ export async function reignsIn(agents: readonly AgentProcess[]): Promise<readonl
 }
 
 /**
- * All that was ever committed, though nobody may know yet that it was: it is in the log that would win an election. What that one has forgotten,
- * another one may still have.
+ * Merges Raft logs into one with every committed entry. The log that would win an election has them all, even those not
+ * yet known to be committed. Other logs supply entries that it has compacted.
  */
 export function commonLog(logs: readonly (readonly Entry[])[]): readonly Entry[] {
   const lastOf = (log: readonly Entry[]) => log.at(-1) ?? { term: 0, index: 0 };
@@ -56,15 +56,15 @@ async function entriesOf({ dir }: AgentProcess): Promise<readonly Entry[]> {
 }
 
 /**
- * Writes that were taken by a master whose time was over: each began after its successor had acknowledged one.
+ * Returns writes accepted by a deposed primary: each started after its successor had acknowledged a write.
  *
- * @param reigns of their set, `node` as the writes name it
+ * @param primaryTerms Terms of the writes' replica set, with `node` set to the name used in the writes.
  */
 export function lateWrites(
   acknowledged: readonly Acknowledged[],
   reigns: readonly Pick<Reign, "node" | "fromMs">[],
 ): readonly string[] {
-  // Whoever was named again meanwhile took it in its newest time.
+  // If a node was promoted more than once, attribute the write to its latest term at that time.
   const reignOf = ({ by, toMs }: Acknowledged): number =>
     reigns.findLastIndex(({ node, fromMs }) => node === by && fromMs <= toMs);
   const firstMs = reigns.map(() => Infinity);

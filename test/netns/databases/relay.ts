@@ -2,8 +2,8 @@ import { once } from "node:events";
 import { connect, createServer, type Socket } from "node:net";
 import { join } from "node:path";
 
-// An application's place on a host: what connects to the socket FOLDER/HOST-PORT from anywhere speaks to that address as if from the host
-// on which this runs. Arguments: FOLDER ADDRESS…
+// Relays connections from the Unix socket DIR/HOST-PORT to that address, so that they originate in this process's
+// network namespace. Arguments: DIR ADDRESS…
 
 const [folder = "", ...addresses] = process.argv.slice(2);
 
@@ -20,7 +20,7 @@ for (const address of addresses) {
     forward(client, there);
     forward(there, client);
   });
-  // Tarantool takes a colon for the end of the path.
+  // Tarantool treats a colon as the end of a socket path.
   await once(door.listen(join(folder, `${host}-${port}`)), "listening");
 }
 process.stdout.write("open\n");

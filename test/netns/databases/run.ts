@@ -1,8 +1,8 @@
 import { spawnSync } from "node:child_process";
 import { parseArgs } from "node:util";
 
-// `npm run test:databases -- --seeds 100` draws that many seeds; `--engine redis` leaves the other one out; `--promise safe` draws no other promise;
-// `--seed 4711` replays one.
+// `npm run test:databases -- --seeds 100` runs 100 random seeds. `--engine redis` selects one engine, `--promise safe`
+// selects one durability mode, and `--seed 4711` replays a seed.
 
 const { values } = parseArgs({
   options: {

@@ -7,7 +7,7 @@ import { suffer, type Step } from "./faults.ts";
 import { judge } from "./judge.ts";
 import { World, type SetPromise } from "./world.ts";
 
-/** Lets this happen to replica sets in use, and fails when they lost what they may not lose, had two masters, or said what was not so. */
+/** Injects faults into replica sets under load. Fails on forbidden data loss, split brain or a misreported write. */
 export async function trial(
   name: string,
   random: Prng,

@@ -6,27 +6,27 @@ import type { Door, Doorkeeper, SetDoor } from "./doors.ts";
 import type { SetPromise } from "./world.ts";
 import { pause } from "#test/netns/load.ts";
 
-/** Of an application, between two writes; and after one in vain. Milliseconds. */
+/** A client's pause after a successful write. */
 const PAUSE_MS = 20;
 const VAIN_MS = 60;
-/** How often it is looked what a database has of what was acknowledged, and of how many writes at most: the newest. */
+/** Interval between checks of which recently acknowledged writes have reached a database. */
 const LOOK_EVERY_MS = 200;
 const LOOKED_FOR_MAX = 400;
-/** How long writes and copies may take to come back once nothing is wrong any more. Milliseconds. */
+/** Time allowed for writes and replicas to recover after all faults are healed. */
 const BACK_MS_MAX = 120_000;
 
-/** Values that fill the memory of a master. */
+/** Key prefix of the large values that fill a primary's memory. */
 const FILLER = "filler ";
 const FILLER_BYTES = 200_000;
 const FILLERS_MAX = 300;
 
 export interface Acknowledged {
   readonly key: string;
-  /** The database that took it. */
+  /** Name of the database that accepted the write. */
   readonly by: string;
   readonly fromMs: number;
   readonly toMs: number;
-  /** Other databases on which somebody has read it, and when for the first time. */
+  /** Time at which the write was first read on each other database. */
   readonly seenAt: Map<string, number>;
 }
 
@@ -36,15 +36,15 @@ interface Vain {
   readonly said: string;
 }
 
-/** A database, with the doors to it from each host, in the order of the hosts. */
+/** A database with one client per host, in host order. */
 export interface Member extends Database {
   readonly uuid: string;
   readonly doors: readonly Door[];
 }
 
 /**
- * A replica set in use. On each host an application writes one key after the other to whoever takes them, and looks what the database beside
- * it has. Everything is remembered.
+ * Generates load on a replica set. A client on each host writes sequential keys to the primary and polls which keys the
+ * local database has. All outcomes are recorded.
  */
 export class UsedSet implements AsyncDisposable {
   readonly members: readonly Member[];
@@ -53,15 +53,15 @@ export class UsedSet implements AsyncDisposable {
   readonly unknown: Vain[] = [];
   readonly #keeper: Doorkeeper;
   readonly #tell: (text: string) => void;
-  /** What the set was asked to keep. */
+  /** The replica set's configured durability mode. */
   readonly promise: SetPromise;
-  /** Of each host, where applications write there; none: to the databases themselves. */
+  /** One proxy-port client per host. If empty, clients write directly to the databases. */
   readonly #ports: readonly SetDoor[];
   #isFilled = false;
   readonly #over = new AbortController();
   #work: Promise<unknown> = Promise.resolve();
 
-  /** @param tell gets what is worth knowing when something fails */
+  /** @param record Receives events that help to diagnose a failure. */
   constructor(
     keeper: Doorkeeper,
     members: readonly Member[],
@@ -82,7 +82,7 @@ export class UsedSet implements AsyncDisposable {
     this.#ports = ports;
   }
 
-  /** Applications begin as soon as the first master takes writes, and the set keeps its promise. */
+  /** Starts the clients once the first primary accepts writes and the durability mode is in effect. */
   async start(keepsPromise: () => Promise<boolean>): Promise<void> {
     const [master] = this.members as [Member];
     let said = "";
@@ -101,7 +101,7 @@ export class UsedSet implements AsyncDisposable {
     await this.untilMore(20);
   }
 
-  /** Who took the last write. */
+  /** The database that accepted the latest write. */
   get master(): Member {
     const last = this.acknowledged.at(-1)?.by;
     return this.members.find(({ name }) => name === last) ?? (this.members[0] as Member);
@@ -112,7 +112,7 @@ export class UsedSet implements AsyncDisposable {
     await within("writes go on", async () => this.acknowledged.length >= enough);
   }
 
-  /** Writes large values to the master until it takes no more. They are no part of what is judged. */
+  /** Writes large values to the primary until it rejects one. The consistency check ignores these values. */
   async fillMemory(): Promise<void> {
     this.#isFilled = true;
     const { doors, name } = this.master;
@@ -125,7 +125,7 @@ export class UsedSet implements AsyncDisposable {
     }
   }
 
-  /** Removes them, from whoever takes writes by now. */
+  /** Deletes the memory-filling values from the current primary. */
   async freeMemory(): Promise<void> {
     if (!this.#isFilled) return;
     const keys = Array.from({ length: FILLERS_MAX }, (_, n) => `${FILLER}${n}`);
@@ -137,7 +137,7 @@ export class UsedSet implements AsyncDisposable {
     await within("memory is freed", isFree);
   }
 
-  /** Ends the writes, and waits until all databases have the same. Answers with that. */
+  /** Stops writing, waits until all databases hold the same data, and returns that data. */
   async settle(): Promise<ReadonlyMap<string, string>> {
     await this[Symbol.asyncDispose]();
     let common: ReadonlyMap<string, string> = new Map();
@@ -182,7 +182,7 @@ export class UsedSet implements AsyncDisposable {
     for (let n = 0; !this.#over.signal.aborted; n += 1) {
       const member = this.members[at % this.members.length] as Member;
       const door = member.doors[host] as Door;
-      // As clients do that follow the master: a new one is asked first what it is.
+      // Like a real failover-aware client, check a database's role before first writing to it.
       if (known !== member.name) {
         const role = await door.isMaster();
         if (role.type !== "done" || !role.value) {

@@ -18,34 +18,34 @@ import { DatabaseHost } from "./host.ts";
 import { UsedSet } from "./used-set.ts";
 
 const PORTS = { tarantool: 3301, redis: 6379 };
-/** Where each host leads to the Redis that takes writes. */
+/** Port on every host that proxies to the Redis primary. */
 const SET_PORT = 10_000;
 const SIZE = 3;
-/** After the last other fault. Milliseconds. */
+/** Time allowed, after all other faults end, for writes to resume or the status to report why they fail. */
 const SAID_MS_MAX = 60_000;
-/** So many writes more than before. */
+/** Number of new acknowledged writes that shows that writing has resumed. */
 const GOES_ON = 10;
 
-/** So little memory that an application can fill it. */
+/** Memory limits low enough for a client to reach. */
 const CFG: Readonly<Record<Kind, object>> = {
   tarantool: { memtx_memory: 48 * 1024 * 1024 },
   redis: { maxmemory: "24mb", "maxmemory-policy": "noeviction" },
 };
 
-/** Redis answers before it replicates, and keeps `safe` only at the port of its set. */
+/** Redis acknowledges before it replicates, so `safe` holds only through the replica set's proxy port. */
 export type SetPromise = "fast" | "safe";
 
 export interface WorldOptions {
   readonly kinds?: readonly Kind[];
-  /** Of all sets. */
+  /** Durability mode of all replica sets. */
   readonly promise?: SetPromise;
 }
 
-/** Three hosts on a network of their own, with a replica set of each kind, in use; and all that happens there, in words. */
+/** Three hosts on an isolated network with one replica set per engine under load, and an event timeline. */
 export class World implements AsyncDisposable {
   readonly hosts: DatabaseHost[] = [];
   readonly sets = new Map<Kind, UsedSet>();
-  /** How many last now that end by themselves. */
+  /** Number of active faults that heal after a fixed time. */
   faults = 0;
   readonly #bed: Bed;
   readonly #stack: AsyncDisposableStack;
@@ -75,7 +75,7 @@ export class World implements AsyncDisposable {
     this.#events.push({ atMs, text });
   };
 
-  /** What has happened, in the order in which it did, with seconds since the beginning. */
+  /** Recorded events in chronological order, with seconds since the start. */
   get story(): string {
     return this.#events
       .toSorted((one, other) => one.atMs - other.atMs)
@@ -83,14 +83,14 @@ export class World implements AsyncDisposable {
       .join("\n");
   }
 
-  /** The host of the master of this set, or one of the others. */
+  /** Returns the primary's host for role 0, or one of the other hosts for roles 1 and 2. */
   hostOf(kind: Kind, role: 0 | 1 | 2): DatabaseHost {
     const master = this.sets.get(kind)?.master.host;
     const order = this.hosts.toSorted((a, b) => Number(b.agent === master) - Number(a.agent === master));
     return order[role] as DatabaseHost;
   }
 
-  /** Nothing that is sent on these paths arrives. Answers with what heals them, as far as nothing else cuts them. */
+  /** Drops all traffic on these network paths. Returns a function that restores those no other fault blocks. */
   async cut(
     paths: readonly (readonly [from: DatabaseHost, to: DatabaseHost])[],
   ): Promise<() => Promise<void>> {
@@ -103,7 +103,7 @@ export class World implements AsyncDisposable {
     };
   }
 
-  /** Keeps what happened, and all that agents and databases said, for somebody who wants to know why. Answers with the folder. */
+  /** Saves the timeline and all agent and database logs for debugging. Returns their directory. */
   async keep(name: string): Promise<string> {
     const folder = await mkdtemp(join(tmpdir(), `muster-databases-${name}-`));
     await writeFile(join(folder, "story"), `${this.story}\n`);
@@ -117,7 +117,7 @@ export class World implements AsyncDisposable {
       for (const { name: database, workDir } of databases) {
         const said = await readFile(join(workDir, "output.log"), "utf8").catch(String);
         await writeFile(join(folder, `${database}.log`), said);
-        // A file that an engine refuses says most. It may change, or go, meanwhile.
+        // A data file that an engine rejects is the best evidence. Files may change or vanish during the copy.
         await cp(workDir, join(folder, database), { recursive: true }).catch(() => undefined);
       }
     }
@@ -128,7 +128,7 @@ export class World implements AsyncDisposable {
     return this.#stack.disposeAsync();
   }
 
-  /** Resolves once applications write to all sets. */
+  /** Starts the cluster and resolves once clients are writing to all replica sets. */
   async start({ kinds = KINDS, promise = "fast" }: WorldOptions): Promise<void> {
     const { network } = this.#bed;
     for (let number = 1; number <= SIZE; number += 1) {
@@ -165,7 +165,7 @@ export class World implements AsyncDisposable {
     await Promise.all([...this.sets.values()].map((set) => set.start(() => this.#keepsPromise(set))));
   }
 
-  /** Somebody takes the writes of this set, or the status of it says why nobody does. */
+  /** Waits until the replica set accepts writes or its status reports the given reason. */
   async goesOnOrSaysWhy(set: UsedSet, why: string): Promise<void> {
     const before = set.acknowledged.length;
     let lateMs = performance.now() + SAID_MS_MAX;
@@ -190,7 +190,7 @@ export class World implements AsyncDisposable {
   }
 }
 
-/** Resolves once the set has its port. */
+/** Assigns the replica set's proxy port and waits for the job to succeed. */
 async function openPort(asked: AgentProcess, { members }: UsedSet): Promise<void> {
   const { databases } = (await asked.get("/muster/v1/databases")).json as DatabaseList;
   const set = databases.find(({ uuid }) => uuid === members[0]?.uuid)?.replicaset;

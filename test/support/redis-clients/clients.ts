@@ -2,7 +2,7 @@ import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { createInterface } from "node:readline";
 
-/** How each client of Redis is run that applications use, and what shows whether it is installed. */
+/** For each Redis client library: its interpreter, test script, and arguments that check it is installed. */
 const PROGRAMS = {
   ioredis: [process.execPath, "ioredis.js", ["-e", "import('ioredis')"]],
   "node-redis": [process.execPath, "node-redis.js", ["-e", "import('redis')"]],
@@ -14,7 +14,7 @@ const PROGRAMS = {
 
 export type RedisClientName = keyof typeof PROGRAMS;
 
-/** Those that this machine has; `.ci/setup` and `npm ci` install all. The others are named. */
+/** Returns the installed Redis clients and logs the missing ones. `.ci/setup` and `npm ci` install all. */
 export function installedClients(): readonly RedisClientName[] {
   const names = Object.keys(PROGRAMS) as RedisClientName[];
   const installed = names.filter((name) => {
@@ -26,12 +26,11 @@ export function installedClients(): readonly RedisClientName[] {
   return installed;
 }
 
-/** An application with one client, which writes again and again to the master that Sentinels name. */
+/** A process that uses one Redis client library to write continuously to the primary found through Sentinel. */
 export class Application implements AsyncDisposable {
   readonly name: RedisClientName;
-  /** When each of its writes was acknowledged. Milliseconds since the epoch. */
+  /** Acknowledgment time of each write, in milliseconds since the epoch. */
   readonly written: number[] = [];
-  /** What it has complained of last. */
   words = "";
   readonly #child;
 
@@ -48,7 +47,7 @@ export class Application implements AsyncDisposable {
     });
   }
 
-  /** The longest time without a write that ended after this moment. Milliseconds. */
+  /** Returns the longest gap between writes that ended after `sinceMs`, in milliseconds. */
   longestPause(sinceMs: number): number {
     const first = this.written.findIndex((at) => at >= sinceMs);
     const times = first === -1 ? [] : this.written.slice(Math.max(0, first - 1));

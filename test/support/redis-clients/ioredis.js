@@ -1,4 +1,4 @@
-// Writes without end to the master that Sentinels name, with ioredis, and prints when each write was acknowledged.
+// Writes continuously with ioredis to the primary found through Sentinel, printing each acknowledgment time.
 import { Redis } from "ioredis";
 
 const [sentinels, name, username, password] = process.argv.slice(2);

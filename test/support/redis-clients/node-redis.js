@@ -1,4 +1,4 @@
-// The same with node-redis.
+// Writes continuously with node-redis to the primary found through Sentinel, printing each acknowledgment time.
 import { createSentinel } from "redis";
 
 const [sentinels, name, username, password] = process.argv.slice(2);

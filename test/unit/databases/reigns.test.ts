@@ -3,16 +3,16 @@ import { expect, test } from "vitest";
 import type { Entry } from "#shared/consensus/messages.ts";
 import { commonLog, lateWrites } from "#test/netns/databases/reigns.ts";
 
-// The judge of databases under faults has to be right itself.
+// Tests the checker that the database fault-injection tests rely on.
 
 const log = (...entries: readonly (readonly [index: number, term: number])[]): readonly Entry[] =>
   entries.map(([index, term]) => ({ index, term, kind: "noop", data: "" }));
 const places = (entries: readonly Entry[]) => entries.map(({ index, term }) => [index, term]);
 
-test("what was committed is in the log that would win an election", () => {
+test("commonLog follows the log that would win an election", () => {
   const [behind, best] = [log([1, 1], [2, 1]), log([1, 1], [2, 1], [3, 2])];
   expect(places(commonLog([behind, best]))).toEqual(places(best));
-  // Of a leader that nobody followed any more.
+  // The log of a deposed leader, with uncommitted entries at its end.
   const longer = log([1, 1], [2, 1], [3, 1], [4, 1], [5, 1]);
   expect(places(commonLog([longer, best]))).toEqual(places(best));
   const shortened = log([3, 2], [4, 2]);
@@ -20,7 +20,7 @@ test("what was committed is in the log that would win an election", () => {
   expect(commonLog([[], []])).toEqual([]);
 });
 
-test("a write is late when its master's successor had taken one before it began", () => {
+test("lateWrites reports a write that began after the next primary had accepted one", () => {
   const write = (key: string, by: string, fromMs: number, toMs = fromMs + 5) => ({
     key,
     by,

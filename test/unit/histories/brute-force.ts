@@ -1,8 +1,8 @@
 import type { Model, Operation } from "#test/histories/linearize.ts";
 
 /**
- * The definition itself, for histories of a few operations: some order of all answered and any of the unknown operations, in
- * which nothing stands before what had ended when it began, explains every answer.
+ * Checks linearizability by brute force, for short histories. Some ordering of all completed operations and any subset
+ * of the indeterminate ones must respect real-time order and explain every response.
  */
 export function linearizableByTrying<State, Input, Output>(
   model: Model<State, Input, Output>,

@@ -4,10 +4,10 @@ import { describe, expect, test } from "vitest";
 import { linearize, type Model, type Operation } from "#test/histories/linearize.ts";
 import { linearizableByTrying } from "#test/unit/histories/brute-force.ts";
 
-// Goal: the search errs on neither side. Method: histories made from a real order must be accepted; spoilt, the definition
-// itself, tried out in full, must say the same.
+// Checks that the linearizability search has no false positives or negatives. It must accept histories generated from a
+// valid order, and agree with brute force on corrupted ones.
 
-/** A register of one letter and a counter in one, so that few operations collide in many ways. */
+/** Operations on a combined counter and one-letter register, so that few operations conflict in many ways. */
 type Input = "inc" | "get" | "a" | "b";
 const cell: Model<string, Input, string> = {
   init: "0a",
@@ -26,11 +26,11 @@ const cell: Model<string, Input, string> = {
   describe: (input, output) => `${input} → ${output}`,
 };
 
-/** What each client did: an operation, how long it took to be served, whether its answer was lost. */
+/** Generates client operations, each with its duration and whether its response was lost. */
 const plan = fc.array(
   fc.record({
     input: fc.constantFrom<Input>("inc", "get", "a", "b"),
-    /** Moment of the effect, distinct by the place in the list; the call before and the answer after it. */
+    /** Time from the call to its effect. Each operation takes effect at a distinct time, set by its list position. */
     before: fc.integer({ min: 0, max: 6 }),
     after: fc.integer({ min: 0, max: 6 }),
     lost: fc.integer({ min: 0, max: 4 }),
@@ -38,7 +38,7 @@ const plan = fc.array(
   { maxLength: 7 },
 );
 
-/** A history with a real order behind it. A lost answer hides whether there was an effect; every second one had none. */
+/** Builds a linearizable history. Half of the operations whose response is lost have no effect. */
 function real(steps: typeof plan extends fc.Arbitrary<infer T> ? T : never): Operation<Input, string>[] {
   let state = cell.init;
   return steps.map(({ input, before, after, lost }, place) => {
@@ -53,8 +53,8 @@ function real(steps: typeof plan extends fc.Arbitrary<infer T> ? T : never): Ope
   });
 }
 
-describe("properties", () => {
-  test("every history with a real order is accepted, and the order found is one", () => {
+describe("linearize properties", () => {
+  test("accepts every linearizable history and returns a valid order", () => {
     fc.assert(
       fc.property(plan, (steps) => {
         const operations = real(steps);
@@ -77,7 +77,7 @@ describe("properties", () => {
     );
   });
 
-  test("spoilt histories: the same verdict as by the definition", () => {
+  test("agrees with brute force on corrupted histories", () => {
     const seen = { yes: 0, no: 0 };
     const spoil = fc.array(
       fc.record({
@@ -112,7 +112,7 @@ describe("properties", () => {
       }),
       { numRuns: 4000 },
     );
-    // The property says nothing unless both kinds occur often.
+    // The property is meaningful only if linearizable and non-linearizable histories are both frequent.
     expect(Math.min(seen.yes, seen.no)).toBeGreaterThan(400);
   });
 });

@@ -5,7 +5,7 @@ import type { Action, Result } from "#test/histories/history.ts";
 import { linearize, partition, type Model, type Operation } from "#test/histories/linearize.ts";
 import { counterModel, nodeModel, placementModel, zonesModel } from "#test/histories/models.ts";
 
-// Goal: what the models promise is judged right. Method: histories told by hand, lawful ones and ones with a planted fault each.
+// Runs the linearizability checker on fixed histories that are valid or have one injected anomaly.
 
 const DONE: Result = { type: "done" };
 const error = (name: string): Result => ({ type: "error", error: name });
@@ -27,7 +27,7 @@ const move = (zone: number): Action => ({ type: "move_node", node: "n", zone });
 const set = (uri: string): Action => ({ type: "set_uri", node: "n", uri });
 const READ: Action = { type: "read_node", node: "n" };
 
-/** From when to when, what, and the answer; without an answer the outcome is unknown. */
+/** One operation of a history. Without a result, its outcome is unknown. */
 type Line = readonly [from: number, to: number, action: Action, result?: Result];
 
 function history(lines: readonly Line[]): Operation<Action, Result>[] {
@@ -41,7 +41,7 @@ function history(lines: readonly Line[]): Operation<Action, Result>[] {
 
 const REGISTERED: Line = [0, 1, register("a"), DONE];
 
-describe("what is linearizable", () => {
+describe("accepts linearizable histories", () => {
   test.each<[what: string, model: Model<unknown, Action, Result>, lines: Line[]]>([
     ["nothing at all", nodeModel, []],
     [
@@ -119,7 +119,7 @@ describe("what is linearizable", () => {
   });
 });
 
-describe("what is planted is found", () => {
+describe("detects injected anomalies", () => {
   test.each<[what: string, model: Model<unknown, Action, Result>, lines: Line[], stuck: number]>([
     ["stale read", nodeModel, [REGISTERED, [2, 3, set("b"), DONE], [4, 5, READ, uriOf("a")]], 2],
     [
@@ -297,7 +297,7 @@ describe("what is planted is found", () => {
   });
 });
 
-test("the explanation tells what fits, what does not, and what else was under way", () => {
+test("explain lists the ordered prefix, the offending operation and concurrent operations", () => {
   const verdict = linearize(
     nodeModel,
     history([REGISTERED, [2, 3, set("b"), DONE], [2.5, 9, set("c")], [4, 5, READ, uriOf("a")]]),
@@ -317,8 +317,8 @@ test("the explanation tells what fits, what does not, and what else was under wa
   );
 });
 
-describe("cost", () => {
-  /** Clients that write and read one node each, all through the same agents: overlapping, every answer right. */
+describe("search cost", () => {
+  /** Builds a valid history of overlapping reads and writes for each node. */
   function busy(nodes: number, perNode: number, clients: number): Operation<Action, Result>[] {
     const out: Operation<Action, Result>[] = [];
     for (let node = 0; node < nodes; node += 1) {
@@ -352,7 +352,7 @@ describe("cost", () => {
     }
   });
 
-  test("many equal operations without an answer do not multiply", () => {
+  test("many equivalent indeterminate operations do not blow up the search", () => {
     const unknown = Array.from({ length: 200 }, (_, i): Line => [0, 1, create(`u${i}`)]);
     const lines: Line[] = [...unknown, [2, 3, create("x"), id(150)], [4, 5, create("y"), id(150)]];
     expect(linearize(counterModel, history(lines), { configurationsMax: 5000 }).kind).toBe(
@@ -360,7 +360,7 @@ describe("cost", () => {
     );
   });
 
-  test("a search that costs too much says so", () => {
+  test("returns undecided when the search exceeds its limit", () => {
     const writes = Array.from({ length: 10 }, (_, i): Line => [2, 100 + i, set(`v${i}`), DONE]);
     const lines: Line[] = [REGISTERED, ...writes, [200, 201, READ, uriOf("nobody's")]];
     expect(linearize(nodeModel, history(lines), { configurationsMax: 500 })).toEqual({

@@ -22,7 +22,7 @@ afterEach(() => {
   vi.unstubAllEnvs();
 });
 
-test("results are added to the named file, one JSON line each, whoever writes at the same time", async () => {
+test("concurrent results are appended to MUSTER_RESULTS as one JSON line each", async () => {
   const dir = await mkdtemp(join(tmpdir(), "muster-results-"));
   try {
     const path = join(dir, "not there yet", "results.jsonl");
@@ -39,7 +39,7 @@ test("results are added to the named file, one JSON line each, whoever writes at
   }
 });
 
-test("without a file nothing is written", async () => {
+test("appendResult does nothing when MUSTER_RESULTS is empty", async () => {
   vi.stubEnv("MUSTER_RESULTS", "");
   await expect(appendResult(RESULT)).resolves.toBeUndefined();
 });

@@ -7,8 +7,8 @@ import { describe, expect, test } from "vitest";
 import { loadHistory, saveHistory, type Action, type Call, type Result } from "#test/histories/history.ts";
 import { judge } from "#test/histories/verdict.ts";
 
-// Goal: every promise that a history can break is looked at. Method: one small history in which all is well, and copies of it
-// with one planted fault each.
+// Verifies that the history checker covers every consistency guarantee, using one small valid history and variants with
+// one injected anomaly each.
 
 const DONE: Result = { type: "done" };
 const HOME: Action = { type: "create_zone", name: "home" };
@@ -50,7 +50,7 @@ const GOOD: readonly Call[] = [
   call(16, 17, { type: "create_zone", name: "z3" }, { type: "unknown", reason: "ECONNRESET" }),
   call(18, 19, { type: "set_uri", node: "n", uri: "never" }, { type: "refused", reason: "quorum_lost" }),
   call(20, 21, LIST, answered(12, zones(1, 3)), { agent: "host-3", read: "default", minIndex: 12 }),
-  // Killed and started anew, an agent may be behind where it was.
+  // After a kill and restart, an agent may serve an older index than before.
   call(22, 23, LIST, answered(8, zones(1, 2)), { agent: "host-3", life: 2, read: "default" }),
   call(30, 31, LIST, answered(13, zones(1, 3)), { agent: "host-1", read: "linearizable" }),
 ];
@@ -59,7 +59,7 @@ function judged(...more: readonly Call[]): readonly string[] {
   return judge({ scenario: "planted", seed: 1, calls: [...GOOD, ...more] }).problems;
 }
 
-test("when all is well nothing is told, and the sums are right", () => {
+test("a valid history yields no problems and correct totals", () => {
   const { problems, result } = judge({ scenario: "planted", seed: 1, calls: GOOD });
   expect(problems).toEqual([]);
   expect(result).toEqual({
@@ -75,7 +75,7 @@ test("when all is well nothing is told, and the sums are right", () => {
   });
 });
 
-describe("what is planted is found", () => {
+describe("detects injected anomalies", () => {
   const at1 = { agent: "host-1" } as const;
   const plain = { agent: "host-1", read: "default" } as const;
   const strict = { agent: "host-1", read: "linearizable" } as const;
@@ -235,7 +235,7 @@ describe("what is planted is found", () => {
   });
 });
 
-describe("writes of nodes at the end", () => {
+describe("final state of node writes", () => {
   const strict = { read: "linearizable" } as const;
   const lost: Call["outcome"] = { type: "unknown", reason: "ECONNRESET" };
   const gone: Result = { type: "node", node: null };
@@ -269,7 +269,7 @@ describe("writes of nodes at the end", () => {
     expect(judged(...more)).toEqual([]);
   });
 
-  test("a read that is old doubles nothing", () => {
+  test("a stale read is not reported as a duplicated write", () => {
     const told = judged(
       call(40, 41, set("c"), answered(14, DONE)),
       call(42, 43, NODE, answered(14, uri("c")), strict),
@@ -278,7 +278,7 @@ describe("writes of nodes at the end", () => {
     expect(told.filter((problem) => problem.startsWith("doubled"))).toEqual([]);
   });
 
-  test("of several that are missing the newest counts: the others may have been replaced", () => {
+  test("reports only the newest missing write as lost, since older ones may have been overwritten", () => {
     const told = judged(
       call(40, 41, set("c"), answered(14, DONE)),
       call(42, 43, set("d"), answered(15, DONE)),
@@ -290,8 +290,8 @@ describe("writes of nodes at the end", () => {
   });
 });
 
-describe("a history in a file", () => {
-  test("reads as it was written; a line that is no part of it is named", async () => {
+describe("history files", () => {
+  test("round-trips a history and reports the number of an invalid line", async () => {
     const dir = await mkdtemp(join(tmpdir(), "muster-history-"));
     try {
       const path = join(dir, "history.jsonl");

@@ -41,7 +41,7 @@ describe("an instance", () => {
     api.registry.state.instances.set("u-1", instance as Instance);
   }
 
-  test("whose replica is behind is listed, with the host of that", () => {
+  test("with a lagging replica is listed with the replica's host", () => {
     have("behind");
     expect(listed(/^instance/)).toMatchObject([
       { kind: "instance_unmirrored", severity: "warning", subject: "web", hosts: ["b"] },
@@ -54,12 +54,12 @@ describe("an instance", () => {
     ["without a replica", [null]],
     ["that is being made", ["behind", { made: false }]],
     ["that is to be down", ["behind", { wanted: "down" }]],
-  ])("%s is not", (_how, how) => {
+  ])("%s is not listed", (_how, how) => {
     have(...how);
     expect(listed(/^instance/)).toEqual([]);
   });
 
-  test("keeps its date while somebody looks, and not over a time in which it may have been well", async () => {
+  test("keeps its issue's start time under regular polling, and resets it after a long gap", async () => {
     have("behind");
     const since = () => listed(/^instance/)[0]?.since_ms;
     const first = since();
@@ -81,7 +81,7 @@ describe("a service", () => {
     submit({ type: "member.update", peer: B, engines: [{ uuid: "db", name: "shop", engine: "redis" }] }),
   );
 
-  test("that fails is listed by the asked agent's clock, while its host answers", () => {
+  test("that fails is listed with a clock-adjusted time while its host is alive", () => {
     report({});
     api.membership.views.set(B, { ...api.membership.view(B), clockOffsetMs: 200 });
     expect(listed(/^service/)).toMatchObject([
@@ -108,7 +108,7 @@ describe("a service", () => {
     ["is out of use", { disabled: true }],
     ["is the agent", { name: "muster-agent", binary: "muster-agent" }],
     ["is a database", { name: "shop", binary: "redis" }],
-  ])("that %s is not", (_how, more) => {
+  ])("that %s is not listed", (_how, more) => {
     report(more);
     expect(listed(/^service/)).toEqual([]);
   });
@@ -126,7 +126,7 @@ describe("a certificate", () => {
     tell(peer, { troubles: dated(seen, [], now) });
   }
 
-  test("from before the upgrade is listed once there is an authority, until that issues to all", async () => {
+  test("from before the upgrade is listed once a CA exists, until the CA issues to all hosts", async () => {
     serve(A, { maker: "operator" });
     serve(B, { maker: "older" });
     expect(listed(OF_THEM)).toEqual([]);
@@ -144,7 +144,7 @@ describe("a certificate", () => {
     ]);
   });
 
-  test("that cannot be issued is listed once the key should have come, unless it is an operator's", async () => {
+  test("blocked by a missing CA key is listed after a grace period, unless operator-supplied", async () => {
     await submit(SET);
     serve(A, { maker: "operator", lacksKey: true });
     serve(B, { maker: "agent", lacksKey: true });
@@ -156,7 +156,7 @@ describe("a certificate", () => {
   test.each([
     ["authority", "muster authority renew"],
     ["operator", "put a new one at /c.pem"],
-  ] as const)("of the %s that expires makes the doctor say: %s", (maker, remedy) => {
+  ] as const)("from the %s that expires gets the doctor remedy: %s", (maker, remedy) => {
     const certificate = { path: "/c.pem", notAfter: 1, maker, lacksKey: false };
     const well = {
       host: "a",

@@ -18,7 +18,7 @@ const [A, B, C] = [SELF_PEER, "12D3KooWb", "12D3KooWc"];
 let api: FakeApi;
 let consensus: Known["consensus"];
 
-/** Three hosts, each with a copy of `shop`; a has the writes. */
+/** Three hosts, each with a node of the database `shop`; the primary is on host a. */
 beforeEach(async () => {
   api = new FakeApi();
   await api.createCluster("my.cluster", "a");
@@ -80,14 +80,14 @@ const known = (): Known => ({
 });
 const kinds = (): string[] => issuesOf(known()).map(({ kind }) => kind);
 
-describe("the list", () => {
-  test("is empty while all is well, during an election, and of what only newer agents know", () => {
+describe("the issue list", () => {
+  test("ignores an ongoing election and unknown issue kinds", () => {
     consensus = { ...consensus, quorum: false, electing: true };
     tell(B, { troubles: [trouble("of_tomorrow")] });
     expect(issuesOf(known())).toEqual([]);
   });
 
-  test("has the lost majority before the hosts that are missing, and nothing that follows from it", () => {
+  test("lists quorum loss before the down hosts and omits its consequences", () => {
     tell(A, { troubles: [trouble("behind")] });
     tell(B, { troubles: [trouble("database_adrift", "on-b")] });
     for (const peer of [B, C]) api.membership.find(peer, "dead");
@@ -96,7 +96,7 @@ describe("the list", () => {
     expect(issuesOf(known())[0]).toMatchObject({ hosts: ["b", "c"], since_ms: NOW - 5000, run_on: "b" });
   });
 
-  test("expects no answer of a host that is drained, nor of one that it has not heard of yet", () => {
+  test("does not report a drained or not yet seen host as down", () => {
     change(B, { outOfService: "drained", changedAt: SEED_TIME });
     api.membership.find(B, "dead");
     api.membership.find(C, "unknown");
@@ -105,7 +105,7 @@ describe("the list", () => {
     ]);
   });
 
-  test("names older hosts, and the package for the next one", () => {
+  test("names outdated hosts and the package to install", () => {
     change(A, { software_version: "0.10.0" });
     change(B, { software_version: "0.9.0" });
     change(C, { software_version: "0.10.0" });
@@ -115,7 +115,7 @@ describe("the list", () => {
     ]);
   });
 
-  test("tells times by the asked agent's clock, and keeps those of what nobody has dated", () => {
+  test("converts times to the local clock and keeps the first-seen time of undated issues", () => {
     tell(B, { troubles: [trouble("database_adrift", "on-b", "no link")] });
     api.membership.views.set(B, { ...api.membership.view(B), clockOffsetMs: 2000, clockAlarm: true });
     const later = issuesOf({ ...known(), now: epochMs(NOW + 9000) }, issuesOf(known()));
@@ -129,14 +129,14 @@ describe("the list", () => {
     ]);
   });
 
-  test("never advises to make a copy anew while there is no master to take the data from", () => {
+  test("never advises reinitializing a replica while there is no primary", () => {
     tell(A, { troubles: [trouble("database_down", "on-a")] });
     tell(B, { troubles: [trouble("database_adrift", "on-b")] });
     expect(kinds()).toEqual(["database_no_writer", "database_down"]);
     expect(JSON.stringify(issuesOf(known()))).not.toContain("renew");
   });
 
-  test("is content with one host that knows of a backup", () => {
+  test("reports a missing backup only if all of the database's hosts report it overdue", () => {
     for (const [peer, of] of [
       [A, "on-a"],
       [B, "on-b"],
@@ -152,7 +152,7 @@ describe("the list", () => {
     expect(issuesOf(known())).toMatchObject([{ hosts: ["b", "c"], command: "ss -ltnp 'sport = :10000'" }]);
   });
 
-  test("has an action for each command that changes something through the API, and for no other", () => {
+  test("offers an action only for commands that make a change through the API", () => {
     const { state } = api.registry;
     const instances = [
       { uuid: "lost" },
@@ -200,14 +200,17 @@ describe("the list", () => {
     expect(issues.filter(({ action, run_on }) => action !== undefined && run_on !== null)).toEqual([]);
   });
 
-  test.each(["$(reboot)", "--force", "a b", "7"])("puts no name like %s into a command", (name) => {
-    change(B, { name, uuid: "u-1", outOfService: "drained" });
-    tell(C, { troubles: [trouble("disk_full", "/srv/it's; here")] });
-    expect(issuesOf(known()).map(({ command }) => command)).toEqual([
-      String.raw`du -xah '/srv/it'\''s; here' | sort -h | tail -n 20`,
-      "muster undrain u-1",
-    ]);
-  });
+  test.each(["$(reboot)", "--force", "a b", "7"])(
+    "keeps the unsafe name %s out of suggested commands",
+    (name) => {
+      change(B, { name, uuid: "u-1", outOfService: "drained" });
+      tell(C, { troubles: [trouble("disk_full", "/srv/it's; here")] });
+      expect(issuesOf(known()).map(({ command }) => command)).toEqual([
+        String.raw`du -xah '/srv/it'\''s; here' | sort -h | tail -n 20`,
+        "muster undrain u-1",
+      ]);
+    },
+  );
 });
 
 describe("a host", () => {
@@ -221,7 +224,7 @@ describe("a host", () => {
     logins: { reason: null, unreadable: [] },
   };
 
-  test("tells once of a disk that wavers about the limit", () => {
+  test("reports one continuous issue while free disk space hovers around the threshold", () => {
     const [disk] = seedFacts().live.storage;
     let told: Trouble[] = [];
     const sinces = [11, 9, 11, 9, 13].map((free, now) => {
@@ -236,7 +239,7 @@ describe("a host", () => {
     [15, []],
     [13, ["certificate_expiring"]],
     [-1, ["certificate_expired"]],
-  ])("whose certificate has %i days left tells of %j", (days, expected) => {
+  ])("whose certificate has %i days left reports %j", (days, expected) => {
     const certificate = {
       path: "/c.pem",
       notAfter: NOW + days * 86_400_000,
@@ -253,7 +256,7 @@ describe("a host", () => {
     ["follows another one", { replication: [{ ...link, uuid: "on-c" }] }, ["database_adrift"]],
     ["has other data", { replication: [link], diverged: true }, ["database_adrift"]],
     ["warns", { replication: [link], warning: "no login" }, ["database_faulty"]],
-  ])("whose replica %s", (_how, report, expected) => {
+  ])("classifies a replica that %s", (_how, report, expected) => {
     const status: EngineStatus = {
       uuid: "on-b",
       applied: 1,
@@ -265,7 +268,7 @@ describe("a host", () => {
   });
 });
 
-test("a doctor tells a port that is closed one way from a name that is unknown, and is content with one address", () => {
+test("doctor distinguishes a one-way blocked port from a DNS failure and needs only one working address", () => {
   const knock = (what: string, host: string, error: string | null) => ({ what, host, port: 9444, error });
   const there = [
     knock("mesh", "10.0.0.2", null),

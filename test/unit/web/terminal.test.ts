@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { sentFor } from "#web/terminal/keys.ts";
 import { Screen } from "#web/terminal/screen.ts";
 
-/** `^` stands for ESC. It is written char by char, as a slow line may bring it. */
+/** Writes text to a new terminal screen one character at a time, like a slow serial line. `^` stands for ESC. */
 function after(printed: string, isSerial = true): Screen {
   const screen = new Screen({ isSerial });
   for (const char of printed.replaceAll("^", "\u001B")) screen.write(char);
@@ -38,7 +38,7 @@ test.each([
   expect(textOf(after(printed))).toEqual(expected);
 });
 
-test("colours become the page's own, and the numbers of others are taken for no codes", () => {
+test("maps colors to page styles and does not treat extended color arguments as codes", () => {
   expect(after("^[1;31ma^[22;39;7mb^[mc^[38;5;31md^[48;2;1;7;32me").lines()[0]?.runs).toEqual([
     { text: "a", look: "bad bold" },
     { text: "b", look: "inverse" },
@@ -47,12 +47,12 @@ test("colours become the page's own, and the numbers of others are taken for no 
   ]);
 });
 
-test("a program's lines begin at the left, and only the last ones are kept", () => {
+test("non-serial output starts each line at column 0 and keeps only the last 1024 lines", () => {
   const lines = textOf(after(Array.from({ length: 2000 }, (_, n) => n).join("\n"), false));
   expect([lines.length, lines[0], lines.at(-1)]).toEqual([1024, "976", "1999"]);
 });
 
-test("a sequence that never ends does not swallow all that follows", () => {
+test("an unterminated escape sequence does not swallow all later output", () => {
   expect(textOf(after(`^]${"x".repeat(600)}here`)).join("")).toMatch(/here$/);
 });
 

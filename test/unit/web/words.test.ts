@@ -4,7 +4,7 @@ import type { LiveHost, Picture } from "#shared/contract/dashboard.ts";
 import type { Issue } from "#shared/contract/issues.ts";
 import { verdictOf } from "#web/data/words.ts";
 
-/** A letter for each voter; those in capitals are dead. `a` leads. */
+/** Builds a dashboard cluster status with one letter per voter. Uppercase voters are dead; `a` is the leader. */
 function pictureOf(letters: string, more: Partial<Picture> = {}): Picture {
   const voters = letters.toLowerCase().split("");
   const hosts = voters.map(
@@ -37,6 +37,6 @@ test.each([
   [pictureOf("abCD"), "bad", "The cluster has no majority", "a majority takes 3."],
   [pictureOf("abc", { leader: null, quorum: false }), "warn", "No host leads right now", "electing"],
   [pictureOf("abc", { issues: [warning], more: 2 }), "warn", "3 things need attention", "a leads"],
-])("the verdict %# is in plain words", (picture, tone, title, text) => {
+])("summarizes cluster health in plain language (case %#)", (picture, tone, title, text) => {
   expect(verdictOf(picture)).toEqual({ tone, title, text: expect.stringContaining(text) });
 });

@@ -6,7 +6,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 
 type Broken = NonNullable<FastifyError["validation"]>[number];
 
-/** What is wrong with a body, in the words of the volume service. Every other error stays what it is. */
+/** Rewrites a body validation error in Cinder's wording. Other errors pass through. */
 export function bodyError(error: FastifyError, body: unknown): Error {
   const [broken] = error.validation ?? [];
   if (broken === undefined) return error;
@@ -26,7 +26,7 @@ function sentenceOf(broken: Broken, field: string, body: unknown): string {
   return fieldSentence(field, (body as Readonly<Record<string, unknown>>)[field], ruleOf(broken));
 }
 
-/** `rule` goes on after the value. */
+/** Formats Cinder's invalid-field message. `rule` follows the value, as in "is too long". */
 export function fieldSentence(field: string, value: unknown, rule: string): string {
   return `Invalid input for field/attribute ${field}. Value: ${str(value)}. ${repr(value)} ${rule}`;
 }

@@ -22,7 +22,7 @@ import { toDetail, toSummary } from "./translate.ts";
 const ClusterPath = Type.Object({ name: Type.String() });
 const BinaryQuery = Type.Object({ binary: Type.Optional(Type.String()) });
 
-/** Clusters of services: Cinder clusters API. `prefix` is where they are; a project in it is any text, for there are no projects. */
+/** Routes of the Cinder clusters API. Any project id in the prefix is accepted, as Muster has no projects. */
 export const clusterRoutes: FastifyPluginAsyncTypebox<CinderDeps> = async (
   app,
   { commands, queries, clock },

@@ -6,7 +6,7 @@ import { classOf } from "#shared/errors/classes.ts";
 
 import { VOLUME } from "./service.ts";
 
-/** The one key of an error's body, by its status. All others have `computeFault`. */
+/** Top-level key of the error body, by HTTP status. Other statuses use `computeFault`. */
 const FAULTS: Readonly<Record<number, string>> = {
   400: "badRequest",
   401: "unauthorized",
@@ -21,7 +21,6 @@ const FAULTS: Readonly<Record<number, string>> = {
 
 const NOT_ACCEPTABLE = 406;
 
-/** The error body of the volume service. */
 export function toCinderError(error: AppError): WireError {
   const isUnsupported = error instanceof VersionRefused && error.reason === "unsupported";
   const status = isUnsupported ? NOT_ACCEPTABLE : HTTP_STATUS[classOf(error.kind)];

@@ -5,10 +5,10 @@ import type { ServiceClusterView } from "#shared/services/clusters.ts";
 import { HAS_REPLICATION } from "./service.ts";
 
 type Test = (cluster: ServiceClusterView) => boolean;
-/** What a request gives after its question mark. */
+/** A parsed query string. */
 export type Query = Readonly<Record<string, string | readonly string[] | undefined>>;
 
-/** Makes a test of a filter's text; throws bad_request for one that means nothing. */
+/** Builds a predicate from a filter value. Throws `bad_request` for an invalid value. */
 type Filter = (text: string, key: string) => Test;
 
 const FILTERS: Readonly<Record<string, Filter>> = {
@@ -25,7 +25,7 @@ const REPLICATION_FILTERS: Readonly<Record<string, Filter>> = {
   active_backend_id: (text) => (cluster) => cluster.activeBackendId === text,
 };
 
-/** The clusters that a query asks for. One that is given twice counts as given last, an empty one as not given. Throws bad_request. */
+/** Applies the query's filters. The last repeated value wins; empty ones are ignored. Throws `bad_request`. */
 export function chosenBy(
   query: Query,
   version: Microversion,
@@ -46,7 +46,7 @@ export function chosenBy(
   return clusters.filter((cluster) => tests.every((test) => test(cluster)));
 }
 
-/** Whether a name means a cluster: its whole name, or the part before the backend (`mycluster` of `mycluster@lvm`). */
+/** Matches the full cluster name or the part before the backend (`mycluster` in `mycluster@lvm`). */
 export function isCalled({ name }: Pick<ServiceClusterView, "name">, text: string): boolean {
   return name === text || name.startsWith(`${text}@`) || name.startsWith(`${text}#`);
 }

@@ -4,12 +4,12 @@ import type { ServiceClusterView } from "#shared/services/clusters.ts";
 
 import { isCalled } from "./filters.ts";
 
-/** What is meant by a request that names no binary, if there is such a cluster. Command lines always name it unless they are told another one. */
+/** The service binary preferred when a request names none. CLI clients always send it unless overridden. */
 export const BINARY = "cinder-volume";
 
 /**
- * The one cluster that a name means. The whole name goes before the part before the backend.
- * Throws not_found, and bad_request when it could be several: nothing is shown or disabled by guess.
+ * Resolves a name to one cluster, preferring a full match over the part before the backend. Throws `not_found`, or
+ * `bad_request` if the name is ambiguous.
  */
 export function findCluster(
   clusters: readonly ServiceClusterView[],
@@ -31,7 +31,7 @@ export function findCluster(
   );
 }
 
-/** It is said when the binary is all that is wrong. */
+/** Builds the `not_found` error, with a hint if the cluster exists under another binary. */
 function missing(name: string, binary: string, called: readonly ServiceClusterView[]): AppError {
   const sentence = `Cluster ${repr({ binary, name })} could not be found.`;
   const binaries = [...new Set(called.map((one) => one.binary))].join(", ");

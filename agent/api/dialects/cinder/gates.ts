@@ -6,12 +6,12 @@ const dialect = "cinder";
 
 export const READ = { dialect, gate: READS_REGISTRY } as const satisfies FastifyContextConfig;
 export const WRITE = { dialect, gate: CHANGES_REGISTRY } as const satisfies FastifyContextConfig;
-/** Clients look for versions before they log in. */
+/** Version discovery needs no credentials, because clients do it before logging in. */
 export const LOOK: FastifyContextConfig = {
   dialect,
   gate: { before: "any", auth: "open", needs: "nothing" },
 };
-/** How services are is told by their hosts and not in the registry. */
+/** Service health is reported by the hosts and is not in the registry. */
 export const READ_CLUSTERS: FastifyContextConfig = {
   ...READ,
   shows: { topics: ["serviceClusters", "members"], partly: true },

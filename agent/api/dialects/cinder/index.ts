@@ -12,10 +12,10 @@ import { VOLUME } from "./service.ts";
 import { serviceRoutes } from "./services.ts";
 import { versionRoutes } from "./versions.ts";
 
-/** Where the API is: by itself, below the path it has on hosts that serve several, and either way with a project or without. */
+/** Mount points: with or without the `/volume` service prefix, and with or without a project id. */
 const PREFIXES = ["/v3", "/v3/:project", "/volume/v3", "/volume/v3/:project"];
 
-/** The Cinder clusters API, and the version documents that its clients look for: docs/api/cinder.md. */
+/** The Cinder clusters API and its version discovery documents. See docs/api/cinder.md. */
 export const cinderDialect: FastifyPluginAsync<CinderDeps> = async (app, deps) => {
   trimBodies(app, { fields: ["binary", "name"] });
   registerErrorForm(app, toCinderError, { paths: ["/v3", "/volume"], unknown: READ.gate });
@@ -27,7 +27,7 @@ export const cinderDialect: FastifyPluginAsync<CinderDeps> = async (app, deps) =
       await api.register(clusterRoutes, { ...deps, prefix });
       await api.register(serviceRoutes, { ...deps, prefix });
     }
-    // This API knows no 405: a method that a path does not have is 404, too.
+    // Cinder never returns 405: an unsupported method is a 404.
     for (const path of ["/v3/*", "/volume/*"]) {
       api.all(path, { config: READ }, async ({ originalUrl }) => {
         throw nothingHere(originalUrl);

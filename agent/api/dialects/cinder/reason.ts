@@ -2,10 +2,10 @@ import { AppError } from "#shared/errors/app-error.ts";
 
 import { fieldSentence } from "./body-errors.ts";
 
-/** By code points, as Python counts. */
+/** Length is counted in code points, as in Python. */
 const REASON = /^[\s\S]{1,255}$/u;
 
-/** Why a cluster was disabled, without the space around it. An empty text is kept as such; none is null. Throws bad_request. */
+/** Trims and validates `disabled_reason`. Empty stays empty; missing becomes null. Throws `bad_request`. */
 export function reasonOf(given: string | null | undefined): string | null {
   if (given === null || given === undefined || given === "") return given ?? null;
   const reason = given.trim();

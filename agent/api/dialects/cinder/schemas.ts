@@ -3,7 +3,7 @@ import { Type, type Static } from "typebox";
 const CHARS_MAX = 255;
 
 const ClusterName = Type.String({ minLength: 1, maxLength: CHARS_MAX });
-/** As one type, and not as a union: what is wrong is then told once. */
+/** A type list instead of a union, so that a mismatch yields one validation error. */
 const TextOrNull = Type.Unsafe<string | null>({ type: ["string", "null"] });
 
 export const EnableBody = Type.Object(

@@ -2,7 +2,7 @@ import type { FastifyRequest } from "fastify";
 
 import type { Microversion, Service } from "#agent/api/openstack/microversions.ts";
 
-/** OpenStack's volume service as far as it is spoken here. */
+/** Names and supported microversions of the OpenStack volume service. */
 export const VOLUME: Service = {
   name: "volume",
   aliases: ["volumev3", "block-storage", "block-store"],
@@ -10,7 +10,7 @@ export const VOLUME: Service = {
   max: { major: 3, minor: 70 },
 };
 
-/** When clusters came into the API, when their replication did, and when the states of backends. */
+/** Microversions that introduced clusters, replication fields and backend states. */
 export const HAS_CLUSTERS: Microversion = { major: 3, minor: 7 };
 export const HAS_REPLICATION: Microversion = { major: 3, minor: 26 };
 export const HAS_BACKEND_STATES: Microversion = { major: 3, minor: 49 };

@@ -15,7 +15,7 @@ import { READ_CLUSTERS, WRITE } from "./gates.ts";
 import { HAS_BACKEND_STATES, HAS_CLUSTERS, versionOf } from "./service.ts";
 import { toTime } from "./translate.ts";
 
-/** Services, each by itself: which host of a cluster is the one that is down (Block Storage API v3, "Services"). */
+/** Lists individual services, to show which host of a cluster is down (Block Storage API v3, "Services"). */
 export const serviceRoutes: FastifyPluginAsync<CinderDeps> = async (app, { queries, clock }) => {
   app.get("/os-services", { config: READ_CLUSTERS }, async (request) => {
     const { registry, membership } = queries;
@@ -46,7 +46,7 @@ export const serviceRoutes: FastifyPluginAsync<CinderDeps> = async (app, { queri
   });
 };
 
-/** With its backend, as the volume service has it: `storage-1@lvm`. */
+/** Returns the host name with its backend, in Cinder's format: `storage-1@lvm`. */
 function nameOf({ host, cluster }: HostService): string {
   return `${host}${/@.*$/.exec(cluster ?? "")?.[0] ?? ""}`;
 }

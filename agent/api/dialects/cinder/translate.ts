@@ -4,13 +4,13 @@ import type { ServiceClusterView } from "#shared/services/clusters.ts";
 
 import { HAS_REPLICATION } from "./service.ts";
 
-/** A cluster in a list, and after a change. */
+/** Cluster fields in list, enable and disable responses. */
 export interface ClusterSummary {
   readonly name: string;
   readonly binary: string;
   readonly state: "up" | "down";
   readonly status: "enabled" | "disabled";
-  /** Since 3.26. */
+  /** Since microversion 3.26. */
   readonly replication_status?: string | null;
 }
 
@@ -21,7 +21,7 @@ export interface ClusterDetail extends ClusterSummary {
   readonly created_at: string;
   readonly updated_at: string;
   readonly disabled_reason: string | null;
-  /** Since 3.26. */
+  /** Since microversion 3.26. */
   readonly frozen?: boolean;
   readonly active_backend_id?: string | null;
 }
@@ -51,7 +51,7 @@ export function toDetail(cluster: ServiceClusterView, version: Microversion): Cl
   };
 }
 
-/** UTC with microseconds and without a zone, as Python has it; empty for never. */
+/** Formats UTC with microseconds and no zone, like Python. Null becomes an empty string. */
 export function toTime(at: EpochMs | null): string {
   return at === null ? "" : `${isoMilliseconds(at).slice(0, -1)}000`;
 }

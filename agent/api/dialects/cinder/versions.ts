@@ -10,8 +10,8 @@ import { VOLUME } from "./service.ts";
 const MULTIPLE_CHOICES = 300;
 
 /**
- * The version documents. `GET /` is routed to `/volume` when the request names the volume service. Nothing is refused here for the version it
- * asks for: a newer client looks here for what it may ask.
+ * Version discovery routes. `GET /` is routed to `/volume` if the request names the volume service. Any requested
+ * microversion is accepted, so that newer clients can discover the supported range.
  */
 export const versionRoutes: FastifyPluginAsync<Omit<CinderDeps, "commands">> = async (
   app,
@@ -22,19 +22,19 @@ export const versionRoutes: FastifyPluginAsync<Omit<CinderDeps, "commands">> = a
     return { versions: [describe(`${baseUrl(request, queries.agent)}${path}`)] };
   };
   app.get("/volume", { config: LOOK }, async (request, reply) => {
-    // Whoever asked for `/` has no `/volume` in the URLs that follow.
+    // A client that requested `/` gets links without the `/volume` prefix.
     const path = request.originalUrl.startsWith("/volume") ? "/volume/v3/" : "/v3/";
     return reply.code(MULTIPLE_CHOICES).send(documentAt(request, path));
   });
   app.get("/volume/v3", { config: LOOK }, async (request) => documentAt(request, "/volume/v3/"));
-  // Clients of two services look here, and each finds its own under its own key.
+  // Both volume and Identity clients request `/v3`; each reads its own key of the response.
   app.get("/v3", { config: LOOK }, async (request) => {
     const own = documentAt(request, "/v3/");
     return identity ? { ...own, version: identityAt(`${baseUrl(request, queries.agent)}/v3/`) } : own;
   });
 };
 
-/** The Identity service by its own version document (Identity API v3). */
+/** Returns the version document of Identity API v3. */
 function identityAt(self: string): object {
   return {
     id: "v3.14",

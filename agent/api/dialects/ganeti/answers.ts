@@ -3,19 +3,19 @@ import type { Queries } from "#agent/api/ports.ts";
 
 import { toText } from "./text.ts";
 
-/** Enough for the few lists that are kept, of as many instances as there can be. */
+/** Enough for the few cached lists at the maximum number of instances. */
 const BYTES_MAX = 128 * 1024 * 1024;
 
-/** Answers that are made of all of the registry and of what hosts say. */
+/** Creates the cache for responses derived from the whole registry and from host reports. */
 export function keptAnswers(queries: Queries): KeptAnswers {
   const { membership, inventory } = queries;
-  /** Null before the first question. */
+  /** Null until the cache is first used. */
   let heard: number | null = null;
   const news = (): number => {
     if (heard !== null) return heard;
     heard = 0;
     const hears = (): void => void (heard = (heard ?? 0) + 1);
-    // For as long as the agent lives, which is as long as they do.
+    // Never unsubscribed: the cache lives as long as the agent.
     membership.onChange(hears);
     inventory.onChange(hears);
     return heard;

@@ -1,8 +1,8 @@
 import { canonicalJson } from "#shared/lib/order.ts";
 
 /**
- * Whether `given` asks for nothing but what is shown anyway. Clients read a record, change one value and send all of it back: of what cannot be
- * changed here, the values that they have read are no mistake.
+ * Returns whether `given` only repeats current values. Clients send whole records back after editing one field, so
+ * unchanged read-only fields must be accepted.
  */
 export function isAsShown(given: unknown, shown: unknown): boolean {
   if (typeof given !== "object" || given === null) return given === shown;

@@ -4,7 +4,7 @@ import { NOT_JSON } from "#agent/api/wire.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { HTTP_BODY_BYTES_MAX } from "#shared/lib/limits.ts";
 
-/** The body of a GET, which HTTP servers otherwise leave unread; undefined without one. Throws bad_request, too_large. */
+/** Parses the JSON body of a GET, which the server skips; undefined if empty. Throws `bad_request` or `too_large`. */
 export async function bodyOfRead({ raw }: FastifyRequest): Promise<unknown> {
   const chunks: Buffer[] = [];
   let size = 0;

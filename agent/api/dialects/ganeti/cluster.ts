@@ -13,15 +13,14 @@ import { ipolicyIn, ndparamsIn } from "./policy.ts";
 import { serve } from "./serve.ts";
 import { submit } from "./submit.ts";
 
-/** Longest that all hosts may take to look at their copies. Milliseconds. */
+/** Time allowed for all hosts to verify their registry replicas. */
 const CHECK_MS_MAX = 60_000;
 
-/** The cluster as a whole. */
 export const clusterRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }> = async (
   app,
   { queries, jobs },
 ) => {
-  // Every host holds the registry, and keeps up by itself: what is left to do is to look whether that is so.
+  // The registry replicates automatically, so redistributing only verifies each host's replica.
   serve(app, { method: "PUT", url: "/2/redistribute-config", config: WRITE }, (request) => {
     const name = "OP_CLUSTER_REDIST_CONF";
     const params = parametersOf(name, request.body, {});

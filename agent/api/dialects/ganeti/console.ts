@@ -4,12 +4,11 @@ import { INSTANCE_KINDS } from "#shared/model/instances.ts";
 
 import { HYPERVISORS } from "./hypervisors.ts";
 
-/** Who may read what any instance prints. */
+/** The account that can read every instance's output. */
 const USER = "root";
-/** Lines of before that are shown. */
 const LINES = "200";
 
-/** How to see what an instance prints, by SSH to its node, as Ganeti's clients do it; null while it does not run. */
+/** Describes how Ganeti clients reach an instance's console over SSH; null if it is not running. */
 export function consoleOf(scene: Scene, { instance, host, report }: InstanceView) {
   if (host === null || isRunning({ report }) !== true) return null;
   const { name, uuid, kind } = instance;

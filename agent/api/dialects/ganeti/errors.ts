@@ -6,7 +6,7 @@ import { escaped, toText } from "./text.ts";
 
 const REALM = "Ganeti Remote API";
 
-/** What Ganeti says of each status: the phrase stands where there is nothing more to say. */
+/** Ganeti's texts for each HTTP status. The phrase is the default error message. */
 const STATUSES: Readonly<Record<number, readonly [phrase: string, explain: string]>> = {
   400: ["Bad Request", "Bad request syntax or unsupported method"],
   401: ["Unauthorized", "No permission -- see authorization schemes"],
@@ -25,18 +25,18 @@ const STATUSES: Readonly<Record<number, readonly [phrase: string, explain: strin
   504: ["Gateway Timeout", "The gateway server did not receive a timely response"],
 };
 
-/** The caller's fault, in Ganeti's words. */
+/** Builds a `bad_request` error that keeps Ganeti's exact wording. */
 export function badRequest(field: string, message: string): AppError {
   return new AppError("bad_request", { field, rule: message }, message);
 }
 
-/** For bodies that are called something else than JSON. */
+/** Builds the error for a Content-Type other than JSON. */
 export function unsupportedMedia(): AppError {
   return new AppError("bad_request", { field: MEDIA, rule: "must be application/json" });
 }
 const MEDIA = "Content-Type";
 
-/** `{"code": 404, "message": "Not Found", "explain": "…"}` */
+/** Formats an error as `{"code": 404, "message": "Not Found", "explain": "…"}`. */
 export function toGanetiError(error: AppError, asked: Asked): WireError {
   const status = statusOf(error);
   const [phrase, explain] = STATUSES[status] ?? [String(status), ""];
@@ -54,7 +54,7 @@ function statusOf(error: AppError): number {
   return HTTP_STATUS[classOf(error.kind)];
 }
 
-/** Null where Ganeti says no more than the status does. */
+/** Returns the error message, or null where Ganeti sends only the status phrase. */
 function messageOf(error: AppError, { method, path }: Asked): string | null {
   if (isKind(error, "method_not_allowed")) return `Method ${method} is unsupported for path ${path}`;
   if (isKind(error, "unauthenticated") || isKind(error, "not_found") || isKind(error, "instance_not_found"))
@@ -63,6 +63,6 @@ function messageOf(error: AppError, { method, path }: Asked): string | null {
     return null;
   if (!isKind(error, "bad_request")) return error.message;
   if (error.facts.field === MEDIA) return null;
-  // It may go on and say where.
+  // Match by prefix: the position of the syntax error may follow.
   return error.facts.rule.startsWith(NOT_JSON.rule) ? "Unable to parse JSON data" : error.message;
 }

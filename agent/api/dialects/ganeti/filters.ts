@@ -26,7 +26,7 @@ const ReasonEntry = Type.Tuple([
   Type.Number({ minimum: 0 }),
 ]);
 
-/** What a rule may say; `reason_trail` is another name of `reason`. */
+/** Fields of a job filter rule. `reason_trail` is an alias of `reason`. */
 export const FIELDS = {
   priority: Type.Integer({ minimum: 0 }),
   predicates: Type.Array(Predicate, { maxItems: 16 }),
@@ -39,7 +39,7 @@ export const FIELDS = {
 };
 type Wish = Partial<Static<ReturnType<typeof Type.Object<typeof FIELDS>>>>;
 
-/** Rules about which jobs run. They are no jobs themselves: so nobody is locked out by one. */
+/** Job filter routes. Filter changes do not run as jobs, so a filter cannot block its own removal. */
 export const filterRoutes: FastifyPluginAsync<{ queries: Queries; commands: Commands }> = async (
   app,
   { queries, commands },
@@ -74,7 +74,6 @@ export const filterRoutes: FastifyPluginAsync<{ queries: Queries; commands: Comm
   });
 };
 
-/** A rule as every list has it. */
 export function toFilter({ watermark, priority, predicates, action, most, reason, uuid }: JobFilter) {
   return {
     watermark,
@@ -86,7 +85,7 @@ export function toFilter({ watermark, priority, predicates, action, most, reason
   };
 }
 
-/** Ganeti gives `=` back in its newer spelling. */
+/** Rewrites the operator `=` as `==`, as Ganeti does in responses. */
 function spelt(filter: unknown): unknown {
   if (!Array.isArray(filter)) return filter;
   const [operator, ...rest] = filter as readonly unknown[];

@@ -6,19 +6,22 @@ interface RouteConfig {
   readonly shows?: Shown;
 }
 
-/** What tells nothing of the cluster. */
+/** For routes that expose no cluster data. */
 export const READ_ALWAYS: RouteConfig = {
   dialect: "ganeti",
   gate: { before: "any", auth: "read", needs: "nothing" },
 };
 export const READ: RouteConfig = { dialect: "ganeti", gate: READS_REGISTRY };
-/** Ganeti wants its option `read` for it, or `write`. */
+/** For routes that require Ganeti's `read` or `write` user option. */
 export const ASK: RouteConfig = { dialect: "ganeti", gate: { ...READS_REGISTRY, auth: "ask" } };
 export const WRITE: RouteConfig = { dialect: "ganeti", gate: CHANGES_REGISTRY };
-/** What may take leadership before it is committed. */
+/** For writes that may need the leader before they are committed. */
 export const WRITE_CLUSTER: RouteConfig = { dialect: "ganeti", gate: CHANGES_CLUSTER };
 
-/** Before this host is in a cluster, whoever may start its bootstrap; afterwards administrators of the cluster: a join token makes a member. */
+/**
+ * Open to callers who may bootstrap until this host is in a cluster. Afterwards for cluster administrators only, since
+ * a join token grants membership.
+ */
 export const ADD_NODE: RouteConfig = {
   dialect: "ganeti",
   gate: { before: "any", auth: "once_member", needs: "nothing", callers: "bootstrap", lasting: true },
@@ -34,10 +37,10 @@ export const READ_INSTANCES = shows({
   partly: true,
 });
 export const READ_TAGS = shows({ topics: ["cluster"] });
-// Who leads, who answers and what hosts have is not in the registry.
+// Leadership, liveness and host inventory are not in the registry.
 export const READ_INFO = shows({ topics: ["cluster", "members"], partly: true });
 export const READ_NODES = shows({ topics: ["members", "instances", "groups", "cluster"], partly: true });
 export const READ_JOBS = shows({ topics: ["jobs"] });
 export const READ_JOB = shows({ record: { topic: "jobs", param: "job" } });
-/** Ganeti wants its option `write` for what keeps it busy. */
+/** Ganeti requires its `write` user option for long polls, which tie up the server. */
 export const WAIT: RouteConfig = { ...READ, gate: { ...READS_REGISTRY, auth: "write" } };

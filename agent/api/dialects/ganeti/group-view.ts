@@ -9,7 +9,6 @@ import { versionOf } from "#shared/registry/versions.ts";
 import { toNdparams } from "./node-view.ts";
 import { toSeconds } from "./text.ts";
 
-/** Groups as every list has them. */
 export function toGroups(queries: Pick<Queries, "registry">, groups: readonly NodeGroup[]) {
   const { registry } = queries;
   const nodes = Map.groupBy(membersByUid(registry), (member) => groupOf(registry, member)?.uuid);
@@ -37,5 +36,5 @@ function toGroup({ registry }: Pick<Queries, "registry">, group: NodeGroup, node
   };
 }
 
-/** Of the templates that there are; neither has any. */
+/** Parameters per disk template; neither template has any. */
 export const DISK_PARAMETERS = { diskless: {}, file: {} };

@@ -23,11 +23,11 @@ interface Deps {
   readonly answers: KeptAnswers;
 }
 
-/** Node groups. What is wrong with a change that can be read stands in its job. */
+/** Node group routes. Errors of a well-formed request are reported in its job. */
 export const groupRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs, answers }) => {
   const url = "/2/groups/:group";
   const known = (request: FastifyRequest): NodeGroup => demandGroup(queries, nameIn(request));
-  /** Of one that does not exist the job says so, by the name that the caller wrote. */
+  /** Falls back to the given name for an unknown group, so that the job's error names it. */
   const idOf = (request: FastifyRequest): string => {
     const name = nameIn(request);
     return findGroup(queries, name)?.uuid ?? name;

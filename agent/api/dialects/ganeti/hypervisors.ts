@@ -9,7 +9,7 @@ import {
 import { INSTANCE_KINDS, type InstanceKind } from "#shared/model/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
-/** What Ganeti would call that which runs an instance: readers accept only names that they know. */
+/** Ganeti's hypervisor name for each instance kind. Clients reject other names. */
 export const HYPERVISORS = {
   process: "chroot",
   vm: "kvm",
@@ -17,7 +17,7 @@ export const HYPERVISORS = {
   fake: "fake",
 } as const satisfies Record<InstanceKind, string>;
 
-/** What hosts in the cluster can run, by its name. */
+/** Maps the name of each OS that some host can run to its instance kind. */
 export function systemsNow(
   queries: Pick<Queries, "registry" | "membership">,
 ): ReadonlyMap<string, InstanceKind> {
@@ -27,19 +27,19 @@ export function systemsNow(
   return new Map(found.map(({ name, kind }) => [name, kind]));
 }
 
-/** Those that some host has. Without any it is the one that runs nothing. */
+/** Returns the hypervisors that at least one host supports, or `fake` if there are none. */
 export function hypervisorsNow(queries: Pick<Queries, "registry" | "membership">): readonly string[] {
   const kinds = new Set(systemsNow(queries).values());
   const known = [...kinds].map((kind) => HYPERVISORS[kind]).sort();
   return known.length === 0 ? [HYPERVISORS.fake] : known;
 }
 
-/** All `hvparams` of an instance, or what one of its kind has that says nothing. */
+/** Returns an instance's effective `hvparams`, including defaults. */
 export function hvparamsOf({ kind, hvparams }: Pick<Instance, "kind" | "hvparams">) {
   return INSTANCE_KINDS[kind].isMachine ? typedParameters(parametersOf(hvparams)) : {};
 }
 
-/** What somebody says, as it is kept; or what is wrong with that. */
+/** Normalizes `hvparams` for storage, or returns a validation error message. */
 export function hvparamsIn(
   kind: InstanceKind,
   given: Readonly<Record<string, string>>,

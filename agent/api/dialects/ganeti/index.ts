@@ -24,7 +24,7 @@ import { refuseOtherMedia } from "./serve.ts";
 import { storageRoutes } from "./storage.ts";
 import { tagRoutes } from "./tags.ts";
 
-/** By which bodies name something, or say where it is. */
+/** Body fields that hold names or addresses; surrounding whitespace is trimmed. */
 const NAMES = [
   "address",
   "bridge",
@@ -52,7 +52,7 @@ const NAMES = [
   "target_node",
 ];
 
-/** Ganeti's remote API: what is covered, and where it differs, is in docs/api/ganeti.md. */
+/** Ganeti's remote API. See docs/api/ganeti.md for coverage and differences. */
 export const ganetiDialect: FastifyPluginAsync<{
   commands: Commands;
   queries: Queries;

@@ -14,18 +14,17 @@ import { toNdparams } from "./node-view.ts";
 import { serve } from "./serve.ts";
 import { toSeconds } from "./text.ts";
 
-/** The version of Ganeti whose shapes these are: clients go by it. */
+/** The emulated Ganeti release; clients adapt their behaviour to it. */
 const GANETI = "3.0.2";
-/** The same, of its configuration and protocol. */
+/** Ganeti's configuration and protocol version. */
 const GANETI_VERSION = 3_000_000;
 
-/** Python's words for processors, where Node has its own. */
+/** Maps Node's CPU architecture names to Python's. */
 const MACHINES: Readonly<Record<string, string>> = { x64: "x86_64", arm64: "aarch64", ia32: "i686" };
 
-/** By the name of Ganeti's own, for clients that pass on what they read here; any other does as well. */
+/** The name of Ganeti's own allocator, for clients that send it back. Any name is accepted. */
 const ALLOCATOR = "hail";
 
-/** What an instance has that asks for nothing. */
 const INSTANCE_DEFAULTS = {
   minmem: 128,
   maxmem: 128,
@@ -35,7 +34,7 @@ const INSTANCE_DEFAULTS = {
   spindle_use: 1,
 };
 
-/** All that Ganeti 3.0 tells of a cluster; what this one has nothing of is empty. */
+/** Ganeti 3.0 cluster fields that have no Muster equivalent, with placeholder values. */
 const EMPTY = {
   os_hvp: {},
   osparams: {},
@@ -89,11 +88,11 @@ export function toInfo(queries: Queries) {
     vcs_version: `muster ${agent.softwareVersion}`,
     architecture: ["64bits", MACHINES[architecture] ?? architecture],
     name: cluster.name,
-    // A text always: some clients read nothing at all otherwise.
+    // Always a string: some clients otherwise fail to parse the whole response.
     master: leader === null ? "" : nameOf(registry, leader),
     default_hypervisor: hypervisors[0],
     enabled_hypervisors: hypervisors,
-    // Clients look for those of each.
+    // Clients expect an entry for each enabled hypervisor.
     hvparams: Object.fromEntries(kinds.map((kind) => [HYPERVISORS[kind], hvparamsOf({ kind })])),
     beparams: { default: INSTANCE_DEFAULTS },
     ipolicy: policy,

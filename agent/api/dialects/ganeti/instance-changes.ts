@@ -14,15 +14,15 @@ import { wrongInput, wrongState } from "./sentences.ts";
 
 type Changes = Parameters<typeof changeInstance>[2];
 
-/** What is told of each change: `["be/vcpus", 2]`. */
+/** One change as listed in the job result, such as `["be/vcpus", 2]`. */
 type Told = readonly [what: string, value: unknown];
 
-/** What of an instance is to be another way; or the step with which the job fails. */
+/** The requested instance changes, or a step that fails the job. */
 export type Wanted =
   | { readonly changes: Changes; readonly told: readonly Told[] }
   | { readonly fails: StepWish };
 
-/** Reads a change of an instance. Throws bad_request for what cannot be read. */
+/** Parses an instance modification. Throws `bad_request` for malformed input. */
 export function changesOf(queries: Queries, instance: Instance, params: Given): Wanted {
   const said = (params["hvparams"] ?? {}) as Given;
   const hvparams = hvparamsIn(instance.kind, merged("hvparams", instance.hvparams ?? {}, said));
@@ -61,7 +61,7 @@ export function mergedParams({ params }: Instance, given: Given): Record<string,
   return merged("osparams", params, withSecretsKept(given, params));
 }
 
-/** `default` and null take a value back. */
+/** Merges parameters. `default` or null removes a value. */
 function merged(what: string, params: Instance["params"], given: Given): Record<string, string> {
   const kept = Object.entries(params).filter(([name]) => !Object.hasOwn(given, name));
   const said = Object.entries(given).filter(([, value]) => value !== "default" && value !== null);
@@ -79,7 +79,7 @@ function backendOf(instance: Instance, given: Given) {
   return { changes, told: Object.entries(given).map(([name, value]): Told => [`be/${name}`, value]) };
 }
 
-/** `["add", {…}]`, `[0, {…}]`, or with the place, name or uuid of what is meant between: `["modify", -1, {…}]`. */
+/** A NIC or disk change: `["add", {…}]`, `[0, {…}]`, or `["modify", -1, {…}]` with an index, name or UUID. */
 type Change = readonly [string | number, Given] | readonly [string, string | number, Given];
 
 interface Read {
@@ -99,12 +99,12 @@ interface Part {
   readonly name: string | null;
 }
 
-/** The number that is meant, which clients send as a text, too; null for a name or a uuid. */
+/** Parses a device index, which clients may send as a string. Returns null for a name or UUID. */
 function numberIn(at: string | number): number | null {
   return typeof at === "number" || /^\s*[+-]?\d+\s*$/.test(at) ? Number(at) : null;
 }
 
-/** The place of what is meant; null for something that is not there. */
+/** Resolves an index, name or UUID to the device's index; null if there is no such device. */
 function placeOf(parts: readonly Part[], at: string | number): number | null {
   const number = numberIn(at);
   const found =
@@ -116,7 +116,7 @@ function placeOf(parts: readonly Part[], at: string | number): number | null {
   return parts[found] === undefined ? null : found;
 }
 
-/** Where an added part goes: at the end for -1, or before the one that has this place now; null for a place that there cannot be. */
+/** Returns the index at which to insert a device, where -1 appends; null if out of range. */
 function entryOf(parts: readonly Part[], at: string | number): number | null {
   const place = numberIn(at);
   if (place === -1) return parts.length;
@@ -159,7 +159,7 @@ function nicsOf(queries: Queries, { nics: before }: Instance, given: readonly Ch
     nics.splice(place, isNew ? 0 : 1, nic);
     touched.push({ uuid: nic.uuid, action, place });
   }
-  // So that callers are told what they got.
+  // Assign addresses now, so that the job result can list them.
   const addressed = withAddresses(queries.registry, nics);
   if (typeof addressed === "string") return { fails: wrongState("find an address", addressed) };
   const cards = withMacs(queries.registry, addressed);

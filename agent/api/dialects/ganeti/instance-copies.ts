@@ -13,14 +13,14 @@ import { findNode } from "./names.ts";
 import type { Parameters } from "./parameters.ts";
 import { wrongInput } from "./sentences.ts";
 
-/** Copies of instances on nodes and in other clusters, and disks that are lost. */
+/** Routes that export an instance to a node or another cluster, and that recreate lost disks. */
 export const instanceCopyRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }> = async (
   app,
   { queries, jobs },
 ) => {
   const serveOrder = orderServer(app, { queries, jobs });
 
-  // Nothing has to be prepared for a copy within the cluster.
+  // An export within the cluster needs no preparation.
   serveOrder({
     method: "PUT",
     path: "prepare-export",
@@ -60,7 +60,7 @@ export const instanceCopyRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jo
 
 function exportOrder(queries: Queries, instance: Instance, params: Parameters): Order {
   const { target_node: target, mode, shutdown, remove_instance: remove } = params;
-  // Its disks have to stand still.
+  // The disks must not change during an export, so the instance has to be shut down.
   if (shutdown === false && instance.wanted === "up") return { steps: [marked(instance, "export")] };
   const result = [true, instance.disks.map(() => true)];
   if (mode === "remote") return { ...remoteOrder(queries, instance, params), result };
@@ -73,7 +73,7 @@ function exportOrder(queries: Queries, instance: Instance, params: Parameters): 
   return { ...work, steps: [...work.steps, ...end], result };
 }
 
-/** To where the other cluster's job has told that it awaits the disks. */
+/** Exports to the disk endpoints that the destination cluster's import job announced. */
 function remoteOrder(queries: Queries, instance: Instance, params: Parameters): Order {
   const { name, disks } = instance;
   const { target_node: target, x509_key_name: key, destination_x509_ca: certificate } = params;
@@ -88,7 +88,7 @@ function remoteOrder(queries: Queries, instance: Instance, params: Parameters): 
   return sendInstance(queries, instance, to, { leaves: params["remove_instance"] === true });
 }
 
-/** `[0, 1]`, or with sizes beside them, `[[0, {…}]]`, which stay as they are. */
+/** Parses disk indexes: `[0, 1]`, or `[[0, {…}]]` with sizes, which are ignored. */
 function placesIn({ disks }: Instance, given: unknown) {
   const all = (given ?? []) as readonly unknown[];
   const places = all.map((one) => Number(Array.isArray(one) ? one[0] : one));

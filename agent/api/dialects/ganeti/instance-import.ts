@@ -11,16 +11,15 @@ import { findNode } from "./names.ts";
 import type { Parameters } from "./parameters.ts";
 import { wrongInput } from "./sentences.ts";
 
-/** An export of which an instance is to be made: whose it is, and the parameters with all that it adds to them. */
+/** The export to import from, and the request parameters with the export's defaults applied. */
 interface Source {
   readonly from: { readonly peer: MemberId; readonly name: string };
   readonly params: Parameters;
 }
 
-/** Longest that the report of a host may take to come here. Milliseconds. */
 const REPORT_MS_MAX = 5000;
 
-/** The job of an export may end before its host's report of it is here: an import that comes right after it waits for that. */
+/** Waits until a host reports the export, since the export job can finish before that report arrives. */
 export async function untilReported(
   queries: Pick<Queries, "registry" | "membership">,
   params: Parameters,
@@ -47,7 +46,7 @@ function nameIn(params: Parameters): string {
   return path?.split("/").findLast((part) => part !== "") ?? String(params["instance_name"]);
 }
 
-/** The export that is meant: by its path or its name, else by the name of the new instance; on a node, or on any. */
+/** Finds the export by path or name (default: the new instance's name), on `src_node` or any node. */
 export function sourceOf(queries: Queries, params: Parameters): Source | { readonly fails: StepWish } {
   const name = nameIn(params);
   const asked = params["src_node"] as string | undefined;
@@ -62,11 +61,11 @@ export function sourceOf(queries: Queries, params: Parameters): Source | { reado
   return { from: { peer: host.peer, name: found.name }, params: { ...withAllOf(found, params), ...disks } };
 }
 
-/** What is said counts, and the export says the rest. */
+/** Fills omitted parameters from the export. */
 function withAllOf(found: InstanceExport, params: Parameters): Parameters {
   const { memory, vcpus, spindles, networks } = found;
   const nics = params["nics"] as readonly unknown[];
-  // An address of before may be in use by now.
+  // The exported instance's addresses may have been reassigned, so draw new ones from the pool.
   const cards = networks.map((network) => (network === null ? {} : { network, ip: "pool" }));
   const said = params["beparams"] as Parameters | undefined;
   const sizes = said?.["memory"] === undefined ? { minmem: memory.min, maxmem: memory.max } : {};

@@ -5,7 +5,7 @@ import { INSTANCE_DISKS_MAX, INSTANCE_GRACE_S_MAX, INSTANCE_NICS_MAX } from "#sh
 import { Anything, Flag, Text, Texts, type Opcode } from "./opcode.ts";
 
 const Seconds = Type.Integer({ minimum: 0, maximum: INSTANCE_GRACE_S_MAX });
-/** MiB, or a text with a unit: see sizeIn. */
+/** A number of MiB, or a string with a unit; see `sizeIn`. */
 const Size = Type.Union([Type.Integer({ minimum: 0 }), Text]);
 const Template = Type.Enum([
   "sharedfile",
@@ -21,10 +21,10 @@ const Template = Type.Enum([
 const Hypervisor = Type.Enum(["xen-pvm", "fake", "xen-hvm", "kvm", "chroot", "lxc"]);
 
 const INSTANCE = { instance_name: Text, instance_uuid: Text };
-/** Where something is to go. */
+/** Parameters that select the target node. */
 const TARGET = { target_node: Text, target_node_uuid: Text, iallocator: Text, ignore_ipolicy: Flag };
 
-/** A change of one of several things: what is done, which one is meant (a place, also from the end, a name or a uuid), and how it is to be. */
+/** Schema of NIC or disk changes: action, target (index, negative from the end, name or UUID), settings. */
 const changes = (max: number) =>
   Type.Array(
     Type.Union([
@@ -67,7 +67,7 @@ const CREATE: Opcode = {
     commit: Flag,
     ignore_ipolicy: Flag,
     no_install: Flag,
-    // These mean nothing here, whatever they say.
+    // Accepted for compatibility. Muster ignores these, except `file_driver` and the import source.
     force_variant: Flag,
     wait_for_sync: Flag,
     name_check: Flag,
@@ -126,7 +126,6 @@ const MODIFY: Opcode = {
   renamed: { custom_beparams: "beparams", custom_hvparams: "hvparams" },
 };
 
-/** What can be done with instances. */
 export const INSTANCE_OPCODES = {
   OP_INSTANCE_CREATE: CREATE,
   OP_INSTANCE_MULTI_ALLOC: {

@@ -11,20 +11,23 @@ import { parametersOf, type Parameters } from "./parameters.ts";
 import { serve } from "./serve.ts";
 import { submit, type Work } from "./submit.ts";
 
-/** What is to be done for an instance; `result`: what the job tells at its end, null unless something else is said. */
+/** Job steps of an instance operation. `result` is the job's result, null by default. */
 export type Order = Partial<InstanceWork> & Pick<Work, "result">;
 
-/** One kind of order: how its path is called, and how it is done. */
+/** The route of one instance operation. */
 interface Route {
   readonly method: "PUT" | "POST";
   readonly path: string;
   readonly opcode: OpcodeName;
-  /** Parameters that the query gives. */
+  /** Returns the opcode parameters taken from the URL. */
   readonly fixed?: (request: FastifyRequest) => Parameters;
   readonly order: (instance: Instance, params: Parameters, request: FastifyRequest) => Order;
 }
 
-/** Serves orders for instances that are there. What is wrong with one that can be read stands in its job. */
+/**
+ * Returns a function that registers an operation on existing instances. Errors of a well-formed request are reported in
+ * its job.
+ */
 export function orderServer(
   app: FastifyInstance,
   { queries, jobs }: { readonly queries: Queries; readonly jobs: Jobs },

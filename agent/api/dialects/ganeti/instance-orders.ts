@@ -39,7 +39,7 @@ interface Deps {
   readonly jobs: Jobs;
 }
 
-/** What can be done with an instance that is there. What is wrong with an order that can be read stands in its job. */
+/** Operations on existing instances. Errors of a well-formed request are reported in its job. */
 export const instanceOrderRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs }) => {
   const base = "/2/instances/:instance";
   const serveOrder = orderServer(app, { queries, jobs });
@@ -63,7 +63,7 @@ export const instanceOrderRoutes: FastifyPluginAsync<Deps> = async (app, { queri
     },
   });
 
-  // All three kinds end it in an orderly way, and begin it anew; one that is down begins.
+  // All three reboot types do a graceful restart. A stopped instance is started.
   serveOrder({
     method: "POST",
     path: "reboot",
@@ -130,7 +130,7 @@ export const instanceOrderRoutes: FastifyPluginAsync<Deps> = async (app, { queri
     },
   });
 
-  // Disks are there whenever their instance needs them: nothing has to be switched on or off.
+  // Disks are always available to their instance, so activation and deactivation are no-ops.
   serveOrder({
     method: "PUT",
     path: "activate-disks",
@@ -200,7 +200,7 @@ export const instanceOrderRoutes: FastifyPluginAsync<Deps> = async (app, { queri
     opcode: "OP_INSTANCE_MIGRATE",
     order: (instance, params) => {
       if (canMigrate(queries, instance)) return move(instance, params, migrationModeIn(params));
-      // Whoever migrates a machine counts on its memory.
+      // A VM migration is expected to preserve memory, so a restart instead needs `allow_failover`.
       const isDown = instance.wanted !== "up" || INSTANCE_KINDS[instance.kind].isMachine;
       if (isDown && params["allow_failover"] !== true) {
         const sentence = `Can't migrate, please use failover: Instance ${instance.name} is not running`;
@@ -214,7 +214,7 @@ export const instanceOrderRoutes: FastifyPluginAsync<Deps> = async (app, { queri
     },
   });
 
-  // Two or three opcodes of one job.
+  // A reinstall is one job: shutdown, reinstall and optionally startup.
   serve(app, { method: "POST", url: `${base}/reinstall`, config: WRITE }, (request) => {
     const asked = instanceNameIn(request);
     const { os, start, osparams } = reinstallationIn(request);
@@ -254,7 +254,7 @@ function diskIn({ params }: FastifyRequest): number {
   return Number(disk);
 }
 
-/** The documentation of 2010 has them in the query, and clients still do. */
+/** Reads replace-disks parameters from the query, as documented in 2010 and still sent by clients. */
 function replacementIn(request: FastifyRequest): Parameters {
   const disks = textsIn(request, "disks").flatMap((text) => text.split(","));
   const wrong = disks.find((text) => !/^\s*\d+\s*$/.test(text));
@@ -270,7 +270,7 @@ function replacementIn(request: FastifyRequest): Parameters {
   };
 }
 
-/** From the body, or in the older form from the query. Throws bad_request for both at once. */
+/** Reads reinstall parameters from the body or the legacy query form. Throws `bad_request` if both are used. */
 function reinstallationIn(request: FastifyRequest) {
   const os = textIn(request, "os");
   const isOld = os !== undefined || textIn(request, "nostartup") !== undefined;

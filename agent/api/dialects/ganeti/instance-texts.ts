@@ -5,16 +5,16 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import { toInstance } from "./instance-view.ts";
 import { toPart } from "./text.ts";
 
-/** Texts that are made between two pauses. */
+/** Instances serialized before yielding to the event loop. */
 const AT_ONCE = 256;
 
 interface Made {
-  /** What it was made of, beside the record. */
+  /** The inputs of the cached text other than the instance record. */
   readonly of: string;
   readonly text: string;
 }
 
-/** All instances in full as text. That of each is kept until something of it changes: there may be thousands, of which few ever do. */
+/** Caches each instance's JSON until it changes: there may be thousands of instances, and few change. */
 export class InstanceTexts {
   readonly #queries: Pick<Queries, "registry" | "membership">;
   readonly #made = new WeakMap<Instance, Made>();
@@ -25,7 +25,7 @@ export class InstanceTexts {
     this.#queries = queries;
   }
 
-  /** Makes those that are missing, and lets others be served in between. */
+  /** Fills missing cache entries, yielding to other requests between batches. */
   async prepare(): Promise<void> {
     let made = 0;
     for (const view of instanceViews(this.#queries)) {
@@ -36,7 +36,7 @@ export class InstanceTexts {
     }
   }
 
-  /** A list in order of their names. */
+  /** Returns a JSON array of all instances, sorted by name. */
   all(): Buffer {
     const texts = instanceViews(this.#queries).map((view) => this.#textOf(view).text);
     return Buffer.from(`[${texts.join(", ")}]\n`, "latin1");

@@ -12,7 +12,7 @@ import { toSeconds } from "./text.ts";
 
 type Known = Pick<Queries, "registry" | "membership">;
 
-/** With how its program has ended if nobody had asked it to, what is wrong, where it answers, and how its replica is: the original has no such fields. */
+/** Formats an instance with fields that Ganeti lacks: last unexpected exit, problem, port and replica state. */
 export function oneInstance(queries: Known, instance: Instance, showsSecrets: boolean) {
   const view = instanceView(queries, instance);
   const isLost = view.status === "ERROR_nodedown" && instance.wanted === "up" && instance.host !== null;
@@ -33,7 +33,7 @@ export function oneInstance(queries: Known, instance: Instance, showsSecrets: bo
   };
 }
 
-/** An instance as every list has it. Sizes in MiB. */
+/** Formats an instance for bulk lists. Sizes are in MiB. */
 export function toInstance(queries: Known, view: InstanceView, showsSecrets: boolean) {
   const { instance, host, status, report } = view;
   const { name, uuid, disks, nics, system, wanted, diskTemplate, tags } = instance;
@@ -80,7 +80,7 @@ export function toInstance(queries: Known, view: InstanceView, showsSecrets: boo
   };
 }
 
-/** What a job tells of an instance that was asked for by its name. `isStatic`: nothing of how it is now. */
+/** Builds the result of an instance info job. `isStatic` omits the run state. */
 export function toInstanceInfo(queries: Known, instance: Instance, isStatic: boolean) {
   const view = instanceView(queries, instance);
   // This becomes a job's result, which viewers can read.
@@ -142,13 +142,13 @@ export function toInstanceInfo(queries: Known, instance: Instance, isStatic: boo
   };
 }
 
-/** The node that has its replica, if one has. */
+/** Returns the node that holds the instance's disk replica, if any. */
 export function secondariesOf({ registry }: Known, { replica }: Instance) {
   const member = registry.members.get(replica?.host ?? "");
   return member === undefined ? [] : [{ name: member.name, group: groupOf(registry, member) }];
 }
 
-/** What was asked for of it, and not left to the network. */
+/** Returns the NIC settings that were set explicitly instead of inherited from the network. */
 function ownOf({ mode, link, vlan }: InstanceNic) {
   return Object.fromEntries(Object.entries({ mode, link, vlan }).filter(([, value]) => value !== null));
 }

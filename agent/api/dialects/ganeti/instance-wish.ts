@@ -24,10 +24,10 @@ import { wrongInput, wrongState } from "./sentences.ts";
 
 type Known = Pick<Queries, "registry" | "membership">;
 
-/** What somebody asks for, in the words of the cluster; or the step with which the job fails. */
+/** A parsed request, or a step that fails the job. */
 type Wanted<T> = T | { readonly fails: StepWish };
 
-/** An instance that is to be made, and where. Throws bad_request for what cannot be read. */
+/** Parses the spec and placement of a new instance. Throws `bad_request` for malformed input. */
 export function wishOf(
   queries: Known,
   params: Parameters,
@@ -80,7 +80,7 @@ export function wishOf(
   };
 }
 
-/** What of Ganeti's is not done here. */
+/** Returns a failing step if the request uses an unsupported Ganeti feature. */
 function unknownIn(params: Parameters): StepWish | null {
   const { mode, forthcoming, commit } = params;
   if (mode !== "create") return wrongInput("Several at once are made with the mode 'create' only");
@@ -89,7 +89,7 @@ function unknownIn(params: Parameters): StepWish | null {
   return null;
 }
 
-/** What the cluster has not. */
+/** Returns a failing step if no OS is given or the cluster lacks the hypervisor or disk template. */
 function unfitIn(queries: Known, params: Parameters): StepWish | null {
   const { os_type: system, instance_name: name } = params;
   const hypervisor = params["hypervisor"] as string | undefined;
@@ -117,7 +117,7 @@ function kindOf(queries: Known, hypervisor: unknown, system: string): Instance["
   return named ?? systemsNow(queries).get(system) ?? "process";
 }
 
-/** Where it may be put: a node that is named, or a group. An allocator may have any name: there is one. */
+/** Parses the target node or group. Any allocator name is accepted, as there is only one allocator. */
 export function placeIn(queries: Known, params: Parameters): Wanted<Where> {
   const ignorePolicy = params["ignore_ipolicy"] === true;
   const groupName = params["group_name"] as string | undefined;
@@ -148,7 +148,7 @@ function unknownNode(peer: string): StepWish {
   return { do: "fail", error: { kind: "member_not_found", facts: { peer } } };
 }
 
-/** Said in either of Ganeti's two ways. */
+/** Reads the migration mode from either `mode` or `live`; Ganeti accepts both. */
 export function migrationModeIn({ mode, live }: Parameters): MigrationMode {
   return mode === "non-live" || live === false ? "non-live" : "live";
 }
@@ -167,7 +167,7 @@ export function diskSizeIn(disk: Parameters): number {
   return size;
 }
 
-/** Network cards, each beside those before it. */
+/** Parses NICs, checking each for address conflicts with the earlier ones. */
 function nicsIn(queries: Known, given: readonly Parameters[]): Wanted<{ readonly nics: WantedNic[] }> {
   const nics: WantedNic[] = [];
   for (const one of given) {
@@ -178,7 +178,7 @@ function nicsIn(queries: Known, given: readonly Parameters[]): Wanted<{ readonly
   return { nics };
 }
 
-/** A card, or a change of one; what is not said stays. */
+/** Parses a new NIC or a change to `before`. Omitted fields keep their values. */
 export function nicIn(
   { registry }: Known,
   given: Parameters,
@@ -212,7 +212,7 @@ export function nicIn(
 
 const PLAIN = { name: null, mac: null, ip: null, mode: null, link: null, vlan: null, network: null };
 
-/** What is said of memory and processors; `memory` is both limits in one. */
+/** Ganeti's memory and CPU parameters. `memory` sets both `minmem` and `maxmem`. */
 export interface Beparams {
   readonly minmem?: number;
   readonly maxmem?: number;
@@ -222,7 +222,7 @@ export interface Beparams {
   readonly auto_balance?: boolean;
 }
 
-/** Throws bad_request. */
+/** Throws `bad_request` for an unknown or invalid parameter. */
 export function beparamsIn(given: Parameters = {}): Beparams {
   const found: Record<string, number | boolean> = {};
   for (const [key, value] of Object.entries(givenIn(given))) {
@@ -243,7 +243,7 @@ export function beparamsIn(given: Parameters = {}): Beparams {
 }
 
 const MEMORY: ReadonlySet<string> = new Set(["memory", "minmem", "maxmem"]);
-/** As `/2/info` tells them. */
+/** The defaults that `/2/info` reports. */
 const DEFAULTS: Parameters = {
   memory: 128,
   minmem: 128,
@@ -271,7 +271,7 @@ function notMeant(key: string, value: unknown): Error {
   return badRequest("beparams", fault);
 }
 
-/** What a system is told: short texts. Throws bad_request. */
+/** Converts OS or hypervisor parameters to strings. Throws `bad_request` for non-scalar values. */
 export function textsIn(what: string, given: Parameters = {}): Record<string, string> {
   return Object.fromEntries(
     Object.entries(givenIn(given)).map(([key, value]) => {
@@ -282,7 +282,7 @@ export function textsIn(what: string, given: Parameters = {}): Record<string, st
   );
 }
 
-/** Null for one that is empty, or says that there is none. */
+/** Returns null for a missing or empty value, or `none`. */
 function textIn(given: Parameters, key: string): string | null {
   const value = given[key];
   if (value === undefined || value === null) return null;

@@ -32,7 +32,7 @@ interface Deps {
   readonly answers: KeptAnswers;
 }
 
-/** Instances: what there are, new ones, and their end. What else can be done with one: instance-orders.ts. */
+/** Routes that list, create and delete instances. Other operations are in instance-orders.ts. */
 export const instanceRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs, answers }) => {
   const url = "/2/instances/:instance";
   const known = (request: FastifyRequest): Instance => {
@@ -73,7 +73,7 @@ export const instanceRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
     return found;
   });
 
-  // A job, also for those who only look: so it is a write.
+  // This GET creates a job, so it needs write access.
   serve(app, { method: "GET", url: `${url}/info`, config: WRITE }, (request) => {
     const isStatic = flagIn(request, "static");
     const asked = instanceNameIn(request);
@@ -94,7 +94,7 @@ export const instanceRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
     return submit(jobs, request, { name, params, ...ordered(order) });
   });
 
-  // Each gets a job of its own; this one tells which.
+  // Each instance is created by its own job; the returned job lists their ids.
   serve(app, { method: "POST", url: "/2/instances-multi-alloc", config: WRITE }, async (request) => {
     const name = "OP_INSTANCE_MULTI_ALLOC";
     const params = parametersOf(name, request.body, {});
@@ -136,7 +136,7 @@ export const instanceRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
   });
 };
 
-/** A new instance, with disks of its own, of an export, or from another cluster; or the step with which the job fails. */
+/** Returns the order to create an instance (new, from an export or from another cluster), or a failing step. */
 function orderFor(
   queries: Queries,
   params: Parameters,
@@ -148,7 +148,7 @@ function orderFor(
   const isRemote = mode === "remote-import";
   const wanted = wishOf(queries, source?.params ?? (isRemote ? { ...params, mode: "create" } : params));
   if ("fails" in wanted) return wanted;
-  // A dry run tells the node by its uuid, as Ganeti does.
+  // A dry run reports the node by UUID, as Ganeti does.
   const order = { ...wanted, tells: isDry ? "uuid" : "name" } as const;
   if (isRemote) {
     if (handshake === undefined) return { fails: wrongInput("Missing source handshake") };
@@ -161,7 +161,7 @@ function orderFor(
     : { what: "import_instance", ...order, from: source.from };
 }
 
-/** The instance that a path names, by its name, its first labels or its uuid. */
+/** Finds the instance in the URL path by name, leading DNS labels or UUID. */
 export function findInstance({ registry }: Queries, request: FastifyRequest): Instance | undefined {
   return instanceCalled(registry, instanceNameIn(request));
 }
@@ -170,12 +170,12 @@ export function instanceNameIn({ params }: FastifyRequest): string {
   return (params as { readonly instance: string }).instance;
 }
 
-/** What a job does for an instance that is not there. */
+/** Returns a step that fails the job because the instance does not exist. */
 export function notKnown(instance: string) {
   return { do: "fail", error: { kind: "instance_not_found", facts: { instance } } } as const;
 }
 
-/** The body without the number of its form, of which there is one. */
+/** Checks that `__version__` is 1 and returns the body without it. */
 function bodyOfVersion1(body: unknown): Parameters {
   if (typeof body !== "object" || body === null || Array.isArray(body)) throw wrongType(body, "dict");
   const { __version__: version = 0, ...rest } = body as Parameters;

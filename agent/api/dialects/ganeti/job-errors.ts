@@ -4,7 +4,7 @@ import type { ErrorKind, Refusal } from "#shared/errors/kinds.ts";
 
 import { isSentence } from "./sentences.ts";
 
-/** What an opcode has for a result that failed: the type of the error, its text, and the class of it. */
+/** The result of a failed opcode. */
 export type JobError = readonly [type: string, about: readonly [text: string, errorClass?: string]];
 
 const CLASSES: Partial<Record<ErrorClass, string>> = {
@@ -19,14 +19,14 @@ const CLASSES: Partial<Record<ErrorClass, string>> = {
   timeout: "environment_error",
 };
 
-/** Where Ganeti sees it in another way than the class does. */
+/** Error kinds that Ganeti classifies differently from Muster. */
 const OWN_CLASSES: Partial<Record<ErrorKind, string>> = {
   member_leads: "wrong_input",
   peer_unreachable: "wrong_state",
   no_host_fits: "insufficient_resources",
 };
 
-/** Why an opcode failed, in Ganeti's words where it has some: scripts look for them. */
+/** Formats an opcode failure, in Ganeti's wording where possible, because scripts match on it. */
 export function toJobError(refusal: Refusal, opcode: string): JobError {
   const error = AppError.of(refusal);
   if (isKind(error, "tag_refused")) return ["TagError", [tagFault(error)]];

@@ -9,14 +9,14 @@ type Registry = Parameters<typeof timeLines>[0];
 /** `[seconds, microseconds]` */
 type Stamp = readonly [number, number];
 
-/** A line of the log: serial, time, kind, text; or what a program has to know that moves an instance. */
+/** A job log entry: a message, or connection details for a tool that moves an instance between clusters. */
 type LogEntry = readonly [
   serial: number,
   at: Stamp,
   ...(readonly ["message", string] | readonly ["remote-import", unknown]),
 ];
 
-/** The parameter that names what an opcode is about; others have none. */
+/** The parameter that names each opcode's target. Unlisted opcodes have none. */
 const TARGETS: Readonly<Record<string, string>> = {
   OP_GROUP_ADD: "group_name",
   OP_GROUP_REMOVE: "group_name",
@@ -52,7 +52,7 @@ const TARGETS: Readonly<Record<string, string>> = {
   OP_NODE_POWERCYCLE: "node_name",
 };
 
-/** A job as lists have it. Those of other APIs are jobs, too: their operations have names of their own. */
+/** Formats a job for lists. Jobs submitted through other APIs keep their own operation names. */
 export function toJob(job: Job) {
   return {
     id: job.id,
@@ -66,7 +66,7 @@ export function toJob(job: Job) {
   };
 }
 
-/** With the log and the result of each opcode. */
+/** Formats a job with each opcode's log and result. */
 export function toFullJob(state: Registry, job: Job) {
   return {
     ...toJob(job),
@@ -75,7 +75,7 @@ export function toFullJob(state: Registry, job: Job) {
   };
 }
 
-/** With what has taken its time. */
+/** Returns the job's log entries, including timing lines. */
 export function logOf(
   state: Registry,
   job: Job,
@@ -111,7 +111,7 @@ function toOpcode({ id, dryRun, priority, depends, reason, receivedAt }: Job, op
   };
 }
 
-/** `GROUP_ADD(g2)` */
+/** Returns a summary such as `GROUP_ADD(g2)`. */
 function summaryOf(op: JobOp): string {
   const target = op.params[TARGETS[op.name] ?? ""];
   return typeof target === "string" ? `${shortNameOf(op)}(${target})` : shortNameOf(op);
@@ -125,15 +125,15 @@ function resultOf({ dryRun }: Job, { name, status, error, result }: JobOp): unkn
   if (status === "canceled") return "Job canceled by request";
   if (error !== null) return toJobError(error, name);
   if (status === "error") return ["OpExecError", ["Preceding opcode failed"]];
-  // Of an instance that would be made it is told where.
+  // Only instance creation has a dry-run result: the chosen node.
   if (dryRun && name !== "OP_INSTANCE_CREATE") return null;
   if (name === "OP_NODE_QUERY_STORAGE") return unitsIn(result);
-  // The only host that was asked has said it.
+  // Only one host ran the task, so unwrap its result.
   if (name === "OP_BACKUP_PREPARE" && Array.isArray(result)) return (result as readonly unknown[])[0];
   return name === "OP_NODE_SET_PARAMS" ? changesIn(result) : result;
 }
 
-/** `[["master_candidate", "False"]]`, of what the registry said of a new role; what is in that form already stays. */
+/** Converts a role change result to `[["master_candidate", "False"]]`, unless it is already in that form. */
 function changesIn(result: unknown): unknown {
   const [first] = Array.isArray(result) ? (result as readonly unknown[]) : [];
   if (Array.isArray(first)) return result;
@@ -144,7 +144,7 @@ function changesIn(result: unknown): unknown {
     .map((change) => change.split("="));
 }
 
-/** Rows of storage units, of which a host tells some at a time. */
+/** Flattens storage unit rows, which a host reports in batches. */
 function unitsIn(result: unknown): unknown {
   if (!Array.isArray(result)) return result;
   return (result as readonly unknown[]).flatMap((part) =>

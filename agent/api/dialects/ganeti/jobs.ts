@@ -15,10 +15,10 @@ import { logOf, toFullJob, toJob } from "./job-view.ts";
 import type { Parameters } from "./parameters.ts";
 import { serve } from "./serve.ts";
 
-/** Longest that a caller waits for a change, as in Ganeti. Milliseconds. */
+/** Long-poll timeout, the same as Ganeti's. */
 const WAIT_MS = 10_000;
 
-/** What became of all that was asked for, in whichever API. */
+/** Job routes. They cover jobs submitted through any API. */
 export const jobRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }> = async (
   app,
   { queries, jobs },
@@ -52,7 +52,7 @@ export const jobRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }> = a
     }
   });
 
-  // A GET with a body, which names what to look at.
+  // This GET has a body, which lists the fields to watch.
   serve(app, { method: "GET", url: "/2/jobs/:job/wait", config: WAIT }, async (request) => {
     const wish = wishIn(queries, await bodyOfRead(request));
     const { by, signal } = writeContext(request);
@@ -64,7 +64,7 @@ export const jobRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }> = a
   });
 };
 
-/** What a caller wants to see of a job, and what it has seen. Throws bad_request. */
+/** Parses the job fields to watch and the values that the client last saw. Throws `bad_request`. */
 function wishIn(queries: Queries, body: unknown) {
   const given = (typeof body === "object" && body !== null ? body : {}) as Parameters;
   const { fields, previous_job_info: before = null, previous_log_serial: serial = null } = given;
@@ -85,7 +85,7 @@ function wishIn(queries: Queries, body: unknown) {
   };
 }
 
-/** Throws not_found for what is no number. */
+/** Throws `not_found` for a non-numeric job id. */
 function idIn(request: FastifyRequest): number {
   const { job } = request.params as { readonly job: string };
   if (!/^\d{1,15}$/.test(job)) throw unknown(request);

@@ -10,10 +10,7 @@ import type { Member } from "#shared/registry/records/member.ts";
 
 import { badRequest } from "./errors.ts";
 
-/**
- * A node by its name or uuid, or by the first labels of its name where no other begins like it: `node1` is `node1.example.com`. Letter
- * case makes no difference.
- */
+/** Finds a node by name, UUID or unambiguous leading labels (`node1` for `node1.example.com`), ignoring case. */
 export function findNode({ registry }: Pick<Queries, "registry">, text: string): Member | undefined {
   const wanted = text.toLowerCase();
   const members = [...registry.members.values()];
@@ -23,35 +20,33 @@ export function findNode({ registry }: Pick<Queries, "registry">, text: string):
   return others.length === 0 ? first : undefined;
 }
 
-/** Throws not_found. */
 export function demandNode(queries: Pick<Queries, "registry">, text: string): Member {
   const found = findNode(queries, text);
   if (found === undefined) throw new AppError("not_found", { what: `the node ${text}` });
   return found;
 }
 
-/** A group by its name or uuid. */
+/** Finds a node group by name or UUID. */
 export function findGroup({ registry }: Pick<Queries, "registry">, text: string): NodeGroup | undefined {
   const groups = allGroups(registry);
   return groups.find(({ name }) => name === text) ?? groups.find(({ uuid }) => uuid === text);
 }
 
-/** Throws not_found. */
 export function demandGroup(queries: Pick<Queries, "registry">, text: string): NodeGroup {
   const found = findGroup(queries, text);
   if (found === undefined) throw new AppError("not_found", { what: `the node group ${text}` });
   return found;
 }
 
-/** A network by its name or uuid. */
+/** Finds a network by name or UUID. */
 export function findNetwork({ registry }: Pick<Queries, "registry">, text: string): Network | undefined {
   return registry.networks.values().find(({ name }) => name === text) ?? registry.networks.get(text);
 }
 
-/** What a name may be made of: it stands in paths. Ganeti takes any text, and then finds no path for it. */
+/** Names must be usable in URL paths. Ganeti accepts any name but then cannot route to it. */
 const NAME = /^[\w.-]+$/;
 
-/** Throws bad_request. */
+/** Throws `bad_request` for an invalid name. */
 export function demandName(what: "group" | "network" | "instance", text: unknown): string {
   const most = what === "instance" ? INSTANCE_NAME_CHARS_MAX : GROUP_NAME_CHARS_MAX;
   if (typeof text === "string" && NAME.test(text) && text.length <= most) return text;
@@ -59,7 +54,7 @@ export function demandName(what: "group" | "network" | "instance", text: unknown
   throw badRequest("name", `The name of ${what === "instance" ? "an" : "a"} ${what} ${rule}`);
 }
 
-/** The node that a path names, as the caller wrote it. */
+/** Returns the node name from the URL path, unresolved. */
 export function nodeNameIn({ params }: Pick<FastifyRequest, "params">): string {
   return (params as { readonly node: string }).node;
 }

@@ -15,7 +15,6 @@ import { toSeconds } from "./text.ts";
 
 type Registry = Pick<Queries, "registry">;
 
-/** Networks as every list has them. */
 export function allNetworks({ registry }: Registry) {
   return networksByName(registry).map((network) => toNetwork({ registry }, network));
 }

@@ -24,7 +24,7 @@ interface Deps {
   readonly answers: KeptAnswers;
 }
 
-/** Networks with their pools of addresses, and the node groups that are connected to them. */
+/** Routes for networks, their address pools and their connections to node groups. */
 export const networkRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs, answers }) => {
   const url = "/2/networks/:network";
   const find = (request: FastifyRequest): Network | undefined => findNetwork(queries, nameIn(request));
@@ -33,7 +33,7 @@ export const networkRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jo
     if (found === undefined) throw new AppError("not_found", { what: `the network ${nameIn(request)}` });
     return found;
   };
-  /** Of one that does not exist the job says so, by the name that the caller wrote. */
+  /** Falls back to the given name for an unknown network, so that the job's error names it. */
   const idOf = (request: FastifyRequest): string => find(request)?.uuid ?? nameIn(request);
 
   serve(app, { method: "GET", url: "/2/networks", config: READ_NETWORKS }, (request) => {
@@ -130,14 +130,14 @@ function groupIn(queries: Queries, params: Parameters): string {
   return findGroup(queries, group)?.uuid ?? group;
 }
 
-/** Nodes whose own addresses are in a network: no instance may have them. */
+/** Returns the nodes with an address in the subnet; instances must not get those addresses. */
 function hostsIn({ registry }: Queries, subnet: string) {
   const range = subnetOf(subnet);
   const members = [...registry.members.values()];
   return members.filter(({ addr }) => range !== null && placeIn(range, addr) !== null);
 }
 
-/** What a network is to be like; `none` takes something back. */
+/** Parses network settings. `none` clears a value. */
 function detailsIn(params: Parameters) {
   const wished = (key: string): string | null | undefined => {
     const value = params[key] as string | undefined;

@@ -24,7 +24,7 @@ interface Deps {
 
 type Role = CommandOf<"member.assign_role">["role"];
 
-/** Roles by their names, with the flags by which Ganeti's jobs tell them. */
+/** Maps each Ganeti role name to Muster's role and the flags listed in the job. */
 const ROLES: Readonly<Record<string, readonly [Role, Parameters]>> = {
   "master-candidate": ["candidate", { master_candidate: true }],
   regular: ["regular", { master_candidate: false, offline: false, drained: false }],
@@ -32,14 +32,14 @@ const ROLES: Readonly<Record<string, readonly [Role, Parameters]>> = {
   offline: ["offline", { offline: true }],
 };
 
-/** The same the other way round, for callers who set flags. */
+/** Maps node flags to roles, for requests that set flags. */
 const FLAGS = [
   ["offline", "offline"],
   ["drained", "drained"],
   ["master_candidate", "candidate"],
 ] as const satisfies readonly (readonly [flag: string, role: Role])[];
 
-/** What nodes are to do. */
+/** Routes that change a node's role and parameters. */
 export const nodeChangeRoutes: FastifyPluginAsync<Deps> = async (app, { queries, commands, jobs }) => {
   const url = "/2/nodes/:node";
 
@@ -80,7 +80,7 @@ export const nodeChangeRoutes: FastifyPluginAsync<Deps> = async (app, { queries,
     return submit(jobs, request, { name, params, commands: changes });
   });
 
-  // An agent turns no host off, least of all its own: what runs there would not end in an orderly way.
+  // Power cycling always fails: the host's workloads would not shut down cleanly.
   serve(app, { method: "POST", url: `${url}/powercycle`, config: WRITE }, (request) => {
     const name = "OP_NODE_POWERCYCLE";
     const node = nodeNameIn(request);
@@ -96,7 +96,7 @@ export const nodeChangeRoutes: FastifyPluginAsync<Deps> = async (app, { queries,
   });
 };
 
-/** Hands leadership to a node. Throws what Commands.lead does. */
+/** Throws the errors of `Commands.lead`. */
 async function lead(
   { queries, commands }: Pick<Deps, "queries" | "commands">,
   node: string,
@@ -107,7 +107,7 @@ async function lead(
   if (!isDry) await commands.lead(member.peer);
 }
 
-/** What the registry is asked for; of a node that does not exist it says so, by the name that the caller wrote. */
+/** Builds the role change command. An unknown node's name is passed on, so that the error names it. */
 function assignment(queries: Queries, node: string, role: Role, promote: boolean): Command {
   const member = findNode(queries, node);
   const peer = member?.peer ?? node;

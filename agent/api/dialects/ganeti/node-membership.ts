@@ -20,9 +20,9 @@ interface Deps {
   readonly jobs: Jobs;
 }
 
-/** Hosts come and go over this API, too; with Ganeti's own they need a shell. */
+/** Routes that add and remove nodes. Ganeti itself offers this only on the command line. */
 export const nodeMembershipRoutes: FastifyPluginAsync<Deps> = async (app, { queries, commands, jobs }) => {
-  // With a join token the host that is asked joins the cluster of the token. Without one a member is asked for a token.
+  // With a join token, this host joins that token's cluster. Without one, it issues a token.
   serve(app, { method: "POST", url: "/2/nodes", config: ADD_NODE, isSecret: true }, async (request) => {
     const { token, note = "", ttl_s } = parametersOf("OP_NODE_ADD", request.body, {});
     if (token === undefined) {
@@ -57,12 +57,12 @@ export const nodeMembershipRoutes: FastifyPluginAsync<Deps> = async (app, { quer
       const reason = `it has the instances ${names.join(", ")}; evacuate it first`;
       throw new AppError("change_refused", { what: `remove ${name}`, reason });
     }
-    // The job is what a repetition finds.
+    // The idempotency key goes to the job instead, so that a retry finds the job.
     const { key: _key, ...context } = writeContext(request);
     if (!flagIn(request, "dry-run")) await commands.removeMember(peer, { ...context, force });
     return submit(jobs, request, { name: "OP_NODE_REMOVE", params: { node_name: name }, result: null });
   });
 };
 
-/** Only addresses without a port would need it; a token names them in full. */
+/** Default port, unused in practice: a join token's addresses include their ports. */
 const API_PORT = 9443;

@@ -23,13 +23,13 @@ interface Deps {
   readonly jobs: Jobs;
 }
 
-/** Moves all instances of a node to others. Each gets a job of its own; the first one tells which. */
+/** Routes that move all instances off a node. Each move is its own job; the returned job lists their ids. */
 export const nodeMoveRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs }) => {
   const url = "/2/nodes/:node";
 
   serve(app, { method: "POST", url: `${url}/evacuate`, config: WRITE }, (request) => {
     const name = "OP_NODE_EVACUATE";
-    // The documentation of 2010 has them in the query.
+    // Ganeti's 2010 documentation puts these parameters in the query.
     const iallocator = textIn(request, "iallocator");
     const remote = textIn(request, "remote_node");
     const isOld = iallocator !== undefined || remote !== undefined;
@@ -70,7 +70,7 @@ export const nodeMoveRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
     if ("fails" in where) return submit(jobs, request, { name, params, steps: [where.fails] });
     const moves =
       params["mode"] === "secondary-only" ? [] : evacuateHost(queries, node.peer, wishesOf(queries, where));
-    // A migration says so in the job of each that cannot be moved.
+    // A node migration reports an unmovable instance in that instance's own job.
     const stuck = name === "OP_NODE_MIGRATE" ? [] : moves.filter(({ work }) => work.host === null);
     if (stuck.length > 0 && params["ignore_soft_errors"] !== true) {
       const names = stuck.map(({ instance }) => instance.name);
@@ -117,7 +117,7 @@ export const nodeMoveRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
     return submit(jobs, request, { name, params, result: { jobs: submitted }, log });
   }
 
-  /** Those that a node has, and those that the instances which are leaving it will leave behind. */
+  /** Plans moving the node's disk replicas, including those that departing instances will leave behind. */
   function replicaMoves(
     peer: string,
     { where, leaving }: { readonly where: Where; readonly leaving: readonly string[] },
@@ -139,7 +139,7 @@ export const nodeMoveRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
   }
 };
 
-/** Why an instance stays where it is. */
+/** Returns the reason why an instance cannot be moved. */
 function whyNot({ steps }: ReturnType<typeof evacuateHost>[number]["work"]): string {
   const [step] = steps;
   return step?.do === "fail" ? AppError.of(step.error).message : "";

@@ -14,7 +14,7 @@ import { toSeconds } from "./text.ts";
 
 const MIB = 1024 * 1024;
 
-/** What is not known of a host that does not answer, or is not meant to. */
+/** Resource fields of an unresponsive or offline node. */
 const SILENT = {
   dtotal: null,
   dfree: null,
@@ -29,7 +29,7 @@ const SILENT = {
   csockets: null,
 };
 
-/** A node as every list has it. Sizes in MiB. `load`: what instances there are on it. */
+/** Formats a node for bulk lists, with sizes in MiB. `load` lists the instances on it. */
 export function toNode(queries: Queries, member: Member, role: NodeRole, load: HostLoad = NO_LOAD) {
   const { registry } = queries;
   const { name, uuid, addr, tags = [], addedAt, changedAt = 0 } = member;
@@ -58,12 +58,12 @@ export function toNode(queries: Queries, member: Member, role: NodeRole, load: H
   };
 }
 
-/** What counts as storage for instances: the folder for data that must last. */
+/** Returns the storage used for instances: the persistent data directory. */
 export function storageOf(facts: HostFacts): StoragePath | undefined {
   return facts.live.storage.find(({ kind }) => kind === "persistent");
 }
 
-/** What is known of a host that answers; null of another. Of itself this agent knows the newest. */
+/** Returns a host's inventory, or null if it is unresponsive. The local host's is read directly. */
 export function factsOf({ agent, inventory, membership }: Queries, { peer }: Member): HostFacts | null {
   if (peer === agent.peer) return inventory.current();
   return membership.isAlive(peer) ? (membership.view(peer).report?.facts ?? null) : null;
@@ -75,7 +75,7 @@ export function toMib(bytes: number | null | undefined): number | null {
   return bytes === null || bytes === undefined ? null : Math.floor(bytes / MIB);
 }
 
-/** What Ganeti has beside it and this cluster has no use for. */
+/** Ganeti node parameters that Muster does not use. */
 export const NDPARAMS_ONLY_THERE = {
   oob_program: "",
   ovs: false,
@@ -88,7 +88,7 @@ export function toNdparams({ spindle_count, exclusive_storage, cpu_speed }: Host
   return { ...NDPARAMS_ONLY_THERE, spindle_count, exclusive_storage, cpu_speed };
 }
 
-/** What running instances may have, and what is left when they take it all. */
+/** Returns the memory allocated to running instances, and what stays free if they use all of it. */
 function memoryOf(queries: Queries, { peer }: Member, free: number) {
   const said = heardFrom(queries, peer)?.instances;
   const running = said?.instances.filter((report) => isRunning({ report }) === true) ?? [];
@@ -96,7 +96,7 @@ function memoryOf(queries: Queries, { peer }: Member, free: number) {
   return { given, free: Math.max(0, free + (said?.used ?? 0) - given) };
 }
 
-/** What disks of instances may take, and what of it is promised to none. */
+/** Returns the total and unallocated disk capacity for instances. */
 function disksOf(queries: Queries, { peer }: Member, free: number, { disk }: HostLoad) {
   const total = heardFrom(queries, peer)?.instances?.room ?? free;
   return { dtotal: total, dfree: Math.max(0, total - disk) };
@@ -114,7 +114,7 @@ function liveOf(queries: Queries, member: Member, role: NodeRole, load: HostLoad
     sptotal: null,
     spfree: null,
     mtotal: total,
-    // With what running instances may have, the three must add up.
+    // `mnode`, `mfree` and the running instances' memory must add up to `mtotal`.
     mnode: Math.max(0, total - memory.free - memory.given),
     mfree: memory.free,
     ctotal: cpu.logical_cores,

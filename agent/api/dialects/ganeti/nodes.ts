@@ -20,7 +20,7 @@ interface Deps {
   readonly answers: KeptAnswers;
 }
 
-/** What the hosts are and have, out of what they tell each other: nobody is asked for an answer. */
+/** Node routes. They are served from gossiped state, without querying any host. */
 export const nodeRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs, answers }) => {
   const url = "/2/nodes/:node";
   const known = (request: FastifyRequest): Member => demandNode(queries, nodeNameIn(request));
@@ -47,7 +47,7 @@ export const nodeRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs,
   });
 };
 
-/** All nodes in full, in order of their names. */
+/** Returns all nodes with all fields, sorted by name. */
 export function allNodes(queries: Queries) {
   const roles = rolesNow(queries);
   const loads = hostLoads(queries.registry);

@@ -1,15 +1,15 @@
 import { Type, type TSchema } from "typebox";
 
-/** A kind of work, as Ganeti has them: what callers say about it. */
+/** The parameter schema of a Ganeti opcode (job operation). */
 export interface Opcode {
-  /** What it takes; null stands for a parameter that is not given. */
+  /** Accepted parameters. A null value counts as omitted. */
   readonly takes: Readonly<Record<string, TSchema>>;
   readonly needs?: readonly string[];
-  /** Names that callers use instead. */
+  /** Maps parameter aliases to their canonical names. */
   readonly renamed?: Readonly<Record<string, string>>;
 }
 
-// Parameters that many kinds of work have.
+// Parameter types shared by many opcodes.
 export const Text = Type.String({ minLength: 1, maxLength: 4096 });
 export const Texts = Type.Array(Text, { maxItems: 4096 });
 export const Flag = Type.Boolean();

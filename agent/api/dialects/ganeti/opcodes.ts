@@ -32,7 +32,7 @@ const NODE = { node_name: Text, node_uuid: Text };
 
 const IPV4 = "\\d{1,3}(?:\\.\\d{1,3}){3}";
 const Address = Type.String({ pattern: `^${IPV4}$` });
-/** Takes back what was there. */
+/** The value that clears a setting. */
 const NONE = "none";
 const NETWORK_DETAILS = {
   network_name: Text,
@@ -43,7 +43,7 @@ const NETWORK_DETAILS = {
   add_reserved_ips: Type.Array(Address),
 };
 
-/** Parameters of Ganeti's cluster that mean nothing here. They are known, so that the refusal can say so. */
+/** Unsupported Ganeti cluster parameters, listed so that they get a specific error. */
 export const CLUSTER_ONLY_THERE: readonly string[] = `
   hv_state disk_state vg_name enabled_hypervisors hvparams beparams os_hvp osparams
   osparams_private_cluster diskparams max_running_jobs max_tracked_jobs uid_pool add_uids remove_uids
@@ -56,7 +56,7 @@ export const CLUSTER_ONLY_THERE: readonly string[] = `
   .trim()
   .split(/\s+/);
 
-/** What Ganeti calls the work that requests ask for. */
+/** Parameter schemas of the supported Ganeti opcodes. */
 export const OPCODES = {
   ...INSTANCE_OPCODES,
   OP_TAGS_SET: { takes: {} },

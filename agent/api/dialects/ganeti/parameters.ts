@@ -7,7 +7,7 @@ import { OPCODES, type OpcodeName } from "./opcodes.ts";
 
 export type Parameters = Readonly<Record<string, unknown>>;
 
-/** What every job takes beside. */
+/** Parameters that every opcode accepts. */
 const COMMON: Readonly<Record<string, TSchema>> = {
   depends: Type.Array(Type.Tuple([Type.Integer(), Type.Array(Type.String())]), { maxItems: 64 }),
   priority: Type.Integer({ minimum: -20, maximum: 19 }),
@@ -16,13 +16,13 @@ const COMMON: Readonly<Record<string, TSchema>> = {
 };
 
 /**
- * The parameters of an opcode: those of the body, and `fixed` ones, which path and query have set. Throws bad_request, in Ganeti's words, for what
- * it does not take.
+ * Validates an opcode's body parameters and merges them with the `fixed` ones from the URL. Throws `bad_request` in
+ * Ganeti's wording.
  */
 export function parametersOf(name: OpcodeName, body: unknown, fixed: Parameters): Parameters {
   const { takes, needs = [], renamed = {} }: Opcode = OPCODES[name];
   const given = dictIn(body);
-  // Ganeti Web Manager says the same in both places.
+  // Allow equal duplicates: Ganeti Web Manager sends parameters in both the URL and the body.
   const differs = (key: string): boolean => Object.hasOwn(fixed, key) && fixed[key] !== given[key];
   const clash = Object.keys(given).filter((key) => key === "dry_run" || differs(key));
   if (clash.length > 0) {
@@ -56,19 +56,19 @@ export function parametersOf(name: OpcodeName, body: unknown, fixed: Parameters)
   return found;
 }
 
-/** Without those that are null, which clients send for what their users have not said. */
+/** Drops null values, which clients send for unset options. */
 export function givenIn(params: unknown): Parameters {
   return Object.fromEntries(Object.entries(params ?? {}).filter(([, value]) => value !== null));
 }
 
-/** Everybody who may look at instances and jobs would see them: so they get no further, whatever else is wrong with the order. */
+/** Rejects secret OS parameters up front: anyone who can read instances or jobs would see them. */
 function refuseSecrets(params: Parameters): void {
   for (const key of ["osparams_private", "osparams_secret"])
     if (Object.keys(params[key] ?? {}).length > 0)
       throw badRequest(key, `'${key}' cannot be kept: let the system fetch its secrets from somewhere else`);
 }
 
-/** As Ganeti says it of a value that is missing, or none of those that it takes. */
+/** Builds Ganeti's error for a missing or invalid parameter. */
 function failing(name: OpcodeName, key: string): Error {
   return badRequest(
     key,
@@ -76,7 +76,7 @@ function failing(name: OpcodeName, key: string): Error {
   );
 }
 
-/** A body that must be an object; none is an empty one. */
+/** Requires the body to be an object. A missing body counts as empty. */
 function dictIn(body: unknown): Parameters {
   if (body === undefined || body === null) return {};
   if (typeof body === "object" && !Array.isArray(body)) return body as Parameters;
@@ -87,7 +87,6 @@ export function wrongType(body: unknown, expected: "dict" | "str" | "list"): Err
   return badRequest("body", `Body contents: Type is '${typeNameOf(body)}', but '${expected}' is expected`);
 }
 
-/** Python's. */
 export function typeNameOf(value: unknown): string {
   if (value === undefined || value === null) return "NoneType";
   if (Array.isArray(value)) return "list";
@@ -95,7 +94,7 @@ export function typeNameOf(value: unknown): string {
   return { string: "str", boolean: "bool" }[typeof value as string] ?? "dict";
 }
 
-/** `OP_GROUP_ADD` is an `OpGroupAdd`. */
+/** Converts `OP_GROUP_ADD` to `OpGroupAdd`. */
 function classNameOf(name: OpcodeName): string {
   const words = name.toLowerCase().split("_");
   return words.map((word) => word.charAt(0).toUpperCase() + word.slice(1)).join("");

@@ -9,15 +9,15 @@ import { badRequest } from "./errors.ts";
 import { NDPARAMS_ONLY_THERE } from "./node-view.ts";
 import type { Parameters } from "./parameters.ts";
 
-/** Takes a value back to what is in force around it. */
+/** The value that resets a setting to its inherited default. */
 const DEFAULT = "default";
 
-/** What a caller wants of an instance policy, put over what was wanted before; undefined when it says nothing. Throws bad_request. */
+/** Merges the request's instance policy over `before`; undefined if it has none. Throws `bad_request`. */
 export function ipolicyIn(params: Parameters, before: OwnInstancePolicy = {}): OwnInstancePolicy | undefined {
   return changed("ipolicy", params["ipolicy"], before, { known: InstancePolicy.properties, fixed: {} });
 }
 
-/** The same of what counts of a host. Ganeti's others are taken only as they are here. */
+/** Merges the request's node parameters over `before`. Ganeti-only parameters must be unchanged. */
 export function ndparamsIn(
   params: Parameters,
   before: OwnHostParameters = {},

@@ -11,10 +11,10 @@ export interface Field {
 
 export type Row = Readonly<Record<string, unknown>>;
 
-/** Something that can be asked for: its fields, and all there is of it. */
+/** A queryable resource type: its field definitions and rows. */
 export interface Resource {
   readonly fields: readonly Field[];
-  /** `wanted`: fields that are asked for; others may be left out. */
+  /** Returns all rows. Fields that were not requested may be omitted. */
   readonly rows: (queries: Queries, wanted: ReadonlySet<string>, showsSecrets: boolean) => readonly Row[];
 }
 

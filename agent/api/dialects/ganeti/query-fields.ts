@@ -27,7 +27,7 @@ const PARAMETERS = fields(
   ["ndp/ssh_port", "ndp/ssh_port", "number", "Not used here"],
 );
 
-/** What every kind of record has. */
+/** Fields shared by nodes, groups, instances and networks. */
 const COMMON = fields(
   ["ctime", "CTime", "timestamp", "When it was made"],
   ["mtime", "MTime", "timestamp", "When it was changed last"],
@@ -193,7 +193,7 @@ function networkRows(queries: Queries): readonly Row[] {
   }));
 }
 
-/** A row for each, and one for each node without any. */
+/** Returns one row per export, and one per node that has no exports. */
 function exportRows(queries: Queries): readonly Row[] {
   const nodes = [...queries.registry.members.values()].toSorted((a, b) => byText(a.name, b.name));
   return nodes.flatMap((node) => {
@@ -202,7 +202,7 @@ function exportRows(queries: Queries): readonly Row[] {
   });
 }
 
-/** Archived ones, too: a filter asks for them by their ids. */
+/** Includes archived jobs, since a filter may select them by id. */
 function jobRows({ registry }: Queries): readonly Row[] {
   const listed = new Set(listedJobs(registry).map(({ id }) => id));
   return [...registry.jobs.values()]

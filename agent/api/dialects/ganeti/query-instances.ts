@@ -8,7 +8,7 @@ import { HYPERVISORS } from "./hypervisors.ts";
 import { secondariesOf, toInstance } from "./instance-view.ts";
 import { fields, type Field, type Kind, type Row } from "./query-field.ts";
 
-/** As many as Ganeti tells of one by one. */
+/** Number of NICs that have indexed query fields in Ganeti. */
 const NICS = 8;
 
 const OWN = fields(
@@ -75,7 +75,7 @@ const OWN = fields(
   ["vcpus", "ConfigVCPUs", "number", "Processors that it may have"],
 );
 
-/** Lists of which each item is also a field of its own: `disk.size/0`. */
+/** List fields whose items can also be queried by index, as in `disk.size/0`. */
 const ITEMS = {
   "disk.name": ["disk.names", "DiskName", "text", INSTANCE_DISKS_MAX],
   "disk.size": ["disk.sizes", "Disk", "unit", INSTANCE_DISKS_MAX],
@@ -103,7 +103,7 @@ const PLACES = Object.entries(ITEMS).flatMap(([name, [list, title, kind, count]]
   })),
 );
 
-/** All but what Ganeti tells of its hypervisors. */
+/** All of Ganeti's instance query fields except the hypervisor-specific ones. */
 export const INSTANCE_FIELDS: readonly Field[] = [
   ...OWN,
   ...PLACES.map(({ name, title, kind, list, place }) => ({

@@ -14,15 +14,15 @@ import type { Field, Resource, Row } from "./query-field.ts";
 import { RESOURCES } from "./query-fields.ts";
 import { serve } from "./serve.ts";
 
-/** Fields that one question may name. Ganeti has 292 of instances, and some clients ask for all that they know. */
+/** Maximum fields per query. Ganeti has 292 instance fields, and some clients request them all. */
 const FIELDS_MAX = 1024;
 /** How often a query may name one field. Each repeat of a large field multiplies the response. */
 const REPEATS_MAX = 8;
 
-/** How much is known of a value (RS_NORMAL and so on). */
+/** Ganeti's per-value result status (`RS_NORMAL` and so on). */
 const STATUS = { known: 0, noSuchField: 1, noData: 2, offline: 4 } as const;
 
-/** Questions about any kind of record, with filters: `/2/query/node?fields=name,role`. */
+/** Filtered queries on any resource type, such as `/2/query/node?fields=name,role`. */
 export const queryRoutes: FastifyPluginAsync<{ queries: Queries }> = async (app, { queries }) => {
   const url = "/2/query/:resource";
   serve(app, { method: "GET", url, config: ASK }, (request) => {
@@ -64,7 +64,7 @@ function answer(queries: Queries, request: FastifyRequest, names: readonly strin
   }
 }
 
-/** All texts in a filter, its fields among them. */
+/** Returns every string in a filter, which includes its field names. */
 function textsOf(filter: unknown): readonly string[] {
   if (typeof filter === "string") return [filter];
   return Array.isArray(filter) ? filter.flatMap(textsOf) : [];

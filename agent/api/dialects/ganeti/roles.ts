@@ -5,7 +5,7 @@ import { SETTINGS_DEFAULT } from "#shared/registry/records/cluster.ts";
 
 export type NodeRole = "master" | "master-candidate" | "regular" | "drained" | "offline";
 
-/** As lists have them. */
+/** One-letter role codes used in node lists. */
 export const ROLE_LETTERS = {
   master: "M",
   "master-candidate": "C",
@@ -15,8 +15,9 @@ export const ROLE_LETTERS = {
 } as const satisfies Record<NodeRole, string>;
 
 /**
- * Everybody's role: the master leads, candidates vote or stand by. It is what a node is to do, so one that does not answer keeps its role, until
- * the cluster counts it as failed: then it is offline. The htools read nothing at all while a node is neither offline nor there.
+ * Returns each node's Ganeti role: the leader is `master`; voters and standbys are candidates. An unresponsive node
+ * keeps its role until it is marked failed, then is `offline`, because Ganeti's htools fail on a node that is neither
+ * offline nor reachable.
  */
 export function rolesNow({
   registry,
@@ -37,7 +38,7 @@ export function rolesNow({
       if (peer === leader) return [peer, "master"];
       if (outOfService !== undefined) return [peer, outOfService];
       if (failedAt !== null) return [peer, "offline"];
-      // One that was just barred may vote for another moment.
+      // A node that was just barred from candidacy may briefly remain a voter.
       const stands = roles.get(peer) !== "learner" && member.candidacy !== "never";
       return [peer, stands ? "master-candidate" : "regular"];
     }),

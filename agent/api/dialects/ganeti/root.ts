@@ -3,7 +3,7 @@ import type { FastifyPluginAsync } from "fastify";
 import { READ_ALWAYS } from "./gates.ts";
 import { serve } from "./serve.ts";
 
-/** Of the remote API, as Ganeti 2 and all since have it. */
+/** The remote API version, unchanged since Ganeti 2. */
 const VERSION = 2;
 
 const RESOURCES = {
@@ -11,7 +11,7 @@ const RESOURCES = {
   "/2": ["features", "filters", "groups", "info", "instances", "jobs", "networks", "nodes", "os", "tags"],
 } as const;
 
-/** What clients may rely on. */
+/** Feature flags advertised to clients. */
 const FEATURES = [
   "node-migrate-reqv1",
   "node-evac-res1",
@@ -19,7 +19,7 @@ const FEATURES = [
   "instance-reinstall-reqv1",
 ];
 
-/** What there is, whatever the state of the cluster. */
+/** API discovery routes, available in any cluster state. */
 export const rootRoutes: FastifyPluginAsync = async (app) => {
   for (const [url, names] of Object.entries(RESOURCES)) {
     const base = url === "/" ? "" : url;

@@ -1,18 +1,18 @@
 import type { StepWish } from "#shared/jobs/wish.ts";
 
-// Ganeti tells what is wrong with an instance in the job, not in the answer to the request.
+// Ganeti reports instance errors in the job, not in the HTTP response.
 
-/** It was asked for something that there is not. */
+/** Returns a step that fails the job because of invalid input. */
 export function wrongInput(sentence: string): StepWish {
   return { do: "fail", error: { kind: "bad_request", facts: { field: "parameters", rule: sentence } } };
 }
 
-/** It cannot be done as things are. */
+/** Returns a step that fails the job because the current state forbids the operation. */
 export function wrongState(what: string, sentence: string): StepWish {
   return { do: "fail", error: { kind: "change_refused", facts: { what, reason: sentence } } };
 }
 
-/** Whether a reason is a sentence by itself, as those above are. */
+/** Returns whether an error reason is a full sentence that can be shown as is. */
 export function isSentence(text: string): boolean {
   return /^[A-Z]/.test(text);
 }

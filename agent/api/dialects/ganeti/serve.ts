@@ -10,11 +10,11 @@ interface Route {
   readonly method: "GET" | "PUT" | "POST" | "DELETE";
   readonly url: string;
   readonly config: { readonly dialect: "ganeti"; readonly gate: Gate; readonly shows?: Shown };
-  /** The answer holds a secret, which is kept nowhere on its way. */
+  /** The response contains a secret and must not be cached. */
   readonly isSecret?: true;
 }
 
-/** Registers a route that answers with what the handler returns: any value, or a text that was made before. */
+/** Registers a route whose handler returns a value to serialize, or an already serialized buffer. */
 export function serve(
   app: FastifyInstance,
   { method, url, config, isSecret }: Route,
@@ -35,14 +35,14 @@ export function serve(
 }
 
 /**
- * Refuses bodies that say they are something else than JSON, as Ganeti does; a character set may be named. Whoever sends one from another
- * site's page cannot say that it is JSON.
+ * Rejects bodies whose Content-Type is not JSON (a charset is allowed), as Ganeti does. This also blocks cross-site
+ * requests, which cannot set that type.
  */
 export function refuseOtherMedia(app: FastifyInstance): void {
   app.addHook("onRequest", (request, _reply, done) => {
     const { headers, rawHeaders } = request.raw;
     const hasBody = Number(headers["content-length"] ?? 0) > 0 || headers["transfer-encoding"] !== undefined;
-    // The parsed headers call every body JSON by now.
+    // Read the raw headers: the parsed Content-Type gets overwritten with JSON.
     const at = rawHeaders.findIndex((text, i) => i % 2 === 0 && text.toLowerCase() === "content-type");
     const type = at < 0 ? "" : (rawHeaders[at + 1] ?? "");
     done(hasBody && !/^\s*application\/json\s*(?:;|$)/i.test(type) ? unsupportedMedia() : undefined);

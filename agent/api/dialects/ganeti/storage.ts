@@ -13,21 +13,23 @@ import { parametersOf } from "./parameters.ts";
 import { serve } from "./serve.ts";
 import { submit } from "./submit.ts";
 
-/** What can be said of a storage unit. */
+/** Output fields of a storage unit. */
 const FIELDS = ["node", "type", "name", "size", "used", "free", "allocatable"] as const;
 
-/** Longest that a host may take to list or change its volumes. Milliseconds. */
 const LVM_MS_MAX = 60_000;
-/** Answers in which a host tells its list: each holds a dozen units. */
+/** Number of pages in which a host reports its storage units, twelve per page. */
 const PARTS = 8;
 
-/** Storage of a node: its folder for data that must last (`file`), and physical volumes and volume groups where lvm2 is installed. */
+/**
+ * Node storage routes: the persistent data directory (`file`), and LVM physical volumes and volume groups if lvm2 is
+ * installed.
+ */
 export const storageRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }> = async (
   app,
   { queries, jobs },
 ) => {
   const url = "/2/nodes/:node/storage";
-  /** Changes nothing, and is refused when there is no such node. */
+  /** Builds a no-op command that fails if the node does not exist. */
   const exists = (node: string) => ({
     type: "tags.add" as const,
     of: "member" as const,
@@ -74,7 +76,7 @@ export const storageRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }>
     });
   });
 
-  /** What can be changed of one kind of unit only; the others are refused. */
+  /** Registers an action that supports only one storage type. */
   const change = (
     action: "modify" | "repair",
     { only, done }: { readonly only: string; readonly done: string },

@@ -12,27 +12,26 @@ import { badRequest } from "./errors.ts";
 import type { OpcodeName } from "./opcodes.ts";
 import type { Parameters } from "./parameters.ts";
 
-/** One opcode, and how it is done here. */
+/** An opcode with the commands and steps that implement it. */
 export interface Work {
   readonly name: OpcodeName;
   readonly params: Parameters;
   readonly commands?: readonly Command[];
   readonly steps?: readonly StepWish[];
-  /** What it results in; without one, what its commands answer. */
+  /** The opcode's result; defaults to the result of its commands. */
   readonly result?: unknown;
   readonly log?: readonly string[];
-  /** Of all its works the job holds the locks. */
+  /** A job holds the locks of all its opcodes. */
   readonly locks?: JobWish["locks"];
-  /** Tells several jobs of one request apart, so that each is repeated by itself. */
+  /** Gives each of a request's jobs its own idempotency key. */
   readonly part?: string;
 }
 
-/** What a dry run says of itself. */
 const DRY_RUN = " - INFO: dry-run mode requested, not actually executing the operation";
 
 /**
- * Submits a job with these opcodes and answers with its number, as every write of this API does. What only changes the registry is done
- * by then. `dry-run` and `reason` are taken from the query, `depends`, `priority` and `comment` from the body.
+ * Submits a job and returns its id, the response of Ganeti writes. Registry-only changes are complete on return. Reads
+ * `dry-run` and `reason` from the query; `depends`, `priority` and `comment` from the body.
  */
 export async function submit(
   jobs: Jobs,
@@ -77,7 +76,7 @@ function opOf({ name, params: given, commands = [], steps = [], result, log = []
 
 function dependenciesIn(depends: unknown) {
   return (depends as readonly (readonly [number, readonly string[]])[]).map(([job, statuses]) => {
-    // Before this one there is none in the same request.
+    // A relative job id would refer to an earlier job of this request, and there is none.
     if (job < 1) throw badRequest("depends", "Relative job ids need a job that was submitted with this one");
     const ends = statuses.map((status) => {
       const known = JobEnd.enum.find((end) => end === status);
@@ -88,7 +87,7 @@ function dependenciesIn(depends: unknown) {
   });
 }
 
-/** Which resource was asked, and why the caller says that it did. */
+/** Builds the job's reason trail: the caller's stated reason and the requested resource. */
 function reasonsOf(request: FastifyRequest) {
   const at = epochMs(Date.now());
   const url = request.routeOptions.url ?? "";

@@ -10,7 +10,10 @@ import { wrongType } from "./parameters.ts";
 import { serve } from "./serve.ts";
 import { submit } from "./submit.ts";
 
-/** What has tags: what Ganeti and the registry call it, and how it is named; `id` is what the caller wrote where there is none. */
+/**
+ * A taggable object, with its type in Ganeti (`kind`) and in the registry (`of`). For an unknown object, `id` is the
+ * requested name.
+ */
 interface Tagged {
   readonly kind: "cluster" | "nodegroup" | "node" | "network" | "instance";
   readonly of: "cluster" | "group" | "member" | "network" | "instance";
@@ -27,7 +30,7 @@ export const tagRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }> = a
   changeTags(app, jobs, "/2/tags", () => ({ kind: "cluster", of: "cluster", id: "" }));
 };
 
-/** PUT adds tags to what a path names, DELETE takes them away. */
+/** Registers PUT to add tags and DELETE to remove them. */
 export function changeTags(
   app: FastifyInstance,
   jobs: Jobs,
@@ -47,8 +50,8 @@ export function changeTags(
 }
 
 /**
- * `?tag=a&tag=b`, as real clients send them, or a list in the body, as the documentation has it. Ganeti itself ignores the body, and then changes
- * nothing and calls that a success: here neither is a mistake.
+ * Reads tags from `?tag=a&tag=b`, as clients send them, or from a body list, as documented. Ganeti ignores the body and
+ * reports success without a change; Muster accepts both forms.
  */
 function tagsIn(request: FastifyRequest): string[] {
   const named = textsIn(request, "tag").filter((tag) => tag !== "");

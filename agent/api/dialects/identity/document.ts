@@ -2,11 +2,11 @@ import type { Principal } from "#agent/api/ports.ts";
 import type { LoginToken } from "#shared/registry/records/login-token.ts";
 
 const DOMAIN = { id: "default", name: "Default" };
-/** There are no projects; whichever is asked for, it is this one. */
+/** Muster has no projects; every requested project maps to this one. */
 const PROJECT = { id: "default", name: "default", domain: DOMAIN };
 const REGION = "RegionOne";
 
-/** A token as its owner sees it. `base`: this agent's URL, as the caller has it. */
+/** Formats a token for its owner. `base` is this agent's URL as the client sees it. */
 export function toToken(
   { createdAt, expiresAt }: Pick<LoginToken, "createdAt" | "expiresAt">,
   { name, role }: Principal,
@@ -25,7 +25,7 @@ export function toToken(
   };
 }
 
-/** The one project, as lists have it. `base`: this agent's URL. */
+/** Formats the only project. `base` is this agent's URL. */
 export function toProject(base: string): Readonly<Record<string, unknown>> {
   const { id, name, domain } = PROJECT;
   return {
@@ -42,7 +42,7 @@ export function toProject(base: string): Readonly<Record<string, unknown>> {
   };
 }
 
-/** Where the services are: at the agent that was asked. */
+/** Returns the service catalog; every endpoint points at this agent. */
 export function catalogAt(base: string): object[] {
   return [
     service("clustering", "senlin", `${base}/clustering`),
@@ -56,7 +56,7 @@ function service(type: string, name: string, url: string): object {
   return { id: type, type, name, endpoints: [endpoint] };
 }
 
-/** `2026-01-31T12:00:00.000000Z` */
+/** Formats a time as `2026-01-31T12:00:00.000000Z`. */
 function timeOf(at: number): string {
   return new Date(at).toISOString().replace("Z", "000Z");
 }

@@ -11,7 +11,6 @@ const TITLES: Readonly<Record<number, string>> = {
   503: "Service Unavailable",
 };
 
-/** The error body of the Identity service. */
 export function toIdentityError(error: AppError): WireError {
   const code = HTTP_STATUS[classOf(error.kind)];
   const message = isKind(error, "unauthenticated")

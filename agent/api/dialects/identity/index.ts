@@ -8,8 +8,8 @@ import { projectRoutes } from "./projects.ts";
 import { tokenRoutes } from "./tokens.ts";
 
 /**
- * As much of OpenStack's Identity API v3 as its clients need to log in and find the other services: docs/api/senlin.md. `/v3` itself is the volume
- * service's, whose document names this one, too.
+ * The subset of OpenStack Identity v3 needed for login and service discovery (docs/api/senlin.md). The volume service
+ * serves `/v3` itself and includes Identity's version document.
  */
 export const identityDialect: FastifyPluginAsync<Pick<ApiDeps, "commands" | "queries" | "clock">> = async (
   app,

@@ -12,8 +12,8 @@ import { LOOK } from "./gates.ts";
 const UserPath = Type.Object({ user: Type.String() });
 
 /**
- * Where somebody may work, and with what: dashboards ask for it after a login, and then for a token for one of these (Identity API v3, "Users",
- * "Projects" and "Authentication"). Paths with other projects are the volume service's.
+ * Project and catalog routes, which dashboards call after login before requesting a project token (Identity API v3,
+ * "Users", "Projects" and "Authentication"). Paths with other projects belong to the volume service.
  */
 export const projectRoutes: FastifyPluginAsyncTypebox<{ readonly queries: Queries }> = async (
   app,
@@ -21,7 +21,7 @@ export const projectRoutes: FastifyPluginAsyncTypebox<{ readonly queries: Querie
 ) => {
   const baseOf = (request: FastifyRequest): string => baseUrl(request, queries.agent);
   const linksOf = (request: FastifyRequest) => ({ self: `${baseOf(request)}${request.originalUrl}` });
-  /** Those that the query asks for; what it does not know of them chooses nothing. */
+  /** Lists the projects that match the query. Unknown filter keys are ignored. */
   const shown = (request: FastifyRequest): object => {
     const project = toProject(baseOf(request));
     const isMeant = Object.entries(request.query as Readonly<Record<string, unknown>>).every(

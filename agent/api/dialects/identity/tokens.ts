@@ -11,14 +11,14 @@ import { USER_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
 import { toToken } from "./document.ts";
 import { LOGIN, LOOK, REVOKE } from "./gates.ts";
 
-/** How long a token is good: as long as Keystone's unless it is told otherwise. */
+/** Token lifetime, equal to Keystone's default. */
 const TTL_MS = 3_600_000;
 const TOKEN_CHARS_MAX = 256;
-/** The level of the registry's rules that knows from which token another one was made. */
+/** The first registry rules level that records a token's parent token. */
 const CHAINS_SINCE = 3;
 
 const Name = Type.Optional(Type.String({ maxLength: USER_NAME_CHARS_MAX }));
-/** Scopes and domains are let through: there is one of each. */
+/** Scope and domain are accepted and ignored: there is only one of each. */
 const Body = Type.Object({
   auth: Type.Object({
     identity: Type.Object({
@@ -37,7 +37,7 @@ const Body = Type.Object({
   }),
 });
 
-/** Logging in, and what becomes of the token (Identity API v3, "Authentication and token management"). */
+/** Issues, validates and revokes tokens (Identity API v3, "Authentication and token management"). */
 export const tokenRoutes: FastifyPluginAsyncTypebox<Pick<ApiDeps, "commands" | "queries">> = async (
   app,
   { commands, queries },
@@ -58,7 +58,7 @@ export const tokenRoutes: FastifyPluginAsyncTypebox<Pick<ApiDeps, "commands" | "
     } else if (methods.includes("token") && token !== undefined) {
       const known = await app.keeper.tokenOf(request, token.id);
       by = known.principal;
-      // Nobody stays logged in for ever by one password. A registry that cannot tell what was made from a token gets no other one.
+      // Token exchange must not extend a login forever. If the registry cannot track parents, return the same token.
       if (queries.registry.level < CHAINS_SINCE)
         return reply.code(201).header("x-subject-token", token.id).send(shown(request, known));
       from = { parent: known.token.id };
@@ -69,7 +69,7 @@ export const tokenRoutes: FastifyPluginAsyncTypebox<Pick<ApiDeps, "commands" | "
     return reply.code(201).header("x-subject-token", text).send(shown(request, made));
   });
 
-  /** The token that the request is about. Rejects with not_found for one that is not good. */
+  /** Returns the token in `X-Subject-Token`. Rejects with `not_found` if it is invalid. */
   const subjectOf = async (request: FastifyRequest): Promise<GoodToken & { readonly text: string }> => {
     const text = String(request.headers["x-subject-token"] ?? "");
     try {
@@ -78,7 +78,7 @@ export const tokenRoutes: FastifyPluginAsyncTypebox<Pick<ApiDeps, "commands" | "
       throw isKind(error, "unauthenticated") ? new AppError("not_found", { what: "the token" }) : error;
     }
   };
-  /** Everybody may look at their own tokens and end them, administrators at all. */
+  /** Users may inspect and revoke their own tokens; administrators may do so for any token. */
   const demandOwn = (request: FastifyRequest, { principal }: GoodToken): Principal => {
     const by = request.principal;
     if (by === null || (by.role !== "admin" && by.name !== principal.name))
@@ -96,7 +96,7 @@ export const tokenRoutes: FastifyPluginAsyncTypebox<Pick<ApiDeps, "commands" | "
     const found = await subjectOf(request);
     const by = demandOwn(request, found);
     const { name, role } = by;
-    // A viewer's right to this is that the token is their own.
+    // A viewer is authorized by owning the token, not by role.
     const context: WriteContext = role === "admin" ? { by } : { by: { name, role } };
     await commands.submit({ type: "login_token.revoke", id: found.token.id }, context);
     return reply.code(204).send();

@@ -4,8 +4,8 @@ import type { Configuration } from "#shared/registry/records/config-version.ts";
 import { LOGIN_FIELDS, type RegisteredNode } from "#shared/registry/records/node.ts";
 
 /**
- * Two configurations in which equal logins look equal. Mostly they do: they differ when one was stored before the cluster had its present
- * key. What cannot be read stays as it is stored.
+ * Makes equal logins compare equal across two configurations. Their stored forms differ if one predates the cluster's
+ * current key. Logins that cannot be decrypted stay as stored.
  */
 export function comparable(
   a: Configuration,

@@ -7,30 +7,30 @@ import { appliedConfiguration } from "#shared/registry/queries/configuration.ts"
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { placesOf } from "#shared/databases/seats.ts";
 
-/** How a replica gets its data, by the names that Tarantool has for it. */
+/** A replica's replication link, with Tarantool's field names. */
 export interface ReplicationInfo {
-  /** The engine's own word, such as `follow` or `up`. */
+  /** The engine's native state name, such as `follow` or `up`. */
   readonly status: string;
-  /** Seconds. */
+  /** Replication lag in seconds. */
   readonly lag: number | null;
   readonly peer: string | null;
   readonly message: string | null;
 }
 
-/** How a node is. Null: it cannot be reached, or does not tell. */
+/** A node's live status. Fields are null if it is unreachable or does not report them. */
 export interface Condition {
   readonly status: "online" | null;
   readonly total_rps: number | null;
-  /** Additions of ours, of nodes that are databases: the configuration version that it follows, and why it does not follow the newest one. */
+  /** Muster extension for databases: the applied configuration version, and why the latest is not applied. */
   readonly applied_version?: number | null;
   readonly error?: string | null;
-  /** An addition of ours: what to know although it serves. Absent: nothing. */
+  /** Muster extension: a problem that does not stop the node from serving. */
   readonly warning?: string;
-  /** An addition of ours: data that it had before it was made anew, the newest last. Absent: none is kept. */
+  /** Muster extension: data retained from before each reinitialization, newest last. */
   readonly copies?: readonly Copy[];
 }
 
-/** Where on the node's host it is, since when, and why the node gave it up. */
+/** Old data that a node set aside on its host, with the time and reason. */
 interface Copy {
   readonly path: string;
   readonly at_ms: number;
@@ -38,19 +38,19 @@ interface Copy {
   readonly reason: string;
 }
 
-/** An addition of ours: whether a write is answered before others have it, and what a failover would lose now. */
+/** Muster extension: whether writes are acknowledged before replication, and what a failover would lose now. */
 export interface PromiseNow {
-  /** Of the staged configuration. */
+  /** The durability mode in the staged configuration. */
   readonly wanted: "fast" | "safe";
   readonly holds: "fast" | "safe";
-  /** Null: nobody knows, for no other node answers. */
+  /** Null if unknown because no replica responds. */
   readonly may_lose: number | null;
   readonly unit: "changes" | "bytes";
-  /** Only writes that come to this port of a host are safe. Absent: all are. */
+  /** If set, only writes through this host port have `safe` durability. */
   readonly port?: number;
 }
 
-/** An addition of ours: how the backups of a set's data are. `late`: somebody has to look. */
+/** Muster extension: a replica set's backup status. `late` means that it needs operator attention. */
 export interface BackupsNow {
   readonly newest_ms: number | null;
   readonly late: boolean;
@@ -59,17 +59,17 @@ export interface BackupsNow {
 
 export interface Conditions {
   of(uuid: string): Condition;
-  /** Null: they are switched off, or nobody answers. */
+  /** Returns null if backups are disabled or no node responds. */
   backups(set: Pick<ReplicaSet, "nodes">): BackupsNow | null;
-  /** Null: its master does not answer. */
+  /** Returns null if the primary does not respond. */
   promise(set: Pick<ReplicaSet, "uuid" | "master" | "nodes" | "promise">): PromiseNow | null;
-  /** Of a replica to that master. */
+  /** Returns the state of a replica's link to the given primary. */
   replication(uuid: string, master: string): ReplicationInfo | null;
 }
 
 /**
- * Asks the hosts of these nodes, all at once and for a short time. A node that is an agent itself is online while that can be reached. The
- * registry is only looked at before the first answer.
+ * Queries the nodes' hosts in parallel, with a short timeout. A node that represents an agent is online while the agent
+ * is reachable. The registry is read only before the first response.
  */
 export async function askNodes(
   { registry, membership, engines }: Queries,

@@ -4,9 +4,9 @@ import { classOf } from "#shared/errors/classes.ts";
 import type { ErrorKind } from "#shared/errors/kinds.ts";
 
 /**
- * `error.code` of the kinds that have a number of their own. The Orchestrator API reference gives names only; the numbers are ours and
- * stable: none is ever changed or used again. The first hundred are about requests, 1xx are the reference's own, 2xx the cluster, 3xx
- * bootstrap. Every other kind has the number of its status, from 1400 on, for ever.
+ * `error.code` by error kind. The Orchestrator API reference has only names; these numbers are Muster's and are never
+ * changed or reused. Below 100: request errors; 1xx: the reference's errors; 2xx: cluster; 3xx: bootstrap. Other kinds
+ * permanently use 1000 plus the HTTP status.
  */
 const CODES: Partial<Record<ErrorKind, number>> = {
   bad_request: 1,
@@ -73,12 +73,12 @@ const CODES: Partial<Record<ErrorKind, number>> = {
   path_error: 314,
 };
 
-/** Added to the HTTP status, this is the code of the kinds without a number of their own. */
+/** Added to the HTTP status to form the code of an error kind missing from `CODES`. */
 const STATUS_CODES_FROM = 1000;
 
 /**
- * The reference's envelope for a failure: the error's name in `message`, as the reference lists it under "Potential errors". `details`, a
- * sentence for people, is ours.
+ * Builds the error envelope. `message` is the error name from the reference's "Potential errors"; the human-readable
+ * `details` is a Muster extension.
  */
 export function toOrchestratorError(error: AppError): WireError {
   const status = HTTP_STATUS[classOf(error.kind)];

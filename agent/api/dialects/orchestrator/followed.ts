@@ -5,21 +5,21 @@ import { digest } from "#shared/registry/digest.ts";
 
 import { askNodes, type Condition } from "./conditions.ts";
 
-/** How far a database has come with the configuration: additions of ours to a registered node. */
+/** Muster extensions to a registered node: its progress in applying the configuration. */
 export interface Followed extends Pick<Condition, "copies" | "warning"> {
-  /** The version that it follows; null: none, or it cannot be reached. */
+  /** The applied configuration version; null if there is none or the node is unreachable. */
   readonly applied_version: number | null;
-  /** Why it does not follow the newest one. */
+  /** Why the latest configuration is not applied. */
   readonly error: string | null;
 }
 
-/** Whether any registered node can be a database that a host declares. */
+/** Returns whether any host declares a database. */
 export function knowsDatabases({ members }: Queries["registry"]): boolean {
   for (const { engines = [] } of members.values()) if (engines.length > 0) return true;
   return false;
 }
 
-/** Of those nodes that are databases. As the answer then tells more than the registry does, its ETag does, too. */
+/** Queries the database nodes' progress. It is not registry state, so its digest is added to the ETag. */
 export async function askFollowed(
   queries: Queries,
   uuids: readonly string[],

@@ -4,8 +4,8 @@ const NUMBERS: ReadonlySet<string> = new Set(["bucket_count", "zone_id"]);
 const FLAGS: ReadonlySet<string> = new Set(["force", "master", "off"]);
 
 /**
- * Templates, as those of Ansible, make a text of every value that they fill in: where only a number or a flag can be meant, it is taken as that.
- * Whatever else a text says stays, and is refused by its field's own rule. `cfg` is the engine's: there a text may be meant.
+ * Coerces strings in numeric and boolean fields, because templates such as Ansible's turn every value into a string.
+ * Other strings are left for validation. `cfg` is skipped, as engine options may be real strings.
  */
 export function takeTexts(app: FastifyInstance): void {
   app.addHook("preValidation", (request, _reply, done) => {
@@ -14,7 +14,7 @@ export function takeTexts(app: FastifyInstance): void {
   });
 }
 
-/** The number that a text says; whatever is no such text stays. */
+/** Converts a numeric string to a number; other values pass through. */
 export function numberIn(value: unknown): unknown {
   return typeof value === "string" && /^\s*\d{1,15}(?:\.\d{1,15})?\s*$/.test(value) ? Number(value) : value;
 }

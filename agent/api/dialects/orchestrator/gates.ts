@@ -16,18 +16,18 @@ export const READ_ZONE = shows({ record: { topic: "zones", param: "zone" } });
 export const READ_WEIGHTS = shows({ topics: ["weights"] });
 export const READ_NODES = shows({ topics: ["nodes"] });
 export const READ_NODE = shows({ record: { topic: "nodes", param: "node" } });
-/** Every member whose node is not registered. */
+/** Detected nodes are members whose node is not registered yet. */
 export const READ_DETECTED = shows({ topics: ["members", "nodes"] });
 export const READ_ROUTERS = shows({ topics: ["routers"] });
 export const READ_REPLICA_SETS = shows({ topics: ["replicaSets", "nodes"] });
-/** How the nodes are is no part of the registry. */
+/** Node health is not in the registry. */
 export const READ_STATUS = shows({
   topics: ["replicaSets", "routers", "nodes", "members", "masters"],
   partly: true,
 });
 export const READ_CONDITIONS = shows({ topics: ["nodes", "members"], partly: true });
 export const READ_VERSIONS = shows({ topics: ["configVersions"] });
-/** Everything that a version would freeze. */
+/** All topics that a configuration version snapshots. */
 export const READ_STAGED = shows({
   topics: ["zones", "weights", "nodes", "replicaSets", "routers", "shardings", "configVersions"],
 });

@@ -13,7 +13,7 @@ import { shardingRoutes } from "./sharding.ts";
 import { versionRoutes } from "./versions.ts";
 import { zoneRoutes } from "./zones.ts";
 
-/** The Orchestrator API reference, everything under `/api/v1`: what is covered is in docs/api/orchestrator.md. */
+/** The Orchestrator API under `/api/v1`. See docs/api/orchestrator.md for coverage. */
 export const orchestratorDialect: FastifyPluginAsync<{ commands: Commands; queries: Queries }> = async (
   app,
   { commands, queries },

@@ -4,18 +4,18 @@ import type { RegistryState } from "#shared/registry/state.ts";
 
 import { ok, type WireNode } from "./translate.ts";
 
-/** Everything around the data of an answer, taken from the envelope itself. */
+/** The serialized response envelope before and after `data`. */
 const [HEAD = "", TAIL = ""] = JSON.stringify(ok("\u0000")).split(JSON.stringify("\u0000"));
 
 /**
- * Up to here a body goes out as a text, which Node sends in one piece with the headers; longer ones as bytes, so that they
- * are not encoded again for every request. Characters.
+ * Bodies up to this length are cached as strings, which Node writes together with the headers. Longer ones are cached
+ * as bytes, to avoid encoding them per request.
  */
 const TEXT_CHARS_MAX = 16 * 1024;
 
 /**
- * The answer with all registered nodes. It is what monitoring asks for over and over, so it is made once per index; and
- * after a change only the changed nodes are encoded anew, for records are replaced and never mutated.
+ * Caches the node list response per registry index, since monitoring polls it. Records are immutable, so only changed
+ * nodes are serialized again.
  */
 export class NodeList {
   readonly #encoded = new WeakMap<RegisteredNode, string>();
@@ -37,7 +37,7 @@ export class NodeList {
     return this.#body;
   }
 
-  /** The answer with these nodes, each with what else there is to tell of it. */
+  /** Serializes the response for these nodes, merging in each node's extra fields. */
   text(nodes: readonly RegisteredNode[], more: ReadonlyMap<string, object>): string {
     const pairs = nodes.map((node) => {
       const pair = this.#pair(node);

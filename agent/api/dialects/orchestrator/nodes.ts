@@ -13,7 +13,7 @@ import { NodeList } from "./node-list.ts";
 import { NodePath, RegisterBody, UpdateBody } from "./schemas.ts";
 import { DONE, masked, ok, sightOf, toWireNode, type Sight } from "./translate.ts";
 
-// What If-Match is about.
+// The records that If-Match is checked against.
 const NODES: Target = { topic: "nodes", id: "" };
 const node = (uuid: string): Target => ({ topic: "nodes", id: uuid });
 
@@ -77,7 +77,7 @@ export const nodeRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries
     return reply.send(list.text(nodes, await askFollowed(queries, uuids, request)));
   });
 
-  // A map with this node only: the form of the reference's sample, which serves both.
+  // Returns a one-entry map: the API reference uses the same shape for one node and for all.
   app.get(
     "/api/v1/registry/node/:node",
     { config: READ_NODE, schema: { params: NodePath } },

@@ -5,8 +5,8 @@ import { appliedConfiguration, stagedConfiguration } from "#shared/registry/quer
 import { placesOf } from "#shared/databases/seats.ts";
 
 /**
- * Asks the databases whether they would take the options that the next version changes: a version is for all of them, and some would follow it while others
- * cannot. Those that do not answer are told later, as all others that are wrong then. Throws cfg_error.
+ * Has the databases validate changed options first, so that a version is not applied by only some of them. Unresponsive
+ * databases are skipped; their errors surface later. Throws `cfg_error`.
  */
 export async function demandOptions({ registry, engines }: Queries): Promise<void> {
   const places = placesOf(registry);

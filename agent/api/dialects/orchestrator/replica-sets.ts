@@ -14,7 +14,7 @@ import { DONE, ok, sightOf, toWireReplicas } from "./translate.ts";
 const SETS: Target = { topic: "replicaSets", id: "" };
 const set = (uuid: string): Target => ({ topic: "replicaSets", id: uuid });
 
-/** Orchestrator API reference, "Configuring replica sets". `status` is no replica set: that path tells how all of them are. */
+/** Orchestrator API reference, "Configuring replica sets". The id `status` is reserved for the status route. */
 export const replicaSetRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries: Queries }> = async (
   app,
   { commands, queries },
@@ -92,12 +92,11 @@ const STATUS = "status";
 
 type Own = Pick<Static<typeof ReplicaSetBody>, "promise" | "name">;
 
-/** What is left out stays as it is. */
+/** Drops undefined fields, so that their stored values stay unchanged. */
 function ownOf({ promise, name }: { [K in keyof Own]: Own[K] | undefined }): Own {
   return { ...(promise !== undefined && { promise }), ...(name !== undefined && { name }) };
 }
 
-/** The node that is meant, by whichever name. */
 function nodeOf({ instance_uuid, hostname_name }: Static<typeof MasterBody>): string {
   const node = instance_uuid ?? hostname_name;
   if (node !== undefined) return node;

@@ -10,7 +10,7 @@ import { DONE, ok } from "./translate.ts";
 
 const ROUTERS: Target = { topic: "routers", id: "" };
 
-/** Nodes that route: Orchestrator API reference, "Routers API". */
+/** Router nodes: Orchestrator API reference, "Routers API". */
 export const routerRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries: Queries }> = async (
   app,
   { commands, queries },

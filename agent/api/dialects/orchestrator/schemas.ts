@@ -3,13 +3,13 @@ import { Type } from "typebox";
 import { PASSWORD_CHARS_MAX } from "#shared/lib/limits.ts";
 import { BUCKETS_MAX, SET_NAME, ZONE_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
 
-// Bodies of the Orchestrator API reference. Fields that are not named here are ignored, so that a node may be sent back as it was read.
+// Orchestrator API request bodies. Unknown fields are ignored, so a node can be sent back as it was read.
 
 export const ZoneBody = Type.Object({
   name: Type.String({ minLength: 1, maxLength: ZONE_NAME_CHARS_MAX }),
 });
 
-/** What is wrong with the weights themselves has an error of its own. */
+/** Weights are validated separately, because they have their own error code. */
 export const WeightsBody = Type.Object({ weights: Type.Unknown() });
 
 const Uuid = Type.String({ minLength: 1, maxLength: 128 });
@@ -39,7 +39,7 @@ export const UpdateBody = Type.Object({
 const Role = { master: Type.Optional(Type.Boolean()), off: Type.Optional(Type.Boolean()) };
 const ReplicaSetNodes = Type.Array(Type.Object({ uuid: Uuid, ...Role }), { maxItems: 1024 });
 
-/** The promise and the name are additions of ours. */
+/** `promise` (the durability mode) and `name` are Muster extensions. */
 const WholeSet = {
   replicaset: ReplicaSetNodes,
   promise: Type.Optional(Type.Union([Type.Literal("fast"), Type.Literal("safe")])),
@@ -48,23 +48,23 @@ const WholeSet = {
 export const NewReplicaSetBody = Type.Object({ uuid: Type.Optional(Uuid), ...WholeSet });
 export const ReplicaSetBody = Type.Object(WholeSet);
 
-/** A node by its uuid, or as `HOSTNAME:INSTANCE_NAME`. The uuid counts where both are given. */
+/** Identifies a node by UUID or as `HOSTNAME:INSTANCE_NAME`. The UUID takes precedence. */
 const Instance = { instance_uuid: Type.Optional(Uuid), hostname_name: Type.Optional(Uri) };
 export const MasterBody = Type.Object(Instance);
 export const MemberBody = Type.Object({ ...Instance, ...Role });
 
 export const RouterBody = Type.Object({ uuid: Uuid });
 
-/** The reference knows no body: everything has a usual value. */
+/** The API reference defines no body, so every field has a default. */
 export const ShardingBody = Type.Union([
   Type.Null(),
   Type.Object({
     bucket_count: Type.Optional(Type.Integer({ minimum: 1, maximum: BUCKETS_MAX })),
-    /** The data that is spread over another number is deleted. */
+    /** Deletes existing data that was sharded with a different bucket count. */
     force: Type.Optional(Type.Boolean()),
   }),
 ]);
-/** What one engine accepts of the configuration, instead of all. */
+/** Narrows the sharding configuration to what one storage or router accepts. */
 export const ShardingQuery = Type.Object({
   role: Type.Optional(Type.Enum(["storage", "router"])),
   uuid: Type.Optional(Uuid),

@@ -17,7 +17,7 @@ import { demandVersion } from "./versions.ts";
 
 const SHARDING: Target = { topic: "shardings", id: "" };
 
-/** Orchestrator API reference, "Configuring sharding". The answer is what vshard takes. */
+/** Orchestrator API reference, "Configuring sharding". The response is a vshard configuration. */
 export const shardingRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries: Queries }> = async (
   app,
   { commands, queries },
@@ -57,10 +57,10 @@ export const shardingRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; que
   });
 };
 
-/** What vshard reads in a URI, which knows no escapes: `login:password`. */
+/** A `login:password` that vshard can parse in a URI, where it supports no escaping. */
 const LOGIN = /^[\w!$&'()*+,\-.;=~]+(?::[\w!$&'()*+,\-.;=~]*)?$/;
 
-/** Throws cfg_error where a login would make vshard refuse all of it, or go elsewhere. */
+/** Throws `cfg_error` if a login would make vshard reject the configuration or connect to the wrong address. */
 function demandReadable(nodes: readonly OpenNode[], sets: readonly ReplicaSet[]): void {
   const used = new Set(sets.flatMap((set) => set.nodes.map(({ uuid }) => uuid)));
   const wrong = nodes.find(({ uuid, user = "" }) => used.has(uuid) && user !== "" && !LOGIN.test(user));

@@ -23,7 +23,7 @@ interface StorageStatus extends NodeStatus {
   readonly replicas: readonly (NodeStatus & { readonly replication_info: ReplicationInfo | null })[];
 }
 
-/** How all routers and replica sets are. A replica set is told as its master, with the others below it. */
+/** Returns the status of all routers and replica sets. A set appears as its primary with nested replicas. */
 export async function clusterStatus(
   queries: Queries,
   sight: Sight,
@@ -60,7 +60,7 @@ export async function clusterStatus(
   };
 }
 
-/** Who takes writes now, if anybody does; else who is to. */
+/** Returns the current primary, or the configured one if there is none. */
 function masterOf({ uuid, master, nodes }: ReplicaSet, { masters }: Pick<RegistryState, "masters">): string {
   const now = masters.get(uuid)?.node ?? null;
   return now !== null && nodes.some((node) => node.uuid === now) ? now : master;

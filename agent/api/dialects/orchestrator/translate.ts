@@ -10,7 +10,7 @@ import type { OpenNode, RegisteredNode, StoredLogin } from "#shared/registry/rec
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** The reference's envelope for a success. */
+/** The Orchestrator API's success envelope. */
 export interface Envelope<T> {
   readonly error: { readonly code: 0; readonly message: "ok" };
   readonly data: T;
@@ -21,10 +21,10 @@ export function ok<T>(data: T): Envelope<T> {
   return { error: { code: 0, message: "ok" }, data, status: true };
 }
 
-/** The answer of a write that has nothing to tell. */
+/** The response of a write that returns no data. */
 export const DONE = ok({});
 
-/** A registered node as the reference shows it: the zone twice, and no login that was never given. */
+/** A registered node in API format. The zone appears under two keys, and unset logins are omitted. */
 export interface WireNode {
   readonly user?: string;
   readonly hostname: string;
@@ -63,7 +63,7 @@ export interface WireReplica {
   readonly zone: number;
 }
 
-/** The nodes of a replica set, by their uuids. */
+/** Formats a replica set's nodes, keyed by UUID. */
 export function toWireReplicas(
   { master, nodes }: ReplicaSet,
   registry: Pick<RegistryState, "nodes">,
@@ -76,7 +76,7 @@ export function toWireReplicas(
   return Object.fromEntries(pairs) as Record<string, WireReplica>;
 }
 
-/** A configuration in the forms of the reference's own answers. */
+/** Formats a configuration with the Orchestrator API's response shapes. */
 export function toWireConfiguration(config: Configuration, sight: Sight): object {
   const nodes = new Map(config.nodes.map((node) => [node.uuid, node]));
   return {
@@ -109,10 +109,10 @@ function toWireReplica(
   };
 }
 
-/** How a node is shown to somebody. Throws logins_unavailable when that needs a login which cannot be read. */
+/** Decrypts or masks a node's secrets for a caller. Throws `logins_unavailable` if decryption fails. */
 export type Sight = (node: RegisteredNode) => OpenNode;
 
-/** Logins into databases are no part of what somebody may see who may only read. The names stay. */
+/** Selects the caller's view of nodes. Read-only users see database user names but no passwords. */
 export function sightOf(request: FastifyRequest, { logins }: Pick<Queries, "logins">): Sight {
   if (!seesSecrets(request)) return forViewers;
   if (!seesLogins(request)) return masked;
@@ -120,7 +120,7 @@ export function sightOf(request: FastifyRequest, { logins }: Pick<Queries, "logi
   return logins.open;
 }
 
-/** An administrator without a use for passwords says so by `?logins=masked`. Options stay whole then: the command line writes them back. */
+/** Administrators can mask passwords with `?logins=masked`. Options stay unmasked: the CLI writes them back. */
 function seesLogins({ query }: FastifyRequest): boolean {
   return (query as { readonly logins?: unknown }).logins !== "masked";
 }
@@ -138,21 +138,21 @@ export function masked(node: RegisteredNode): OpenNode {
   };
 }
 
-/** `name:password`, the name alone, or a password alone. */
+/** Masks the password of `name:password`. A login without a colon may be a password and is fully masked. */
 function maskedLogin(login: StoredLogin): string {
   if (typeof login === "object") return login.name === undefined ? MASK : `${login.name}:${MASK}`;
   const colon = login.indexOf(":");
   return colon === -1 ? MASK : `${login.slice(0, colon)}:${MASK}`;
 }
 
-/** What is allowed and yet mostly a slip. */
+/** Warns about one-way zone weights, which are valid but usually a mistake. */
 export function warningsOf(weights: Configuration["weights"]): readonly string[] {
   return oneWayWeights(weights).map(
     ([from, to]) => `zone ${from} has a weight to zone ${to}, and zone ${to} none to zone ${from}`,
   );
 }
 
-/** A zone id from a path: plain decimal. Anything else names no zone; the reference knows no other error there. */
+/** Parses a decimal zone id. Anything else is `zone_not_found`, the only error the API defines here. */
 export function toZoneId(text: string): number {
   if (!/^[1-9]\d{0,14}$/.test(text)) throw new AppError("zone_not_found", { zone: text });
   return Number(text);

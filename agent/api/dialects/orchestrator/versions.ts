@@ -31,7 +31,10 @@ const Scope = Type.Object({
   database: Type.Optional(Type.Array(Type.String({ maxLength: 128 }))),
 });
 
-/** Orchestrator API reference, "Setting up configuration versions" and "Resetting cluster configuration". Looking into versions and going back is ours. */
+/**
+ * Orchestrator API reference, "Setting up configuration versions" and "Resetting cluster configuration". Version
+ * inspection and rollback are Muster extensions.
+ */
 export const versionRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries: Queries }> = async (
   app,
   { commands, queries },
@@ -95,7 +98,10 @@ export const versionRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; quer
   }
 };
 
-/** The command's field that spares managed databases, and the response's field that names them. Throws not_found. */
+/**
+ * Returns the command field that leaves managed databases unchanged, and the response field that lists them. Throws
+ * `not_found`.
+ */
 function scopeOf(
   { registry }: Queries,
   { database: names = [] }: Static<typeof Scope>,
@@ -109,12 +115,11 @@ function scopeOf(
   const spared = sparedSets(target, current, included)
     .map(({ uuid, name = uuid }) => name)
     .toSorted();
-  // Below level 4 nothing can be spared, and a command with the field is refused with upgrade_required.
+  // Below rules level 4 no database can be excluded; sending the field fails with `upgrade_required`.
   const field = registry.level >= 4 || spared.length > 0 ? { included } : {};
   return { field, spared: spared.length > 0 ? { unchanged_databases: spared } : {} };
 }
 
-/** Throws not_found. */
 export function demandVersion({ registry }: Queries, text: string): ConfigVersion {
   const found = versionCalled(registry, text);
   if (found === null) throw noVersion(text);

@@ -10,7 +10,7 @@ import { READ_WEIGHTS, READ_ZONE, READ_ZONES, WRITE } from "./gates.ts";
 import { WeightsBody, ZoneBody, ZonePath } from "./schemas.ts";
 import { DONE, ok, toZoneId, warningsOf } from "./translate.ts";
 
-// What If-Match is about.
+// The records that If-Match is checked against.
 const ZONES: Target = { topic: "zones", id: "" };
 const WEIGHTS: Target = { topic: "weights", id: "" };
 const zone = (id: number): Target => ({ topic: "zones", id: String(id) });
@@ -28,7 +28,7 @@ export const zoneRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries
 
   app.get("/api/v1/zone", { config: READ_ZONES }, async () => ok(zonesById(queries.registry)));
 
-  // The reference has one sample answer for "the specified zone or all the zones": a list either way.
+  // Returns a list even for one zone: the reference has one sample for "the specified zone or all the zones".
   app.get("/api/v1/zone/:zone", { config: READ_ZONE, schema: { params: ZonePath } }, async ({ params }) => {
     const found = queries.registry.zones.get(toZoneId(params.zone));
     if (found === undefined) throw new AppError("zone_not_found", { zone: params.zone });
@@ -62,7 +62,7 @@ export const zoneRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries
   app.get("/api/v1/zones/weights", { config: READ_WEIGHTS }, async () => ok(queries.registry.weights));
 };
 
-/** Zone → zone → distance ≥ 0; JSON has texts for keys. Throws zones_weights_error. */
+/** Parses a map of zone id to zone id to distance (≥ 0). Throws `zones_weights_error`. */
 function weightsIn(given: unknown): Record<string, Record<string, number>> {
   const no = (reason: string): AppError => new AppError("zones_weights_error", { reason });
   const isMap = (value: unknown): value is Readonly<Record<string, unknown>> =>
@@ -80,7 +80,7 @@ function weightsIn(given: unknown): Record<string, Record<string, number>> {
   return Object.fromEntries(rows);
 }
 
-/** A name that can be shown, and told from others, on one line. */
+/** Requires a name that prints unambiguously on one line. */
 function zoneName(name: string): string {
   if (/[\p{Cc}\p{Cs}\p{Bidi_Control}]/u.test(name) || name.trim() === "") {
     const rule = "must be visible text on one line: not blank, without control characters";

@@ -12,7 +12,7 @@ import { READ, READ_ACTIONS } from "./gates.ts";
 
 const ActionPath = Type.Object({ uid: Type.String({ maxLength: 64 }) });
 
-/** Of the vendor's API, with what there is instead. */
+/** Unsupported Redis Enterprise paths, each with a message that names the alternative. */
 const ELSEWHERE: readonly (readonly [path: string, why: string])[] = [
   ["/v1/crdbs", "there are no Active-Active databases: a database is in one cluster"],
   ["/v1/crdbs/*", "there are no Active-Active databases: a database is in one cluster"],
@@ -27,7 +27,7 @@ const ELSEWHERE: readonly (readonly [path: string, why: string])[] = [
   ["/v1/bdbs/:uid/command", "commands are for the database itself: send them to its endpoint"],
 ];
 
-/** How changes of databases go on, and the modules that there are. */
+/** Routes for the progress of database actions, and the module list. */
 export const bdbActionRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { queries }) => {
   const one = { params: ActionPath, response: { 200: ActionView } };
   app.get("/v1/actions/:uid", { schema: one, config: READ_ACTIONS }, async ({ params }) => {
@@ -43,7 +43,7 @@ export const bdbActionRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app,
     return actions.map((action) => toAction(queries.registry, action));
   });
 
-  // A client asks for them before it makes a database.
+  // A client lists modules before it creates a database.
   const none = { schema: { response: { 200: Type.Array(Type.Unknown()) } }, config: READ };
   app.get("/v1/modules", none, async () => []);
 

@@ -8,41 +8,41 @@ import type { RegistryState } from "#shared/registry/state.ts";
 
 import { BdbFacts } from "./bdb-view.ts";
 
-// What is done with databases are jobs. This API tells of them as actions, and of each database what is done with it now.
+// Presents database jobs as Redis Enterprise actions.
 
-/** An action object of the vendor's. */
+/** A Redis Enterprise action object. */
 export const ActionView = Type.Object({
   /** The id of the job. */
   action_uid: Type.String(),
   name: Type.Enum(["SMCreateBDB", "SMUpdateBDB", "SMDeleteBDB"]),
   status: Type.Enum(["running", "completed", "failed"]),
-  /** Percent, as a text. */
+  /** A percentage, as a string. */
   progress: Type.String(),
-  /** `bdb:UID`; left out once nobody knows that any more. */
+  /** `bdb:UID`; omitted once the database's uid is no longer known. */
   object_name: Type.Optional(Type.String()),
   start_time: Type.String(),
   end_time: Type.Optional(Type.String()),
-  /** Why it has failed, in a sentence. */
+  /** Human-readable failure reason. */
   error: Type.Optional(Type.String()),
 });
 
-/** Of operations that are no changes of a database that is there. */
+/** Action names for create and delete; all other operations are updates. */
 const NAMES: Readonly<Record<string, Action["name"]>> = {
   CREATE_DATABASE: "SMCreateBDB",
   DELETE_DATABASE: "SMDeleteBDB",
 };
 
-/** What was or is done with a replica set. */
+/** A running or finished job on a replica set. */
 export interface Action {
   readonly job: Job;
   readonly name: Static<typeof ActionView>["name"];
-  /** Uuid of the set. */
+  /** Replica set UUID. */
   readonly replicaset: string;
-  /** What a database is to be that this API was asked for. */
+  /** The requested database settings, if the job was submitted through this API. */
   readonly wanted: BdbFacts | null;
 }
 
-/** Null: the job is about something else. */
+/** Returns null if the job is not a database job. */
 function actionOf(job: Job): Action | null {
   const [op] = job.ops;
   const replicaset = op?.params["replicaset"];
@@ -56,7 +56,7 @@ function actionOf(job: Job): Action | null {
   };
 }
 
-/** The newest last. */
+/** Returns all database actions, oldest first. */
 export function actionsIn({ jobs }: Pick<RegistryState, "jobs">): readonly Action[] {
   return [...jobs.values()].flatMap((job) => actionOf(job) ?? []).toSorted((a, b) => a.job.id - b.job.id);
 }

@@ -36,7 +36,7 @@ import type { RedisDeps } from "./deps.ts";
 import { NotAcceptable } from "./errors.ts";
 import { WRITE } from "./gates.ts";
 
-/** Changes of databases: what is left out stays as it is, and whatever GET shows may be sent back. */
+/** Database update route. Omitted fields stay unchanged, and a GET response can be sent back as is. */
 export const bdbChangeRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (
   app,
   { commands, queries, jobs },
@@ -54,7 +54,7 @@ export const bdbChangeRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (
     for (const one of orders) if (one.what === "change_database") await demandRoom(queries, bdb, one, facts);
     const login = newLogin(queries, bdb, body);
     const { replicaset, set } = bdb;
-    // A new login is applied with a change, though nothing else may be changed.
+    // A new login is applied by a `change_database` order, even if nothing else changes.
     const isAlone = login !== null && orders[0]?.what !== "change_database";
     const [order, ...after] = isAlone
       ? [{ what: "change_database", replicaset } as const, ...orders]
@@ -80,13 +80,13 @@ export const bdbChangeRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (
 };
 
 interface Change {
-  /** One after the other; none: everything is so already. */
+  /** Run in sequence. Empty if nothing needs to change. */
   readonly orders: readonly DatabaseOrder[];
-  /** What the database is to be. */
+  /** The database settings after the change. */
   readonly facts: BdbFacts;
 }
 
-/** Throws NotAcceptable, or what says why it cannot be done now. */
+/** Throws `NotAcceptable`, or the planner's error if the change is not possible now. */
 function changeOf(queries: Queries, bdb: Bdb, body: BdbBody): Change {
   refuseMissing(body);
   const { registry, membership } = queries;
@@ -151,7 +151,7 @@ function changeOf(queries: Queries, bdb: Bdb, body: BdbBody): Change {
   };
 }
 
-/** Throws NotAcceptable where the data that is there takes more than the new limit: Redis would drop some of it, or refuse writes. */
+/** Throws `NotAcceptable` if the data exceeds the new memory limit: Redis would evict keys or reject writes. */
 async function demandRoom(
   { registry, engines }: Queries,
   { set, facts: before }: Bdb,
@@ -170,14 +170,14 @@ async function demandRoom(
   throw new NotAcceptable(code, { field: "memory_size", rule });
 }
 
-/** Null: it stays. Throws NotAcceptable where applications have a login with a name of its own, which a password alone does not change. */
+/** Returns the new login, or null if unchanged. Throws `NotAcceptable` if clients use a non-default user. */
 function newLogin(
   { registry, logins }: Queries,
   { set }: Bdb,
   { authentication_redis_pass: password }: BdbBody,
 ): string | null {
   const first = set?.nodes[0]?.uuid;
-  // One that was to be set before may never have been applied.
+  // Compare with the applied configuration: a previously staged login may never have been applied.
   const node = appliedConfiguration(registry)?.nodes.find(({ uuid }) => uuid === first);
   if (password === undefined || node === undefined) return null;
   const login = `${LOGIN}:${password}`;

@@ -15,19 +15,19 @@ import { Coded } from "./errors.ts";
 
 const MIB = 2 ** 20;
 
-/** A database of this API: a replica set of Redis, whoever made it, or one that is about to be. */
+/** A Redis Enterprise database (BDB): any Redis replica set, or one that is being created. */
 export interface Bdb {
-  /** Uuid of the set. */
+  /** Replica set UUID. */
   readonly replicaset: string;
-  /** Null: there is none, yet or at all. */
+  /** Null if the replica set does not exist, or not yet. */
   readonly set: ReplicaSet | null;
-  /** What is done with it now. Null: nothing. */
+  /** The running action, if any. */
   readonly action: Action | null;
   readonly facts: BdbFacts;
   readonly status: BdbView["status"];
 }
 
-/** In the order of their uids. */
+/** Returns all databases, sorted by uid. */
 export function bdbsIn({ registry }: Queries): readonly Bdb[] {
   const places = placesOf(registry);
   const actions = actionsIn(registry);
@@ -46,7 +46,7 @@ export function bdbsIn({ registry }: Queries): readonly Bdb[] {
   }
   const names = new Set(found.map(({ facts }) => facts.name));
   const seen = new Set(registry.replicaSets.keys());
-  // The last word on each set that is not there counts, and of those that have failed the newest of each name.
+  // For sets that do not exist, the latest action decides. Only the newest failed creation per name is listed.
   for (const action of actions.toReversed()) {
     const { wanted: facts, replicaset, job, name } = action;
     if (seen.has(replicaset)) continue;
@@ -61,7 +61,7 @@ export function bdbsIn({ registry }: Queries): readonly Bdb[] {
   return found.toSorted((a, b) => a.facts.uid - b.facts.uid);
 }
 
-/** Throws db_not_found. */
+/** Throws `db_not_found` for an unknown uid. */
 export function bdbOf(queries: Queries, uid: string): Bdb {
   const found = bdbsIn(queries).find(({ facts }) => String(facts.uid) === uid);
   if (found === undefined) throw new Coded("db_not_found", "not_found", { what: `the database ${uid}` });
@@ -75,7 +75,7 @@ export function toBdb(queries: Queries, bdb: Bdb): BdbView {
     ...FIXED,
     status,
     ...(action === null ? {} : { action_uid: String(action.job.id) }),
-    // Clients take the last one without looking whether there is any.
+    // Never empty: clients take the last endpoint without checking that there is one.
     endpoints: [endpointOf(queries, bdb)],
   };
 }
@@ -104,13 +104,13 @@ function factsOf(
   };
 }
 
-/** Redis takes `100mb` as well. */
+/** Redis also accepts sizes with units, such as `100mb`. */
 function bytesIn(value: unknown): number {
   const plain = Number(value ?? 0);
   return Number.isFinite(plain) ? plain : (sizeIn(value) ?? 0) * MIB;
 }
 
-/** Every host that is well leads to whoever takes writes. A set without a port of its own is where that one is. */
+/** Lists every healthy host, as each proxies to the primary. A set without a proxy port lists the primary. */
 function endpointOf(queries: Queries, { set, facts }: Bdb): BdbView["endpoints"][number] {
   const { registry, membership } = queries;
   const { uid, port } = facts;

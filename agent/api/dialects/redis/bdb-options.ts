@@ -4,7 +4,7 @@ import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 
 import { NotAcceptable } from "./errors.ts";
 
-// How a database keeps its data and what it does when its memory is full: in the words of the vendor, and as options of Redis.
+// Translates persistence and eviction settings between Redis Enterprise fields and Redis options.
 
 type Cfg = Readonly<Record<string, unknown>>;
 
@@ -36,13 +36,13 @@ export const KEEPING = {
   snapshot_policy: SnapshotPolicy,
   eviction_policy: Type.Enum([...EVICTION]),
 };
-/** `persistence` is what redisctl calls it. */
+/** `persistence` is redisctl's name for `data_persistence`. */
 export const KEEPING_ASKED = { ...KEEPING, persistence: Persistence };
 
 type Keeping = Partial<Static<Type.TObject<typeof KEEPING>>>;
 type Asked = Partial<Static<Type.TObject<typeof KEEPING_ASKED>>>;
 
-/** The options that do what is asked for; none for what is left out. Throws NotAcceptable. */
+/** Returns the Redis options for the fields that the request sets. Throws `NotAcceptable`. */
 export function cfgOf(asked: Asked, before: Cfg = {}): Record<string, unknown> {
   const { data_persistence, persistence, aof_policy, snapshot_policy, eviction_policy } = asked;
   if (data_persistence !== undefined && persistence !== undefined && data_persistence !== persistence)
@@ -52,7 +52,7 @@ export function cfgOf(asked: Asked, before: Cfg = {}): Record<string, unknown> {
   const policy = snapshot_policy ?? known.snapshot_policy ?? [];
   if (how === "snapshot" && policy.length === 0)
     throw wrong("snapshot_policy", 'is needed with snapshots: [{"secs": 3600, "writes": 1}]');
-  // A policy of the other way is without an effect, as in the vendor's own objects.
+  // The policy of an inactive persistence mode has no effect, as in Redis Enterprise.
   const keeps = how ?? known.data_persistence;
   const save = policy.map(({ secs, writes }) => `${secs} ${writes}`).join(" ");
   return {
@@ -63,7 +63,7 @@ export function cfgOf(asked: Asked, before: Cfg = {}): Record<string, unknown> {
   };
 }
 
-/** What options say, unless `safe` overrides them. Without any, Redis appends each change to a file, as the agent has it do. */
+/** Derives the API settings from Redis options. The agent defaults to AOF, and `safe` durability forces it. */
 export function keepingOf(
   cfg: Cfg,
   promise?: ReplicaSet["promise"],

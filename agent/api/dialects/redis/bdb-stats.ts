@@ -11,18 +11,18 @@ import type { RedisDeps } from "./deps.ts";
 import { Coded, NotAcceptable } from "./errors.ts";
 import { READ } from "./gates.ts";
 
-/** Per second, unless something else is said: the mean since `stime`. */
+/** Rates are per second, averaged since `stime`, unless noted. */
 const METRICS = {
   conns: Type.Number(),
   no_of_keys: Type.Number(),
   /** Bytes. */
   used_memory: Type.Number(),
-  /** In the last moments. */
+  /** The current rate, not an average. */
   instantaneous_ops_per_sec: Type.Number(),
   total_req: Type.Number(),
   read_hits: Type.Number(),
   read_misses: Type.Number(),
-  /** Redis does not count those of writes. */
+  /** Redis does not count write hits or misses. */
   write_hits: Type.Literal(0),
   write_misses: Type.Literal(0),
   evicted_objects: Type.Number(),
@@ -30,7 +30,7 @@ const METRICS = {
   ingress_bytes: Type.Number(),
   egress_bytes: Type.Number(),
 };
-/** Of the one that takes writes, since its process has started. */
+/** Statistics of the primary since its process started. */
 export const BdbStats = Type.Object({ stime: Type.String(), etime: Type.String(), ...METRICS });
 type BdbStats = Static<typeof BdbStats>;
 
@@ -39,9 +39,9 @@ const Intervals = Type.Object({ uid: Type.Integer(), intervals: Type.Array(Shown
 const ByUid = Type.Record(Type.String(), Shown);
 const Wanted = Type.Object({ metrics: Type.Optional(Type.String({ maxLength: 4096 })) });
 
-/** Numbers of databases. Nothing is kept of the past: there is one interval, which ends now. */
+/** Database statistics routes. No history is stored: there is one interval, which ends now. */
 export const bdbStatsRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { queries, clock }) => {
-  /** By uid; of those that do not answer there is nothing. */
+  /** Returns statistics by uid, omitting unresponsive databases. */
   const statsOf = async (
     bdbs: readonly Bdb[],
     metrics = "",

@@ -2,13 +2,13 @@ import { Type, type Static } from "typebox";
 
 import { KEEPING } from "./bdb-options.ts";
 
-/** What a database is to be, and what it is shown as. */
+/** A database's settings, as requested and as returned. */
 export const BdbFacts = Type.Object({
   uid: Type.Integer(),
   name: Type.String(),
-  /** Of all copies. Bytes; 0: no limit. */
+  /** Total memory limit of the primary and replicas, in bytes; 0 for no limit. */
   memory_size: Type.Integer(),
-  /** 0 until it has one. */
+  /** 0 until a port is assigned. */
   port: Type.Integer(),
   replication: Type.Boolean(),
   rack_aware: Type.Boolean(),
@@ -21,18 +21,18 @@ export type BdbFacts = Readonly<Static<typeof BdbFacts>>;
 
 const Endpoint = Type.Object({
   uid: Type.String(),
-  /** An address: it needs no DNS. */
+  /** Holds an address, so that no DNS is needed. */
   dns_name: Type.String(),
   addr: Type.Array(Type.String()),
   port: Type.Integer(),
 });
 
-/** A database object as shipped versions have it, as far as it is true here. */
+/** The fields of Redis Enterprise's database object that apply to Muster. */
 export const BdbView = Type.Object({
   ...BdbFacts.properties,
   type: Type.Literal("redis"),
   status: Type.Enum(["pending", "active", "active-change-pending", "delete-pending", "creation-failed"]),
-  /** Of what is done with it, or was in this request. */
+  /** The id of the running action, or of the one that this request started. */
   action_uid: Type.Optional(Type.String()),
   endpoints: Type.Array(Endpoint),
   shards_count: Type.Literal(1),
@@ -46,7 +46,7 @@ export const BdbView = Type.Object({
 });
 export type BdbView = Static<typeof BdbView>;
 
-/** What databases of this API never are. */
+/** Constant values for features that Muster's databases lack. */
 export const FIXED = {
   type: "redis",
   shards_count: 1,

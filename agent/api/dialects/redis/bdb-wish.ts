@@ -11,13 +11,13 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { cfgOf, KEEPING_ASKED } from "./bdb-options.ts";
 import { Coded, NotAcceptable } from "./errors.ts";
 
-/** Copies of a database with `replication`: the vendor's master and replica. Who takes over is decided by the cluster, so that a third one is not needed for it. */
+/** `replication` means a primary and one replica. The cluster decides failover, so no third node is needed. */
 const REPLICATED = 2;
-/** Who is meant by a password alone, or by nothing: Redis's own user for clients that name none. */
+/** The Redis user for clients that send no user name. */
 export const LOGIN = "default";
-/** A Redis needs as much for itself before it takes a write. Bytes. */
+/** Memory that Redis itself needs before it can accept a write. */
 const COPY_BYTES_MIN = 8 * 2 ** 20;
-/** The vendor's. */
+/** Redis Enterprise's default. */
 const EVICTION_USUAL = "volatile-lru";
 const TEXT_CHARS_MAX = 4096;
 const LIST_MAX = 1024;
@@ -26,13 +26,12 @@ const Text = Type.String({ maxLength: TEXT_CHARS_MAX });
 const Flag = Type.Boolean();
 const Objects = Type.Array(Type.Unknown(), { maxItems: LIST_MAX });
 
-/** What is carried out. */
 const HONOURED = {
   name: Text,
   type: Type.Enum(["redis", "memcached"]),
-  /** Of all copies. Bytes; 0: no limit. */
+  /** Total memory limit of the primary and replicas, in bytes; 0 for no limit. */
   memory_size: Type.Integer({ minimum: 0 }),
-  /** 0: one that is free. */
+  /** 0 selects a free port. */
   port: Type.Integer({ minimum: 0, maximum: 65_535 }),
   replication: Flag,
   shards_count: Type.Integer({ minimum: 1 }),
@@ -41,7 +40,7 @@ const HONOURED = {
   ...KEEPING_ASKED,
 };
 
-/** What is refused when it asks for something that there is not. */
+/** Fields that are rejected if their value enables an unsupported feature. */
 const REFUSED = {
   module_list: Objects,
   oss_cluster: Flag,
@@ -60,13 +59,13 @@ const REFUSED = {
   backup: Flag,
 };
 
-/** A database object; other fields may stand beside and are ignored. */
+/** A database request body. Unknown fields are ignored. */
 export const BdbBody = Type.Partial(
   Type.Object({ uid: Type.Integer({ minimum: 1, maximum: SET_UID_MAX }), ...HONOURED, ...REFUSED }),
 );
 export type BdbBody = Static<typeof BdbBody>;
 
-/** Throws NotAcceptable for the first field that asks for what there is not. */
+/** Throws `NotAcceptable` for the first field that requests an unsupported feature. */
 export function refuseMissing(wanted: BdbBody): void {
   const hasAny = (list: readonly unknown[] = []): boolean => list.length > 0;
   const rules: readonly (readonly [
@@ -159,7 +158,7 @@ export function refuseMissing(wanted: BdbBody): void {
   throw new NotAcceptable(code, { field, rule });
 }
 
-/** The replica set that is meant, but for its uid and its login. Throws NotAcceptable, or Coded. */
+/** Builds the replica set spec, without uid and login. Throws `NotAcceptable` or `Coded`. */
 export function setWishOf(state: Readonly<RegistryState>, body: BdbBody): SetWish {
   refuseMissing(body);
   const { name = "", memory_size, port = 0, rack_aware: apart = false } = body;
@@ -183,7 +182,6 @@ export function setWishOf(state: Readonly<RegistryState>, body: BdbBody): SetWis
   };
 }
 
-/** How many there are to be. */
 export function copiesOf({ replication = false }: Pick<BdbBody, "replication">): number {
   return replication ? REPLICATED : 1;
 }
@@ -218,7 +216,7 @@ export function demandRacks({ cluster }: Readonly<RegistryState>, copies: number
   if (copies < 2) throw wrong("rack_awareness_violation", "needs replication: one copy is in one rack");
 }
 
-/** The limit counts all copies. Null: none. */
+/** Divides the total memory limit among the nodes. Returns null for no limit. */
 export function memoryOfEach(bytes: number, copies: number): number | null {
   if (bytes === 0) return null;
   const each = Math.floor(bytes / copies);

@@ -25,10 +25,10 @@ import { onceSettled } from "./settled.ts";
 export const BdbPath = Type.Object({ uid: Type.String({ maxLength: 16 }) });
 const Fields = Type.Object({ fields: Type.Optional(Type.String({ maxLength: 4096 })) });
 export const Mode = Type.Object({ dry_run: Type.Optional(Type.Enum(["", "true", "1", "false", "0"])) });
-/** With `fields` only some of it is shown. */
+/** Partial because the `fields` parameter can select a subset. */
 const Shown = Type.Partial(BdbView);
 
-/** Databases: replica sets of Redis, which the cluster puts on hosts. */
+/** Database routes. A database is a Redis replica set that the cluster places on hosts. */
 export const bdbRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, deps) => {
   const { commands, queries, jobs } = deps;
   const all = { querystring: Fields, response: { 200: Type.Array(Shown) } };
@@ -62,7 +62,7 @@ export const bdbRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, deps)
         type: "replicaset.reserve_uid",
         ...(wanted === undefined ? {} : { uid: wanted }),
       } as const;
-      // Whoever repeats the request asks for another database.
+      // No idempotency key: a repeated request asks for another database.
       const { key: _key, ...rest } = context;
       try {
         return (await commands.submit(command, rest)).result.value.uid;
@@ -84,7 +84,7 @@ export const bdbRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, deps)
     demandIdle(bdb);
     const { replicaset, set, facts } = bdb;
     const { name } = facts;
-    // One that has failed is only forgotten.
+    // A failed creation left no replica set, so a no-op job just removes it from the list.
     const forgotten = {
       ops: [
         {
@@ -128,7 +128,7 @@ export function isRehearsal({ dry_run = "false" }: Static<typeof Mode>): boolean
   return dry_run !== "false" && dry_run !== "0";
 }
 
-/** Throws no_quorum, or this code while clients cannot write. */
+/** Throws `no_quorum`, or `code` if the database does not accept writes. */
 function demandWrites(
   queries: Queries,
   { replicaset, facts }: Bdb,
@@ -143,7 +143,7 @@ function demandWrites(
   throw new Coded(code, "overloaded", { what }, `${what} takes no writes at the moment`);
 }
 
-/** What is asked for as a replica set, if it can be made now. Throws NotAcceptable, or what says why not. */
+/** Returns the replica set spec if it can be created now. Throws `NotAcceptable` or the planner's error. */
 function judged(queries: Queries, body: BdbBody): SetWish {
   const { registry, membership } = queries;
   demandKnown(registry, { type: "config.apply_set", uuid: "" });
@@ -182,7 +182,7 @@ function factsOf({ uid = 0, name, port, copies, apart = false, cfg = {} }: SetWi
   };
 }
 
-/** Throws busy. */
+/** Throws `busy` if an action is running on the database. */
 export function demandIdle({ action, facts }: Bdb): void {
   if (action === null) return;
   const what = `change the database ${facts.name}`;
@@ -202,7 +202,7 @@ function lastBackup({ registry }: Queries, { master, nodes }: NonNullable<Bdb["s
   return steps.map((step) => (step.do === "hosts" ? { ...step, lenient: true } : step));
 }
 
-/** Only the fields that are named, in a list with commas. */
+/** Keeps only the fields in a comma-separated list. */
 function only(view: BdbView, fields = ""): Static<typeof Shown> {
   if (fields.trim() === "") return view;
   const wanted = fields.split(",").map((field) => field.trim());

@@ -14,10 +14,10 @@ import { BootstrapBody } from "./schemas.ts";
 import { BootstrapStatus, STATE_WORDS, toStatus, wordOf } from "./status.ts";
 import { toBootstrapRequest } from "./translate.ts";
 
-/** The bootstrap requests' page prints all three: `/v1/boostrap` in its table, `/bootstrap` in its examples. */
+/** The Redis Enterprise docs use all three, with `/v1/boostrap` in a table and `/bootstrap` in examples. */
 export const BOOTSTRAP_PATHS = ["/v1/bootstrap", "/v1/boostrap", "/bootstrap"] as const;
 
-/** Answer of GET /v1/bootstrap. */
+/** Response of `GET /v1/bootstrap`. */
 export const BootstrapView = Type.Object({
   bootstrap_status: BootstrapStatus,
   local_node_info: Type.Optional(LocalNodeInfo),
@@ -25,13 +25,13 @@ export const BootstrapView = Type.Object({
 
 const Path = Type.Object({ action: Type.String() });
 
-/** `wait` is read by the hook that waits: agent/api/bootstrap-waits.ts. */
+/** `wait` is handled by the hook in agent/api/bootstrap-waits.ts. */
 const Wishes = Type.Object({
   wait: Type.Optional(Type.String()),
   state: Type.Optional(Type.Enum([...STATE_WORDS])),
 });
 
-/** Bootstrap requests: how far this host's bootstrap is, and starting one. */
+/** Routes that report and start this host's bootstrap. */
 export const bootstrapRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (
   app,
   { commands, queries, clock },
@@ -47,7 +47,7 @@ export const bootstrapRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (
     const schema = { querystring: Wishes, response: { 200: BootstrapView } };
     app.get(path, { schema, config: { dialect: "redis", gate: LOOK, waitsFor } }, async ({ principal }) => {
       const { state, uid } = queries.bootstrap;
-      // Somebody without a name was let in: before this host became a member, or by bootstrap.open_status.
+      // An anonymous caller, admitted before the host joined or by `bootstrap.open_status`, gets only the state.
       if (principal === null && isMember(state)) {
         return { bootstrap_status: { state: wordOf(state, teller()) } };
       }
@@ -71,12 +71,12 @@ export const bootstrapRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (
           throw new DryRunEnded((found.recovery?.losses ?? []).map((text) => requested("data", text)));
         }
         await commands.startBootstrap(action, wanted);
-        // Without a body: a script takes anything it can read here, even {}, for an error.
+        // Send no body: a client script treats any body, even `{}`, as an error.
         return reply.code(200).send();
       });
     }
 
-    // Without these a mistyped name would be told that this host is in no cluster.
+    // Without these routes, a mistyped action would get a misleading "not in a cluster" error.
     for (const unknown of [`${path}/:action`, `${path}/validate/:action`]) {
       const config = { dialect: "redis", gate: START, explains: true } as const;
       app.post(unknown, { schema: { params: Path }, config }, async ({ params: { action } }) => {

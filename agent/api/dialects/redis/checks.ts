@@ -12,16 +12,16 @@ import { memberOf, NodePath } from "./nodes.ts";
 
 const Finding = { result: Type.Boolean(), error: Type.Optional(Type.String()) };
 const NodeCheck = Type.Object({ node_uid: Type.Integer(), ...Finding });
-/** Uids are texts here, as in the vendor's samples. */
+/** Uids are strings here, as in the Redis Enterprise samples. */
 const ClusterCheck = Type.Object({
   cluster_test_result: Type.Boolean(),
   nodes: Type.Array(Type.Object({ node_uid: Type.String(), ...Finding })),
-  /** Ours: what is wrong with the cluster and with no node of it. */
+  /** Muster extension: a cluster-level error that belongs to no node. */
   error: Type.Optional(Type.String()),
 });
 const MasterHealth = Type.Object({ status: Type.Enum(["active", "inactive"]) });
 
-/** Whether nodes and the cluster are well, as this agent sees it. A script lets the next host join only while all are. */
+/** Node and cluster health as this agent sees it. Install scripts join the next host only if all checks pass. */
 export const checkRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { queries }) => {
   const all = { response: { 200: Type.Array(NodeCheck) } };
   app.get("/v1/nodes/check", { schema: all, config: READ_NODES }, async () =>
@@ -52,7 +52,7 @@ export const checkRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { q
   }));
 };
 
-/** A join that has broken off is no fault of the cluster: it goes by itself, and must not keep the next host waiting meanwhile. */
+/** Excludes aborted joins: they are cleaned up automatically and must not block the next host. */
 function counts({ membership }: Queries, member: Member): boolean {
   return hasPlace(member) || membership.view(member.peer).liveness !== "dead";
 }

@@ -21,19 +21,19 @@ export const ClusterView = Type.Object({
   name: Type.String(),
   created_time: Type.String(),
   rack_aware: Type.Boolean(),
-  /** Where this agent answers; left out where it does not. */
+  /** This agent's API ports; omitted for a scheme that it does not serve. */
   cnm_https_port: Type.Optional(Type.Integer()),
   cnm_http_port: Type.Optional(Type.Integer()),
   mtls_trusted_ca: Type.String(),
   dns_suffixes: Type.Array(DnsSuffixBody),
   password_min_length: Type.Integer(),
   email_alerts: Type.Boolean(),
-  /** Ours: 1 at first, one more with each recovery; and when the last one was. */
+  /** Muster extension: a counter that starts at 1 and rises with each recovery, and the last recovery time. */
   incarnation: Type.Integer(),
   recovered_time: Type.Optional(Type.String()),
 });
 
-/** What an administrator may change, and what is refused when it asks for more than there is; other fields of a cluster object may stand beside and are ignored. */
+/** Changeable cluster settings, plus unsupported ones that are checked. Other fields are ignored. */
 const ClusterBody = Type.Partial(
   Type.Object({
     name: Type.String(),
@@ -62,13 +62,13 @@ export const clusterRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, {
   });
 };
 
-/** Throws not_in_cluster while this agent does not know its cluster (yet). */
+/** Throws `not_in_cluster` if the local registry has no cluster record yet. */
 export function clusterOf({ registry: { cluster } }: Queries): ClusterInfo {
   if (cluster === null) throw new AppError("not_in_cluster", {});
   return cluster;
 }
 
-/** Throws NotAcceptable: a cluster keeps its name, an authority is told by its certificate, and not every setting is supported. */
+/** Throws `NotAcceptable` for a rename, an invalid CA certificate or an unsupported setting. */
 function toCommand(cluster: ClusterInfo, body: Static<typeof ClusterBody>): CommandOf<"cluster.configure"> {
   const { name, rack_aware, mtls_trusted_ca, dns_suffixes, password_min_length } = body;
   refuseUnsupported(body);
@@ -89,27 +89,26 @@ function toCommand(cluster: ClusterInfo, body: Static<typeof ClusterBody>): Comm
     ...(rack_aware === undefined ? {} : { rack_aware }),
     ...(mtls_trusted_ca === undefined ? {} : { trusted_ca: mtls_trusted_ca }),
     ...(dns_suffixes === undefined ? {} : { dns_suffixes: dns_suffixes.map(toDnsSuffix) }),
-    // Who sends back what was shown asks for nothing new, also where older agents do not know the setting.
+    // Omit an unchanged value, so that echoing a GET works even if older agents lack the setting.
     ...(password_min_length === undefined || password_min_length === minLengthIn(cluster)
       ? {}
       : { password_min_length }),
   };
 }
 
-/** Fewest characters of a new password. */
 export function minLengthIn({ passwordMinLength = 1 }: ClusterInfo): number {
   return passwordMinLength;
 }
 
 const PEM = /^\s*(-----BEGIN CERTIFICATE-----\s+(?:[A-Za-z0-9+/=]+\s+)+-----END CERTIFICATE-----\s*)+$/;
 
-/** RFC 7468, section 5, with nothing beside, and each of them whole. */
+/** Returns whether the text holds only complete PEM certificates (RFC 7468, section 5). */
 function isCertificates(text: string): boolean {
   if (!PEM.test(text)) return false;
   return [...text.matchAll(/-----BEGIN CERTIFICATE-----([^-]+)/g)].every(([, body = ""]) => isWhole(body));
 }
 
-/** Whether base64 holds one DER value of the length that it begins with (X.690, section 8.1.3): a text that was cut does not. */
+/** Detects truncation by comparing a DER value with its length prefix (X.690, section 8.1.3). */
 function isWhole(base64: string): boolean {
   let der: string;
   try {
@@ -124,9 +123,9 @@ function isWhole(base64: string): boolean {
   return der.length === 2 + more + length;
 }
 
-/** What the cluster would be after the command, which is not given: `?dry_run`. Throws the reducer's refusal. */
+/** Returns the cluster record that the command would produce, for `?dry_run`. Throws the reducer's error. */
 function tried(queries: Queries, command: CommandOf<"cluster.configure">): ClusterInfo {
-  // The reducer puts another record in the place of this one; the copy's is what it then has.
+  // A shallow copy suffices: the reducer replaces the cluster record instead of mutating it.
   const trial = { ...queries.registry };
   const { index, at } = trial;
   const early = notYet(trial, command, undefined, at);

@@ -4,12 +4,12 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { classOf } from "#shared/errors/classes.ts";
 import type { BadField, ErrorFacts, ErrorKind } from "#shared/errors/kinds.ts";
 
-/** This API's word for what is well-formed and cannot be done. */
+/** Redis Enterprise's status for a well-formed request that cannot be fulfilled. */
 const NOT_ACCEPTABLE = 406;
 
 const STATUS_OF_CLASS = { ...HTTP_STATUS, unmet_condition: NOT_ACCEPTABLE };
 
-/** Kinds whose status is not that of their class: codes of the bootstrap requests (table "Error codes"). */
+/** Error kinds with their own HTTP status, per the "Error codes" table of the bootstrap API reference. */
 const STATUS: Partial<Record<ErrorKind, number>> = {
   connect_error: NOT_ACCEPTABLE,
   access_denied: NOT_ACCEPTABLE,
@@ -18,8 +18,8 @@ const STATUS: Partial<Record<ErrorKind, number>> = {
 };
 
 /**
- * `error_code` of the kinds that this API has another name for; the vendor has published none for most of the others. A bad body is a
- * `config_error`: "bad JSON" is the bootstrap requests' own example of one.
+ * `error_code` of the kinds that this API names differently; Redis Enterprise publishes none for most others. A bad
+ * body is a `config_error`, for which its reference gives "bad JSON" as an example.
  */
 const CODES: Partial<Record<ErrorKind, string>> = {
   bad_request: "config_error",
@@ -28,7 +28,7 @@ const CODES: Partial<Record<ErrorKind, string>> = {
   user_exists: "email_already_exists",
 };
 
-/** Codes that only this dialect has a word for: of the vendor's, or in its manner. */
+/** Error codes with status 406, taken from Redis Enterprise or named in its style. */
 const NOT_ACCEPTABLE_CODES = [
   "node_not_offline",
   "cluster_name_fixed",
@@ -63,7 +63,7 @@ const NOT_ACCEPTABLE_CODES = [
 ] as const;
 type NotAcceptableCode = (typeof NOT_ACCEPTABLE_CODES)[number];
 
-/** Those with other statuses. */
+/** Error codes specific to this API with a status other than 406. */
 const OTHER_CODES = {
   db_not_found: 404,
   uid_exists: 409,
@@ -76,13 +76,12 @@ const OTHER_CODES = {
 } as const;
 type OtherCode = keyof typeof OTHER_CODES;
 
-/** All of them, with their statuses. */
 export const OWN_CODES: readonly (readonly [code: string, status: number])[] = [
   ...NOT_ACCEPTABLE_CODES.map((code) => [code, NOT_ACCEPTABLE] as const),
   ...Object.entries(OTHER_CODES),
 ];
 
-/** An error with one of these codes. */
+/** An error with a Redis Enterprise `error_code`. */
 export class Coded<K extends ErrorKind = ErrorKind> extends AppError<K> {
   readonly code: NotAcceptableCode | OtherCode;
 
@@ -96,7 +95,7 @@ export class Coded<K extends ErrorKind = ErrorKind> extends AppError<K> {
   }
 }
 
-/** A refusal with one of these codes, and 406. */
+/** A Redis Enterprise API error with status 406. */
 export class NotAcceptable extends Coded<"bad_request"> {
   constructor(code: NotAcceptableCode, facts: BadField) {
     super(code, "bad_request", facts);
@@ -104,8 +103,8 @@ export class NotAcceptable extends Coded<"bad_request"> {
 }
 
 /**
- * The error body of every call of this dialect. `error_code` stands at the top level, where a script's
- * `jq -r .error_code` finds it; `error_details` has what a program can use: the field at fault, or the facts of the bootstrap's codes.
+ * Builds the Redis Enterprise error body. `error_code` is top-level for `jq -r .error_code`; `error_details` holds the
+ * invalid field or the details of a bootstrap error.
  */
 export function toRedisError(error: AppError): WireError {
   const { kind } = error;

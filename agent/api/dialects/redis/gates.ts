@@ -4,25 +4,25 @@ import { CHANGES_CLUSTER, CHANGES_REGISTRY, READS_REGISTRY, type Gate } from "#a
 
 const dialect = "redis";
 
-/** What a caller must be to see what is there at all, or to be told that it is not. */
+/** The minimum access for any read, including getting a 404. */
 export const READ = { dialect, gate: READS_REGISTRY } as const satisfies FastifyContextConfig;
 export const WRITE = { dialect, gate: CHANGES_REGISTRY } as const satisfies FastifyContextConfig;
 
-/** Taking nodes out. */
+/** For removing nodes. */
 export const WRITE_CLUSTER: FastifyContextConfig = { dialect, gate: CHANGES_CLUSTER };
 
-/** The state of the bootstrap: open to all before there is a cluster, and whatever they send along. */
+/** Bootstrap status is public until a cluster exists; any credentials are ignored until then. */
 export const LOOK: Gate = { before: "any", auth: "once_member", needs: "nothing", bare: true };
-/** Starting a bootstrap, or rehearsing one. */
+/** For starting or validating a bootstrap. */
 export const START: Gate = { before: "any", auth: "once_member", needs: "nothing", callers: "bootstrap" };
 
-// Who lives, who leads and what hosts have is not in the registry.
+// Liveness, leadership and host inventory are not in the registry.
 export const READ_NODES: FastifyContextConfig = { ...READ, shows: { topics: ["members"], partly: true } };
-/** Tells ports of this agent, too. */
+/** The response includes this agent's ports, which are not in the registry. */
 export const READ_CLUSTER: FastifyContextConfig = { ...READ, shows: { topics: ["cluster"], partly: true } };
 export const READ_SETTINGS: FastifyContextConfig = { ...READ, shows: { topics: ["cluster"] } };
 export const READ_USERS: FastifyContextConfig = { ...READ, shows: { topics: ["users"] } };
-/** What is done with databases, and which hosts lead to them, is no part of their records. */
+/** Running actions and reachable endpoints are not part of a database's records. */
 export const READ_BDBS: FastifyContextConfig = {
   ...READ,
   shows: { topics: ["replicaSets", "nodes", "masters", "members", "jobs"], partly: true },

@@ -11,7 +11,7 @@ const AvailableAddress = Type.Object({
   private: Type.Boolean(),
 });
 
-/** What a node object and `local_node_info` both tell of the host. Sizes in bytes, uptime in seconds; what is not known is left out. */
+/** Host fields shared by node objects and `local_node_info`. Bytes and seconds; unknown values are omitted. */
 export const HOST_FIELDS = {
   architecture: Type.Optional(Type.String()),
   cores: Type.Optional(Type.Integer()),
@@ -26,11 +26,11 @@ export const HOST_FIELDS = {
   ephemeral_storage_path: Type.Optional(Type.String()),
   ephemeral_storage_size: Type.Optional(Type.Number()),
   bigredis_storage_path: Type.Optional(Type.String()),
-  /** Always empty: there are no databases here. */
+  /** Always empty. */
   supported_database_versions: Type.Array(Type.Unknown()),
 };
 
-/** Bootstrap requests, `local_node_info`. */
+/** `local_node_info` of the bootstrap status response. */
 export const LocalNodeInfo = Type.Object({
   /** Absent before this node is in a cluster. */
   uid: Type.Optional(Type.Integer()),
@@ -38,12 +38,11 @@ export const LocalNodeInfo = Type.Object({
   short_hostname: Type.String(),
   ...HOST_FIELDS,
   bridge_interfaces: Type.Array(Type.String()),
-  /** The reference's name and the shipped product's name for the same list; clients read either. */
+  /** One list under two names, as documented and as Redis Enterprise returns it. Clients read either. */
   available_addrs: Type.Array(AvailableAddress),
   available_addresses: Type.Array(AvailableAddress),
 });
 
-/** Bootstrap requests, `local_node_info`: this host as its own agent sees it. */
 export function toLocalNodeInfo(
   agent: AgentInfo,
   uid: number | null,
@@ -62,7 +61,7 @@ export function toLocalNodeInfo(
   };
 }
 
-/** HOST_FIELDS of a host; of one that was not heard of, nothing but the last. */
+/** Returns `HOST_FIELDS`; only `supported_database_versions` if the host has not reported yet. */
 export function toHostFields(facts: HostFacts | null) {
   const { cpu, os, memory_total } = facts?.static ?? {};
   const uptime = facts?.live.uptime_s;
@@ -91,7 +90,7 @@ function folder(facts: HostFacts | null, kind: StoragePath["kind"]): StoragePath
   return facts?.live.storage.find((path) => path.kind === kind);
 }
 
-/** What is known of a host: of itself this agent knows the newest, published or not. */
+/** Returns a host's inventory. The local host's is read directly and may be newer than the gossiped one. */
 export function factsOf({ agent, inventory, membership }: Queries, peer: MemberId): HostFacts | null {
   if (peer === agent.peer) return inventory.current();
   return membership.view(peer).report?.facts ?? null;
@@ -103,7 +102,7 @@ function toAvailableAddress({ address, format, if_name, private: inner }: HostAd
 
 type Present<T> = { [K in keyof T]?: NonNullable<T[K]> };
 
-/** The record without what is null or undefined: the reference's clients test for presence. */
+/** Drops null and undefined fields, because clients test for a field's presence. */
 function present<T extends object>(record: T): Present<T> {
   const entries = Object.entries(record).filter(([, value]) => value !== null && value !== undefined);
   return Object.fromEntries(entries) as Present<T>;

@@ -21,12 +21,9 @@ import { policyRoutes } from "./policy.ts";
 import { userRoutes } from "./users.ts";
 import { validateRoutes } from "./validate.ts";
 
-/**
- * Redis Enterprise's bootstrap requests, under `/v1` and, as its examples have it, without; and what its clients call next:
- * docs/api/redis.md.
- */
+/** The Redis Enterprise API: bootstrap (with and without `/v1`) and cluster management. See docs/api/redis.md. */
 export const redisDialect: FastifyPluginAsync<RedisDeps> = async (app, deps) => {
-  // Scripts take 503 for "not a member yet" and 401 for "the cluster is up": both come before 404.
+  // Scripts read 503 as "not a member yet" and 401 as "the cluster is up", so both take precedence over 404.
   trimBodies(app, {
     fields: [
       "addr",

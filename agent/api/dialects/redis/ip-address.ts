@@ -19,7 +19,7 @@ function isIpv6(text: string): boolean {
   return right === undefined ? count === GROUPS : count < GROUPS;
 }
 
-/** How many groups of 16 bits the text has, NaN when it has anything else. An IPv4 address may be the last two (section 2.2.3). */
+/** Counts 16-bit IPv6 groups; NaN if invalid. A trailing IPv4 address counts as two (RFC 4291, 2.2.3). */
 function groupsIn(text: string, last: boolean): number {
   if (text === "") return 0;
   const groups = text.split(":");

@@ -13,7 +13,7 @@ import { PolicyView } from "./policy.ts";
 import { BootstrapBody } from "./schemas.ts";
 import { UserView } from "./users.ts";
 
-/** The objects of this API, by the vendor's names: what is sent to bootstrap, what all others are shown as. */
+/** Schemas by Redis Enterprise object name. `bootstrap` is a request body; the others are responses. */
 const OBJECTS: Readonly<Record<string, TSchema>> = {
   bdb: BdbView,
   bootstrap: BootstrapBody,

@@ -12,9 +12,7 @@ import type { RedisDeps } from "./deps.ts";
 import { READ_SETTINGS, WRITE } from "./gates.ts";
 import { CLUSTER } from "./policy.ts";
 
-/**
- * The license as text, under both names in use. What it allows is not read: nothing here is licensed, and there are no shards to count.
- */
+/** Clients read the license text from `license` or `key`. Its limits are not parsed: Muster enforces none. */
 export const LicenseView = Type.Object({
   license: Type.String(),
   key: Type.String(),
@@ -39,12 +37,12 @@ export const licenseRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, {
     const violation = licenseViolation(license);
     if (violation !== null) throw new AppError("invalid_license", { violation });
     await commands.submit({ type: "cluster.configure", license }, writeContext(request, CLUSTER));
-    // An empty text takes the license away, so there is none to show.
+    // An empty string removes the license, so the response has no body.
     return license === "" ? reply.send() : reply.send(toLicense(queries));
   });
 };
 
-/** Throws not_found when there is none. */
+/** Throws `not_found` if no license is set. */
 function toLicense(queries: Queries): Static<typeof LicenseView> {
   const { license } = clusterOf(queries);
   if (license === "") throw new AppError("not_found", { what: "a license" });

@@ -13,7 +13,7 @@ import { NotAcceptable } from "./errors.ts";
 import { READ_NODES, WRITE_CLUSTER } from "./gates.ts";
 import { memberOf, NodePath } from "./nodes.ts";
 
-/** The vendor's action object. What is done here is done when it is answered. */
+/** A Redis Enterprise action object. Node actions complete before the response is sent. */
 const ActionView = Type.Object({
   name: Type.String(),
   node_uid: Type.String(),
@@ -22,7 +22,7 @@ const ActionView = Type.Object({
 });
 const ActionPath = Type.Object({ ...NodePath.properties, action: Type.String() });
 
-/** What is to be done with nodes: of the vendor's actions the one that takes a node out of the cluster. */
+/** Node action routes. Only `remove` is supported. */
 export const nodeActionRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { commands, queries }) => {
   const list = { params: NodePath, response: { 200: Type.Object({ actions: Type.Array(ActionView) }) } };
   app.get("/v1/nodes/:uid/actions", { schema: list, config: READ_NODES }, async ({ params }) => {
@@ -39,14 +39,17 @@ export const nodeActionRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app
     }
     const member = memberOf(queries, uid);
     demandEmpty(queries, member);
-    // Whoever repeats it finds that the node is gone.
+    // No idempotency key is needed: a retry finds that the node is gone.
     const { key: _key, ...context } = writeContext(request);
     await commands.removeMember(member.peer, { ...context, force: true });
     return { name: action, node_uid: uid, status: "completed", progress: 100 } as const;
   });
 };
 
-/** The vendor's cluster moves away what a node has before it goes; here somebody decides where to. Throws change_refused. */
+/**
+ * Throws `change_refused` if the node has instances or primaries. Unlike Redis Enterprise, Muster leaves moving them to
+ * the operator.
+ */
 function demandEmpty({ registry }: Queries, { peer, name }: Member): void {
   const { instances = [] } = hostLoads(registry).get(peer) ?? {};
   const sets = [...registry.masters.values()].filter(({ host, node }) => host === peer && node !== null);

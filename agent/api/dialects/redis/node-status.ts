@@ -12,11 +12,11 @@ import { livenessOf, NODE_STATUS } from "./liveness.ts";
 import { memberOf, NodePath } from "./nodes.ts";
 import { given } from "./translate.ts";
 
-/** How a node is just now. Sizes in bytes; what is not known is left out. */
+/** A node's current status. Sizes are in bytes; unknown values are omitted. */
 export const NodeStatusView = Type.Object({
   hostname: Type.String(),
   addr: Type.String(),
-  /** `master` is who leads the cluster. */
+  /** `master` is the cluster leader. */
   role: Type.Enum(["master", "slave"]),
   node_status: NODE_STATUS,
   software_version: Type.String(),
@@ -24,7 +24,7 @@ export const NodeStatusView = Type.Object({
   total_memory: Type.Optional(Type.Number()),
   free_ram: Type.Optional(Type.Number()),
   rack_id: Type.String(),
-  // Copies of databases have no numbers of their own.
+  // Always empty: Muster does not assign shard ids.
   master_shards: Type.Array(Type.Integer()),
   slave_shards: Type.Array(Type.Integer()),
   node_overbooking_depth: Type.Integer(),

@@ -18,12 +18,11 @@ import { isIpAddress } from "./ip-address.ts";
 import { livenessOf, NODE_STATUS } from "./liveness.ts";
 import { given } from "./translate.ts";
 
-/** What a node says when it was never told otherwise: the vendor's defaults. */
+/** Redis Enterprise's default for `max_listeners` and `max_redis_servers`. */
 const SERVERS_DEFAULT = 100;
-/** In the vendor's words: no limit. */
 const UNLIMITED = -1;
 
-/** A node object as shipped versions have it, as far as it is true here. Sizes in bytes. */
+/** The fields of Redis Enterprise's node object that apply to Muster. Sizes are in bytes. */
 export const NodeView = Type.Object({
   uid: Type.Integer(),
   status: NODE_STATUS,
@@ -41,7 +40,7 @@ export const NodeView = Type.Object({
   max_redis_forks: Type.Integer(),
   max_slave_full_syncs: Type.Integer(),
   ...HOST_FIELDS,
-  /** Copies of databases: each is a whole one, and has no number of its own. */
+  /** Each primary or replica counts as one shard; shards have no ids. */
   shard_count: Type.Integer(),
   ram_shard_count: Type.Integer(),
   flash_shard_count: Type.Integer(),
@@ -53,7 +52,7 @@ export const NodePath = Type.Object({ uid: Type.String() });
 const Address = Type.String({ minLength: 1, maxLength: 256 });
 const Places = Type.Integer({ minimum: 0, maximum: 65_535 });
 
-/** What an administrator may change of a node; other fields of a node object may stand beside and are ignored. */
+/** Changeable node settings. Other fields are ignored. */
 const NodeBody = Type.Partial(
   Type.Object({
     addr: Address,
@@ -67,7 +66,7 @@ const NodeBody = Type.Partial(
   }),
 );
 
-/** The cluster's members as nodes. */
+/** Exposes cluster members as Redis Enterprise nodes. */
 export const nodeRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { commands, queries }) => {
   const all = { response: { 200: Type.Array(NodeView) } };
   app.get("/v1/nodes", { schema: all, config: READ_NODES }, async () =>
@@ -111,7 +110,7 @@ export const nodeRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { co
   });
 };
 
-/** Whether the address on record is none of this node's, and the new one is: it was set wrongly while the node was down. */
+/** Returns whether the node owns the new address but not the recorded one, which was misset while it was down. */
 function isMended(queries: Queries, { peer, addr }: Member, to: string): boolean {
   const own = factsOf(queries, peer)?.static.addresses.map(({ address }) => address) ?? [];
   return !own.includes(addr) && own.includes(to);

@@ -12,10 +12,10 @@ import { READ_SETTINGS, WRITE } from "./gates.ts";
 export const PolicyView = Type.Object({ rack_aware: Type.Boolean(), ...ClusterPolicy.properties });
 const PolicyBody = Type.Partial(PolicyView);
 
-/** What If-Match is about. */
+/** The record that If-Match is checked against. */
 export const CLUSTER: Target = { topic: "cluster", id: "" };
 
-/** Rack awareness, and what the vendor's databases would go by: kept and shown. */
+/** Cluster policy routes. Only rack awareness has an effect; other settings are just stored and returned. */
 export const policyRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { commands, queries }) => {
   const read = { schema: { response: { 200: PolicyView } }, config: READ_SETTINGS };
   app.get("/v1/cluster/policy", read, async () => toPolicy(queries));
@@ -33,7 +33,7 @@ export const policyRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { 
   });
 };
 
-/** Only what is a policy goes into the registry. */
+/** Drops unknown fields so that they never reach the registry. */
 function toCommand({ rack_aware, ...others }: Static<typeof PolicyBody>) {
   const known = Object.keys(ClusterPolicy.properties);
   const policy = Object.fromEntries(Object.entries(others).filter(([name]) => known.includes(name)));

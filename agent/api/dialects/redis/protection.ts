@@ -2,7 +2,7 @@ import { Type, type Static } from "typebox";
 
 import { NotAcceptable } from "./errors.ts";
 
-/** Settings of a cluster object that protect it and that nothing here carries out. Whoever asks for more than there is has to know. */
+/** Security settings that Muster does not implement. Enabling one must fail instead of being ignored. */
 export const PROTECTION = {
   password_complexity: Type.Boolean(),
   password_expiration_duration: Type.Integer({ minimum: 0 }),
@@ -12,7 +12,7 @@ export const PROTECTION = {
 };
 type Protection = Partial<Static<Type.TObject<typeof PROTECTION>>>;
 
-/** Throws NotAcceptable for the first one that does not say how it is anyway. */
+/** Throws `NotAcceptable` for the first setting that requests unsupported protection. */
 export function refuseUnsupported(wanted: Protection): void {
   const rules: readonly (readonly [wrong: boolean, field: keyof Protection, rule: string])[] = [
     [

@@ -6,31 +6,31 @@ import { NotAcceptable } from "./errors.ts";
 
 type Role = User["role"];
 
-/** A role object, by whose number clients give it to a user. */
+/** A role object. Clients assign roles by `uid`. */
 export const RoleView = Type.Object({ uid: Type.Integer(), name: Type.String(), management: Type.String() });
 
-/** The vendor has no role like that of an operator: its number is ours. */
+/** Redis Enterprise has no operator role, so this uid is Muster's own. */
 const OPERATOR_UID = 100;
 
-/** Those that users can have here and keep: the others that are understood come back as one of these. */
+/** The roles that users can hold. Other accepted roles map to one of these. */
 const ROLES_SHOWN: readonly Static<typeof RoleView>[] = [
   { uid: 1, name: "Admin", management: "admin" },
   { uid: 3, name: "Cluster Viewer", management: "cluster_viewer" },
   { uid: OPERATOR_UID, name: "Operator", management: "operator" },
 ];
 
-/** Those that can be given at this level of the rules. */
+/** Returns the roles available at a registry rules level. */
 export function rolesAt(level: number): Static<typeof RoleView>[] {
   return ROLES_SHOWN.filter(({ uid }) => uid !== OPERATOR_UID || level >= OPERATORS_SINCE);
 }
 
-/** The vendor's numbers of its own roles that come closest: Admin and Cluster Viewer. */
+/** Uids of the closest Redis Enterprise roles: Admin and Cluster Viewer. */
 export const ROLE_UIDS = { admin: 1, operator: OPERATOR_UID, viewer: 3 } as const satisfies Record<
   Role,
   number
 >;
 
-/** The vendor's roles that grant no more than looking, and ours. */
+/** Accepted role names: Muster's, plus Redis Enterprise's read-only roles. */
 const ROLES: Readonly<Record<string, Role>> = {
   admin: "admin",
   operator: "operator",
@@ -46,8 +46,8 @@ const UIDS: Readonly<Record<number, Role>> = {
 };
 
 /**
- * The role that a request names, by its word or its number; null when by neither. A role that would grant something in between is refused
- * rather than rounded. Throws NotAcceptable.
+ * Resolves the role given by name or uid; null if neither is set. Throws `NotAcceptable` for a role without an exact
+ * equivalent.
  */
 export function roleOf(said: {
   readonly role?: string | undefined;

@@ -16,9 +16,9 @@ import {
   USER_NAME_CHARS_MAX,
 } from "#shared/registry/limits.ts";
 
-/** Modules of databases that one request may name; they are not looked at. */
+/** Maximum Redis modules per request. They are ignored. */
 const MODULES_MAX = 64;
-/** Rack ids and the like: their own rules are the domain's. */
+/** A loose bound for strings such as rack ids; the domain layer validates them further. */
 const TEXT_CHARS_MAX = 4096;
 
 const Text = Type.String({ maxLength: TEXT_CHARS_MAX });
@@ -26,31 +26,31 @@ const Flag = Type.Boolean();
 const Address = Type.String({ maxLength: 260 });
 const Pem = Type.String({ maxLength: CERTIFICATE_CHARS_MAX });
 const Places = Type.Integer({ minimum: 0, maximum: NODE_SERVERS_MAX });
-/** Ports that a service of the vendor's listens on; nothing does here. */
+/** The port of a Redis Enterprise service that Muster does not run. */
 const ServicePort = Type.Integer({ minimum: 1024, maximum: 65_535 });
 
-/** One of the words, or an empty text, which counts as not given. */
+/** An enum that also accepts the empty string as unset. */
 const Word = <const W extends readonly string[]>(words: W) =>
   Type.Unsafe<W[number] | "">(Type.Union([Type.Enum([...words]), Type.Literal("")]));
 
-/** An object all of whose fields may be left out; others are let through. */
+/** An object whose fields are all optional. Unknown fields are allowed. */
 const Some = <P extends Type.TProperties>(properties: P) => Type.Partial(Type.Object(properties));
 
 const ProxyPolicy = Word(["single", "all-master-shards", "all-nodes"]);
 
 const Cluster = Some({
   name: Text,
-  /** A single text, too: the vendor's page on certificates sends one. */
+  /** Also accepts a single string, as in Redis Enterprise's documentation on certificates. */
   nodes: Type.Union([Address, Type.Array(Address, { maxItems: JOIN_NODES_MAX })]),
   wait_command: Flag,
-  /** No documented place of it; see toBootstrapRequest. */
+  /** An undocumented location of `rack_aware`; see `toBootstrapRequest`. */
   rack_aware: Type.Unknown(),
 });
 
 const Credentials = Some({
   username: Type.String({ maxLength: USER_NAME_CHARS_MAX }),
   password: Type.String({ maxLength: PASSWORD_CHARS_MAX }),
-  /** Ours: a join token. */
+  /** Muster extension: a join token. */
   token: Type.String({ maxLength: TOKEN_CHARS_MAX }),
   client_cert: Pem,
   client_key: Pem,
@@ -91,7 +91,7 @@ const Policy = Some({
   shards_overbooking: Flag,
 });
 
-/** A DNS zone of the cluster's names; `cluster` and `policy` routes and the bootstrap take the same. */
+/** A DNS suffix of the cluster, shared by the cluster, policy and bootstrap routes. */
 export const DnsSuffixBody = Type.Object({
   name: Type.String({ minLength: 1, maxLength: 253 }),
   cluster_default: Type.Optional(Flag),
@@ -115,8 +115,8 @@ const Module = Some({
 });
 
 /**
- * Body of POST /v1/bootstrap/{action} and of its rehearsal: Redis Enterprise's bootstrap object in all its versions. Which field does
- * what, and which is only checked, is told in docs/api/redis.md. Fields that are not listed are let through: real clients send many.
+ * Body of `POST /v1/bootstrap/{action}` and its validation route, for all Redis Enterprise versions. docs/api/redis.md
+ * lists each field's effect. Unknown fields are allowed: real clients send many.
  */
 export const BootstrapBody = Some({
   action: Word(BOOTSTRAP_ACTIONS),
@@ -133,7 +133,7 @@ export const BootstrapBody = Some({
   retry_time: Type.Integer({ minimum: 0, maximum: 3600 }),
   cnm_https_port: Type.Integer({ minimum: 1, maximum: 65_535 }),
 
-  // Taken, checked and without an effect: what they are about does not exist here.
+  // Validated but ignored: Muster lacks these features.
   crdb_coordinator_port: ServicePort,
   envoy_admin_port: ServicePort,
   envoy_mgmt_server_port: ServicePort,

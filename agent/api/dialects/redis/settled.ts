@@ -4,15 +4,15 @@ import { isKind } from "#shared/errors/app-error.ts";
 import type { RedisDeps } from "./deps.ts";
 import { Coded } from "./errors.ts";
 
-/** So long after the last host has joined, everybody has heard of it. Milliseconds. */
+/** Time after a join by which all members have learned of the new host. */
 const NEW_MS = 30_000;
-/** Longest that a caller waits for that, and how often it is looked. Milliseconds. */
+/** How long a request waits for membership to converge. */
 const SETTLE_MS_MAX = 10_000;
 const LOOK_EVERY_MS = 100;
 
 /**
- * What `judge` answers. Scripts make a database as soon as the last node says that it has joined, when not every node has heard of every other one: so what is
- * refused for want of hosts is judged again for a moment.
+ * Runs `validate`, briefly retrying errors caused by too few hosts after a recent join. Scripts create a database as
+ * soon as the last node joins, before membership has converged.
  */
 export async function onceSettled<T>(
   { queries, clock }: Pick<RedisDeps, "queries" | "clock">,

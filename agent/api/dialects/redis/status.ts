@@ -9,7 +9,7 @@ import type {
 } from "#shared/bootstrap/machine.ts";
 import { isoSeconds, type EpochMs } from "#shared/lib/time.ts";
 
-/** Bootstrap requests, table "Response". */
+/** From the "Response" table of Redis Enterprise's bootstrap API reference. */
 export const STATE_WORDS = [
   "idle",
   "initiated",
@@ -28,27 +28,27 @@ const Step = Type.Object({
   end_time: Type.Optional(Type.String()),
 });
 
-/** Bootstrap requests, `bootstrap_status`. Times are whole seconds, UTC: `2014-08-29T11:19:49Z`. */
+/** The `bootstrap_status` object. Times are UTC in whole seconds: `2014-08-29T11:19:49Z`. */
 export const BootstrapStatus = Type.Object({
   state: Type.Enum([...STATE_WORDS]),
-  /** Ours: why a host that was in a cluster is `idle` again, or what stays open although it is `completed`. */
+  /** Muster extension: why a former member is `idle`, or what remains unresolved despite `completed`. */
   reason: Type.Optional(Type.String()),
   start_time: Type.Optional(Type.String()),
   end_time: Type.Optional(Type.String()),
   error_code: Type.Optional(Type.String()),
   error_details: Type.Optional(Type.Object({ message: Type.String() }, { additionalProperties: true })),
-  /** Ours: the parts of the attempt, in the order in which they began. */
+  /** Muster extension: the steps of the bootstrap attempt, in start order. */
   steps: Type.Optional(Type.Array(Step)),
 });
 export type BootstrapStatus = Static<typeof BootstrapStatus>;
 
 /**
- * How long a member whose recovery failed goes on saying so although its cluster has a leader again: as long as somebody may still
- * poll for what became of it. Without a leader it says so until the next attempt. Milliseconds.
+ * How long a failed recovery stays visible to polling clients if the cluster has a leader again. Without a leader it
+ * stays until the next attempt.
  */
 const RECOVERY_TOLD_MS = 3_600_000;
 
-/** What beside the state decides how it is told. */
+/** Inputs of the bootstrap status other than the state itself. */
 export interface Teller {
   readonly now: EpochMs;
   readonly leaderKnown: boolean;
@@ -61,13 +61,12 @@ const RUNNING_WORDS = {
   recover_cluster: "recovering_cluster",
 } as const satisfies Record<BootstrapAction, StateWord>;
 
-/** The state in the reference's words. A host whose recovery failed is the member it was, but who asked for it looks for `error`. */
+/** Returns the API's state name. A failed recovery shows as `error`, although the host remains a member. */
 export function wordOf(state: BootstrapState, teller: Pick<Teller, "now" | "leaderKnown">): StateWord {
   if (state.name === "running") return RUNNING_WORDS[state.action];
   return failedRecovery(state, teller) === null ? state.name : "error";
 }
 
-/** Bootstrap requests, `bootstrap_status`. */
 export function toStatus(state: BootstrapState, teller: Teller): BootstrapStatus {
   const told = { state: wordOf(state, teller) };
   const steps = teller.steps.length === 0 ? {} : { steps: teller.steps.map(toStep) };
@@ -91,7 +90,7 @@ export function toStatus(state: BootstrapState, teller: Teller): BootstrapStatus
   }
 }
 
-/** A failure as the reference tells it; the facts beside the message are those of its table "Error codes". */
+/** Formats a bootstrap failure with the details listed in the reference's "Error codes" table. */
 export function toError({ code, details }: BootstrapFailure) {
   return { error_code: code, error_details: { ...details } };
 }

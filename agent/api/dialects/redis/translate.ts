@@ -4,14 +4,14 @@ import { AppError } from "#shared/errors/app-error.ts";
 
 import type { BootstrapBody } from "./schemas.ts";
 
-/** REST port of a node when the request names none: the product's own default, as of the vendor's. */
+/** The default REST port of both Muster and Redis Enterprise. */
 const API_PORT = 9443;
-/** Longest wait between two tries when the request names none. Seconds. */
+/** Default maximum delay between attempts. */
 const RETRY_TIME_S = 15;
 
 /**
- * The request in domain form. What it says is checked by the domain (shared/bootstrap/check.ts); here only that `action`
- * says what the path says. An empty text counts as not given: scripts fill templates with nothing. Throws AppError config_error.
+ * Converts the body to a domain request, which shared/bootstrap/check.ts validates. Empty strings count as unset, as
+ * templates produce them. Throws `config_error` if `action` differs from the path.
  */
 export function toBootstrapRequest(action: BootstrapAction, body: BootstrapBody): BootstrapRequest {
   const { action: said = "" } = body;
@@ -86,7 +86,7 @@ function toIdentity(
   };
 }
 
-/** One field at a time, so that what a caller sends besides never gets into the registry. */
+/** Copies known fields only, so that extra ones never reach the registry. */
 export function toDnsSuffix({
   name,
   cluster_default,
@@ -98,18 +98,17 @@ export function toDnsSuffix({
 }
 
 /**
- * A public Terraform module says it as `cluster.rack_aware`, where the vendor's product does not look. It counts where it can do no
- * harm: beside a rack.
+ * A public Terraform module sets `cluster.rack_aware`, which Redis Enterprise ignores. Muster honours it only together
+ * with a rack id, where it is harmless.
  */
 function isRackAware({ policy = {}, cluster = {}, node = {} }: BootstrapBody): boolean {
   const { rack_id = "" } = node.identity ?? {};
   return policy.rack_aware ?? (cluster.rack_aware === true && rack_id !== "");
 }
 
-/** What a caller may leave out, or fill in with nothing. */
 type Given<T> = { [K in keyof T]?: Exclude<T[K], undefined | ""> };
 
-/** The fields that were given and are no empty text. */
+/** Drops fields that are undefined or empty strings. */
 export function given<T extends object>(fields: T): Given<T> {
   const entries = Object.entries(fields).filter(([, value]) => value !== undefined && value !== "");
   return Object.fromEntries(entries) as Given<T>;

@@ -18,10 +18,10 @@ import { NotAcceptable } from "./errors.ts";
 import { READ, READ_USERS, WRITE } from "./gates.ts";
 import { ROLE_UIDS, roleOf, rolesAt, RoleView } from "./roles.ts";
 
-/** A user; never its password, nor what is kept of that. */
+/** A user, without the password or its hash. */
 export const UserView = Type.Object({
   uid: Type.Integer(),
-  /** What they log in with. */
+  /** The login name. */
   email: Type.String(),
   name: Type.String(),
   role: Type.Enum(["admin", "operator", "viewer"]),
@@ -48,16 +48,16 @@ const UserChanges = Type.Object({
   password: Type.Optional(Password),
   ...Fields,
 });
-/** Other fields of a user object may stand beside and are ignored. */
+/** Unknown fields are ignored. */
 const UserBody = Type.Object({ email: Login, password: Password, ...Fields });
 
-/** Who may change passwords needs no old one. Without a name it is the caller's own. */
+/** The old password is not required. `username` defaults to the caller. */
 const NewPassword = Type.Object({ username: Type.Optional(Login), new_password: Password });
 
-/** What If-Match is about: a user's path has a number, and records go by names. */
+/** If-Match applies to the whole user list, since URLs use uids and records are keyed by name. */
 const USERS: Target = { topic: "users", id: "" };
 
-/** Who may log in. Administrators change users; everybody may look. */
+/** User routes. Any user may read; only administrators may write. */
 export const userRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { commands, queries }) => {
   const all = { response: { 200: Type.Array(UserView) } };
   app.get("/v1/users", { schema: all, config: READ_USERS }, async () =>
@@ -102,7 +102,7 @@ export const userRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { co
     return toUser(userOf(queries, uid));
   });
 
-  /** The whole list of the vendor's passwords of a user is replaced: here it has one at all times. */
+  /** In Redis Enterprise this replaces a user's password list; a Muster user has exactly one password. */
   const renewal = { body: NewPassword };
   app.put("/v1/users/password", { schema: renewal, config: WRITE }, async (request, reply) => {
     const { username, new_password: password } = request.body;
@@ -137,7 +137,7 @@ export const userRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { co
   });
 };
 
-/** By uid, or by email, as which the events name a user. Throws user_not_found. */
+/** Finds a user by uid or by email, which events use as the id. Throws `user_not_found`. */
 function userOf({ registry }: Queries, uid: string): User {
   const found =
     [...registry.users.values()].find((user) => String(user.uid) === uid) ?? userCalled(registry.users, uid);
@@ -159,8 +159,8 @@ function toChanges({ name, role, role_uids, email_alerts, auth_method }: Static<
 }
 
 /**
- * A password is kept with a salt of its own each time, so the same request makes another command, and a key could not tell that it is the
- * same. Repeating is safe without: a user that exists is not made twice, and a change has the same effect again.
+ * Rejects an idempotency key on requests with a password: each hash has a new salt, so a retry would not match. Retries
+ * are safe anyway: a user is not created twice, and updates are idempotent.
  */
 function contextOf(request: FastifyRequest, password: string | undefined): WriteContext {
   const context = writeContext(request, USERS);

@@ -18,11 +18,11 @@ import { toError } from "./status.ts";
 import { toBootstrapRequest } from "./translate.ts";
 
 /**
- * POST /v1/bootstrap/validate/{action}: every check that the action would make, changing nothing. 200 without a body (with the plan, for
- * a recovery), else 406 with what GET would tell once the action had failed; 409 where it would not be taken at all.
+ * `POST /v1/bootstrap/validate/{action}` runs the action's checks without changes. Returns 200 (with the plan for a
+ * recovery, otherwise empty), 406 with the status of a failed bootstrap, or 409 if the action could not start.
  */
 export const validateRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { commands }) => {
-  // Here a request that cannot be read is a finding like any other.
+  // Report a malformed request like any other validation failure.
   app.setErrorHandler((error, request, reply) => sendError(request, reply, toVerdict, error));
   for (const path of BOOTSTRAP_PATHS) {
     for (const action of BOOTSTRAP_ACTIONS) {
@@ -40,7 +40,7 @@ export const validateRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, 
 
 const NOT_ACCEPTABLE = 406;
 
-/** The body of GET /v1/bootstrap after such a failure; and, as in every error of this API, its code at the top level. */
+/** Builds the body that `GET /v1/bootstrap` would return after this failure, plus a top-level error code. */
 function refusal(failure: BootstrapFailure) {
   const { error_code, error_details } = toError(failure);
   return {
@@ -51,7 +51,7 @@ function refusal(failure: BootstrapFailure) {
   };
 }
 
-/** What is wrong with the request itself comes as an error, and is told like everything else that was found. */
+/** Formats request errors as validation failures. */
 function toVerdict(error: AppError): WireError {
   const { kind } = error;
   const found = kind !== "internal_error" && (kind === "bad_request" || isBootstrapError(kind));

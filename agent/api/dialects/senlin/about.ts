@@ -9,7 +9,7 @@ import { timeOf } from "./views.ts";
 
 const BINARY = "muster-agent";
 
-/** What serves this API. */
+/** Build info and service list routes. */
 export const aboutRoutes: FastifyPluginAsync<Pick<SenlinDeps, "queries">> = async (app, { queries }) => {
   const { membership } = queries;
 

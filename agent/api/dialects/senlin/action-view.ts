@@ -10,17 +10,17 @@ import { projectOf, pythonTime, timeOf } from "./views.ts";
 
 type State = Readonly<RegistryState>;
 
-/** A job that is an action of this API, or what it does to one node that waits until it may go. */
+/** A Senlin action: a job, or the job's removal of one node that waits on a lifecycle hook. */
 export interface Action {
   readonly id: string;
-  /** `CLUSTER_RESIZE` */
+  /** For example `CLUSTER_RESIZE`. */
   readonly name: string;
-  /** Id of what it is for, and its name then. */
+  /** The target's id; `of` is its name at submission. */
   readonly target: string;
   readonly of: string;
   readonly cluster: string | null;
   readonly status: Status;
-  /** Of the latter it is the whole action's. */
+  /** For a child action, the parent's job. */
   readonly job: Job;
   readonly departure: Departure | null;
 }
@@ -31,7 +31,7 @@ const CLUSTER_ACTIONS = [
 ];
 const NODE_ACTIONS = ["CREATE DELETE UPDATE JOIN LEAVE CHECK RECOVER OPERATION ADOPT"];
 
-/** All that there are: filters know no others. */
+/** All action names; list filters reject any other. */
 export const CLUSTER_ACTION_NAMES = CLUSTER_ACTIONS.flatMap((names) => namesOf("CLUSTER", names));
 export const ACTION_NAMES = [
   ...CLUSTER_ACTION_NAMES,
@@ -67,7 +67,7 @@ function actionOf({ elasticClusters }: Pick<State, "elasticClusters">, job: Job)
   return { id, name: op.name, target, of: String(of), cluster, status, job, departure: null };
 }
 
-/** What an action does to one of the nodes that wait, as an action of its own. */
+/** Builds the child action for a node that waits on a lifecycle hook. */
 function partOf(
   { elasticNodes }: Pick<State, "elasticNodes">,
   departure: Departure,
@@ -82,7 +82,7 @@ function partOf(
   return { id, name, target: node, of, cluster, status: isGone ? "SUCCEEDED" : left, job, departure };
 }
 
-/** What actions are made of, for readers who wait for changes. */
+/** Registry topics that actions derive from, for blocking reads. */
 export const ACTION_TOPICS = ["jobs", "departures", "elasticClusters", "elasticNodes"] as const;
 
 export function actionsOf(state: Pick<State, (typeof ACTION_TOPICS)[number]>): ReadonlyMap<string, Action> {
@@ -111,20 +111,20 @@ function reasonOf({ id, name, status, job }: Action): string {
   const refusal = job.ops[0]?.error ?? null;
   if (refusal === null) return "";
   const error = AppError.of(refusal);
-  // What an update waits for is that its nodes run.
+  // An update waits for its nodes to run, so a node in error status means that it failed.
   if (isKind(error, "change_refused") && error.facts.reason.endsWith("has status error"))
     return "Failed in updating nodes.";
   const isLate = isKind(error, "change_refused") && error.facts.reason.endsWith("come about in time");
   return isLate ? `${name} [${id.slice(0, 8)}] timeout` : error.message;
 }
 
-/** `CLUSTER_ATTACH_POLICY` of 7d85…: `attach_policy_7d85…` */
+/** Returns a name such as `attach_policy_7d85…`, from the action type and target id. */
 function titleOf({ name, target }: Action): string {
   const verb = name.endsWith("_POLICY") ? name.replace("CLUSTER_", "") : name;
   return `${verb.toLowerCase()}_${target.slice(0, 8)}`;
 }
 
-/** `isTold`: whether the request's version knows the clusters of actions. */
+/** `includesClusterId`: whether the requested microversion has the `cluster_id` field. */
 export function toAction(state: State, action: Action, { isTold }: { readonly isTold: boolean }) {
   const { id, name, target, cluster, job } = action;
   const params = job.ops[0]?.params ?? {};
@@ -166,7 +166,7 @@ export interface Event {
 
 export const LEVELS = ["CRITICAL", "ERROR", "WARNING", "INFO", "DEBUG"] as const;
 
-/** They last as long as their jobs are kept. */
+/** Derives events from jobs, so an event exists as long as its job is retained. */
 export function eventsOf(state: Parameters<typeof actionsOf>[0]): ReadonlyMap<string, Event> {
   const events = new Map<string, Event>();
   const add = (event: Omit<Event, "id">, place: number): void => {
@@ -186,7 +186,6 @@ export function eventsOf(state: Parameters<typeof actionsOf>[0]): ReadonlyMap<st
   return events;
 }
 
-/** `isPlain`: without what is known of the cluster now. */
 export function toEvent(
   state: State,
   { id, at, level, status, reason, action }: Event,

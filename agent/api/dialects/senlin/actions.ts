@@ -26,9 +26,9 @@ interface Path {
   Params: { readonly id: string };
 }
 
-/** The version in which actions came to tell their clusters. */
+/** The microversion that added `cluster_id` to actions. */
 const TELLS_CLUSTER = 14;
-/** In which an action can be canceled. */
+/** Statuses in which an action can be canceled. */
 const CANCELLABLE = ["INIT", "WAITING", "READY", "RUNNING", "WAITING_LIFECYCLE_COMPLETION"];
 const STATUSES = [...CANCELLABLE, "SUCCEEDED", "FAILED", "CANCELLED", "SUSPENDED"];
 
@@ -72,10 +72,10 @@ export const EVENTS: Listing<Event> = {
   },
 };
 
-/** Programs that are made with it fail on a whole list of events where `cluster` is more than a text. */
+/** Gophercloud clients fail to parse an event list if `cluster` is an object. */
 const GOPHERCLOUD = /\bgophercloud\//i;
 
-/** Jobs of this API, and what has happened in them. */
+/** Routes for Senlin actions, which are jobs, and their events. */
 export const actionRoutes: FastifyPluginAsync<SenlinDeps> = async (app, { queries, jobs }) => {
   const known = (identity: string): Action => {
     const actions = actionsOf(queries.registry);

@@ -3,10 +3,13 @@ import { malformed, refusal } from "./errors.ts";
 type Step = string | number | typeof EACH;
 const EACH = Symbol("each");
 
-/** A piece of a path: a name, `*`, or something in brackets. */
+/** A JSONPath segment: a name, `*`, or a bracket expression. */
 const PIECE = /^(?:\.?([\w-]+|\*)|\[(?:(\d+)|'([^']*)'|"([^"]*)"|(\*))\])/;
 
-/** The first value of each item that a JSONPath leads to (`name`, `$.details.image`, `data.ports[0]`, `metadata.*`); items without one are left out. */
+/**
+ * Returns each item's first match of a JSONPath (`name`, `$.details.image`, `data.ports[0]`, `metadata.*`). Items
+ * without a match are omitted.
+ */
 export function attributesOf(items: readonly { readonly id: string }[], steps: readonly Step[]) {
   return items.flatMap((item) => {
     const [value] = valuesAt([item], steps);
@@ -14,15 +17,15 @@ export function attributesOf(items: readonly { readonly id: string }[], steps: r
   });
 }
 
-/** Throws for what is no path. */
+/** Throws for an invalid path. */
 export function stepsOf(path: string): readonly Step[] {
-  // A client in Python that was told none asks for this one.
+  // A Python client sends the string `None` when given no path.
   if (path.trim() === "" || path.trim() === "None") throw malformed("Required path attribute is missing.");
   const steps: Step[] = [];
   let rest = path.startsWith("$") ? path.slice(1) : path;
   while (rest !== "") {
     const [piece = "", name, index, single, double, each] = PIECE.exec(rest) ?? [];
-    // Two names stand with a dot between them.
+    // Consecutive names must be separated by a dot.
     const isApart = steps.length === 0 || piece.startsWith(".") || piece.startsWith("[");
     if (piece === "" || !isApart) {
       const at = path.length - rest.length;

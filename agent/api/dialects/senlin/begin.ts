@@ -16,12 +16,12 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import type { SenlinDeps } from "./deps.ts";
 import { refusal } from "./errors.ts";
 
-/** How often something is ordered anew because its cluster has changed meanwhile: one of all who change it at once gets through each time. */
+/** Submit attempts when the cluster changes concurrently. One competing request succeeds per round. */
 const ORDERS_MAX = 50;
-/** How long an answer waits until the leader has planned what it tells of. Milliseconds. */
+/** How long the response waits for the leader to plan the action. */
 const PLANNED_MS_MAX = 1000;
 
-/** Orders an action as a job. `wishFor` sees how things are now, and may be asked more than once. */
+/** Submits an action as a job. `specFor` reads the current state and is called again on each retry. */
 export async function begin(
   { jobs }: Pick<SenlinDeps, "jobs">,
   context: WriteContext,
@@ -41,16 +41,16 @@ export async function begin(
   }
 }
 
-/** Whoever looks after the answer sees that the action is at work, unless it has to wait for its turn. */
+/** Waits for planning, so that a read after the response sees the action running, unless it is queued. */
 async function planned(jobs: SenlinDeps["jobs"], { by, signal }: WriteContext, id: number): Promise<void> {
   const isNews = ({ status, locks, ops: [op] }: Job): boolean =>
     status !== "running" || locks.length > 0 || op?.steps[0]?.do !== "plan";
   const options = { by, signal: signal ?? new AbortController().signal, timeoutMs: PLANNED_MS_MAX };
-  // The job is there, whatever becomes of the wait.
+  // The job was submitted, so a failed wait does not matter.
   await jobs.wait(id, isNews, options).catch(() => null);
 }
 
-/** What an action is about to make, for its answer: there may be many that come before it. */
+/** Predicts what an action will create, for its response, since it may be queued behind many others. */
 export function soon<T>(
   { queries, clock }: Pick<SenlinDeps, "queries" | "clock">,
   wish: JobWish,
@@ -65,7 +65,7 @@ export function soon<T>(
   return foreseen({ scene: { registry, membership }, at: clock.now(), random: new Prng(0) }, wish, look);
 }
 
-/** 202, with the URL of the action that is under way: clients take its id from there. */
+/** Responds 202 with the action's URL in `Location`, from which clients take its id. */
 export function accepted(
   request: FastifyRequest,
   reply: FastifyReply,
@@ -75,16 +75,16 @@ export function accepted(
   return reply.code(202).header("location", `${ownBase(request, agent)}/actions/${action}`);
 }
 
-/** Where this API is, as the caller reaches it. */
+/** Returns this API's base URL as the client sees it. */
 export function ownBase(request: FastifyRequest, agent: SenlinDeps["queries"]["agent"]): string {
   const below = request.originalUrl.startsWith("/clustering") ? "/clustering/v1" : "/v1";
   return `${baseUrl(request, agent)}${below}`;
 }
 
-/** Seconds after which a caller may find a cluster free. */
+/** Retry-After value for a locked cluster. */
 const RETRY_AFTER_S = 1;
 
-/** Throws while another action is at work on the cluster, or waits for its turn. */
+/** Throws if another action is running or queued on the cluster. */
 export function demandFree(state: Readonly<RegistryState>, cluster: ElasticCluster, name: string): void {
   const { id, action } = cluster;
   const others = waitingFor(state, cluster);
@@ -95,28 +95,30 @@ export function demandFree(state: Readonly<RegistryState>, cluster: ElasticClust
   throw refusal("ActionConflict", `The ${name} action for target ${id} ${why}`, RETRY_AFTER_S);
 }
 
-/** Actions that have done nothing to the cluster yet. */
+/** Returns the actions that have not started changing the cluster. */
 function waitingFor(state: Readonly<RegistryState>, { id }: ElasticCluster): readonly Job[] {
   return liveJobs(state).filter(
     (job) => job.ops[0]?.params["cluster"] === id && (job.ops[0].status !== "running" || isOrdered(job)),
   );
 }
 
-/** Whether the leader is about to plan it. */
 function isOrdered({ status, ops: [op] }: Job): boolean {
   return status === "running" && op?.steps[0]?.do === "plan";
 }
 
-/** Since this level single nodes are made and deleted while something else is at work on their cluster. */
+/** The first rules level at which single nodes can be created or deleted during another cluster action. */
 const NODES_BESIDE_SINCE = 3;
 
-/** Whether a node's deletion has to wait for its turn. */
+/** Returns whether a node deletion must queue behind other actions. */
 export function isBusy(state: Readonly<RegistryState>, cluster: ElasticCluster): boolean {
   if (state.level < NODES_BESIDE_SINCE) return false;
   return cluster.action !== null || waitingFor(state, cluster).length > 0;
 }
 
-/** Whether a node can be made whatever else is at work. What has been planned and not begun counts on the nodes that there are. */
+/**
+ * Returns whether a node can be created during other actions. An action that is planned but not started prevents this,
+ * because its plan assumes the current nodes.
+ */
 export function takesNodes(state: Readonly<RegistryState>, cluster: ElasticCluster): boolean {
   if (state.level < NODES_BESIDE_SINCE || cluster.status === "deleting") return false;
   return waitingFor(state, cluster).every(({ ops }) => ops[0]?.steps[0]?.do === "plan");

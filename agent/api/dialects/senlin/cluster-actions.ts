@@ -19,21 +19,20 @@ import { operationOf } from "./operations.ts";
 import { no, type OrderFor, type Reader } from "./order-for.ts";
 import { choiceIn, countIn, flagIn, formed, isMap, onlyOne, sizeIn, textIn, type Values } from "./values.ts";
 
-/** What a request wants of a cluster. */
 export interface Wanted {
-  /** `CLUSTER_RESIZE` */
+  /** For example `CLUSTER_RESIZE`. */
   readonly name: string;
   readonly inputs: Values;
-  /** Throws what is wrong with it for the cluster as it is now. */
+  /** Builds the planner order. Throws if the action is invalid for the cluster's current state. */
   readonly order: OrderFor;
 }
 
 interface ActionType {
   readonly name: string;
   readonly read: Reader;
-  /** The minor number of the version that it came with. */
+  /** The minor microversion that introduced the action. */
   readonly since?: number;
-  /** How many nodes it is about: all that callers of a webhook may say, and only where its maker has not. */
+  /** The node count parameter: the only one that webhook callers may set, unless the receiver sets it. */
   readonly count?: string;
 }
 
@@ -51,14 +50,14 @@ const ACTIONS: Readonly<Record<string, ActionType>> = {
   recover: { name: "CLUSTER_RECOVER", read: recover },
 };
 
-/** The reference calls them so, and the original does not. */
+/** Action names that Senlin's API reference uses but its implementation does not. */
 const OTHER_NAMES: Readonly<Record<string, string>> = {
   attach_policy: "policy_attach",
   detach_policy: "policy_detach",
   update_policy: "policy_update",
 };
 
-/** The one action that a body names. */
+/** Parses the single action in the request body. */
 export function actionIn(request: FastifyRequest, deps: Pick<SenlinDeps, "queries" | "clock">): Wanted {
   const [key, given] = onlyOne(request.body, "action");
   const action = OTHER_NAMES[key] ?? key;
@@ -69,7 +68,7 @@ export function actionIn(request: FastifyRequest, deps: Pick<SenlinDeps, "querie
   return wantedOf(type, given, deps);
 }
 
-/** What a webhook has its cluster do: `own` is what its maker has set, `given` comes from whoever knows its URL. */
+/** Builds a webhook's action from the receiver's parameters (`own`) and the untrusted caller's (`given`). */
 export function triggered(
   name: string,
   { own, given }: { readonly own: Values; readonly given: Values },
@@ -82,7 +81,7 @@ export function triggered(
   return wantedOf(type, { ...asked, ...withoutNulls(own) }, deps);
 }
 
-/** Whether a receiver can want it. */
+/** Returns whether a receiver can trigger this action. */
 export function isActionName(name: string): boolean {
   return Object.values(ACTIONS).some((type) => type.name === name);
 }
@@ -95,7 +94,6 @@ function wantedOf(
   return { name, inputs: given, order: read(withoutNulls(given), deps) };
 }
 
-/** How large a cluster is to be. */
 function sizesIn(given: Values): SizeWish {
   const type = choiceIn(given, "adjustment_type", ADJUSTMENTS);
   const number = numberIn(given["number"]);
@@ -145,7 +143,7 @@ function demandStep(count: number | null, event: Scaling["event"]): void {
 
 function scale(event: Scaling["event"]): Reader {
   return (given, { queries, clock }) => {
-    // By how many nodes it is to grow or shrink; null: as its policies say.
+    // Nodes to add or remove; null lets the cluster's policies decide.
     const count = countIn(given, "count") ?? null;
     return (cluster) => {
       demandStep(count, event);
@@ -181,7 +179,7 @@ function attachPolicy(given: Values, { queries }: Pick<SenlinDeps, "queries">): 
   };
 }
 
-/** Id of the policy, which must be attached. */
+/** Returns the policy's id. Throws unless it is attached to the cluster. */
 function boundPolicy(
   { queries }: Pick<SenlinDeps, "queries">,
   cluster: ElasticCluster,
@@ -206,7 +204,7 @@ function updatePolicy(given: Values, deps: Pick<SenlinDeps, "queries">): OrderFo
   };
 }
 
-/** How nodes are to be brought back; the same for clusters and nodes. */
+/** Parses the recovery options shared by cluster and node actions. */
 export function recoveryIn(given: Values, known: readonly string[]) {
   const strange = Object.keys(given).filter((key) => !known.includes(key));
   if (strange.length > 0) throw no(`Action parameter ${repr(strange)} is not recognizable.`);
@@ -226,7 +224,7 @@ function healingIn(given: Values) {
   return { ...wish, capacity: flagIn(given, "check_capacity") ?? false };
 }
 
-/** Whether there is such a cluster is told before what is wrong with these. */
+/** Parses lazily, so that an unknown cluster is reported before invalid parameters. */
 function recover(given: Values): OrderFor {
   return () => ({ what: "recover", ...healingIn(given) });
 }
@@ -245,7 +243,7 @@ function scaling(given: Values, event: Scaling["event"]): ElasticOrder {
   return { what: "scale", event, count };
 }
 
-/** What a message wants of a cluster. */
+/** Parses the cluster action in a message sent to a receiver. */
 export function orderIn(name: string, given: Values): ElasticOrder {
   const read = Object.hasOwn(ORDERS, name) ? ORDERS[name] : undefined;
   if (read !== undefined) return read(withoutNulls(given));
@@ -263,7 +261,7 @@ const FILTERS: Readonly<Record<string, (node: ElasticNode) => string>> = {
   role: ({ role }) => role,
 };
 
-/** An operation of the profile type, for all nodes of a cluster that fit the filters. */
+/** Parses a profile operation to run on all cluster nodes that match the filters. */
 export function operationIn({ body }: FastifyRequest, { queries }: Pick<SenlinDeps, "queries">): Wanted {
   const only = onlyOne(body, "operation");
   const given = formed(Object.fromEntries([only]), { [only[0]]: ANY });

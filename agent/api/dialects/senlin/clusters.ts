@@ -32,7 +32,7 @@ interface Path {
 }
 
 const TIMEOUT_S = 3600;
-/** The version in which a cluster could get another profile without its nodes. */
+/** The microversion that allows changing a cluster's profile without updating its nodes. */
 const PROFILE_ONLY = 6;
 const SHOWN = ["elasticClusters", "elasticNodes", "profiles"] as const;
 
@@ -66,7 +66,7 @@ export const BINDINGS: Listing<BoundPolicy> = {
   sorts: { enabled: ({ binding }) => binding.enabled },
 };
 
-/** Elastic clusters. What changes them is an action, and is answered before it is done. */
+/** Elastic cluster routes. Changes run as asynchronous actions. */
 export const clusterRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) => {
   const { queries } = deps;
   const known = (identity: string): ElasticCluster =>
@@ -159,7 +159,7 @@ export const clusterRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) =
       }
       return orderWish(wanted, clusterSubject(cluster), { what: "delete", isForced });
     });
-    // What was at work on it has nothing left to do.
+    // Cancel other actions on the cluster that is being deleted.
     for (const { id: job, ops } of liveJobs(queries.registry)) {
       const { cluster, id: other } = ops[0]?.params ?? {};
       if (cluster === id && other !== action) await deps.jobs.cancel(job, writeContext(request));
@@ -219,7 +219,7 @@ export const clusterRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) =
     "/clusters/:id/policies",
     { config: shows("elasticClusters", "policies") },
     async (request) => {
-      // What is wrong with the query is told first.
+      // Report an invalid query before an unknown cluster.
       listed(request, [], BINDINGS);
       const bound = boundPolicies(queries.registry, known(request.params.id));
       return { cluster_policies: listed(request, bound, BINDINGS).map(toBinding) };
@@ -241,7 +241,7 @@ export const clusterRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) =
   );
 };
 
-/** `?force=true`, or the same in the body. */
+/** Reads `force` from the query or the body. */
 export function forceIn({ query, body }: { readonly query: unknown; readonly body: unknown }): boolean {
   const asked = queryFlag(query as Record<string, string>, "force");
   return asked ?? (isMap(body) ? (flagIn(body, "force") ?? false) : false);
@@ -255,7 +255,7 @@ function demandIdleCluster({ status }: ElasticCluster, identity: string): void {
   throw refusal("ActionInProgress", why, 1);
 }
 
-/** Policies and receivers go with their cluster, which somebody may not have meant. */
+/** Guards against accidentally deleting policy bindings and receivers along with their cluster. */
 function demandBare(
   { receivers }: SenlinDeps["queries"]["registry"],
   { id, policies }: ElasticCluster,

@@ -1,8 +1,7 @@
 import type { ApiDeps, Jobs } from "#agent/api/ports.ts";
 
-/** What the routes of this dialect work with. */
 export interface SenlinDeps extends Pick<ApiDeps, "commands" | "queries" | "clock"> {
   readonly jobs: Jobs;
-  /** Whether a cluster with policies or receivers is deleted as others are. */
+  /** Whether a cluster that still has policies or receivers can be deleted. */
   readonly deletesInUse: boolean;
 }

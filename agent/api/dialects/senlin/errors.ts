@@ -6,7 +6,7 @@ import { classOf } from "#shared/errors/classes.ts";
 
 import { CLUSTERING } from "./service.ts";
 
-/** What this API calls its errors, with what they are here. */
+/** Maps Senlin error types to Muster error kinds. */
 const TYPES = {
   BadRequest: "bad_request",
   HTTPBadRequest: "bad_request",
@@ -26,10 +26,10 @@ const TYPES = {
 } as const;
 type ErrorType = keyof typeof TYPES;
 
-/** An error with the type that this API gives it. */
+/** An error with a Senlin error type. */
 class TypedError extends AppError {
   readonly type: ErrorType;
-  /** When it may be worth trying again. Seconds. */
+  /** Value of the Retry-After header; null to omit it. */
   readonly retryAfterS: number | null;
 
   constructor(type: ErrorType, message: string, retryAfterS: number | null) {
@@ -44,12 +44,11 @@ export function refusal(type: ErrorType, message: string, retryAfterS: number | 
   return new TypedError(type, message, retryAfterS);
 }
 
-/** For what a request has in the wrong form. */
 export function malformed(message: string): AppError {
   return refusal("HTTPBadRequest", message);
 }
 
-/** There is no such path, or it has no such method. */
+/** An unknown path or unsupported method. */
 export class NothingHere extends AppError<"not_found"> {
   constructor(url: string) {
     super("not_found", { what: url }, PHRASES[404]);
@@ -73,7 +72,6 @@ const STATUSES: Readonly<Record<number, readonly [title: string, explanation: st
   503: ["Service Unavailable", "The server is currently unavailable. Please try again at a later time."],
 };
 
-/** The error body of the clustering service. */
 export function toSenlinError(error: AppError): WireError {
   const isUnsupported = error instanceof VersionRefused && error.reason === "unsupported";
   const code = isUnsupported ? 406 : HTTP_STATUS[classOf(error.kind)];

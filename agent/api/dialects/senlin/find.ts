@@ -7,10 +7,7 @@ interface Named {
   readonly name: string;
 }
 
-/**
- * The one that an identity means: its id in whatever case, else its name, else the beginning of its id. Null when there is none.
- * Throws when it could be several.
- */
+/** Finds a resource by id (any case), then name, then id prefix. Null if none matches; throws if ambiguous. */
 export function found<T extends Named>(items: ReadonlyMap<string, T>, identity: string): T | null {
   const exact = isUuid(identity) ? items.get(identity.toLowerCase()) : undefined;
   if (exact !== undefined) return exact;
@@ -31,7 +28,7 @@ export function found<T extends Named>(items: ReadonlyMap<string, T>, identity: 
   return first ?? null;
 }
 
-/** The same for the path of a request. */
+/** Finds a resource named in the URL path, or throws a 404. */
 export function demanded<T extends Named>(items: ReadonlyMap<string, T>, what: string, identity: string): T {
   const item = found(items, identity);
   if (item === null) throw missing(what, identity);
@@ -42,7 +39,7 @@ export function missing(what: string, identity: string) {
   return refusal("ResourceNotFound", `The ${what} '${identity}' could not be found.`);
 }
 
-/** The same for what a body names: that is the request's own fault. */
+/** Finds a resource named in the request body, or throws a 400. */
 export function specified<T extends Named>(items: ReadonlyMap<string, T>, what: string, identity: string): T {
   const item = found(items, identity);
   if (item === null) throw refusal("BadRequest", `The specified ${what} '${identity}' could not be found.`);

@@ -5,7 +5,7 @@ const FLAG = ["boolean", "string", "integer", "null"] as const;
 const TEXT = ["string", "null"] as const;
 const MAP = ["object", "null", "text"] as const;
 
-/** What bodies may have. They are checked by these, and the OpenAPI document is made of them. */
+/** Allowed request body fields, used for validation and for the OpenAPI document. */
 export const FORMS = {
   newCluster: {
     name: ["string", "!"],

@@ -11,28 +11,28 @@ const dialect = "senlin";
 
 export const READ = { dialect, gate: READS_REGISTRY } as const satisfies FastifyContextConfig;
 export const WRITE = { dialect, gate: CHANGES_REGISTRY } as const satisfies FastifyContextConfig;
-/** Reads that only administrators may. */
+/** For administrator-only reads. */
 export const ADMIN = {
   dialect,
   gate: { ...READS_REGISTRY, auth: "write" },
 } as const satisfies FastifyContextConfig;
-/** Clients look for versions before they log in. */
+/** Version discovery needs no credentials, because clients do it before logging in. */
 export const LOOK: FastifyContextConfig = {
   dialect,
   gate: { before: "any", auth: "open", needs: "nothing" },
 };
-/** For those who know the id of a receiver. */
+/** For webhooks, where the receiver id is the only credential. */
 export const TRIGGER: FastifyContextConfig = {
   dialect,
   gate: { before: "member", auth: "open", needs: "quorum" },
 };
 
-/** A read whose answer is made of these records alone. */
+/** Route config for a read whose response depends only on these registry topics. */
 export function shows(...topics: readonly [Topic, ...Topic[]]): FastifyContextConfig {
   return { ...READ, shows: { topics: [...topics] } };
 }
 
-/** Throws for a request by a version that does not have the method yet. */
+/** Throws if the requested microversion is below 1.`minor`. */
 export function demandVersion(request: FastifyRequest, minor: number): void {
   if (knows(request, minor)) return;
   const asked = versionText(versionOf(request));

@@ -40,9 +40,9 @@ export const senlinDialect: FastifyPluginAsync<SenlinDeps> = async (app, deps) =
     ]) {
       await api.register(routes, { ...deps, prefix });
     }
-    // Those who call a receiver need not know what serves it.
+    // Webhooks also work without the service prefix, so that callers need not know the API.
     await api.register(webhookRoutes, { ...deps, prefix: "/v1" });
-    // This API knows no 405: a method that a path does not have is 404, too.
+    // Senlin never returns 405: an unsupported method is a 404.
     api.all("/clustering/*", { config: { ...READ, explains: true } }, async ({ originalUrl }) => {
       throw new NothingHere(originalUrl);
     });

@@ -9,7 +9,7 @@ import { versionOf } from "./service.ts";
 
 const BYTES_MAX = 8 * 1024 * 1024;
 
-/** Lists that are made of these records alone. */
+/** Creates a cache for list responses that depend only on these registry topics. */
 export function keptLists(
   { history }: FastifyInstance,
   queries: Pick<Queries, "registry">,
@@ -17,14 +17,13 @@ export function keptLists(
 ): KeptAnswers {
   const version = (): string => {
     const { topicVersions } = queries.registry;
-    // In another history the same numbers stand for something else.
+    // Topic versions are only comparable within one registry history, so include its id.
     return [history.stamp(0), ...topics.map((topic) => topicVersions[topic])].join(" ");
   };
   const toText = (value: unknown): Buffer => Buffer.from(JSON.stringify(value));
   return new KeptAnswers({ version }, { toText, bytesMax: BYTES_MAX });
 }
 
-/** What a list depends on beside its records. */
 export function askedFor(request: FastifyRequest): string {
   return `${versionText(versionOf(request))} ${request.url}`;
 }

@@ -10,10 +10,10 @@ import { missing } from "./find.ts";
 import { demandVersion } from "./gates.ts";
 import { isMap, textIn } from "./values.ts";
 
-/** The minor number of the version that it came with. */
+/** The minor microversion that introduced `complete_lifecycle`. */
 const SINCE = 9;
 
-/** The token of a body that lets a node go; null when it wants something else. */
+/** Returns the token of a `complete_lifecycle` body, or null for any other action. */
 export function tokenIn(request: FastifyRequest): string | null {
   const { body } = request;
   const [first, second] = isMap(body) ? Object.entries(body) : [];
@@ -25,7 +25,10 @@ export function tokenIn(request: FastifyRequest): string | null {
   return token.toLowerCase();
 }
 
-/** Lets the node go that the token stands for, and answers with the action that takes it out. Once more changes nothing, nor does an action that never waited. */
+/**
+ * Releases the token's node for removal and returns the removal action's id. Idempotent, and a no-op for an action that
+ * never waited.
+ */
 export async function completeLifecycle(
   { queries, commands }: Pick<SenlinDeps, "queries" | "commands">,
   request: FastifyRequest,

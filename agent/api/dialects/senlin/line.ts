@@ -6,21 +6,18 @@ import type { RegistryState } from "#shared/registry/state.ts";
 
 import { refusal } from "./errors.ts";
 
-/** When a caller may find room for another one. Seconds. */
+/** Retry-After value for a full queue. */
 const RETRY_AFTER_S = 5;
 
 interface Wait {
   readonly order: ElasticOrder;
   readonly subject: Subject;
-  /** As many of all kinds may wait for the cluster by then; and what they are called. */
+  /** Limit on the cluster's queued actions of any kind; `what` names them in the error. */
   readonly most: number;
   readonly what: string;
 }
 
-/**
- * An action that is planned as soon as nothing else is at work on its cluster, one after the other. It is a job, so it stays until it has been done, for as long
- * as it may take.
- */
+/** Builds a job that is planned once earlier actions on its cluster finish. It stays queued however long that takes. */
 export function inLine(
   registry: Readonly<RegistryState>,
   wanted: Wanted,

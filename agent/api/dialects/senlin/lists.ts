@@ -6,24 +6,24 @@ import { malformed } from "./errors.ts";
 
 type Key = string | number | boolean | null;
 
-/** How one kind of thing is listed. */
+/** The filters and sort keys of a resource list. */
 export interface Listing<T> {
   readonly id: (item: T) => string;
-  /** What can be asked for: exact values, any of several. `read`: the value that a text means; throws for one that means nothing. */
+  /** Exact-match filters; repeated values are ORed. `read` parses a value and throws if it is invalid. */
   readonly filters: Readonly<
     Record<string, { readonly of: (item: T) => Key; readonly read?: (text: string, key: string) => Key }>
   >;
-  /** By which it can be sorted; the first one counts where nothing is said. */
+  /** Sort keys; the first is the default. */
   readonly sorts: Readonly<Record<string, (item: T) => Key>>;
-  /** How a parameter that is not known is named. */
+  /** Whether errors quote the name of an unknown parameter. */
   readonly quotes?: true;
-  /** Has neither pages nor projects. */
+  /** The list accepts no pagination or project parameters. */
   readonly isWhole?: true;
 }
 
 type Query = Readonly<Record<string, string | readonly string[] | undefined>>;
 
-/** The items that a request asks for, in the order and with the page that it asks for. Throws for parameters that mean nothing. */
+/** Filters, sorts and paginates items according to the query. Throws for invalid parameters. */
 export function listed<T>(
   { query }: Pick<FastifyRequest, "query">,
   items: Iterable<T>,
@@ -49,7 +49,7 @@ export function listed<T>(
   return found.slice(after + 1, limit === null ? undefined : after + 1 + limit);
 }
 
-/** Reads filters that know only these words. `others`: what else means one of them. */
+/** Returns a parser for an enum filter. `others` maps aliases to values. */
 export function oneOf(words: readonly string[], others: Readonly<Record<string, string>> = {}) {
   return (text: string): string => {
     const word = Object.hasOwn(others, text) ? others[text] : text;
@@ -58,7 +58,7 @@ export function oneOf(words: readonly string[], others: Readonly<Record<string, 
   };
 }
 
-/** A flag as queries have it: only these two words. */
+/** Parses a query flag, which must be `true` or `false`. */
 export function queryFlag(query: Query, key: string): boolean | undefined {
   const text = last(query[key]);
   return text === undefined ? undefined : wordFlag(text, key);
@@ -100,7 +100,7 @@ function orderOf<T>(sort: string, { id, sorts }: Listing<T>): (a: T, b: T) => nu
   };
 }
 
-/** Nothing comes before everything. */
+/** Null sorts first. */
 function compared(a: Key, b: Key): number {
   if (a === b) return 0;
   if (a === null) return -1;

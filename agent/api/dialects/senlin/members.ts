@@ -10,13 +10,13 @@ import { found } from "./find.ts";
 import { no, type OrderFor } from "./order-for.ts";
 import { flagIn, isMap, type Values } from "./values.ts";
 
-// Which nodes a cluster has.
+// Actions that add, remove and replace the nodes of an elastic cluster.
 
 type Deps = Pick<SenlinDeps, "queries">;
-/** Nodes as the caller knows them, and what is said of them if there are any. */
+/** The offending nodes, and a function that formats their error message. */
 type Fault = readonly [names: readonly string[], say: (names: string) => string];
 
-/** Throws one sentence for each fault, on a line of its own. */
+/** Throws one error with a line per violation. */
 function demandNone(faults: readonly Fault[]): void {
   const said = faults.flatMap(([names, say]) => (names.length === 0 ? [] : [say(repr(names))]));
   if (said.length > 0) throw no(said.join("\n"));
@@ -29,7 +29,7 @@ function demandSize(cluster: ElasticCluster, desired: number): void {
 
 function nodesIn(given: Values): readonly string[] {
   const { nodes = [] } = given;
-  // The original takes a text for a list of letters, until it looks at its type.
+  // Senlin treats a string as a list of characters until its type check; this keeps the same errors.
   const items: unknown = typeof nodes === "string" ? Array.from(nodes) : nodes;
   const count = Array.isArray(items) ? items.length : 1;
   if (count === 0) throw malformed("Value for 'nodes' must have at least 1 item(s).");
@@ -39,14 +39,14 @@ function nodesIn(given: Values): readonly string[] {
   return nodes.map(str);
 }
 
-/** The nodes that are meant. Throws with the names of those that are not there. */
+/** Throws an error that lists any nodes not found. */
 function nodesCalled({ queries }: Deps, names: readonly string[]): readonly ElasticNode[] {
   const nodes = names.map((name) => found(queries.registry.elasticNodes, name));
   demandNone([[names.filter((_name, i) => nodes[i] === null), (lost) => `Nodes not found: ${lost}.`]]);
   return nodes.flatMap((node) => node ?? []);
 }
 
-/** What keeps nodes from becoming a cluster's. */
+/** Returns predicates for the conditions that stop a node from joining the cluster. */
 function hindrances({ queries }: Deps, { profile }: ElasticCluster) {
   const { profiles } = queries.registry;
   return {

@@ -12,10 +12,10 @@ import { FORMS } from "./forms.ts";
 import { inLine } from "./line.ts";
 import { formed, isMap, mapIn, textIn } from "./values.ts";
 
-/** Messages that may wait for one cluster. */
+/** Maximum queued messages per cluster. */
 const WAITING_MAX = 32;
 
-/** Takes a message for a cluster, which is acted on when its turn comes. */
+/** Queues the cluster action that a receiver message requests. */
 export async function notify(
   { queries, jobs }: Pick<SenlinDeps, "queries" | "jobs">,
   request: FastifyRequest,

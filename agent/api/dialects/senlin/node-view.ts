@@ -4,7 +4,7 @@ import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 
 import { timeOf } from "./views.ts";
 
-/** In the words of the compute service, whose answers callers expect there. */
+/** Status names of OpenStack Compute, which clients expect in node details. */
 const STATUSES: Readonly<Partial<Record<InstanceView["status"], string>>> = {
   running: "ACTIVE",
   ADMIN_down: "SHUTOFF",
@@ -12,7 +12,7 @@ const STATUSES: Readonly<Partial<Record<InstanceView["status"], string>>> = {
   USER_down: "SHUTOFF",
 };
 
-/** The instance that a node is; empty when there is none. */
+/** Describes the instance behind a node; empty if it has none. */
 export function toDetails(
   { registry, membership }: Queries,
   { instance, port }: ElasticNode,
@@ -36,7 +36,6 @@ export function toDetails(
   };
 }
 
-/** Of the Internet Protocol. */
 function versionOf(address: string): 4 | 6 {
   return address.includes(":") ? 6 : 4;
 }

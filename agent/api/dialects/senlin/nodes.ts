@@ -36,9 +36,9 @@ interface Path {
   Params: { readonly id: string };
 }
 
-/** Nodes of one cluster whose deletion may wait. */
+/** Maximum queued node deletions per cluster. */
 const DELETIONS_MAX = 256;
-/** The version in which nodes came to be tainted. */
+/** The microversion that added `tainted` to nodes. */
 const TAINTED = 13;
 const SHOWN = ["elasticNodes", "elasticClusters", "profiles", "instances"] as const;
 
@@ -62,7 +62,7 @@ export const NODE_LISTING: Listing<ElasticNode> = {
   },
 };
 
-/** Instances as members of elastic clusters, or by themselves. */
+/** Senlin node routes. A node is an instance, standalone or in an elastic cluster. */
 export const nodeRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) => {
   const { queries } = deps;
   const known = (identity: string): ElasticNode => demanded(queries.registry.elasticNodes, "node", identity);
@@ -276,7 +276,7 @@ export const nodeRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) => {
   });
 };
 
-/** The spec of a profile that would make such an instance. */
+/** Derives a profile spec that would reproduce this instance. */
 function specOf({ name, system, memory, vcpus, params, disks }: Instance, full: string, overrides: Values) {
   const [, type = "", version = ""] = /^(.*)-([^-]*)$/.exec(full) ?? [];
   if (type === "os.heat.stack") throw refusal("BadRequest", `The instance '${name}' is no stack.`);

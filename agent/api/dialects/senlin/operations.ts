@@ -7,14 +7,10 @@ import { isMap, type onlyOne, type Values } from "./values.ts";
 
 interface Operation {
   readonly operation: CommandOf<"elasticnode.operate">["operation"];
-  /** What was given beside its name. */
   readonly params: Values;
 }
 
-/**
- * An operation of this name, for nodes of this profile type. Parameters stand in `params` or, as command lines send them, beside the
- * filters.
- */
+/** Validates an operation for a profile type. Parameters are in `params` or, from CLI clients, at the top level. */
 export function operationOf([name, said]: ReturnType<typeof onlyOne>, type: string): Operation {
   const operations = profileType(type)?.operations ?? {};
   const operation = Object.hasOwn(operations, name) ? operations[name] : undefined;

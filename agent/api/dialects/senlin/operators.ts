@@ -5,15 +5,15 @@ import type { ElasticOrder } from "#shared/elastic/orders.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 
-// One route takes all actions, so the gate cannot tell those that run and repair from those that say what a cluster is. Its nodes may be
-// deleted and made anew at any time, also by an operator; a node outside of all clusters may have the only copy of its data.
+// All actions share one route, so route-level access cannot separate operating a cluster from redefining it. Operators
+// may delete and recreate cluster nodes, but not standalone nodes, which may hold the only copy of their data.
 
-/** The same order. Throws forbidden where it is an administrator's to give. */
+/** Returns `order` unchanged, or throws `forbidden` if it needs the administrator role. */
 export function allowedForCluster(request: FastifyRequest, cluster: ElasticCluster, order: ElasticOrder) {
   return demand(request, runsCluster(cluster, order), order);
 }
 
-/** The same order. Throws forbidden where it is an administrator's to give. */
+/** Returns `order` unchanged, or throws `forbidden` if it needs the administrator role. */
 export function allowedForNode(request: FastifyRequest, node: ElasticNode, order: ElasticOrder) {
   return demand(request, node.cluster !== null || keepsDisks(order), order);
 }

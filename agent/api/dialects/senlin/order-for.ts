@@ -5,10 +5,10 @@ import type { SenlinDeps } from "./deps.ts";
 import { refusal } from "./errors.ts";
 import type { Values } from "./values.ts";
 
-/** What is ordered for a cluster as it is now. Throws what is wrong with it. */
+/** Builds the planner order for a cluster's current state. Throws if the action is invalid in that state. */
 export type OrderFor = (cluster: ElasticCluster) => ElasticOrder;
 
-/** Reads what a request says of its action. Throws what is wrong with its form, whatever it names. */
+/** Parses an action's parameters. Throws if they are malformed, without resolving references. */
 export type Reader = (given: Values, deps: Pick<SenlinDeps, "queries" | "clock">) => OrderFor;
 
 export function no(why: string): Error {

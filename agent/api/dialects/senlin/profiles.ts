@@ -39,7 +39,7 @@ export const SPEC_LISTING: Listing<Policy> = {
   },
 };
 
-/** What nodes are made by, and how clusters behave. */
+/** Routes for profiles (node templates) and policies (cluster behaviour). */
 export const profileRoutes: FastifyPluginAsync<SenlinDeps> = async (app, { queries, commands, clock }) => {
   app.get("/profiles", { config: shows("profiles") }, async (request) => ({
     profiles: listed<Profile>(request, queries.registry.profiles.values(), SPEC_LISTING).map((one) =>
@@ -168,7 +168,7 @@ export function inUse(what: string, id: string, why: string): Error {
   return refusal("ResourceInUse", `The ${what} '${id}' cannot be deleted: ${why}`);
 }
 
-/** Throws while profiles name this node, or cluster, as the place for their containers. */
+/** Throws if a profile names this node or cluster as the host of its containers. */
 export function demandUnused(
   registry: SenlinDeps["queries"]["registry"],
   what: "node" | "cluster",
@@ -182,14 +182,14 @@ export function byOf({ principal }: FastifyRequest): string {
   return principal?.name ?? "";
 }
 
-/** Under the name that commands have for the type. */
+/** Registry commands call the `type` field `kind`. */
 function named({ type, spec }: Pick<Profile, "type" | "spec">) {
   return { kind: type, spec };
 }
 
 type Given<T> = { readonly [K in keyof T]?: Exclude<T[K], undefined> };
 
-/** Only what differs. Throws when nothing does. */
+/** Returns only the changed fields. Throws if there are none. */
 export function changed<T extends Values>(known: Values, wished: T): Given<T> {
   const news = Object.entries(wished).filter(
     ([name, value]) => value !== undefined && JSON.stringify(value) !== JSON.stringify(known[name]),
@@ -209,7 +209,7 @@ function policySeenBy(request: FastifyRequest, policy: Policy): Policy {
     : { ...policy, spec: withoutSecrets(policy.spec, (name) => name === "url") };
 }
 
-/** `before`: what comes before the sentence that says what is wrong. Null: it is only tried, by all that can be known of it. */
+/** Validates a profile spec. A null `errorPrefix` marks a validate-only request, which also checks the flavor. */
 function profileIn(
   registry: SenlinDeps["queries"]["registry"],
   given: Values,
@@ -226,7 +226,7 @@ function profileIn(
     const fault = lasting ?? (before === null ? flavorFault(known, said) : null);
     if (fault !== null) throw new SpecFault(fault);
     const properties = spec["properties"] as Values;
-    // Instances have no password, so none is kept.
+    // Instances have no password, so `admin_pass` is not stored.
     const safe =
       isMap(properties) && "admin_pass" in properties ? { ...properties, admin_pass: MASK } : properties;
     return { type, spec: { ...spec, properties: safe } };

@@ -44,7 +44,7 @@ export const RECEIVER_LISTING: Listing<Receiver> = {
   },
 };
 
-/** URLs that make a cluster do something, for monitoring systems and the like. */
+/** Routes for receivers: URLs that trigger a cluster action, for example from a monitoring system. */
 export const receiverRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) => {
   const { queries, commands } = deps;
   const { agent } = queries;
@@ -55,7 +55,7 @@ export const receiverRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) 
   const shown = (request: FastifyRequest, receiver: Receiver) =>
     toReceiver(queries.registry, receiver, baseUrl(request, agent));
 
-  // Whoever may only look must not learn the ids, which are secrets.
+  // Receiver ids are secrets, so reading them needs write access.
   const SHOWS = { ...shows("receivers"), gate: WRITE.gate };
   app.get("/receivers", { config: SHOWS }, async (request) => {
     const { cluster_id: identity } = request.query as Record<string, string | undefined>;
@@ -132,7 +132,7 @@ function actionOf(given: Values): string | undefined {
   throw malformed(`Value '${action}' is not acceptable for field 'action'.`);
 }
 
-/** What the URLs of receivers lead to. Their ids are the only secret. */
+/** Webhook trigger routes. The receiver id is the only credential. */
 export const webhookRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) => {
   const { queries } = deps;
 
@@ -166,7 +166,7 @@ export const webhookRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) =
   });
 };
 
-/** In whose name a receiver acts. Throws when they may not any more. */
+/** Returns the user a receiver acts as. Throws if its creator is no longer an administrator. */
 function ownerOf(queries: SenlinDeps["queries"], { by, uid }: Receiver): Principal {
   if (uid === null) return { name: by, role: "admin" };
   const user = queries.registry.users.get(by);

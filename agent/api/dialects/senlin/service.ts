@@ -2,7 +2,7 @@ import type { FastifyRequest } from "fastify";
 
 import { type Microversion, reaches, type Service } from "#agent/api/openstack/microversions.ts";
 
-/** OpenStack's clustering service (Senlin) as it is spoken here. */
+/** Name and supported microversions of the OpenStack clustering service (Senlin). */
 export const CLUSTERING: Service = {
   name: "clustering",
   min: { major: 1, minor: 0 },

@@ -10,10 +10,10 @@ import { missing } from "./find.ts";
 import { demandVersion, READ } from "./gates.ts";
 import { knows } from "./service.ts";
 
-/** The version in which types came to tell how far they are supported. */
+/** The microversion that added `support_status` to profile and policy types. */
 const TELLS_SUPPORT = 5;
 
-/** Types of profiles and policies, with what their specs may say. */
+/** Routes that list profile and policy types with their spec schemas. */
 export const typeRoutes: FastifyPluginAsync = async (app) => {
   const list = (types: readonly SpecType[], isTold: boolean) =>
     types.map((type) =>

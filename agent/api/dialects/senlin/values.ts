@@ -3,15 +3,15 @@ import { PHRASES } from "#agent/api/openstack/phrases.ts";
 
 import { malformed } from "./errors.ts";
 
-// What requests give, in the order and with the sentences of the original: first the form of the whole, then each value.
+// Validates requests in Senlin's order and with its messages: first the body's shape, then each value.
 
 export type Values = Readonly<Record<string, unknown>>;
 
 type JsonType = "object" | "array" | "string" | "integer" | "number" | "boolean" | "null";
-/** `!`: it is required. `text`: a text is as good, if it is one of JSON. */
+/** `!` marks a required field. `text` also accepts a JSON-encoded string. */
 type Mark = "!" | "text";
 
-/** Which types of JSON each field may have. */
+/** The allowed JSON types of each field. */
 export type Form = Readonly<Record<string, readonly (JsonType | Mark)[]>>;
 
 function isType(value: unknown, type: string): boolean {
@@ -27,7 +27,7 @@ export function isMap(value: unknown): value is Values {
   return isType(value, "object");
 }
 
-/** The part of a body that is called `key`. A change has its own sentence for a missing one. */
+/** Returns the object under `key` in the body. Updates use a different message if it is missing. */
 export function partOf(body: unknown, key: string, isChange = false): Values {
   if (!isMap(body)) throw malformed(PHRASES[400]);
   const part = body[key];
@@ -42,7 +42,10 @@ export function partOf(body: unknown, key: string, isChange = false): Values {
   return part;
 }
 
-/** The one action or operation that a body names, with what it says of it. What is said of nodes ends with a full stop (`end`), as in the original. */
+/**
+ * Returns the body's only action or operation and its parameters. `end` is the full stop that Senlin appends to errors
+ * on node routes.
+ */
 export function onlyOne(
   body: unknown,
   what: "action" | "operation",
@@ -54,7 +57,7 @@ export function onlyOne(
   return first;
 }
 
-/** The values of this form; null counts as left out. Throws for fields that are not in it. */
+/** Checks fields against the schema and drops null values. Throws for unknown fields. */
 export function formed(given: Values, form: Form): Values {
   const missing = Object.keys(form).find((name) => form[name]?.includes("!") && given[name] === undefined);
   if (missing !== undefined) throw malformed(`${repr(missing)} is a required property`);
@@ -86,7 +89,7 @@ export function nameIn(given: Values): string | undefined {
   return text;
 }
 
-/** A whole number, also as a text: command lines send those. */
+/** Also accepts numeric strings, which CLI clients send. */
 function wholeIn(value: unknown, field: string): number {
   const text = str(value).trim();
   if (!/^[+-]?\d{1,15}$/.test(text))
@@ -102,7 +105,6 @@ export function countIn(given: Values, field: string): number | undefined {
   return number;
 }
 
-/** A size of a cluster. */
 export function sizeIn(
   given: Values,
   field: string,
@@ -130,7 +132,7 @@ export function flagIn(given: Values, field: string): boolean | undefined {
   throw malformed(`Unrecognized value ${repr(value)}, acceptable values are: ${words.join(", ")}`);
 }
 
-/** A map, or the text of one. */
+/** Reads an object, which may be JSON-encoded in a string. */
 export function mapIn(given: Values, field: string): Values | undefined {
   const value = given[field];
   if (value === undefined || isMap(value)) return value;
@@ -138,7 +140,7 @@ export function mapIn(given: Values, field: string): Values | undefined {
     const read: unknown = JSON.parse(str(value));
     if (isMap(read)) return { ...read };
   } catch {
-    // It is told below.
+    // The error is thrown below.
   }
   throw malformed(`The value (${str(value)}) is not a valid JSON.`);
 }
@@ -148,7 +150,6 @@ export function textIn(given: Values, field: string): string | undefined {
   return value === undefined ? undefined : str(value);
 }
 
-/** The word of a list that is meant, in whatever case of letters where `anyCase` says so. */
 export function choiceIn<T extends string>(
   given: Values,
   field: string,

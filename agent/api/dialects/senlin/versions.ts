@@ -9,7 +9,7 @@ import { CLUSTERING } from "./service.ts";
 
 const MULTIPLE_CHOICES = 300;
 
-/** The version documents. Clients follow their links, which lead back the way they came. */
+/** Version discovery routes. Clients follow the links, so these keep the request's base URL. */
 export const versionRoutes: FastifyPluginAsync<Pick<SenlinDeps, "queries">> = async (app, { queries }) => {
   const document = (request: FastifyRequest) => ({
     id: versionText(CLUSTERING.min),

@@ -9,7 +9,7 @@ import type { Policy, Profile } from "#shared/registry/records/profile.ts";
 import type { Receiver } from "#shared/registry/records/receiver.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-// Records as this API shows them; their keys are in order. There are no projects: all is in one, which is called like the cluster of hosts.
+// Senlin response objects, with sorted keys. Everything is in one project, whose id is the Muster cluster's.
 
 type State = Readonly<RegistryState>;
 
@@ -21,7 +21,7 @@ export function timeOf(at: EpochMs | null): string | null {
   return at === null ? null : isoSeconds(at);
 }
 
-/** Without a zone, as Python has it. */
+/** Formats a time without a zone, like Python. */
 export function pythonTime(at: EpochMs | null): string | null {
   return at === null ? null : `${isoSeconds(at).slice(0, -1)}.000000`;
 }
@@ -58,7 +58,7 @@ export function toPolicy(state: State, policy: Policy) {
   };
 }
 
-/** `nodes`: of this cluster; they are looked for without them. */
+/** Pass the cluster's `nodes` to avoid looking them up. */
 export function toCluster(
   state: State,
   cluster: ElasticCluster,
@@ -97,7 +97,7 @@ function toClusterData({ policies }: ElasticCluster): object {
   return balanced.length === 0 ? {} : { loadbalancers: Object.fromEntries(balanced) as object };
 }
 
-/** A member of a load balancer is the instance that answers there. */
+/** `lb_member` is the id of the instance that serves the load balancer's traffic. */
 function toNodeData({ elasticClusters }: State, node: ElasticNode): object {
   const cluster = node.cluster === null ? undefined : elasticClusters.get(node.cluster);
   const isBalanced = cluster?.policies.some(({ enabled, address }) => enabled && address !== undefined);
@@ -113,7 +113,7 @@ function placementOf({ region, zone }: ElasticNode): object {
   return { ...(region === null ? {} : { region_name: region }), ...(zone === null ? {} : { zone }) };
 }
 
-/** `isTold`: whether the request's version knows that nodes can be tainted. */
+/** `includesTainted`: whether the requested microversion has the `tainted` field. */
 export function toNode(state: State, node: ElasticNode, { isTold }: { readonly isTold: boolean }) {
   const isThere = state.instances.has(node.instance);
   return {
@@ -140,7 +140,7 @@ export function toNode(state: State, node: ElasticNode, { isTold }: { readonly i
   };
 }
 
-/** What was just made, as it was before anything was done to it. */
+/** Field overrides that make a create response show the resource as still initializing. */
 export const UNTOUCHED = {
   created_at: null,
   status: "INIT",
@@ -176,7 +176,7 @@ export function toBinding({ cluster, binding, policy }: BoundPolicy) {
   };
 }
 
-/** `base`: this agent's URL, as the caller has it. */
+/** `base` is this agent's URL as the client sees it. */
 export function toReceiver(state: State, receiver: Receiver, base: string) {
   const { id, name, kind, cluster, action, params, by, createdAt, updatedAt } = receiver;
   const query = new URLSearchParams({ V: "2" });

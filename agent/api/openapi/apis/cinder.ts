@@ -83,7 +83,7 @@ const FILTERS = {
 };
 const CHANGED = gives(object({ cluster: ChangedCluster }));
 
-/** Routes that only say why there is nothing. */
+/** Routes that only return an explanatory error. */
 const REFUSES = /\/(?:clusters\/:name|os-services\/:action)$/;
 
 export const CINDER: Description = {

@@ -15,7 +15,7 @@ import {
   type Fields,
 } from "#agent/api/openapi/description.ts";
 
-/** What every opcode takes beside its own. */
+/** Parameters that every opcode accepts. */
 const OF_EVERY_JOB = {
   depends: told(
     Type.Array(Type.Tuple([Whole, Texts])),
@@ -28,7 +28,7 @@ const OF_EVERY_JOB = {
 
 const Size = told(Type.Union([Whole, Text]), "MiB, or a text such as `2G`.");
 
-/** What the opcodes take as any object, and read later. */
+/** Detailed schemas for parameters that opcodes accept as any object and validate later. */
 const INNER: Fields = {
   beparams: object(
     {},
@@ -66,7 +66,7 @@ const MEANINGS: Readonly<Record<string, string>> = {
   network: "An IPv4 network, such as `10.0.0.0/24`.",
 };
 
-/** The parameters of an opcode as the body has them, made of the table by which they are checked. `fixed`: those that path and query give. */
+/** Derives an opcode's body schema from its validation table, omitting the `fixed` URL parameters. */
 export function parametersOf(name: OpcodeName, fixed: readonly string[] = [], more: Fields = {}): TSchema {
   const { takes, needs = [], renamed = {} }: Opcode = OPCODES[name];
   const inner = { ...INNER, ...(name === "OP_INSTANCE_CREATE" && OF_NEW_INSTANCES), ...more };
@@ -86,7 +86,7 @@ export function parametersOf(name: OpcodeName, fixed: readonly string[] = [], mo
   return { ...object({}, { ...fields, ...more, ...OF_EVERY_JOB }), required };
 }
 
-/** The same; it may be left out unless something in it is needed. */
+/** Returns an opcode's body schema; the body is optional unless it has a required parameter. */
 export function bodyOf(name: OpcodeName, fixed: readonly string[] = [], more: Fields = {}): TSchema {
   const { needs = [] }: Opcode = OPCODES[name];
   const schema = parametersOf(name, fixed, more);

@@ -26,18 +26,17 @@ import { bodyOf, parametersOf } from "./ganeti-bodies.ts";
 
 const { Reference, Info, Node, Group, Instance, Network, Job, Filter, Field, QueryResult } = SHOWN;
 
-/** A flag in a query. */
 const bit = (means: string): TSchema => told(Whole, `1: ${means}`);
 const Role = Type.Enum(Object.keys(ROLE_LETTERS));
 const JOB_QUERY = { "dry-run": bit("only makes the checks."), reason: told(Text, "Is kept with the job.") };
 
-/** Answered with the id of a job. */
+/** Describes an operation that returns a job id. */
 const job = (more: Details = {}): Details => ({
   ...more,
   query: { ...more.query, ...JOB_QUERY },
   answers: { 200: { means: "The id of its job.", body: Whole } },
 });
-/** The same, with the parameters of an opcode in the body, but for those that path and query give. */
+/** Describes a job operation whose body holds an opcode's parameters, except those in the URL. */
 const work = (name: OpcodeName, fixed = "", query: Fields = {}, more: Details = {}): Details =>
   job({ body: bodyOf(name, fixed.split(" ")), query, ...more });
 const list = (full: TSchema): Details =>
@@ -45,7 +44,6 @@ const list = (full: TSchema): Details =>
     query: { bulk: bit("whole objects in place of references.") },
   });
 
-/** One that has an ETag. */
 const longList = (full: TSchema): Details => {
   const { answers, ...details } = list(full);
   const headers = { "If-None-Match": told(Text, "With `bulk`: the `ETag` of an earlier answer.") };

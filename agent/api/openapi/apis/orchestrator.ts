@@ -91,7 +91,7 @@ const SPARING = {
   about: "Databases that `muster databases create` has made stay as they are, unless `database` names them.",
 };
 
-/** In the envelope of a success. */
+/** Wraps a response schema in the success envelope. */
 const data = (schema: TSchema, more: Details = {}): Details =>
   gives(
     object({

@@ -31,7 +31,7 @@ const MEANINGS: Readonly<Record<string, string>> = {
   action: "Such as `CLUSTER_SCALE_OUT`.",
 };
 
-/** The schema of what passes this form. */
+/** Converts a Senlin body definition to JSON Schema. */
 export function schemaOf(form: Form): TSchema {
   const fields = Object.entries(form).map(([name, marks]) => {
     const types = marks.flatMap((mark) => (mark === "!" ? [] : [mark === "text" ? "string" : mark]));
@@ -43,7 +43,7 @@ export function schemaOf(form: Form): TSchema {
   return { type: "object", required, properties: Object.fromEntries(fields), additionalProperties: false };
 }
 
-/** The query that a list takes. */
+/** Returns the query parameters of a list route. */
 export function queryOf<T>({ filters, sorts, isWhole }: Listing<T>): Fields {
   const keys = Object.keys(sorts).map((key) => `\`${key}\``);
   const pages = {
@@ -164,10 +164,10 @@ export const SHOWN = {
   Version,
 };
 
-/** An object with exactly one of these. */
+/** Returns the schema of an object with exactly one of the fields. */
 const oneOf = (fields: Fields): TSchema => ({ ...object({}, fields), minProperties: 1, maxProperties: 1 });
 
-// Command lines send them as texts.
+// CLI clients send numbers and booleans as strings.
 export const Figure = Type.Union([Type.Number(), Text]);
 const Switch = Type.Union([Flag, Text]);
 

@@ -40,7 +40,7 @@ const under = (key: string, schema: TSchema): TSchema => object({ [key]: schema 
 const one = (key: string, schema: TSchema, more?: Details): Details => gives(under(key, schema), more);
 const list = (key: string, schema: TSchema, query: Fields = {}): Details =>
   one(key, Type.Array(schema), { query });
-/** Takes that form below a key, and answers with the object below the same key. */
+/** Describes an operation whose request and response bodies are both wrapped in `key`. */
 const change = (key: string, form: Form, status: 200 | 201 | 202, shown: TSchema): Details => ({
   body: under(key, schemaOf(form)),
   answers: status === 202 ? accepted(under(key, shown)) : { [status]: { body: under(key, shown) } },

@@ -8,19 +8,19 @@ import { EngineUnreachable, type Login } from "#agent/databases/engines/engine.t
 import { errorCode } from "#shared/lib/error-code.ts";
 import { contentOf, type RedisFile, type RedisFileContents } from "#shared/lib/redis-files.ts";
 
-/** What it takes to get into a Redis. */
+/** The login, TLS material and command names needed to connect to a Redis. */
 export interface Access {
-  /** Null: it asks for none, or for the one that the agent has given it. */
+  /** Null if Redis needs no login, or uses the one that the agent generated. */
   readonly login: Login | null;
-  /** Texts in PEM form; null: it speaks no TLS. */
+  /** PEM contents, or null without TLS. */
   readonly tls: { readonly ca: string; readonly cert?: string; readonly key?: string } | null;
-  /** What its commands are called, by their usual names; those that are not here have theirs. */
+  /** Maps the standard names of renamed Redis commands to their new names. */
   readonly renamed: ReadonlyMap<string, string>;
 }
 
 export const OPEN: Access = { login: null, tls: null, renamed: new Map() };
 
-/** Reads the operator's files. Rejects with EngineUnreachable that names the one that is of no use. */
+/** Reads the operator's credential files. Rejects with an `EngineUnreachable` naming any unusable file. */
 async function readAccess(files: RedisFiles): Promise<Access> {
   const [login, ca, cert, key, renamed] = await Promise.all([
     read(files, "login_file"),
@@ -49,17 +49,15 @@ async function read<File extends RedisFile>(
 }
 
 /**
- * Writes down for the guard in this folder how to get into its Redis, in files that only the agent's user reads. The guard has to do its
- * work when the agent is gone, and with it what systemd lends to the agent's service only.
+ * Copies the Redis credentials into the lease watchdog's directory, readable only by the agent's user. The watchdog
+ * must work after the agent has exited and its systemd credentials are gone.
  *
- * `access` has one line for each of these, NAME VALUE; the value goes from the first space to the end of the line and is not quoted:
+ * The file `access` has `NAME VALUE` lines. The value is unquoted and runs from the first space to the end of the line:
  *
- *     host 127.0.0.1
- *     port 6379
- *     user default           only with the next one; without both, the user is `default`, and its password the one in redis.json, if any
- *     password two  words
- *     tls yes                only where it speaks TLS: then `ca.pem` is here, and `cert.pem` with `key.pem` if clients need them
- *     command:CONFIG other   for each command that has another name there
+ * - `host`, `port`
+ * - `user`, `password`: both or neither. Default: user `default`, with the password in redis.json, if any.
+ * - `tls yes`: only with TLS. `ca.pem` then exists, and `cert.pem` and `key.pem` if clients need them.
+ * - `command:CONFIG other`: one line per renamed command.
  */
 async function tellAccess(
   folder: string,
@@ -87,9 +85,7 @@ async function writeNew(path: string, text: string): Promise<void> {
   if (before !== text) await writeWhole(path, text, 0o600);
 }
 
-/**
- * Reads the files for each connection, and keeps the guard in this folder informed.
- */
+/** Returns a function that rereads the credentials for each connection and updates the watchdog's copy. */
 export function accessBy(
   files: RedisFiles,
   guardFolder: string,

@@ -8,37 +8,37 @@ import type { Info } from "./info.ts";
 import { APPEND_ONLY } from "./options.ts";
 import type { Database } from "./database.ts";
 
-/** Until what has failed is tried again. Milliseconds. */
+/** Delay before retrying a failed attempt to enable or disable the append-only file. */
 const RETRY_MS = 300_000;
-/** Of room for a first append-only file, in sizes of the data: it grows to twice its size before it is written anew. */
+/** Space needed for a new append-only file, as a multiple of the data size: it doubles before a rewrite. */
 const ROOM = 2;
 
-/** What has come of it. Once it is complete or off, Redis's own file has to say so. */
+/** Outcome of a reconcile step. After `complete` or `off`, the Redis config file must be rewritten. */
 type Step = "none" | "on" | "complete" | "off";
 
 /**
- * Turns the append-only file of a Redis on and off while it runs, without a moment in which a crash would cost more than before. On: Redis's own
- * file names it only once all data is in it. Off: only once all data is saved otherwise.
+ * Enables or disables the append-only file (AOF) of a running Redis without ever increasing what a crash could lose.
+ * The config file enables the AOF only once it has all data; the AOF is disabled only after an RDB dump.
  */
 export class AppendOnlyFile {
   readonly #clock: Clock;
   #isWanted: boolean | null = null;
   #retryMs = -Infinity;
   readonly #dump: DumpState = { begun: false };
-  /** Why it is not as wanted. */
+  /** Why the append-only file is not in the desired state. */
   problem: string | null = null;
 
   constructor(clock: Clock) {
     this.#clock = clock;
   }
 
-  /** @param isWanted null: as it is */
+  /** Sets whether the append-only file should be enabled. Null leaves it unchanged. */
   want(isWanted: boolean | null): void {
     if (isWanted !== this.#isWanted) this.#retryMs = -Infinity;
     this.#isWanted = isWanted;
   }
 
-  /** The next step towards what is wanted. */
+  /** Takes the next step towards the desired state of the append-only file. */
   async settle(database: Database, info: Info): Promise<Step> {
     const { redis, memory } = database;
     const isOn = info.get("aof_enabled") === "1";
@@ -100,14 +100,14 @@ async function turnOff(redis: RedisCommands): Promise<Step> {
   return "off";
 }
 
-/** While not all data is in the append-only file yet, Redis must not begin with it. */
+/** Returns config file overrides that keep Redis from starting with an incomplete append-only file. */
 export async function asIfWithout(database: Database): Promise<readonly Temporary[]> {
   if (!(await isFirstWritten(database, await database.redis.info()))) return [];
   const set = (value: string) => ["CONFIG", "SET", APPEND_ONLY, value];
   return [{ set: set("no"), putBack: set("yes") }];
 }
 
-/** Whether Redis has begun to write the file since its start, and is not known to have all data in it. */
+/** Whether this Redis process has started an append-only file that is not yet known to be complete. */
 async function isFirstWritten({ memory }: Pick<Database, "memory">, info: Info): Promise<boolean> {
   return info.get("aof_enabled") === "1" && (await memory.read()).firstAppending === info.get("run_id");
 }
@@ -118,7 +118,7 @@ function hasFailed(info: Info): boolean {
   return !isRewritten || info.get("aof_last_write_status") === "err";
 }
 
-/** How much more room the disk would need. 0 where nobody can tell. */
+/** Returns how much more disk space an append-only file would need; 0 if unknown. */
 async function missingBytes(folder: string, dump: string, info: Info): Promise<number> {
   try {
     const found = await new WorkloadPath(folder)

@@ -1,17 +1,17 @@
 import type { AclUser } from "./users.ts";
 
-/** Something that several commands do. */
+/** A capability that a group of Redis commands provides. */
 interface Right {
   readonly commands: readonly string[];
-  /** All that each of them belongs to. */
+  /** The ACL categories that contain all of the commands. */
   readonly categories: readonly string[];
-  /** What rules about this right may name beside those commands. */
+  /** Other commands and categories whose ACL rules concern this permission. */
   readonly also: readonly string[];
-  /** What is taken away with it. Redis may sum up rules of its own accord, so it has to be what it would make of them. */
+  /** What to deny to revoke the permission. Redis may merge ACL rules, so this must be the merged form. */
   readonly whole: readonly string[];
 }
 
-/** To get a copy of the data. */
+/** Permission to replicate the data. */
 export const COPYING: Right = {
   commands: ["psync", "sync"],
   categories: ["@all", "@admin", "@dangerous", "@slow"],
@@ -26,7 +26,6 @@ export const SCRIPTS: Right = {
   whole: ["@scripting"],
 };
 
-/** To change data. */
 export const WRITING: Right = {
   commands: ["set"],
   categories: ["@all", "@write", "@string", "@slow"],
@@ -34,7 +33,7 @@ export const WRITING: Right = {
   whole: ["@write"],
 };
 
-/** A typical write of each data type, with the categories that it has beside `@all` and `@write`. */
+/** A typical write command of each data type, with its ACL categories other than `@all` and `@write`. */
 const TYPICAL_WRITES = [
   ["set", "@string", "@slow"],
   ["incr", "@string", "@fast"],
@@ -47,12 +46,12 @@ const TYPICAL_WRITES = [
   ["xadd", "@stream", "@fast"],
 ];
 
-/** Unlike WRITING, this also finds an operator's user that is limited to one data type. */
+/** Whether a user can write. Unlike `WRITE_PERMISSION`, this detects users limited to one data type. */
 export function mayWrite({ rules }: AclUser): boolean {
   return TYPICAL_WRITES.some((subjects) => isAllowed(rules, [...subjects, "@all", "@write"]));
 }
 
-/** What a user's rules say of it by name. */
+/** Returns the user's ACL rules that mention the permission explicitly. */
 export function rulesAbout(right: Right, { rules }: AclUser): string[] {
   return rules.filter((rule) => names(right, rule));
 }
@@ -61,14 +60,13 @@ export function has({ commands, categories }: Right, { rules }: AclUser): boolea
   return commands.some((command) => isAllowed(rules, [command, ...categories]));
 }
 
-/** The same user without that right. */
 export function barred(right: Right, user: AclUser): AclUser {
   const rules = user.rules.filter((rule) => !names(right, rule));
   const denied = right.whole.filter((part) => isAllowed(rules, [part, ...right.categories]));
   return { ...user, rules: [...rules, ...denied.map((part) => `-${part}`)] };
 }
 
-/** Undoes `barred`, given what rulesAbout said before. */
+/** Reverses `withoutPermission`, given the earlier result of `explicitRulesFor`. */
 export function admitted(right: Right, user: AclUser, own: readonly string[]): AclUser {
   return { ...user, rules: [...user.rules.filter((rule) => !names(right, rule)), ...own] };
 }
@@ -81,7 +79,7 @@ function isAbout(subjects: readonly string[], rule: string): boolean {
   return /^[+-]/.test(rule) && subjects.includes(rule.slice(1));
 }
 
-/** The last rule about any of these counts. */
+/** The last ACL rule that mentions any of `subjects` wins. */
 function isAllowed(rules: readonly string[], subjects: readonly string[]): boolean {
   return rules.findLast((rule) => isAbout(subjects, rule))?.startsWith("+") === true;
 }

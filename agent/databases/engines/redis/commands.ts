@@ -9,21 +9,20 @@ import type { Options } from "./options.ts";
 import { parseUsers, userCommand } from "./users.ts";
 import type { AclUser } from "./users.ts";
 
-/** Options that are numbers. */
 const NUMBERS = ["maxmemory-samples", "hz"] as const;
 
 export interface FilesState {
-  /** True while Redis's own files may lack something that was changed. */
+  /** True while Redis's config or ACL file may lack a runtime change. */
   behind: boolean;
 }
 
-/** Two commands, the second of which undoes the first. */
+/** A Redis command and the command that undoes it. */
 export interface Temporary {
   readonly set: readonly string[];
   readonly putBack: readonly string[];
 }
 
-/** The commands that the driver needs. */
+/** Typed wrappers for the Redis commands that the driver uses. */
 export class RedisCommands {
   readonly #send: Send;
   readonly #files: FilesState;
@@ -37,15 +36,16 @@ export class RedisCommands {
     return parseInfo((await this.#send(["INFO"])) as string);
   }
 
-  /** Without those that Redis does not know. */
+  /** Returns the options' current values, omitting options that Redis does not support. */
   async options(names: readonly string[]): Promise<Options> {
     const answers = await Promise.all(names.map((name) => this.#send(["CONFIG", "GET", name])));
     return Object.fromEntries((answers as string[][]).filter(({ length }) => length === 2));
   }
 
   /**
-   * Throws CfgRefused when Redis would not take the value. From 7.0 on it takes several options or none, and has none of them take effect before it knows all:
-   * so with one beside it that is wrong, nothing changes. Older ones take one only, and judge nothing.
+   * Throws `CfgRefused` if Redis would reject the value. Since 7.0, `CONFIG SET` is atomic across options, so adding an
+   * invalid second option validates the first without applying it. Older versions accept only one option and validate
+   * nothing here.
    */
   async tryOption(name: string, value: string): Promise<void> {
     const other = NUMBERS.find((one) => one !== name) ?? NUMBERS[0];
@@ -63,7 +63,7 @@ export class RedisCommands {
       await this.#change(["CONFIG", "SET", name, value]);
     } catch (error) {
       if (!(error instanceof ErrorReply)) throw error;
-      // Only what follows the dash is sure not to quote the value, which may be a secret.
+      // Use only the error text after the dash: the rest may quote the value, which may be a secret.
       throw new CfgRefused(name, / - (.*)$/.exec(error.message)?.[1] ?? "Redis refuses the value");
     }
   }
@@ -72,22 +72,22 @@ export class RedisCommands {
     return parseUsers((await this.#send(["ACL", "LIST"])) as string[]);
   }
 
-  /** In place of one with its name. */
+  /** Creates an ACL user, replacing any user of the same name. */
   async setUser(user: AclUser): Promise<void> {
     await this.#change(userCommand(user));
   }
 
-  /** The same, and closes the user's connections in the same pipeline, so that its clients look up the primary again. */
+  /** Replaces a user and closes its connections in one pipeline, so that its clients look up the primary again. */
   async setUserAndDisconnect(user: AclUser): Promise<void> {
     await Promise.all([this.setUser(user), this.disconnect(user.name)]);
   }
 
-  /** Closes a user's connections, except this one. */
+  /** Closes a user's connections, except the current one. */
   async disconnect(name: string): Promise<void> {
     await this.#send(["CLIENT", "KILL", "TYPE", "normal", "USER", name]);
   }
 
-  /** On top of what it has. */
+  /** Adds ACL rules to a user's existing rules. */
   async changeUser(name: string, ...rules: readonly string[]): Promise<void> {
     await this.#change(["ACL", "SETUSER", name, ...rules]);
   }
@@ -96,13 +96,13 @@ export class RedisCommands {
     await this.#change(["ACL", "DELUSER", name]);
   }
 
-  /** Null: from nobody. */
+  /** Sets the replication source. Null stops replication. */
   async replicateFrom(address: string | null): Promise<void> {
     const { host, port } = address === null ? { host: "NO", port: "ONE" } : splitAddress(address);
     await this.#change(["REPLICAOF", host, port]);
   }
 
-  /** Begins to write all data to a file. False: it cannot begin now, as while it writes another one. */
+  /** Starts a background save. Returns false if Redis cannot start one now, for example during another. */
   async dump(): Promise<boolean> {
     return this.#send(["BGSAVE"]).then(
       () => true,
@@ -113,16 +113,16 @@ export class RedisCommands {
     );
   }
 
-  /** But for replicas, and the connection that this goes over. */
+  /** Closes all connections except replication links and the current connection. */
   async endClients(): Promise<void> {
     for (const type of ["normal", "pubsub"])
       await this.#send(["CLIENT", "KILL", "TYPE", type, "SKIPME", "yes"]);
   }
 
   /**
-   * Writes Redis's own files, so that what was changed outlasts a restart of the database.
+   * Rewrites Redis's config and ACL files, so that changes survive a restart.
    *
-   * @param asIf in the files, these are in force; in Redis, no client notices them
+   * @param overrides Settings that go into the files but are never visible to clients.
    */
   async save(asIf: readonly Temporary[] = []): Promise<void> {
     const { aclfile = "" } = await this.options(["aclfile"]);
@@ -138,7 +138,7 @@ export class RedisCommands {
       if (failed !== undefined) throw failed;
     } catch (error) {
       if (!(error instanceof ErrorReply && error.message.startsWith("OOM "))) throw error;
-      // A Redis whose memory is full takes no transactions, but what comes in one piece it still does in one go.
+      // Redis rejects transactions when out of memory, but still runs a single pipeline without interleaving.
       await this.#sendAll(commands);
     }
   }

@@ -15,17 +15,17 @@ export type Send = (command: readonly string[]) => Promise<unknown>;
 interface ConnectionOptions {
   readonly host: string;
   readonly port: number;
-  /** How to get into it; asked for each connection. */
+  /** Loads the credentials. Called for each new connection. */
   readonly access: () => Promise<Access>;
   readonly ownership: Ownership;
   readonly memory: RedisMemory;
-  /** Asks for a few more connections, when clients have used up all. False: there is nobody to ask. */
+  /** Has the lease watchdog raise `maxclients` briefly. Returns false if no watchdog is running. */
   readonly askForRoom: () => boolean;
 }
 
 const connect = ({ host, port }: ConnectionOptions, { tls }: Access) => {
   const place = { host, port, reconnectStrategy: false } as const;
-  // It is on this host: what its certificate calls it is of no matter, as with Redis's own tools.
+  // Redis is on this host, so skip hostname verification, as Redis's own tools do.
   const secure = { ...place, ...tls, tls: true, checkServerIdentity: () => undefined } as const;
   return createClient({
     RESP: 2,
@@ -36,24 +36,23 @@ const connect = ({ host, port }: ConnectionOptions, { tls }: Access) => {
 };
 type Client = ReturnType<typeof connect>;
 
-/** A client with what it has to know of its Redis. */
 interface Opened {
   readonly client: Client;
   readonly access: Access;
 }
 
-/** What Redis answers while it cannot do anything for anybody. */
+/** Error replies which mean that Redis cannot serve any command at the moment. */
 const BUSY = /^(?:LOADING|BUSY|NOAUTH|WRONGPASS) /;
 
-/** What it says, or does, when clients have used up all connections. */
+/** Errors seen when Redis has reached `maxclients`. */
 const FULL = /max number of clients|Socket closed|ECONNRESET/;
-/** How often it is asked for room, and how long there is some. Milliseconds. */
+/** How many times to request a higher `maxclients`, and how long each increase lasts. */
 const ROOM_TRIES = 5;
 const ROOM_MS = 100;
-/** How often it is tried to get in meanwhile. Milliseconds. */
+/** Interval between connection attempts while Redis is at `maxclients`. */
 const ROOM_EVERY_MS = 10;
 
-/** What it means when a new connection is of no use. */
+/** Returns a hint for the operator about a connection error, or null if the cause is unknown. */
 function meaningOf(said: string, { tls }: Access): string | null {
   if (/^(?:NOAUTH|WRONGPASS)/.test(said)) return "`login_file` has to name a file with a login that it takes";
   if (said.startsWith("Unknown RESP type")) return "what answers there is no Redis";
@@ -63,7 +62,7 @@ function meaningOf(said: string, { tls }: Access): string | null {
   return tls.cert === undefined ? "it hangs up; it may want `tls_cert_file` and `tls_key_file`" : null;
 }
 
-/** One connection, made when it is needed. Pieces of work have it one after another. */
+/** A lazily opened Redis connection that runs one operation at a time. */
 export class RedisConnection implements AsyncDisposable {
   readonly #clock: Clock;
   readonly #options: ConnectionOptions;
@@ -75,7 +74,7 @@ export class RedisConnection implements AsyncDisposable {
     this.#options = options;
   }
 
-  /** Rejects with EngineUnreachable when the work is not done in time. It then cannot send anything more. */
+  /** Runs `work` on the connection. On timeout, rejects with `EngineUnreachable` and blocks further sends. */
   during<T>(deadlineMs: number, work: (send: Send) => Promise<T>): Promise<T> {
     const turn = this.#last.then(() => this.#do(deadlineMs, work));
     this.#last = turn.catch(() => {});
@@ -105,7 +104,7 @@ export class RedisConnection implements AsyncDisposable {
     }
   }
 
-  /** @param over nobody waits for it any more */
+  /** @param signal Aborted when the caller has stopped waiting. */
   async #open(over: AbortSignal): Promise<Opened> {
     if (this.#opened?.client.isReady === true) return this.#opened;
     for (let tries = 0; ; tries += 1) {
@@ -129,7 +128,7 @@ export class RedisConnection implements AsyncDisposable {
     const client = connect(this.#options, access);
     const opened = { client, access };
     this.#opened = opened;
-    client.on("error", () => {}); // Each command that was under way rejects with it.
+    client.on("error", () => {}); // Pending commands reject with this error.
     try {
       await client.connect();
       await this.#enter(opened, isProven);
@@ -143,12 +142,12 @@ export class RedisConnection implements AsyncDisposable {
     }
   }
 
-  /** Whether the connection that there is now speaks TLS. */
+  /** Whether the current connection uses TLS. */
   get isSecure(): boolean {
     return (this.#opened?.access.tls ?? null) !== null;
   }
 
-  /** Once the agent has given a Redis a password of its own, it uses that one. */
+  /** Returns the credentials, falling back to the password that the agent generated. */
   async access(): Promise<Access> {
     const [access, { password, ownUser }] = await Promise.all([
       this.#options.access(),
@@ -158,7 +157,10 @@ export class RedisConnection implements AsyncDisposable {
     return { ...access, login: access.login ?? own };
   }
 
-  /** Logs in, and makes sure that this is the Redis that is meant: without telling it the password if it says who it is before that. */
+  /**
+   * Logs in and verifies that this is the expected Redis. If the server allows `INFO` without a login, it is verified
+   * before the password is sent.
+   */
   async #enter(opened: Opened, isProven: boolean): Promise<void> {
     const { ownership, memory } = this.#options;
     const { ownRunId, promotion } = await memory.read();
@@ -175,7 +177,7 @@ export class RedisConnection implements AsyncDisposable {
     if (login !== null) await send(opened, ["AUTH", login.name, login.password]);
     const info = await ask();
     if (!isProven) await ownership.check(info, known);
-    // On a full disk it is written with the next change: no lease is taken without one.
+    // If the disk is full, the next state update saves the run id; taking a lease always requires one.
     await memory.change({ ownRunId: info.get("run_id") ?? null }).catch(() => {});
   }
 
@@ -200,7 +202,7 @@ export class RedisConnection implements AsyncDisposable {
   }
 }
 
-/** Under the name that the command has there. */
+/** Sends a command, using its new name if it was renamed on this server. */
 function send({ client, access }: Opened, [name = "", ...args]: readonly string[]): Promise<unknown> {
   return client.sendCommand([access.renamed.get(name) ?? name, ...args]);
 }

@@ -6,24 +6,24 @@ import type { Locate } from "#agent/databases/engines/locate.ts";
 import type { DataFiles } from "#agent/databases/engines/data-files.ts";
 import { POSITION_FILE } from "./position-file.ts";
 
-/** Options that name them, with what Redis takes when it is told nothing else. */
+/** The Redis options that name data files, with their defaults. */
 const NAMES = { dbfilename: "dump.rdb", appendfilename: "appendonly.aof", appenddirname: "appendonlydir" };
-/** What Redis was writing when it ended. */
+/** Temporary files that Redis leaves behind when it exits during a write. */
 const TEMPORARY = /^temp-.*\.(?:rdb|aof)$/;
-/** How deep configuration files may include each other. */
+/** Maximum nesting depth of `include` directives. */
 export const INCLUDES_MAX = 16;
 
-/** Where relative paths in a configuration begin, and what checks them. */
+/** The base directory and validator for paths in a Redis configuration. */
 export interface ConfigBase {
   readonly workDir: string;
   readonly locate: Locate;
 }
 
 /**
- * As its configuration file has them, which Redis rewrites after each change.
+ * Returns Redis's data files according to its config file, which Redis rewrites after each change.
  *
- * @param command the program with that file, and with options that count more
- * @param isOwn whether that is the agent's own
+ * @param command The command line, whose options override the config file.
+ * @param isOwn Whether this is the agent's default command.
  */
 export async function redisFiles(
   base: ConfigBase,
@@ -36,17 +36,17 @@ export async function redisFiles(
   const called = new Set([POSITION_FILE]);
   for (const [option, name] of Object.entries(NAMES)) called.add(options.get(option) ?? name);
   const names = (await folder.list()).filter((name) => called.has(name) || TEMPORARY.test(name));
-  // The agent's own command sees to it: see start.ts.
+  // With the agent's default command, start.ts makes Redis load a restored dump.
   const isOverlooked = !isOwn && options.get("appendonly")?.toLowerCase() === "yes";
   const obstacle = isOverlooked
     ? "its command starts Redis with `appendonly yes`, which would not read a backup: set that to no first"
     : null;
   const dump = { name: options.get("dbfilename") ?? NAMES.dbfilename, obstacle };
-  // What its master sends is a file of its own at first, and then the new append-only file as well.
+  // A full sync is stored twice: as the received dump, and then in the new append-only file.
   return { folder, names, spread: 2.2, dump };
 }
 
-/** The options that a command starts Redis with. */
+/** Returns the options that a command line starts Redis with. */
 export async function startOptions(
   base: ConfigBase,
   [, ...words]: readonly string[],
@@ -59,7 +59,7 @@ export async function startOptions(
 
 type Option = readonly [name: string, value: string];
 
-/** What a configuration file says, and what those that it includes say, in the order in which Redis reads them. */
+/** Reads the options of a config file and its includes, in the order in which Redis reads them. */
 async function optionsOf(file: string, base: ConfigBase, includesMax = INCLUDES_MAX): Promise<Option[]> {
   const options: Option[] = [];
   for (const option of optionsIn(await (await base.locate(file, "include")).readText())) {
@@ -78,7 +78,7 @@ export async function filesLike(pattern: string, workDir: string): Promise<reado
   return found.toSorted();
 }
 
-/** The options of a text, each without its quotes; the last one of a name counts. */
+/** Yields the options in a Redis config text, unquoted. For a repeated name, the last value applies. */
 export function* optionsIn(text: string): Generator<Option> {
   for (const [, name = "", , value = ""] of text.matchAll(/^[ \t]*([\w-]+)[ \t]+(["']?)(.*?)\2[ \t\r]*$/gm))
     yield [name.toLowerCase(), value];

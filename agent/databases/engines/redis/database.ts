@@ -1,7 +1,7 @@
 import type { RedisCommands } from "./commands.ts";
 import type { RedisMemory } from "./memory.ts";
 
-/** One Redis, and what the agent must know of it. */
+/** The command client for one Redis, and the agent's persisted state for it. */
 export interface Database {
   readonly redis: RedisCommands;
   readonly memory: RedisMemory;

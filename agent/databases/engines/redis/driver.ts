@@ -68,36 +68,35 @@ export { ADOPTED, OwnRedis } from "./ownership.ts";
 export { redisMemory } from "./memory.ts";
 export { fileOf, prepareStart, startAlone, startAsWritten } from "./start.ts";
 
-/** How often a database that is to be promoted is asked how far it is. Milliseconds. */
+/** Interval between position checks while a promotion waits for the replica to catch up. */
 const POSITION_EVERY_MS = 10;
 
 const NOT_SAFE_OVER_TLS =
   "it speaks TLS, so its writes cannot be confirmed and are not safe: muster databases change NAME --promise fast";
 
 interface RedisEngineOptions {
-  /** Redis has none of its own. */
+  /** Assigned by the agent, because Redis has no uuid of its own. */
   readonly uuid: string;
   readonly host: string;
   readonly port: number;
-  /** How to get into it, where others have set it up. */
+  /** Loads the credentials for a Redis that the operator set up. */
   readonly access: () => Promise<Access>;
   readonly ownership: Ownership;
-  /** What the agent must know of this database. */
   readonly memory: RedisMemory;
-  /** Where its guard runs: see guard.sh. Without one it takes no lease. */
+  /** Working directory of the lease watchdog (guard.sh). Without one, Redis cannot take a lease. */
   readonly guardFolder?: string;
-  /** What its options are unless `cfg` names them. */
+  /** Option values used unless `cfg` overrides them. */
   readonly defaults?: Options;
-  /** Whether the agent sees to its configuration file before each start. */
+  /** Whether the agent prepares the Redis config file before each start. */
   readonly keepsFile?: boolean;
   readonly locate: Locate;
   readonly callMs?: number;
 }
 
 /**
- * Drives one Redis, from version 6 on, that was started with a configuration file. A sealed database asks for more replicas than there can
- * be before it takes a write. Replicas are sealed, too, and so is each database of a set that restarts: they take writes only once they are
- * promoted.
+ * Driver for one Redis (version 6 or later) started with a config file. The read-only fence sets
+ * `min-replicas-to-write` to an unreachable value. Replicas and restarted members of a replica set stay fenced until
+ * they are promoted.
  */
 export class RedisEngine implements Engine {
   readonly promotesAsItIs = true;
@@ -107,7 +106,7 @@ export class RedisEngine implements Engine {
   readonly #memory: RedisMemory;
   readonly #place: { readonly host: string; readonly port: number };
   readonly #connection: RedisConnection;
-  /** Prolongs leases beside whatever else takes its time. */
+  /** A separate connection, so that slow operations do not delay lease renewal. */
   readonly #leaseConnection: RedisConnection;
   readonly #guardFolder: string | null;
   readonly #leaseEnd: LeaseEnd;
@@ -115,7 +114,7 @@ export class RedisEngine implements Engine {
   readonly #appendOnlyFile: AppendOnlyFile;
   readonly #noted: NotedPosition;
   #peers: readonly Peer[] = [];
-  /** See lacksLogin and judgeIncluded. */
+  /** Unmanaged Redis users that have write permission. */
   #otherWriters: string[] = [];
   #advice: readonly (string | null)[] = [];
   readonly #keepsFile: boolean;
@@ -153,7 +152,7 @@ export class RedisEngine implements Engine {
         const isConnected = info.get("master_link_status") === "up";
         if (isConnected || (masterOf(info) === null && !sealed))
           await memory.change({ hasWritten: !isConnected }).catch(() => {});
-        // What fails here is tried again by `configure`, which says so.
+        // Failures are ignored here, because `configure` retries and reports them.
         await this.#settle(database, info).catch(unlessUnreachable);
         await evictUnauthenticated(database, info).catch(unlessUnreachable);
         const refuses = await refusalOf(redis, info);
@@ -206,14 +205,14 @@ export class RedisEngine implements Engine {
       await this.#save(database);
       changed.push(...(await this.#settle(database, await database.redis.info())));
       await database.memory.change({ configured: true });
-      // To open it takes a moment, which clients would wait for when this database becomes the master.
+      // Open the lease connection in advance, so that connecting does not delay a promotion.
       if (replicaSet !== null && this.#guardFolder !== null)
         this.#leaseConnection.during(ENGINE_LEASE_ANSWER_MS_MAX, async () => {}).catch(() => {});
       return [...new Set(changed)];
     });
   }
 
-  /** It has done so since it was started. */
+  /** Does nothing: Redis loads its data at startup. */
   async load(): Promise<void> {}
 
   seal(): Promise<Position | null> {
@@ -222,7 +221,7 @@ export class RedisEngine implements Engine {
       const hasRestarted = promotion !== null && promotion.runId !== (await runIdOf(database));
       const { behind } = this.#files;
       await seal(database);
-      // The files of a database in a set say already that it starts sealed: none takes writes before they do. So a full disk does no harm here.
+      // A set member's config file has the fence before any write is accepted, so a full disk is harmless here.
       if (alone || behind) await this.#save(database).catch(unlessUnreachable);
       if (hasRestarted) return null;
       const info = await database.redis.info();
@@ -241,7 +240,8 @@ export class RedisEngine implements Engine {
       if (isOpen && lease === undefined) return database.memory.change({ hasWritten: true });
       await seal(database);
       await replicateFrom(redis, null);
-      // Before the first write: should Redis restart after it as a replica, it would give it up for the data of its former master.
+      // Save the config before the first write. Otherwise Redis could restart as a replica and replace its writes with
+      // the former primary's data.
       await this.#save(database);
       if (lease !== undefined) await this.#take(database, lease);
       await this.#open(database);
@@ -249,7 +249,7 @@ export class RedisEngine implements Engine {
   }
 
   async prolong(lease: Lease): Promise<boolean> {
-    // Before Redis is asked anything: it may be busy for longer than its lease lasts.
+    // Send the lease to the watchdog first, because Redis may be busy for longer than the lease lasts.
     const isTold = (await this.#memory.read()).promotion?.term === lease.term;
     if (isTold) await this.#tellOrSeal(lease);
     return this.#call(
@@ -258,7 +258,7 @@ export class RedisEngine implements Engine {
         if (!isTold || promotion?.term !== lease.term) return false;
         if (promotion.runId !== (await runIdOf(database))) return false;
         if ((await isSealed(database.redis)) && (await this.#leaseEnd.isArmed(database.redis, lease))) {
-          // Its promotion may have broken off before it did so.
+          // The promotion may have been interrupted before it enabled writes.
           await this.#open(database);
         }
         return true;
@@ -268,7 +268,7 @@ export class RedisEngine implements Engine {
     );
   }
 
-  /** Those who come back, as it still calls itself master, are sent away again once it does not any more. */
+  /** Clients that reconnect while Redis still reports `role:master` are disconnected again on demotion. */
   dismissWriters(): Promise<void> {
     return this.#call(async ({ redis, memory }) => {
       if ((await memory.read()).hasWriters && (await isSealed(redis))) await redis.endClients();
@@ -283,7 +283,7 @@ export class RedisEngine implements Engine {
     return this.#call(({ redis }) => dumped(redis, this.#dump, this.#locate));
   }
 
-  /** Redis writes each one anew, in a file that then takes the place of the last one. */
+  /** Does nothing: Redis writes each dump to a new file, which then replaces the previous one. */
   async releaseDump(): Promise<void> {}
 
   async forget(): Promise<void> {
@@ -322,7 +322,7 @@ export class RedisEngine implements Engine {
     if (!isArmed) throw new EngineUnreachable("this Redis could not be told when its lease ends");
   }
 
-  /** Without a guard nobody would end the writes after this agent. */
+  /** Fences Redis if the watchdog is unreachable, because nothing would stop writes if the agent died. */
   async #tellOrSeal(lease: Lease): Promise<void> {
     try {
       await this.#leaseEnd.tell(lease);
@@ -332,7 +332,7 @@ export class RedisEngine implements Engine {
     }
   }
 
-  /** Remembers what decides how Redis's files are written. */
+  /** Persists the replica set settings that determine how Redis's config files are written. */
   async #setMembership({ memory }: Database, { user, replUser, replicaSet }: WantedEngine): Promise<void> {
     const before = await memory.read();
     const alone = replicaSet === null;
@@ -365,12 +365,15 @@ export class RedisEngine implements Engine {
       throw error;
     });
     const changed = await replicateFrom(redis, set.master.address);
-    await allowScripts(database); // A replica lets none of them write.
+    await allowScripts(database); // Scripts cannot write on a replica.
     await sendWritersAway(database);
     return [...changed, ...(await admitReplicas(database))];
   }
 
-  /** Throws Diverged for a former master with writes that the present one may lack: it would give them up without a word. */
+  /**
+   * Throws `Diverged` if a former primary may have writes that the current one lacks, because a resync would silently
+   * discard them.
+   */
   async #demandNothingOwn(
     { redis, memory }: Database,
     { master, from }: NonNullable<WantedEngine["replicaSet"]>,
@@ -388,12 +391,12 @@ export class RedisEngine implements Engine {
     await memory.change({ hasWritten: false });
   }
 
-  /** What it has begun with, if it has restarted and can tell nobody. */
+  /** Returns the position that a restarted Redis loaded, if Redis cannot report it itself. */
   async #startOf(redis: RedisCommands, info: Info, sealed: boolean): Promise<Start | null> {
     try {
       return await this.#noted.look(info, await redis.options(NOTED_BY), sealed);
     } catch (error) {
-      unlessUnreachable(error); // Where nothing can be noted, Redis still tells what it knows.
+      unlessUnreachable(error); // Fall back to the position that Redis reports.
       return null;
     }
   }
@@ -412,7 +415,7 @@ export class RedisEngine implements Engine {
     }
   }
 
-  /** Goes on with what takes its time. Answers with the names of what has changed. */
+  /** Advances a pending change of the append-only file. Returns the names of changed options. */
   async #settle(database: Database, info: Info): Promise<readonly string[]> {
     const { behind } = this.#files;
     const step = await this.#appendOnlyFile.settle(database, info);
@@ -435,14 +438,14 @@ export class RedisEngine implements Engine {
   }
 }
 
-/** The proxy cannot confirm writes over TLS, so requiring the port would stop all writes. */
+/** The proxy cannot confirm writes over TLS, so requiring the proxy port would stop all writes. */
 function withDirectWrites(wanted: WantedEngine): WantedEngine {
   if (wanted.replicaSet?.writesViaPort !== true) return wanted;
   const { writesViaPort: _, ...replicaSet } = wanted.replicaSet;
   return { ...wanted, replicaSet };
 }
 
-/** Another one after each start of the process. */
+/** Returns Redis's `run_id`, which changes with each process start. */
 async function runIdOf({ redis }: Database): Promise<string> {
   return (await redis.info()).get("run_id") ?? "";
 }

@@ -1,11 +1,11 @@
 import type { WorkloadPath } from "#agent/files/workload-path.ts";
 
-/** What is said of the data comes first in the file. Bytes. */
+/** How much to read from the start of an RDB file to get its metadata. */
 const HEAD_BYTES = 1024;
-/** Numbers that are not written as text: their lengths by the byte before them. */
+/** Byte widths of binary-encoded RDB integers, by prefix byte. */
 const NUMBERS: Readonly<Record<number, number>> = { 0xc0: 1, 0xc1: 2, 0xc2: 4 };
 
-/** How far the data in a dump of Redis goes, and when it was written (milliseconds since 1970); null where it does not say. */
+/** Returns an RDB file's replication position and creation time (Unix ms), or null if it has no position. */
 export async function positionInDump(
   path: WorkloadPath,
 ): Promise<{ readonly position: string; readonly at: number } | null> {
@@ -18,7 +18,7 @@ export async function positionInDump(
     : { position: `${history}:${offset}`, at: Number(time ?? 0) * 1000 };
 }
 
-/** A field is its name and its value, each behind its length. */
+/** Reads an RDB header field, stored as a length-prefixed name and value. */
 function fieldIn(head: Buffer, name: string): string | undefined {
   const at = head.indexOf(`${String.fromCharCode(name.length)}${name}`, 0, "latin1");
   if (at === -1) return undefined;

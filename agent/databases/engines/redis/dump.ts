@@ -6,20 +6,20 @@ import type { RedisCommands } from "./commands.ts";
 import { positionInDump } from "./dump-head.ts";
 import { positionOf, versionOf, type Info } from "./info.ts";
 
-/** What this agent has begun. */
+/** Tracks whether this agent has started a background save. */
 export interface DumpState {
   begun: boolean;
 }
 
 /**
- * Whether everything is in Redis's files that it had in memory at the first of these calls; until then, call it again. A whole append-only file has
- * it all, but for what Redis still writes when it is told to end. Rejects when the disk does not take it.
+ * Returns true once all data that Redis had at the first call is in its files; call again until then. A complete
+ * append-only file suffices, because Redis flushes the rest on shutdown. Rejects on a disk error.
  */
 export async function hasWritten(redis: RedisCommands, state: DumpState): Promise<boolean> {
   return isAppending(await redis.info()) || isDumped(redis, state);
 }
 
-/** The same of a file that Redis writes anew. */
+/** Starts a background save, and returns true from a later call once it has finished. Rejects if it failed. */
 export async function isDumped(redis: RedisCommands, state: DumpState): Promise<boolean> {
   if (!state.begun) {
     state.begun = await redis.dump();
@@ -32,7 +32,7 @@ export async function isDumped(redis: RedisCommands, state: DumpState): Promise<
   throw new Error("Redis cannot write its data to the disk; its log says why");
 }
 
-/** All its data in a file that Redis writes anew; null until it is there. */
+/** Returns a fresh RDB dump, or null while it is still being written. */
 export async function dumped(
   redis: RedisCommands,
   state: DumpState,
@@ -51,7 +51,7 @@ export async function dumped(
   };
 }
 
-/** Right after it was switched on, the file is not whole yet. */
+/** Whether the append-only file has all data, which is not the case right after it is enabled. */
 export function isAppending(info: Info): boolean {
   return Object.entries(WHOLE).every(([name, value]) => info.get(name) === value);
 }

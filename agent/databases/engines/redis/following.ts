@@ -3,7 +3,7 @@ import type { RedisCommands } from "./commands.ts";
 import { historiesOf, masterOf } from "./info.ts";
 import type { Database } from "./database.ts";
 
-/** Null: from nobody. */
+/** Sets the replication source if it differs. Null stops replication. */
 export async function replicateFrom(
   redis: RedisCommands,
   address: string | null,
@@ -13,7 +13,7 @@ export async function replicateFrom(
   return ["replicaof"];
 }
 
-/** Throws CfgRefused for a database with data that is not of this set: a replica gives up its own for that of its master. */
+/** Throws `CfgRefused` if the database has data from outside this replica set, which a sync would erase. */
 export async function keepOwnData(
   { redis, memory }: Database,
   { uuid, master, peers }: NonNullable<WantedEngine["replicaSet"]>,

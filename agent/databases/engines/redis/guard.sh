@@ -1,18 +1,20 @@
 #!/bin/bash
-# Ends the writes of the Redis at HOST PORT when its lease ends, whether or not the agent still lives. Whenever the agent gives or prolongs a lease it
-# writes to the pipe `lease` in this folder when that ends (milliseconds since the machine has started). MEMORY is the file of memory.ts.
+# Lease watchdog: stops writes to the Redis at HOST PORT when its lease expires, even if the agent is dead. On each
+# grant or renewal, the agent writes the expiry (ms since boot) to the pipe `lease` in this directory. MEMORY is the
+# state file of agent/databases/engines/redis/memory.ts.
 #
-# Redis itself is prepared for the end of the lease, on a connection that waits for a stream in which nothing ever comes, and then has to say that writes
-# must wait. A Redis that stands still and goes on later does that before it reads what clients have sent meanwhile. Where there is a newer lease by then,
-# the guard lets the writes go on; else it seals Redis, and they are refused. `armed` in this folder tells for which lease Redis is prepared.
+# The expiry is armed inside Redis: a connection blocks on an empty stream until then, with a command to pause writes
+# queued behind it. A stalled Redis that resumes runs that command before it reads new client requests. If a newer
+# lease exists by then, the watchdog unpauses writes; otherwise it fences Redis, which rejects them. The file `armed`
+# records the armed expiry.
 #
-# A Redis whose clients have used up all connections gives no new ones, so three are kept: the prepared one, one to prepare for the next lease, and one for
-# all that has to be said at once.
+# Redis accepts no connections at `maxclients`, so three stay open: the armed one, a spare for the next lease, and a
+# control connection for immediate commands.
 #
-# OLDER is the folder of a guard of version 0.2.0, which an upgrade leaves running. This one takes its place.
+# OLDER is the directory of a version 0.2.0 watchdog left running by an upgrade, which this process replaces.
 set -u
 host=$1 port=$2 memory=$3 older=${4-}
-export LC_ALL=C # Lengths are in bytes, messages in English.
+export LC_ALL=C # Byte lengths and English error messages.
 umask 077
 trap '' PIPE
 
@@ -27,12 +29,12 @@ slow=0               # how many milliseconds longer than usual Redis has lately 
 declare -A to=() part=() id=() # of each connection: where to write to, what has come of a line, its number in Redis
 
 BR=$'\r\n'
-PAUSE_MS=600000 # Longer than anybody needs to let the writes go on, or to seal.
-HELD_MS=2000    # How long writes wait for that at most, and the time of TURNS slow answers: then they are refused.
+PAUSE_MS=600000 # Longer than it ever takes to unpause or fence.
+HELD_MS=2000    # Writes are rejected after a pause this long, plus TURNS slow replies.
 TURNS=12
 SLOW_MS_MAX=1200
 
-# Gives the next whole line from a connection in `line`. At its timeout `read` has taken what there was of one: that is kept.
+# Reads a connection's next full line into `line`. A partial line read before a timeout is buffered.
 hear() { # CONNECTION [SECONDS]
 	local status=0
 	IFS= read -r ${2:+-t "$2"} -u "$1" line 2>/dev/null || status=$?
@@ -42,7 +44,7 @@ hear() { # CONNECTION [SECONDS]
 	return "$status"
 }
 
-# The same for an answer that Redis owes. When it does not come in time, the next ones are waited for longer.
+# Reads one line of an expected Redis reply. After a timeout, later replies are given more time.
 await() { # CONNECTION [MILLISECONDS]
 	local status=0 ms=$((${2:-300} + slow)) seconds
 	printf -v seconds '%d.%03d' $((ms / 1000)) $((ms % 1000))
@@ -55,12 +57,13 @@ slow_down() {
 	slow=$((slow + 300 > SLOW_MS_MAX ? SLOW_MS_MAX : slow + 300))
 }
 
-# As one argument it goes out as one piece. In several, the last ones would be held back for 40 ms, as Redis answers nothing while it waits.
+# Sends TEXT in a single write. Further writes would be delayed by 40 ms, because a blocked Redis connection sends no
+# reply.
 say() { # CONNECTION TEXT
 	printf '%s' "$2" 2>/dev/null >&"${to[$1]}"
 }
 
-hang_up() { # CONNECTION; none: nothing
+hang_up() { # CONNECTION (no-op if empty)
 	local from=$1 into=${to[${1:-none}]-}
 	[ -n "$from" ] || return 0
 	unset "to[$from]" "part[$from]" "id[$from]"
@@ -75,7 +78,7 @@ hear_agent() { # [SECONDS]
 		"" | *[!0-9]*) ;;
 		*) ends=$((10#$line)) sealed=false ;;
 		esac
-		read -r -t 0 -u 3 || break # Only its last word counts.
+		read -r -t 0 -u 3 || break # Drain the pipe: only the latest expiry matters.
 	done
 }
 
@@ -89,12 +92,12 @@ look() { # how many milliseconds of the lease are left
 	left=$((ends - now))
 }
 
-# Over what was there, as the disk may be full.
+# Records the armed expiry, overwriting the file in place because the disk may be full.
 tell_agent() {
 	printf '%-20s\n' "$told" 1<>armed
 }
 
-# What the agent has written down: which process is its own, its login, and in `access` how to get into a Redis that others have set up.
+# Loads the expected `run_id` and login from the agent's state, and operator credentials from `access`.
 know() {
 	local known="" name
 	own="" user=default password="" tls=""
@@ -118,7 +121,8 @@ know() {
 	fi
 }
 
-# How Redis is told to take no writes: `SEAL`. Before 7.0 scripts write all the same, and the agent has written down what ends them.
+# Builds the fencing commands in `SEAL`. Before Redis 7.0 scripts bypass the fence, so the agent supplies extra
+# commands that block them.
 word_seal() {
 	local silence=""
 	[ ! -r silence ] || silence=$(<silence)$'\n'
@@ -138,7 +142,7 @@ connect() { # to what has the port: `new`. 3: nobody has it
 	[[ $host != *:* ]] || place="[$host]"
 	{
 		coproc {
-			# When this shell ends, so does this, as nobody else can still write to it.
+			# Close inherited descriptors, so that openssl sees EOF and exits when this shell does.
 			for from in 3 "${to[@]}"; do exec {from}>&-; done
 			exec openssl s_client "${options[@]}" -connect "$place:$port"
 		}
@@ -158,7 +162,7 @@ log_in() { # on `new`. 2: Redis takes no more connections
 		return
 	fi
 	hang_up "$new"
-	# With TLS it hangs up without a word.
+	# With TLS, a Redis at `maxclients` closes the connection without an error message.
 	[[ $line != *"max number of clients"* && -z $tls ]] || return 2
 	return 1
 }
@@ -168,14 +172,14 @@ identify() { # who answers on `new`: `run`
 	while await "$new" "$patience" && [[ $line != -* && -n $line ]]; do
 		case $line in
 		run_id:*) run=${line#*:} ;;
-		# Before 6.2 writes cannot be made to wait.
+		# Redis before 6.2 cannot pause writes.
 		redis_version:[0-5].* | redis_version:6.[01].*) pauses=false ;;
 		esac
 	done
 }
 
-# Opens `control`. 3: Redis does not run, or it is not the agent's own, which begins sealed whenever it starts. Nobody else is told the password who says
-# who he is without it.
+# Opens `control`. Returns 3 if Redis is down or is not the agent's process (which always starts fenced). The password
+# is not sent to a server that reports another `run_id` without a login.
 reach() {
 	local run=""
 	know
@@ -212,8 +216,8 @@ answer() { # to the last question: `said`
 	return 1
 }
 
-# Says something on `control`. To what a busy Redis has not read yet, nothing is added. Fails as `reach` does. The end of the answers is known by an ECHO:
-# a PING is refused while the disk is full.
+# Sends commands on `control`, but only after Redis has replied to the previous ones. Fails like `reach`. An ECHO marks
+# the end of the replies, because PING is rejected while the disk is full.
 tell() { # TEXT
 	[ -n "$control" ] || reach || return
 	if $asked; then answer || return; fi
@@ -225,7 +229,8 @@ ask() { # [TEXT]: the same, and waits for the answers
 	tell "${1-}" && answer
 }
 
-# Opens one more connection: `new`. While `control` answers, nobody else can have the port, so the new one need not be asked who it is.
+# Opens another connection, `new`. While `control` responds, no other process can own the port, so no identity check is
+# needed.
 join() { # [TEXT TEXT]: what is said right before and right after
 	local one
 	know
@@ -239,7 +244,8 @@ join() { # [TEXT TEXT]: what is said right before and right after
 	log_in
 }
 
-# The same. Where clients have used up all connections, Redis takes one more just then. Somebody else may be quicker: then it takes another one.
+# Opens a connection like `join`, briefly raising `maxclients` if it is reached. Raises it further if another client
+# takes the slot first.
 enter() {
 	local how=0 tries=0
 	join || how=$?
@@ -265,12 +271,12 @@ put_back() {
 let_agent_in() {
 	learn_limit || return 0
 	more=$((more + 2))
-	ask "$CONFIG SET maxclients $((limit + more))$BR" && hear "$control" 0.1 # Nothing comes there meanwhile.
+	ask "$CONFIG SET maxclients $((limit + more))$BR" && hear "$control" 0.1 # The read is only a delay.
 	put_back
 }
 
-# Gives up a connection that was prepared, unless it has ended the writes: then it has ended `control`, too, and takes its place.
-release() { # CONNECTION [ended]: `ended`, where Redis has ended it
+# Closes an armed connection. If it has already fired, it has also killed `control`, and replaces it.
+release() { # CONNECTION [ended]: `ended` if Redis has closed it
 	local status=0
 	hear "$1" 0.1 || status=$?
 	if [ "$status" = 0 ] && [ -z "${2-}" ]; then
@@ -278,7 +284,7 @@ release() { # CONNECTION [ended]: `ended`, where Redis has ended it
 		control=$1 asked=false held=${held:-$now}
 	else
 		hang_up "$1"
-		[ "$status" = 1 ] || held=${held:-$now} # Only where nothing came before its end, it surely has not.
+		[ "$status" = 1 ] || held=${held:-$now} # Only EOF without data proves that writes were not paused.
 	fi
 }
 
@@ -289,9 +295,9 @@ notice() { # whether Redis has ended the writes by itself
 	tell_agent
 }
 
-# Prepares Redis for the end of the lease. Where writes are to wait then, it ends `control` first: a word there that they may go on, sent before and not read
-# yet, would come too late. The time runs from when Redis reads this: where that took too long, the writes would end late, so it counts for nothing. A
-# slow Redis is given a time that is shorter by as much as it may read it late.
+# Arms the lease expiry in Redis. Before pausing writes, the armed connection kills `control`, so that an unread, stale
+# UNPAUSE cannot take effect. The timer starts when Redis reads the command; if that took too long, writes would stop
+# late, so the attempt is discarded. For a slow Redis, the timer is shortened by the possible delay.
 arm() {
 	local before former=$armed last early=0
 	ask || return
@@ -324,17 +330,17 @@ arm() {
 	tell_agent
 }
 
-# Lets writes go on that wait although there is a lease.
+# Unpauses writes that are paused despite a valid lease.
 let_go() {
 	if [ -z "$control" ] || [ "$covers" != "${id[$control]-}" ]; then
-		told=0 # Redis has to be prepared anew.
+		told=0 # The lease expiry must be armed again.
 	elif ask "$CLIENT UNPAUSE$BR"; then
 		held=""
 	fi
 }
 
-# Succeeds once Redis surely takes no writes. The agent's connections are ended as well: what an agent that was held up still has to say there must not undo
-# the seal.
+# Succeeds once Redis is certain to reject writes. Also kills the agent's connections, so that pending commands from a
+# stalled agent cannot lift the fence.
 seal() {
 	local how=0
 	ask || how=$?
@@ -350,8 +356,9 @@ seal() {
 	tell_agent
 }
 
-# Clients stay with a master that refuses their writes, and ask who takes them only when they have to connect. There may be nobody yet, and they come back:
-# so they are sent away again and again, until it is a replica. An agent that is well does that itself; here it is gone, or cut off.
+# Disconnects the clients of a fenced primary, because they look up the primary only when connecting. They return if
+# there is no new one yet, so this repeats until Redis is a replica. Needed when the agent is dead or partitioned; a
+# healthy agent does this itself.
 send_away() {
 	local how=0
 	ask "$INFO replication$BR" || how=$?
@@ -361,10 +368,10 @@ send_away() {
 	fi
 	[ "$how" != 0 ] || ask "$CLIENT KILL TYPE normal SKIPME yes$BR$CLIENT KILL TYPE pubsub SKIPME yes$BR"
 	sent=$((sent + 1))
-	away=$((sent < 20 ? 3 : 30)) # Mostly there is another master within moments. Later on, those who only read are not to be disturbed often.
+	away=$((sent < 20 ? 3 : 30)) # Failover is usually quick; after that, disturb readers less often.
 }
 
-# Ends the guard before this one, once Redis needs it no more.
+# Kills the previous watchdog once Redis no longer needs it.
 succeed() {
 	[ -r "$older/muster.pid" ] && [[ $(<"$older/muster.pid") =~ \"pid\":([0-9]+) ]] &&
 		[ "/proc/${BASH_REMATCH[1]}/cwd" -ef "$older" ] && kill -9 -- "-${BASH_REMATCH[1]}"
@@ -372,10 +379,10 @@ succeed() {
 	older=""
 }
 
-# The first that a shell writes goes out line by line, whatever comes later as one piece.
+# The shell's first write is line-buffered; later ones are sent whole.
 echo >/dev/null
-# A guard that has just started goes on with the lease for which the one before it has prepared Redis. Without one it seals before it listens. Where there has
-# never been one, a sealed Redis is left alone: nobody can have let it take writes too long.
+# At startup, continue with the lease that the previous watchdog armed. Without a valid one, fence Redis before reading
+# the pipe. If there never was a lease, leave a fenced Redis alone: it cannot have overrun one.
 know
 for last in armed ${older:+"$older/armed"}; do
 	[ -r "$last" ] && read -r ends _ <"$last" && break

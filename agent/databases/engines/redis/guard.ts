@@ -13,22 +13,21 @@ import type { Supervisor } from "#agent/supervision/supervisor.ts";
 import { uptimeMs } from "#agent/supervision/uptime.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 
-/** The program that ends the writes of a Redis with its lease. Its arguments stand there. It runs in a folder of its own. */
+/** The script that stops Redis writes on lease expiry. It documents its arguments and has its own directory. */
 export const GUARD_FILE = fileURLToPath(new URL("./guard.sh", import.meta.url));
 
-/** How often it is looked whether the guard has done its work, and for how long. Milliseconds. */
+/** Poll interval and timeout while waiting for the watchdog to arm the lease expiry. */
 const ARMED_EVERY_MS = 2;
 const ARMED_MS_MAX = 400;
 
-/** Longest that a guard may take to end. Milliseconds. */
 const END_MS = 1000;
 
-/** What the system says of a pipe that nobody reads. */
+/** Error codes from writing to a pipe that has no reader. */
 const NOBODY: readonly (string | null)[] = ["ENOENT", "ENXIO", "EPIPE"];
 
 /**
- * Makes room for a guard in its folder. An upgrade leaves that of version 0.2.0 running there: it goes on in a folder beside it until the new one has taken
- * its place. Answers with the path of that folder, which the new one has to be told.
+ * Moves a version 0.2.0 watchdog, left running by an upgrade, to a sibling directory, where it runs until the new
+ * watchdog takes over. Returns that directory, which the new watchdog needs as an argument.
  */
 export async function setAside(supervisor: Supervisor, folder: string): Promise<string> {
   const former = `${folder}-0.2.0`;
@@ -45,7 +44,7 @@ async function commandOf({ pid }: ProcessIdentity): Promise<readonly string[]> {
   return (await readFile(`/proc/${pid}/cmdline`, "utf8")).split("\0");
 }
 
-/** Writes down what the guard in this folder has to say when it seals its Redis, in the form in which Redis reads any argument. */
+/** Stores, RESP-encoded, the extra commands that the watchdog sends when it fences Redis. */
 export async function noteForSeal(folder: string, commands: readonly (readonly string[])[]): Promise<void> {
   const text = (part: string): string => `$${Buffer.byteLength(part)}\r\n${part}\r\n`;
   const said = commands.map((command) => `*${command.length}\r\n${command.map(text).join("")}`).join("");
@@ -54,12 +53,12 @@ export async function noteForSeal(folder: string, commands: readonly (readonly s
   else await writeWhole(path, said, 0o600);
 }
 
-/** What the guard is told when clients have used up all connections of Redis, and the agent needs one. */
+/** Message to the watchdog when Redis is at `maxclients` and the agent needs a connection. */
 export const ROOM = "room";
 
 /**
- * Tells the guard in this folder when the lease ends, in milliseconds since the machine has started. False when none runs there. Synchronous, as it
- * never blocks: otherwise it would wait in a line behind what others write to a slow disk, for longer than a lease lasts.
+ * Sends the lease expiry (ms since boot) to the watchdog. Returns false if none is running. The write never blocks and
+ * is synchronous, because an async one could queue behind slow disk I/O for longer than a lease.
  */
 export function tellGuard(folder: string, what: number | typeof ROOM): boolean {
   try {
@@ -76,7 +75,7 @@ export function tellGuard(folder: string, what: number | typeof ROOM): boolean {
   }
 }
 
-/** Waits until Redis itself would end its writes with this lease. False when the guard does not manage to tell it, or the lease has ended. */
+/** Waits until the lease expiry is armed in Redis. Returns false on timeout or if the lease has expired. */
 export async function untilArmed(
   folder: string,
   untilMs: number,
@@ -90,11 +89,11 @@ export async function untilArmed(
   return false;
 }
 
-/** When Redis would end its writes by itself. */
+/** Returns the time at which Redis will stop accepting writes by itself. */
 function armedUntilMs(folder: string): number {
   try {
     return Number(readFileSync(join(folder, "armed"), "utf8"));
   } catch {
-    return 0; // No guard has run there yet.
+    return 0; // No watchdog has run in this directory yet.
   }
 }

@@ -4,22 +4,22 @@ import type { Locate } from "#agent/databases/engines/locate.ts";
 import { CfgRefused } from "#agent/databases/engines/engine.ts";
 import { filesLike, INCLUDES_MAX, optionsIn, type ConfigBase } from "./data-files.ts";
 
-// Redis writes its options anew into the one file that it was started with. What files say that this one includes counts again after each start: a master
-// that it follows no more, or users that are in both, with which it does not start at all.
+// `CONFIG REWRITE` updates only the main config file, and included files apply again at each start. They can bring back
+// a stale primary, or duplicate users, which prevents Redis from starting.
 
 const MASTER = "replicaof";
 const USER = "user";
-/** Each line of these says something of its own, and not every version writes them anew. */
+/** Directives whose lines accumulate, and which not every Redis version rewrites. */
 const LISTED: readonly string[] = ["rename-command", "loadmodule"];
 
 interface Known {
-  /** Whether Redis has written the file itself: then what it says counts more than what it includes. */
+  /** Whether Redis has rewritten the main config file, which then overrides its includes. */
   readonly isWritten: boolean;
-  /** Whether it is to begin without a master, whatever its files say. */
+  /** Whether Redis must start without a primary, regardless of its config files. */
   readonly isAlone: boolean;
 }
 
-/** Makes one file of a configuration and all that it includes. Nothing changes where it includes none, and names no master that is to go. */
+/** Inlines a config file's includes. Does nothing if there are none and no `replicaof` must be removed. */
 export async function includeAll(path: string, base: ConfigBase, known: Known): Promise<void> {
   const { isWritten, isAlone } = known;
   const text = await textOf(path, base);
@@ -37,7 +37,7 @@ export async function includeAll(path: string, base: ConfigBase, known: Known): 
     const files = await includedBy(line, base.workDir);
     if (files.length === 0 && !(isAlone && nameIn(line) === MASTER)) whole.push(line);
     for (const file of files) {
-      // Whoever may not read one of them may not read this one either.
+      // The merged file must be no more readable than any of its sources.
       mode &= await modeOf(file, base);
       whole.push(`# From ${file}:`, ...(await linesOf(file, base)).filter((one) => !isStale(one)));
     }
@@ -47,8 +47,8 @@ export async function includeAll(path: string, base: ConfigBase, known: Known): 
 }
 
 /**
- * The same of a Redis whose files are for others to change. Throws CfgRefused where it would not start again once it has written its own. Answers with what
- * its operator should know; null: nothing.
+ * Checks the includes of a config file that the agent does not manage. Throws `CfgRefused` if Redis could not restart
+ * after a `CONFIG REWRITE`. Returns a warning for the operator, or null.
  */
 export async function judgeIncluded(path: string, locate: Locate): Promise<string | null> {
   const base = { workDir: dirname(path), locate };
@@ -89,7 +89,7 @@ async function includedBy(line: string, workDir: string): Promise<readonly strin
   return (await filesLike(value, workDir)).map((file) => resolve(workDir, file));
 }
 
-/** As Redis calls the option today. */
+/** Returns a config line's option name in its modern spelling. */
 function nameIn(line: string): string {
   const [[name] = [""]] = optionsIn(line);
   return name.replace("slave", "replica");

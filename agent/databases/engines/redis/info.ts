@@ -1,18 +1,18 @@
 import type { EngineReport, Peer, Position, ReplicationLink } from "#agent/databases/engines/engine.ts";
 import { joinAddress } from "./address.ts";
 
-/** With what a Redis has begun that has taken nothing since its start. */
+/** The replication position that Redis loaded at startup, valid until it receives new data. */
 export interface Start {
   readonly position: Position;
-  /** Until when the data is complete. Milliseconds since 1970. */
+  /** The time up to which the data is complete, in Unix milliseconds. */
   readonly at: number;
-  /** Whether it is certain that the data goes no further. */
+  /** Whether the data is known to end exactly at `position`. */
   readonly isAll: boolean;
-  /** How far it goes at most; null: nobody knows. */
+  /** Upper bound of the replication position, or null if unknown. */
   readonly atMost: Position | null;
 }
 
-/** The fields of `INFO`. */
+/** The fields of Redis's `INFO` reply. */
 export type Info = ReadonlyMap<string, string>;
 
 export function parseInfo(text: string): Info {
@@ -20,36 +20,35 @@ export function parseInfo(text: string): Info {
   return new Map(lines.map((line) => cut(line, ":")));
 }
 
-/** Whether a version of Redis is this one or newer. */
 export function isSince(version: string, first: string): boolean {
   return version.localeCompare(first, "en", { numeric: true }) >= 0;
 }
 
-/** The address of the database that this one replicates from; null for none. */
+/** Returns the address that this Redis replicates from, or null if it is not a replica. */
 export function masterOf(info: Info): string | null {
   if (info.get("role") !== "slave") return null;
   return joinAddress(info.get("master_host") ?? "", info.get("master_port") ?? "");
 }
 
-/** Whether a replica has not reached its master since it was started. */
+/** Whether a replica has not connected to its primary since it started. */
 export function isUnconnected(info: Info): boolean {
   const downS = numberOf(info, "master_link_down_since_seconds");
-  // It has been down for ever then, which older versions count from 1970 on.
+  // If the link was never up, its downtime is negative or, in older versions, counted from 1970.
   const isForEver = downS < 0 || downS > numberOf(info, "uptime_in_seconds") + 60;
   return info.get("master_link_status") !== "up" && isForEver;
 }
 
-/** What an operator knows it by. What it can do goes by `redis_version`, which Valkey has, too. */
+/** Returns the version for display. Feature checks use `redis_version`, which Valkey also reports. */
 export function versionOf(info: Info): string {
   return info.get("valkey_version") ?? info.get("redis_version") ?? "";
 }
 
-/** Offsets count bytes within one history of writes, which has an id. */
+/** Returns the replication position: the replication id and a byte offset within that history. */
 export function positionOf(info: Info): Position {
   return `${info.get("master_replid")}:${info.get("master_repl_offset")}`;
 }
 
-/** Ids of the histories that its data belongs to; none when it has no data. */
+/** Returns the replication ids that the data belongs to; none if Redis is empty. */
 export function historiesOf(info: Info): string[] {
   const hasData = [...info.keys()].some((name) => /^db\d+$/.test(name));
   const ids = [info.get("master_replid") ?? "", info.get("master_replid2") ?? ""];
@@ -57,8 +56,8 @@ export function historiesOf(info: Info): string[] {
 }
 
 /**
- * Whether the data goes at least that far. A promoted database begins a new history; it remembers the id of the former one, and the
- * first offset that is not of it.
+ * Whether Redis has reached `position`. A promotion starts a new replication history, but Redis retains the previous id
+ * and the first offset after it.
  */
 export function reaches(info: Info, position: Position): boolean {
   const { history, offset } = splitPosition(position);
@@ -66,7 +65,7 @@ export function reaches(info: Info, position: Position): boolean {
   return history === info.get("master_replid2") && offset < numberOf(info, "second_repl_offset");
 }
 
-/** Whether data that goes as far as `position` has all of what `wanted` says; false where the two are of different histories. */
+/** Whether the first position is at or after the second. False if their replication ids differ. */
 export function isBeyond(position: Position, wanted: Position): boolean {
   const [one, other] = [splitPosition(position), splitPosition(wanted)];
   return one.history === other.history && one.offset >= other.offset;
@@ -81,10 +80,10 @@ export function reportOf(
   info: Info,
   known: Pick<EngineReport, "uuid" | "configured"> & {
     readonly sealed: boolean;
-    /** Why it would refuse writes that it may take. */
+    /** Why Redis would reject writes even as an unfenced primary. */
     readonly refuses?: string | null;
     readonly warning?: string | null;
-    /** What it has begun with, if it cannot tell. */
+    /** The position loaded at startup, if Redis cannot report it itself. */
     readonly start?: Start | null;
     readonly peers: readonly Peer[];
   },
@@ -94,7 +93,8 @@ export function reportOf(
   const history = historiesOf(info);
   if (start !== null && history.length > 0) history.push(splitPosition(start.position).history);
   const takesWrites = master === null && !known.sealed;
-  // A replica's disk is its own, but its memory is full only when the primary's is, which must not prevent a switchover.
+  // Report a replica's disk errors, but not its full memory: that mirrors the primary's and must not prevent a
+  // switchover.
   const isRefusing = takesWrites || known.refuses?.startsWith("MISCONF") === true;
   const links = master === null ? linksToReplicas(info) : [linkToMaster(info, master)];
   return {
@@ -131,7 +131,7 @@ export function reportOf(
   };
 }
 
-/** Of all databases that one Redis has: `db0:keys=2,expires=0,avg_ttl=0`. */
+/** Sums the keys of all logical databases, from lines like `db0:keys=2,expires=0,avg_ttl=0`. */
 function keysIn(info: Info): number {
   const counted = [...info].filter(([name]) => /^db\d+$/.test(name));
   return counted.reduce((sum, [, value]) => sum + Number(/^keys=(\d+)/.exec(value)?.[1] ?? 0), 0);
@@ -150,13 +150,13 @@ function linkToMaster(info: Info, address: string): Link {
   };
 }
 
-/** Null: nothing is wrong, it gets its first data. */
+/** Describes why the replication link is down. Returns null during the initial sync. */
 function whyDown(info: Info): string | null {
   if (!isUnconnected(info)) return `down for ${info.get("master_link_down_since_seconds")} s`;
   return info.get("master_sync_in_progress") === "1" ? null : "it was not reached yet";
 }
 
-/** `slave0:ip=10.0.0.2,port=6379,state=online,offset=14,lag=0` */
+/** Parses `INFO` lines like `slave0:ip=10.0.0.2,port=6379,state=online,offset=14,lag=0`. */
 function linksToReplicas(info: Info): Link[] {
   const replicas = [...info].filter(([name]) => /^slave\d+$/.test(name));
   return replicas.map(([, value]) => {

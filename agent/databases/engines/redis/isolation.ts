@@ -7,7 +7,10 @@ import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { startOptions, type ConfigBase } from "./data-files.ts";
 import { fileOf } from "./start.ts";
 
-/** Redis starts even where it cannot save its data, configuration or users. So an operator's command is isolated only if all are in `work_dir`. */
+/**
+ * Returns why a custom command cannot run isolated, or null. Redis starts even if it cannot save its data,
+ * configuration or users, so all of them must be in `work_dir`.
+ */
 export async function whyNotIsolable(
   { workDir, locate, files = {} }: ConfigBase & Pick<EngineSetting, "files">,
   command: readonly [string, ...string[]],

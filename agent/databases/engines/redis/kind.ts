@@ -31,7 +31,7 @@ export const REDIS: EngineDriver = {
   rename: async () => {},
 };
 
-/** Its client takes 26 MB of memory, on hosts that have a Redis only. */
+/** Imports the driver lazily, because the Redis client takes 26 MB of memory. */
 function loadRedis() {
   return import("./driver.ts");
 }
@@ -59,14 +59,14 @@ async function hostRedis(
   const { address, port } = listen;
   const isOwn = managed && command === null;
   const { bind, reachable } = isOwn ? withLoopback(address) : { bind: [], reachable: address };
-  // Not beside the data: a database that has lost it has to start sealed, too.
+  // The config is outside the data directory, so that Redis starts fenced even after losing its data.
   const file = join(folder, "redis.conf");
   const locate: typeof hosting.locate = async (path, purpose) =>
     path === file ? WorkloadPath.entry(file) : hosting.locate(path, purpose);
   const base = { workDir, locate };
   const memoryPath = join(folder, "redis.json");
   const memory = redisMemory(memoryPath);
-  // Others may read the file before. Where this fails, the start says why.
+  // Create the config now, because it may be read before the start. The start reports any failure.
   if (isOwn) await prepareStart(file, workDir, memory).catch(() => {});
   const options = ["--port", String(port), "--bind", ...bind, "--dir", workDir];
   const program = command ?? ([(await redisPrograms()).server, file, ...options] as const);
@@ -89,16 +89,16 @@ async function hostRedis(
   const launched = { command: program, workDir, prepare, ...isolation };
   const guardFolder = join(folder, "guard");
   const former = await setAside(supervisor, guardFolder);
-  // Redis counts what is written only while it has a backlog, and drops that after an hour without replicas.
+  // Redis advances its offset only while it has a backlog, which it drops after an hour without replicas.
   const defaults = {
     ...(managed && { appendonly: "yes", "repl-backlog-ttl": "0" }),
-    // Where it speaks TLS to its clients, so do the others of its set to their replicas.
+    // If this Redis uses TLS for clients, its peers do too, so replication needs TLS.
     ...(files.tls_ca_file !== undefined && { "tls-replication": "yes" }),
   };
   const guard = ["bash", GUARD_FILE, reachable, String(port), memoryPath, former] as const;
   const place = { host: reachable, port };
   const wayIn = accessBy(files, guardFolder, place);
-  // The guard may have to find it before the first connection. What is of no use in the files, that one tells.
+  // The watchdog may need the credentials before the first connection, which reports any invalid file.
   await wayIn().catch(() => {});
   const ownership = managed ? new OwnRedis({ ...place, address, workDir, isDirect: isOwn }) : ADOPTED;
   const keepsFile = managed && fileOf(program, workDir) !== null;
@@ -125,8 +125,8 @@ async function hostRedis(
 }
 
 /**
- * On which addresses a Redis listens so that its agent reaches it, and on which of them: while it has no passwords, it takes connections from
- * loopback addresses only (its `protected-mode`).
+ * Returns the addresses that Redis binds and the one that the agent connects to. Loopback is included, because
+ * `protected-mode` rejects other connections until a password is set.
  */
 function withLoopback(address: string): { readonly bind: readonly string[]; readonly reachable: string } {
   if (address === "::") return { bind: [address], reachable: "::1" };

@@ -6,10 +6,9 @@ import type { RedisCommands } from "./commands.ts";
 import { tellGuard, untilArmed } from "./guard.ts";
 import { withRoom } from "./room.ts";
 
-/** How often it is looked whether a guard runs again. Milliseconds. */
 const GUARD_EVERY_MS = 20;
 
-/** Sees to it that a Redis ends its writes with its lease, whatever becomes of the agent: its guard does that, see guard.sh. */
+/** Uses the watchdog (guard.sh) to stop Redis writes on lease expiry, even if the agent dies. */
 export class LeaseEnd {
   readonly #clock: Clock;
   readonly #guardFolder: string | null;
@@ -19,7 +18,10 @@ export class LeaseEnd {
     this.#guardFolder = guardFolder;
   }
 
-  /** A guard that has ended is started again while this lease lasts, and goes on with the one that it had. */
+  /**
+   * Sends the expiry to the watchdog. Retries while the lease lasts, because a dead watchdog is restarted and resumes
+   * its previous lease.
+   */
   async tell({ untilMs }: Lease): Promise<void> {
     if (this.#guardFolder === null) throw new EngineUnreachable("this Redis has no guard");
     while (!tellGuard(this.#guardFolder, untilMs)) {
@@ -28,7 +30,7 @@ export class LeaseEnd {
     }
   }
 
-  /** Whether Redis itself ends its writes with this lease. */
+  /** Whether Redis will stop accepting writes by itself when this lease expires. */
   async isArmed(redis: RedisCommands, { untilMs }: Lease): Promise<boolean> {
     if (this.#guardFolder === null) return false;
     const isArmed = untilArmed.bind(null, this.#guardFolder, untilMs, { clock: this.#clock });

@@ -13,7 +13,7 @@ import { isSameUser, passwordRule } from "./users.ts";
 import type { AclUser } from "./users.ts";
 
 const PROTECTED = "protected-mode";
-/** A share of `maxclients`. */
+/** Fraction of `maxclients` at which unauthenticated connections are closed. */
 const CROWDED = 0.8;
 
 /** Whether the operator has chosen to serve clients without any login. */
@@ -21,7 +21,7 @@ function isUnprotected(user: Login | null, options: Options): boolean {
   return user === null && options[PROTECTED]?.toLowerCase() === "no";
 }
 
-/** Throws CfgRefused when the other databases of the set could not reach this one, since Redis lets in nobody from elsewhere, or without a login. */
+/** Throws `CfgRefused` if protected mode or a missing replication login would lock out the set's other nodes. */
 export async function demandWayIn(
   { redis, memory }: Database,
   { user, replUser, replicaSet }: WantedEngine,
@@ -43,7 +43,7 @@ export async function demandWayIn(
     );
 }
 
-/** Makes these users, and removes others that the agent has made. */
+/** Creates or updates the given ACL users, and removes other users that the agent created. */
 export async function setUsers(
   { redis, memory }: Database,
   wanted: readonly AclUser[],
@@ -54,7 +54,7 @@ export async function setUsers(
   const before = await redis.users();
   for (const user of wanted) {
     const present = before.find(({ name }) => name === user.name);
-    // One that is turned away since a restart is let in by admitReplicas.
+    // Users blocked since a restart stay blocked until `admitReplicas` runs.
     const lacking = [
       { right: COPYING, known: shut },
       { right: SCRIPTS, known: silenced },
@@ -66,7 +66,7 @@ export async function setUsers(
     else if (present === undefined || !isSameUser(present, target)) await redis.setUser(target);
   }
   for (const name of users.filter((each) => !names.includes(each))) {
-    // This one cannot go.
+    // Redis's default user cannot be deleted.
     if (name === DEFAULT_USER) await disableDefaultUser(redis, before);
     else await redis.removeUser(name);
   }
@@ -82,9 +82,9 @@ async function disableDefaultUser(redis: Database["redis"], users: readonly AclU
 }
 
 /**
- * What a Redis begins with that the agent makes: nobody else knows the password of its default user.
+ * Returns the initial password of the default user for a Redis that the agent creates. Only the agent has it.
  *
- * @param ownUser who has the same; null: nobody
+ * @param ownUser The agent's own user, which gets the same password; null if there is none.
  */
 export async function ownPassword(memory: RedisMemory, ownUser: string | null): Promise<string> {
   const known = (await memory.read()).password;
@@ -93,7 +93,7 @@ export async function ownPassword(memory: RedisMemory, ownUser: string | null): 
   return password;
 }
 
-/** What its operator should know of who gets in; null: nothing. */
+/** Returns a warning if Redis requires no login or has none for applications; otherwise null. */
 export async function lacksLogin(
   { redis, memory }: Database,
   { user }: WantedEngine,
@@ -113,7 +113,7 @@ export async function lacksLogin(
     : null;
 }
 
-/** The users that may write although muster does not manage them. They keep their permissions, and so can bypass the port of a `safe` database. */
+/** Returns the unmanaged users with write permission, which can bypass the proxy of a `safe` database. */
 export async function otherWriters({ redis, memory }: Database, agent: Login | null): Promise<string[]> {
   const { users, password } = await memory.read();
   // With the operator's `requirepass`, applications share the default user with the agent.
@@ -125,7 +125,10 @@ export async function otherWriters({ redis, memory }: Database, agent: Login | n
     .map(({ name }) => name);
 }
 
-/** Disconnects the other writers once when a database becomes `safe`, so that Sentinel directs them to the port. Returns a warning about them. */
+/**
+ * Disconnects unmanaged writers once when a database becomes `safe`, so that Sentinel directs them to the proxy port.
+ * Returns a warning about them.
+ */
 export async function redirectOtherWriters(
   { redis, memory }: Database,
   { replicaSet }: WantedEngine,
@@ -140,8 +143,9 @@ export async function redirectOtherWriters(
 }
 
 /**
- * Redis lets everybody in as its default user. Where the application has a login, only the agent may go on to use that one. One that was open before,
- * to applications of which nobody knows, is so again when that login goes. One that began closed is open only while the operator turns protected mode off.
+ * Restricts Redis's passwordless default user to the agent while the application has a login. If that login is removed,
+ * a Redis that was open before reopens, since unknown applications may use it. A Redis created with a password is open
+ * only while the operator disables protected mode.
  */
 export async function setDefaultUser(
   { redis, memory }: Database,
@@ -178,7 +182,7 @@ export async function evictUnauthenticated({ redis, memory }: Database, info: In
   if (credentials.every((rule) => rule === passwordRule(password))) await redis.disconnect(DEFAULT_USER);
 }
 
-/** As whom this database replicates from another one. */
+/** Sets the login that this Redis uses to replicate from its primary. */
 export async function setReplicationLogin(
   { redis }: Database,
   login: Login | null,

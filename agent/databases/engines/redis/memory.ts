@@ -2,47 +2,47 @@ import { Type } from "typebox";
 
 import { MemoryFile } from "#agent/databases/engines/memory-file.ts";
 
-/** What the agent must know of a database and Redis cannot tell. */
+/** State that the agent persists for a Redis database because Redis cannot report it. */
 type Memory = Type.Static<typeof Memory>;
 const Memory = Type.Object({
   version: Type.Literal(1),
   /** Whether `configure` has ever succeeded. */
   configured: Type.Boolean(),
-  /** Whether it is in no replica set. */
+  /** Whether the database is standalone, in no replica set. */
   alone: Type.Boolean(),
-  /** As whom replicas log in; null when the application does so by the same name. */
+  /** The user that replicas log in as; null if the application uses the same user. */
   replicationUser: Type.Union([Type.String(), Type.Null()]),
-  /** Who gets no copy of the data after a restart until the agent says so, with what their rules said of that before. */
+  /** Users blocked from replicating after a restart until the agent admits them, with their previous ACL rules. */
   barred: Type.Record(Type.String(), Type.Array(Type.String())),
-  /** The same of those who may run no scripts while it is sealed. */
+  /** Users blocked from running scripts while Redis is fenced, with their previous ACL rules. */
   silenced: Type.Record(Type.String(), Type.Array(Type.String())),
-  /** Of Redis's default user, when the agent has closed it to all others. Also of `ownUser`. */
+  /** The password of `ownUser`, and of the default user if the agent has restricted it. */
   password: Type.Union([Type.String(), Type.Null()]),
-  /** As whom the agent logs in with it. Null: as that user. */
+  /** The user that the agent logs in as. Null means the default user. */
   ownUser: Type.Union([Type.String(), Type.Null()]),
-  /** The default user began with a password, and keeps it unless the operator turns protected mode off. */
+  /** The default user was created with a password, and keeps it unless the operator disables protected mode. */
   isClosed: Type.Boolean(),
-  /** The `run_id` of the Redis that the agent has last found to be this database. */
+  /** The `run_id` of the Redis process last verified to be this database. */
   ownRunId: Type.Union([Type.String(), Type.Null()]),
-  /** The users that the agent has made. */
+  /** The ACL users that the agent created. */
   users: Type.Array(Type.String()),
-  /** The values that options had before `cfg` named them. */
+  /** The original values of the options that `cfg` overrides. */
   former: Type.Record(Type.String(), Type.String()),
-  /** The `run_id` of the Redis that was told last to begin an append-only file; null when that has all data. */
+  /** The `run_id` of the Redis that last started an append-only file; null once the file is complete. */
   firstAppending: Type.Union([Type.String(), Type.Null()]),
-  /** How many replicas a write needs while the database is not sealed. */
+  /** The value of `min-replicas-to-write` while the database is not fenced. */
   replicasNeeded: Type.String(),
-  /** Whether clients may still be connected from when it took writes. */
+  /** Whether clients may still be connected from when this database was the primary. */
   hasWriters: Type.Boolean(),
   /** Whether clients of unmanaged users were disconnected since the database became `safe`. */
   sentToPort: Type.Boolean(),
-  /** The replica set that it replicates in, or did last. */
+  /** The database's current or most recent replica set. */
   set: Type.Union([Type.String(), Type.Null()]),
-  /** Whether it has taken writes since it last followed another database. */
+  /** Whether the database has accepted writes since it was last a replica. */
   hasWritten: Type.Boolean(),
-  /** How far its data went when it was sealed last, and the `run_id` of Redis at that time: what came later was written by nobody. Null: it is not. */
+  /** The position and `run_id` at the last fencing; later offsets hold no client writes. Null if not fenced. */
   sealedAt: Type.Union([Type.Object({ position: Type.String(), runId: Type.String() }), Type.Null()]),
-  /** The mastership that it has a lease for, and the `run_id` of Redis at that time; null when it was sealed since. */
+  /** The lease's term and the `run_id` at promotion. Null if the database has been fenced since. */
   promotion: Type.Union([Type.Object({ term: Type.Number(), runId: Type.String() }), Type.Null()]),
 });
 

@@ -18,40 +18,40 @@ import {
 import type { Options } from "./options.ts";
 import { readPosition, writePosition, type PositionNote } from "./position-file.ts";
 
-/** The options that `look` needs. */
+/** The Redis options that `PositionTracker` needs. */
 export const NOTED_BY = ["dir", "dbfilename", "appendfsync"];
 
 /**
- * How long after it was told a position is on the disk, by `appendfsync`. Redis puts off a write by up to 3 s while the disk is busy, and sends it
- * there within the next second; without it, Linux does that after 35 s. Milliseconds.
+ * Time until a reported position is durable, by `appendfsync` value. With `everysec`, Redis delays a write by up to 3 s
+ * on a busy disk and syncs within another second. With `no`, Linux flushes after 35 s.
  */
 const ON_DISK_MS: Readonly<Record<string, number>> = { always: 0, everysec: 5000, no: 60_000 };
-/** How often a position is remembered until it is on the disk. Milliseconds. */
+/** Interval between samples of the replication position, which are held until they are durable. */
 const SAMPLE_EVERY_MS = 900;
 const SAMPLES_MAX = 100;
 
 interface Sample {
   readonly position: string;
   readonly bytes: number;
-  /** How often Redis had not waited for the disk by then. */
+  /** Redis's `aof_delayed_fsync` counter when the sample was taken. */
   readonly delays: string;
   readonly monotonicMs: number;
   readonly at: number;
 }
 
 /**
- * Knows how far the data of a Redis goes after a restart. Redis itself forgets that with an append-only file. So the position is noted beside the
- * data, each time only once it is on the disk: the data goes at least that far.
+ * Tracks the replication position across restarts, which Redis loses when it loads an append-only file. A position is
+ * recorded next to the data only once it is durable, so it is a lower bound.
  */
 export class NotedPosition {
   readonly #clock: Clock;
   readonly #locate: Locate;
   /** Cached, so that a report does not wait for Node's thread pool. */
   #directory: { readonly dir: string; readonly path: WorkloadPath } | null = null;
-  /** Undefined: not read yet. */
+  /** Undefined until the position file has been read. */
   #note: PositionNote | null | undefined;
   #samples: readonly Sample[] = [];
-  /** The Redis whose append-only file was whole at the last look. */
+  /** The `run_id` of the Redis whose append-only file was complete at the last poll. */
   #whole: string | null = null;
 
   constructor(clock: Clock, locate: Locate) {
@@ -60,9 +60,9 @@ export class NotedPosition {
   }
 
   /**
-   * To be called often. Answers for a Redis that has restarted, until it has other data.
+   * Samples the position; call frequently. Returns a restarted Redis's startup position until it receives new data.
    *
-   * @param sealed whether no client can write
+   * @param fenced Whether all client writes are blocked.
    */
   async look(info: Info, options: Options, sealed: boolean): Promise<Start | null> {
     const folder = await this.#directoryOf(options);
@@ -81,7 +81,7 @@ export class NotedPosition {
     return null;
   }
 
-  /** It is about to take writes: from now on it goes further than what it has begun with. */
+  /** Invalidates the startup position, because Redis is about to accept writes. */
   async begins(options: Options): Promise<void> {
     const folder = await this.#directoryOf(options);
     const note = await this.#known(folder);
@@ -89,7 +89,7 @@ export class NotedPosition {
       await this.#write(folder, { ...note, bytes: null, start: null });
   }
 
-  /** Its files are others from now on. */
+  /** Clears the cached state when the data files are replaced. */
   forget(): void {
     this.#note = undefined;
     this.#samples = [];
@@ -102,7 +102,7 @@ export class NotedPosition {
   }
 
   async #known(folder: WorkloadPath): Promise<PositionNote | null> {
-    // One that cannot be read is none: the data may be where this agent has no business.
+    // Treat an unreadable position file as missing: the agent may have no access to the data directory.
     this.#note ??= await readPosition(folder).catch(() => null);
     return this.#note;
   }
@@ -112,10 +112,10 @@ export class NotedPosition {
     await writePosition(folder, this.#note);
   }
 
-  /** Notes the newest position that is on the disk by now. */
+  /** Records the newest sampled position that is durable by now. */
   async #follow(folder: WorkloadPath, info: Info, onDiskMs: number): Promise<void> {
     const run = runOf(info);
-    // Redis may write the file anew at any time, and begins it again with the data of a new master.
+    // Redis may rewrite the append-only file at any time, and recreates it when syncing from a new primary.
     const isWhole = isAppending(info) || (this.#whole === run && masterOf(info) === null && isOn(info));
     this.#whole = isWhole ? run : null;
     if (!isWhole) {
@@ -149,7 +149,10 @@ export class NotedPosition {
     await this.#write(folder, { run, position, at, bytes, start: null });
   }
 
-  /** The power of all may fail in the first seconds, too. It never takes the place of what is certain. */
+  /**
+   * Records a provisional position in case all hosts lose power in the first seconds. Never overwrites a durable
+   * position.
+   */
   async #noteEarly(
     folder: WorkloadPath,
     run: string,
@@ -157,14 +160,14 @@ export class NotedPosition {
     onDiskMs: number,
   ): Promise<void> {
     const noted = splitPosition(this.#note?.position ?? "");
-    // One without replicas counts nothing; it begins another history with the first one.
+    // Without replicas the offset stays 0, and the first replica starts a new replication history.
     const isCertain = noted.offset > 0 || noted.history === splitPosition(position).history;
     if (isCertain || !Number.isFinite(onDiskMs)) return;
     await this.#write(folder, { run, position: "", seen: position, at: at - onDiskMs, bytes, start: null });
   }
 }
 
-/** What a Redis has begun with that has just restarted. */
+/** Determines the position that a freshly restarted Redis has loaded. */
 async function startOf(
   note: PositionNote | null,
   info: Info,
@@ -187,7 +190,7 @@ async function startOf(
       };
     }
     const more = note.bytes === null ? -1 : bytes - note.bytes;
-    // It may have restarted before, and told then how far it was.
+    // If the record is from an earlier restart, build on the upper bound computed then.
     const before = note.start === null ? endAfter(note.position, UNWRITTEN_BYTES) : note.start.atMost;
     const atMost = more < 0 || before === undefined ? {} : { atMost: endAfter(before, more) };
     const isAll = more === 0 && note.start?.isAll !== false;
@@ -196,7 +199,7 @@ async function startOf(
   const dump = await dumpFile()
     .then(positionInDump)
     .catch(() => null);
-  // One that has gone on since has written it itself.
+  // If the offset has advanced since, the running process wrote the dump instead of loading it.
   const offsets = ["0", dump?.position.split(":")[1]];
   if (dump === null || !offsets.includes(info.get("master_repl_offset"))) return nothing;
   return { ...nothing, ...dump, start: { own, isAll: true } };
@@ -207,7 +210,7 @@ function endAfter(position: string, bytes: number): string {
   return `${history}:${Math.max(0, offset + bytes)}`;
 }
 
-/** Whether it has taken nothing since its start, from clients or from a master. */
+/** Whether Redis has received no data from clients or a primary since it started. */
 function isFresh(info: Info, sealed: boolean): boolean {
   return masterOf(info) === null ? sealed : isUnconnected(info);
 }

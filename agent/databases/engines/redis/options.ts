@@ -2,20 +2,20 @@ import { CfgRefused, type WantedEngine } from "#agent/databases/engines/engine.t
 import { isOpen } from "#shared/databases/port-users.ts";
 import { DURABLE_REDIS_OPTIONS } from "#shared/model/safe-options.ts";
 
-/** By their names as Redis spells them today. */
+/** Redis option values, keyed by their modern names. */
 export type Options = Readonly<Record<string, string>>;
 
 /** Redis refuses writes while fewer replicas than this are connected. */
 export const REPLICAS_NEEDED = "min-replicas-to-write";
-/** More than there can be: no client can write. Redis accepts no larger number. */
+/** An unreachable replica count, which blocks all client writes. The largest value that Redis accepts. */
 export const SEALED = "2147483647";
-/** Zero would switch REPLICAS_NEEDED off. */
+/** Setting this option to zero would disable `min-replicas-to-write`. */
 export const REPLICA_LAG = "min-replicas-max-lag";
 
-/** Whether Redis writes each change into a file at once. AppendOnlyFile takes care of it. */
+/** The option that enables Redis's write log. Managed by `AppendOnlyFile`. */
 export const APPEND_ONLY = "appendonly";
 
-/** Why an option cannot be changed through `cfg`. Named with the value that it has, it does no harm. */
+/** Options that `cfg` cannot change, with the reasons. Specifying the current value is allowed. */
 const NOT_BY_CFG: Options = {
   port: "a database keeps its address while it runs",
   "tls-port": "a database keeps its address while it runs",
@@ -28,10 +28,10 @@ const NOT_BY_CFG: Options = {
   dbfilename: "its files are where its agent looks for them",
 };
 
-/** Older agents have taken these through `cfg`. */
+/** Path options that older agents accepted in `cfg`. */
 const PATHS: readonly string[] = ["dir", "dbfilename"];
 
-/** What `cfg` names that an older agent has taken and this one leaves out: the database goes on without. */
+/** Returns the `cfg` options that an older agent accepted and that are now ignored instead of rejected. */
 export function leftOut(wanted: Options, former: Options): readonly string[] {
   return PATHS.filter((name) => Object.hasOwn(wanted, name) && Object.hasOwn(former, name));
 }
@@ -44,11 +44,11 @@ export interface OptionChange {
 
 export interface OptionPlan {
   readonly changes: readonly OptionChange[];
-  /** The values from before they were wanted, of all options that are wanted now. */
+  /** The original values of all options that are now overridden. */
   readonly former: Options;
 }
 
-/** The operator's options in the form of `CONFIG SET`. Throws CfgRefused for what has none. */
+/** Converts the operator's options to `CONFIG SET` form. Throws `CfgRefused` for invalid ones. */
 export function optionsOf(cfg: Readonly<Record<string, unknown>>): Options {
   const entries = Object.entries(cfg).map(([written, value]) => {
     const name = written.toLowerCase().replace("slave", "replica");
@@ -68,7 +68,7 @@ export function optionsOf(cfg: Readonly<Record<string, unknown>>): Options {
   return options;
 }
 
-/** All options of a database. Those that its login and its promise need override the operator's. */
+/** Returns a database's options. Those required by its login and durability mode override the operator's. */
 export function optionsFor({ cfg, user, replicaSet }: WantedEngine, defaults: Options): Options {
   const isSafe = replicaSet?.promise === "safe";
   return {
@@ -90,9 +90,9 @@ function textOf(name: string, value: unknown): string {
 }
 
 /**
- * What to change so that the options are as wanted. One that is wanted no more gets its former value back.
+ * Plans the changes that reach the desired options. A removed option reverts to its original value.
  *
- * @param current has all options that Redis knows among the wanted and the former ones
+ * @param current The values of all desired and previously set options that Redis supports.
  */
 export function planOptions(wanted: Options, former: Options, current: Options): OptionPlan {
   const unknown = Object.keys(wanted).find((name) => !Object.hasOwn(current, name));

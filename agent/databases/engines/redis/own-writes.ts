@@ -1,18 +1,19 @@
 import type { Position } from "#agent/databases/engines/engine.ts";
 import { historiesOf, isBeyond, positionOf, splitPosition, type Info, type Start } from "./info.ts";
 
-/** A sealed Redis that has taken writes. */
+/** A fenced Redis that previously accepted writes. */
 interface Former {
   readonly info: Info;
-  /** What it has begun with, if it has taken nothing since. */
+  /** The position loaded at startup, if Redis has received no data since. */
   readonly start: Start | null;
   readonly sealedAt: { readonly position: Position; readonly runId: string } | null;
 }
 
 /**
- * What it may have that a master lacks which has begun at `from`, in words; null: nothing.
+ * Describes the writes that a former primary may have beyond `from`, where the new primary started. Returns null if
+ * there are none.
  *
- * @param isIdleAfter whether nobody has written anything after that position
+ * @param isIdleAfter Checks that nothing was written after a position.
  */
 export async function ownWrites(
   { info, start, sealedAt }: Former,
@@ -27,7 +28,7 @@ export async function ownWrites(
   return isWithin || (start === null && (await isIdleAfter(from))) ? null : "it has writes";
 }
 
-/** A promoted Redis that has taken no write yet is where its former history ends. */
+/** Maps the position of a promoted Redis without new writes into its previous replication history. */
 function inFormerHistory(position: Position, info: Info): Position {
   const { history, offset } = splitPosition(position);
   const isNew = history === info.get("master_replid") && offset < Number(info.get("second_repl_offset"));

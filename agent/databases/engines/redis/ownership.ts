@@ -18,52 +18,51 @@ import { EngineUnreachable } from "#agent/databases/engines/engine.ts";
 import { joinAddress } from "./address.ts";
 import { parseInfo, type Info } from "./info.ts";
 
-/** Whether the Redis that answers at a place is the one that is meant. */
+/** Verifies that the Redis listening on a port is the expected one. */
 export interface Ownership {
   /**
-   * Asked before there is a connection. False: only what it says of itself can tell. Rejects with EngineUnreachable that says who has the
-   * place when it is somebody else.
+   * Checks the socket's owner before connecting. Returns false if only `INFO` can decide. If another process holds the
+   * port, rejects with an `EngineUnreachable` that names it.
    */
   look(): Promise<boolean>;
   /**
-   * Rejects with the same when the one that is meant would not say this of itself.
+   * Rejects with `EngineUnreachable` if the `INFO` reply is not from the expected Redis.
    *
-   * @param knownRunId the `run_id` that it had last
+   * @param knownRunId The last verified `run_id`.
    */
   check(info: Info, knownRunId: string | null): Promise<void>;
 }
 
-/** Whichever is there: others keep it running, and the operator has told the agent to take it. */
+/** Accepts any Redis on the port, because the operator runs it and has configured the agent to adopt it. */
 export const ADOPTED: Ownership = { look: async () => true, check: async () => {} };
 
-/** How much older than its command a Redis may seem: it tells its age in whole seconds. */
+/** Tolerance when comparing Redis's uptime, reported in whole seconds, with the age of its command. */
 const SLACK_S = 2;
-/** A command that lasts this long has started well: one that finds its port taken ends at once. */
+/** A command that has run this long started successfully; a port conflict ends it immediately. */
 const SETTLED_S = 3;
-/** In a second: proc(5). */
+/** Clock ticks per second; see proc(5). */
 const TICKS = 100;
-/** Longest that a stranger is listened to. Milliseconds. */
+/** Timeout for probing an unknown process on the database's port. */
 const STRANGER_MS = 500;
 
 interface Place {
-  /** Where the process was started. */
   readonly workDir: string;
-  /** Where the agent reaches it. */
+  /** The address that the agent connects to. */
   readonly host: string;
   readonly port: number;
-  /** Where others do. */
+  /** The address that clients and peers connect to. */
   readonly address: string;
-  /** Whether the agent starts Redis itself, not a command that may have another program start it. */
+  /** Whether the agent starts Redis directly, and not through a custom command. */
   readonly isDirect: boolean;
 }
 
 /**
- * The Redis that this agent has started. It is known by its socket, which one of the processes that belong to it has. Of a command of the
- * operator's that has Redis run elsewhere, as in a container, the socket tells nothing: that Redis has to be younger than the command.
+ * Identifies the Redis that this agent started by finding its socket in the process tree. A custom command may run
+ * Redis elsewhere, such as in a container; that Redis must be younger than the command.
  */
 export class OwnRedis implements Ownership {
   readonly #place: Place;
-  /** The last stranger, who need not be looked at again. */
+  /** The last foreign listener on the port, cached to avoid probing it again. */
   #stranger: { readonly inode: string; readonly error: EngineUnreachable } | null = null;
 
   constructor(place: Place) {
@@ -108,7 +107,7 @@ export class OwnRedis implements Ownership {
     const user = await nameOfUser(listener.uid);
     const holder = program === undefined ? `a program of ${user}` : `${program} (process ${pid} of ${user})`;
     const place = `${address}:${port} is taken by ${holder}`;
-    // One that speaks TLS only shows it by its name.
+    // A TLS-only Redis can be recognized only by its program name.
     const isRedis = said !== null || /redis|valkey/i.test(program ?? "");
     const error = isRedis
       ? strange(place)
@@ -131,7 +130,7 @@ async function startedIn(workDir: string): Promise<ProcessIdentity | null> {
   return identity !== null && isAlive(identity) ? identity : null;
 }
 
-/** Whether one of the processes that belong to this one has the socket; null when that is not to be seen. */
+/** Whether a process in the tree of `started` owns the socket; null if that cannot be determined. */
 async function familyHas(started: ProcessIdentity, listener: Listener): Promise<boolean | null> {
   const user = ownUserOf(started);
   if (user !== null) return user === listener.uid;
@@ -139,7 +138,7 @@ async function familyHas(started: ProcessIdentity, listener: Listener): Promise<
   const others = [...(await familyOf(started.pid))];
   const answers = await Promise.all(others.map((one) => hasSocket(one, listener)));
   if (answers.includes(true)) return true;
-  // Nobody may look at one that ends just now.
+  // An exiting process cannot be inspected.
   return answers.includes(null) && isAlive(started) ? null : false;
 }
 
@@ -148,7 +147,7 @@ interface Introduction {
   readonly pid?: string;
 }
 
-/** What a Redis says of itself to somebody without a login; null: what is there speaks no Redis. */
+/** Sends `INFO` without logging in. Returns null if the server does not use the Redis protocol. */
 function introductionAt(host: string, port: number): Promise<Introduction | null> {
   return new Promise((resolve) => {
     const connection = connect({ host, port, timeout: STRANGER_MS });

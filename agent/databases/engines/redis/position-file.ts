@@ -6,26 +6,29 @@ import type { WorkloadPath } from "#agent/files/workload-path.ts";
 import { checkerOf } from "#shared/lib/checker.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 
-/** Beside the data, with which it travels. */
+/** Stored in the data directory, so that the position file moves with the data. */
 export const POSITION_FILE = "muster-position";
 
-/** How far the data on the disk goes at least. */
+/** A lower bound on the replication position of the data on disk. */
 export type PositionNote = Type.Static<typeof PositionNote>;
 const PositionNote = Type.Object({
-  /** Of two notes the newer one has the higher number. */
+  /** Sequence number; the record with the higher one is newer. */
   number: Type.Integer({ minimum: 0 }),
-  /** The `run_id` of the Redis that it is about. */
+  /** The `run_id` of the Redis process that this record describes. */
   run: Type.String(),
   position: Type.String(),
-  /** While none is known to be on the disk: where it was in memory. With `bytes` that tells after a restart how far the file goes about. */
+  /**
+   * The in-memory position, while none is known to be durable. With `bytes`, it gives an estimate of the position after
+   * a restart.
+   */
   seen: Type.Optional(Type.String()),
-  /** When that was so. Milliseconds since 1970. */
+  /** When Redis was at this position, in Unix milliseconds. */
   at: Type.Number(),
-  /** The size of the append-only file with all of it, and nothing more; with `start` that with which it has begun. Null: not known. Bytes. */
+  /** The append-only file's size at exactly this position, or at startup if `start` is set. Null if unknown. */
   bytes: Type.Union([Type.Number(), Type.Null()]),
   /**
-   * Of a Redis that has begun with this data and has taken nothing since. `own`: the id of its own history. `isAll`: the data goes no further. `atMost`: so far
-   * it may go; left out: nobody knows.
+   * Set while Redis has received no data since startup. `own`: its replication id. `isAll`: the position is exact.
+   * `atMost`: the position's upper bound, absent if unknown.
    */
   start: Type.Union([
     Type.Object({ own: Type.String(), isAll: Type.Boolean(), atMost: Type.Optional(Type.String()) }),
@@ -34,10 +37,10 @@ const PositionNote = Type.Object({
 });
 const notes = checkerOf(PositionNote);
 
-/** A disk writes this much at once or not at all. Bytes. */
+/** One sector, which a disk writes atomically. */
 const PLACE_BYTES = 512;
 
-/** The newest one that is whole; null for none. Rejects when the file cannot be read. */
+/** Returns the newest intact position record, or null. Rejects if the file is unreadable. */
 export async function readPosition(folder: WorkloadPath): Promise<PositionNote | null> {
   try {
     await using file = await folder.below(POSITION_FILE).open();
@@ -52,7 +55,7 @@ export async function readPosition(folder: WorkloadPath): Promise<PositionNote |
   }
 }
 
-/** Over the older of the last two: without a new file, a disk has the least to do. Resolves once it is on the disk. */
+/** Overwrites the older of the file's two slots, which is cheaper than a new file, and syncs it to disk. */
 export async function writePosition(folder: WorkloadPath, note: PositionNote): Promise<void> {
   const text = JSON.stringify(note);
   const place = `${checkOf(text)} ${text}`.padEnd(PLACE_BYTES - 1);

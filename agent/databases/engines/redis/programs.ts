@@ -1,7 +1,7 @@
 import { firstProgram } from "#agent/programs/find.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 
-/** What a host has of Redis, or of Valkey, which went on from Redis 7.2 with other names for the same programs. */
+/** Binary names of Redis or of Valkey, a fork of Redis 7.2 that renamed them. */
 interface RedisPrograms {
   readonly server: string;
   readonly client: string;
@@ -9,7 +9,7 @@ interface RedisPrograms {
   readonly checkAppendOnly: string;
 }
 
-/** Those of the server that is there; of Redis where both are, and where neither is. */
+/** Returns the installed server's binary names; Redis's if both or neither of Redis and Valkey are installed. */
 export async function redisPrograms(): Promise<RedisPrograms> {
   return namedLike((await firstProgram(ENGINES.redis.programs))?.name ?? "redis-server");
 }

@@ -1,7 +1,7 @@
 import type { RedisCommands } from "./commands.ts";
 import type { Info } from "./info.ts";
 
-/** Why a Redis that may take writes refuses them, in its own words; null: it takes them. */
+/** Returns the error that an unfenced Redis would give for writes, or null if it would accept them. */
 export async function refusalOf(redis: RedisCommands, info: Info): Promise<string | null> {
   if (info.get("aof_enabled") === "1" && info.get("aof_last_write_status") === "err")
     return "MISCONF Errors writing to the AOF file";
@@ -13,10 +13,10 @@ export async function refusalOf(redis: RedisCommands, info: Info): Promise<strin
   return isFull(info) ? "OOM command not allowed when used memory > 'maxmemory'" : null;
 }
 
-/** What clients send counts as well: with less left than this, hardly a write gets through. Bytes. */
+/** Client buffers count towards `maxmemory`, so almost all writes fail with less free memory than this. */
 const LEFT = 65_536;
 
-/** Whether it has as much as it may, and nothing that it could give up for more. */
+/** Whether Redis has reached `maxmemory` and has no keys to evict. */
 function isFull(info: Info): boolean {
   const [most = 0, used = 0, uncounted = 0] = ["maxmemory", "used_memory", "mem_not_counted_for_evict"].map(
     (name) => Number(info.get(name) ?? 0),

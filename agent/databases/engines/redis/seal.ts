@@ -12,7 +12,10 @@ export async function isSealed(redis: RedisCommands): Promise<boolean> {
   return (await redis.options([REPLICAS_NEEDED]))[REPLICAS_NEEDED] === SEALED;
 }
 
-/** From now on no client can write, administrators included. A full disk does not keep it from that: the agent goes on knowing what it cannot note. */
+/**
+ * Blocks writes from all clients, including administrators. Works on a full disk too: state that cannot be saved stays
+ * in memory.
+ */
 export async function seal({ redis, memory }: Database): Promise<void> {
   await memory.change({ promotion: null }).catch(ignore);
   const options = await redis.options([REPLICAS_NEEDED, REPLICA_LAG]);
@@ -26,7 +29,8 @@ export async function seal({ redis, memory }: Database): Promise<void> {
   if (needed === SEALED) return;
   const info = await redis.info();
   const sealedAt = { position: positionOf(info), runId: info.get("run_id") ?? "" };
-  // Clients wait for the next master meanwhile. Where it is lost, a copy of the data is kept that nobody needs.
+  // Not awaited, because clients are waiting for the next primary. If this update is lost, the only cost is an
+  // unnecessary retained copy of the data.
   void memory.change({ sealedAt }).catch(ignore);
 }
 
@@ -37,14 +41,17 @@ async function endScripts(redis: RedisCommands, memory: RedisMemory): Promise<vo
   for (const user of users) await redis.setUser(barred(SCRIPTS, user));
 }
 
-/** What the guard has to say when it seals this master by itself, so that scripts write there no more. None where they do not anyway. */
+/**
+ * Returns the commands that the watchdog must send when fencing, so that scripts cannot write. Empty if the fence
+ * already stops scripts.
+ */
 export async function silencing(redis: RedisCommands): Promise<readonly (readonly string[])[]> {
   if (!scriptsWrite(await redis.info())) return [];
   const users = (await redis.users()).filter((user) => user.on && has(SCRIPTS, user));
   return users.map(({ name }) => ["ACL", "SETUSER", name, ...SCRIPTS.whole.map((part) => `-${part}`)]);
 }
 
-/** Undoes what a seal did to them. */
+/** Restores the scripting permissions that the read-only fence revoked. */
 export async function allowScripts({ redis, memory }: Database): Promise<void> {
   const { silenced } = await memory.read();
   if (Object.keys(silenced).length === 0) return;
@@ -54,7 +61,7 @@ export async function allowScripts({ redis, memory }: Database): Promise<void> {
   }
 }
 
-/** Before version 7, scripts write on a master however many replicas a write needs. */
+/** Before Redis 7, scripts on a primary ignore `min-replicas-to-write`. */
 function scriptsWrite(info: Info): boolean {
   return masterOf(info) === null && !isSince(info.get("redis_version") ?? "", "7.0");
 }
@@ -66,10 +73,10 @@ async function silencedBy(memory: RedisMemory, users: readonly AclUser[]): Promi
 
 function ignore(): void {}
 
-/** What is noted before a database takes writes. */
+/** State to persist before a database accepts writes. */
 export const OPENED = { hasWriters: true, hasWritten: true, sealedAt: null } as const;
 
-/** Answers with the names of what has changed, as all of these do. */
+/** Lifts the read-only fence. Returns the names of the changed options. */
 export async function unseal({ redis, memory }: Database): Promise<readonly string[]> {
   if (!(await isSealed(redis))) return [];
   await memory.change(OPENED);
@@ -79,8 +86,8 @@ export async function unseal({ redis, memory }: Database): Promise<readonly stri
 }
 
 /**
- * Ends the connections of clients that may have written here: they would stay, and have each write refused. Many ask who the master is only
- * when they connect. For a database that will take none for longer than a seal lasts.
+ * Disconnects a demoted primary's clients. Many look up the primary only when connecting, and would otherwise stay and
+ * have every write rejected. Not meant for a brief fence.
  */
 export async function sendWritersAway({ redis, memory }: Database): Promise<void> {
   if (!(await memory.read()).hasWriters) return;
@@ -88,7 +95,7 @@ export async function sendWritersAway({ redis, memory }: Database): Promise<void
   await memory.change({ hasWriters: false }).catch(ignore);
 }
 
-/** Lets replicas have the data again after a restart: see `save`, and for the first start start.ts. */
+/** Lets replicas sync again after a restart. They are blocked by `saveConfig`, and initially by start.ts. */
 export async function admitReplicas({ redis, memory }: Database): Promise<readonly string[]> {
   const { replicationUser, barred: known } = await memory.read();
   const own: typeof known = { [DEFAULT_USER]: [], [AGENT_USER]: [], ...known };
@@ -104,8 +111,8 @@ export async function admitReplicas({ redis, memory }: Database): Promise<readon
 }
 
 /**
- * Writes Redis's files. A database of a replica set restarts sealed and turns replicas away, whatever it was before: another one may take
- * the writes by then, and after a crash the replicas may have writes that it has lost, which they would give up for its data.
+ * Rewrites Redis's config so that a set member always restarts fenced and rejecting replicas. Another node may be
+ * primary by then, and after a crash a sync could erase writes that only the replicas still have.
  */
 export async function save(database: Database): Promise<void> {
   const { redis, memory } = database;
@@ -136,8 +143,8 @@ async function asIfSealed(redis: RedisCommands, memory: RedisMemory): Promise<re
 }
 
 /**
- * Replicas come back before the agent does, as whoever they are. Those who have a login of their own cannot use it; anybody else, who may be
- * the application or the agent itself, gets no copy of the data.
+ * Returns overrides that block replicas after a restart, since they reconnect before the agent does. A dedicated
+ * replication user is disabled; other users, which the application or agent may need, only lose the permission to sync.
  */
 async function asIfShut(redis: RedisCommands, memory: RedisMemory): Promise<readonly Temporary[]> {
   const { replicationUser, barred: before } = await memory.read();

@@ -5,7 +5,7 @@ import type { OptionChange, Options } from "./options.ts";
 import type { Database } from "./database.ts";
 import { isSealed } from "./seal.ts";
 
-/** Puts back what it has changed when Redis refuses one of them. */
+/** Applies options, and rolls them back if Redis rejects one. */
 export async function setOptions(
   database: Database,
   asked: Options,
@@ -22,7 +22,7 @@ export async function setOptions(
   const appends = wanted[APPEND_ONLY] ?? memory.former[APPEND_ONLY];
   appendOnlyFile.want(appends === undefined ? null : appends === "yes");
   const done: OptionChange[] = [];
-  // Where Redis does not let anybody move its files any more, they stay.
+  // Best effort: if Redis forbids changing its file paths, the files stay where they are.
   const moves = changes.filter(({ name }) => paths.includes(name));
   for (const { name, to } of moves) await database.redis.setOption(name, to).catch(unlessUnreachable);
   if (moves.length > 0) await database.redis.dump();
@@ -36,12 +36,12 @@ export async function setOptions(
     throw error;
   }
   await database.memory.change({ former: { ...former, ...kept } });
-  // Redis has its own way to write some values: 100mb is 104857600.
+  // Read the values back, because Redis normalizes some: 100mb becomes 104857600.
   const after = await optionsUnsealed(database, names);
   return names.filter((name) => after[name] !== before[name]);
 }
 
-/** Throws CfgRefused for what `setOptions` could not set. Nothing is changed. */
+/** Throws `CfgRefused` for options that `setOptions` would fail on, without changing anything. */
 export async function judgeOptions(database: Database, asked: Options): Promise<void> {
   const { former } = await database.memory.read();
   const paths = leftOut(asked, former);
@@ -51,7 +51,7 @@ export async function judgeOptions(database: Database, asked: Options): Promise<
   for (const { name, to } of changes) await database.redis.tryOption(name, to);
 }
 
-/** Options as they are while the database is not sealed. */
+/** Returns option values as they would be without the read-only fence. */
 async function optionsUnsealed({ redis, memory }: Database, names: readonly string[]): Promise<Options> {
   const options = await redis.options(names);
   if (options[REPLICAS_NEEDED] !== SEALED) return options;

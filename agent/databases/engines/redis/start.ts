@@ -16,7 +16,7 @@ import { AGENT_USER, passwordRule } from "./users.ts";
 
 const VERSION_MS_MAX = 5000;
 
-/** A database that nobody has configured yet takes no writes, and gives nobody its data, which may be none. */
+/** The initial config rejects writes and replicas, because an unconfigured database may be empty. */
 const fileFor = (version: string, password: string): string => `# Written by muster, and from now on by Redis.
 min-replicas-to-write 2147483647
 repl-diskless-sync-delay 0
@@ -27,10 +27,8 @@ ${[DEFAULT_USER, AGENT_USER]
 const channels = (version: string): string => (isSince(version, "6.2") ? "&* " : "");
 
 /**
- * Sees to it that a Redis which the agent starts has a configuration file, and answers with what else it has to be told this time. A Redis that
- * is to read an append-only file, and finds none, begins without data, whatever lies beside it.
- *
- * @param memory that of its driver
+ * Ensures that a managed Redis has a config file, and returns extra arguments for this start. If `appendonly` is on but
+ * the file is missing, Redis would start empty and ignore any RDB dump.
  */
 export async function prepareStart(
   file: string,
@@ -51,12 +49,12 @@ export async function prepareStart(
   await keepWayIn(file, text, memory);
   const options = new Map(optionsIn(text));
   const isToRead = options.get("appendonly")?.toLowerCase() === "yes";
-  // Where this fails, Redis says why it does not start.
+  // If the repair fails, Redis reports why it cannot start.
   if (isToRead) await mendAppendOnlyFile(workDir, placeIn(options)).catch(() => {});
   return isToRead && !(await hasAppendOnlyFile(options, workDir)) ? ["--appendonly", "no"] : [];
 }
 
-/** Where the memory of the driver was lost, its user gets a password anew that the agent knows. */
+/** Resets the agent's password in the config file if the driver's local state was lost. */
 async function keepWayIn(file: string, text: string, memory: RedisMemory): Promise<void> {
   const known = (await memory.read()).password;
   const hashOf = (user: string): string | undefined =>
@@ -69,9 +67,9 @@ async function keepWayIn(file: string, text: string, memory: RedisMemory): Promi
 }
 
 /**
- * A Redis that has ended and begins with other data is to follow nobody until it is told to: whoever it followed would give it theirs.
+ * Removes `replicaof` from a stopped Redis's config, so that its old primary cannot overwrite replaced data.
  *
- * @param command the program with its configuration file, if it has one
+ * @param command The command line, including the config file if there is one.
  */
 export async function startAlone(
   base: ConfigBase,
@@ -83,7 +81,7 @@ export async function startAlone(
   if (path !== null) await includeAll(path, base, { isWritten, isAlone: true });
 }
 
-/** The same before each start of a command of the operator's: it goes on as Redis has written, whatever its file includes. */
+/** Inlines includes before a custom command starts, so that they cannot override the rewritten config. */
 export async function startAsWritten(
   base: ConfigBase,
   command: readonly string[],
@@ -93,13 +91,13 @@ export async function startAsWritten(
   const { configured: isWritten } = await memory.read();
   if (path === null || !isWritten) return [];
   await includeAll(path, base, { isWritten, isAlone: false }).catch((error: unknown) => {
-    // What follows the program may be something else, as for `env`.
+    // The first argument may not be a config file, for example with `env`.
     if (errorCode(error) !== "ENOENT") throw error;
   });
   return [];
 }
 
-/** Null: it has none, or that is not to be seen. */
+/** Returns the config file in a Redis command line, or null if none can be identified. */
 export function fileOf([, file]: readonly string[], workDir: string): string | null {
   return file === undefined || file.startsWith("-") ? null : resolve(workDir, file);
 }
@@ -109,7 +107,7 @@ function placeIn(options: ReadonlyMap<string, string>): { readonly name: string;
   return { name, folder: options.get("appenddirname") ?? "appendonlydir" };
 }
 
-/** From 7.0 on it is a folder with a list of its parts, made of the one file that older versions have. */
+/** Checks both append-only layouts: a directory with a manifest (since 7.0), and the older single file. */
 async function hasAppendOnlyFile(options: ReadonlyMap<string, string>, workDir: string): Promise<boolean> {
   const { name, folder } = placeIn(options);
   const root = new WorkloadPath(workDir);

@@ -5,9 +5,9 @@ import { connect as connectTls } from "node:tls";
 import type { Access } from "./access.ts";
 import { splitPosition, type Info } from "./info.ts";
 
-/** What a master sends although nobody has written anything. */
+/** Commands that a primary sends to its replicas even without client writes. */
 const IDLE = new Set(["PING", "REPLCONF", "SELECT"]);
-/** So much of that comes together in years. Bytes. */
+/** Idle replication traffic takes years to reach this size. */
 const IDLE_BYTES_MAX = 1_048_576;
 const ANSWER_MS_MAX = 3000;
 
@@ -18,8 +18,8 @@ interface Place {
 }
 
 /**
- * Whether a master has sent its replicas nothing but signs of life after this position. It is asked for that as a replica asks for what it has
- * missed. False where it cannot tell.
+ * Whether a primary has replicated only heartbeats since `position`. Reads the backlog with `PSYNC`, as a replica
+ * would. Returns false if unknown.
  */
 export async function isIdleAfter(place: Place, info: Info, position: string): Promise<boolean> {
   const { history, offset } = splitPosition(position);
@@ -31,7 +31,7 @@ export async function isIdleAfter(place: Place, info: Info, position: string): P
     info.get("repl_backlog_active") === "1" &&
     Number(info.get("repl_backlog_first_byte_offset")) <= offset + 1;
   if (bytes === 0 && isOwn) return true;
-  // Asked for what it has no more, it would begin to send all its data.
+  // Requesting an offset outside the backlog would trigger a full sync.
   if (!isOwn || !isThere || bytes < 0 || bytes > IDLE_BYTES_MAX) return false;
   const sent = await readAfter(place, { history, offset, bytes });
   return sent !== null && namesIn(sent).every((name) => IDLE.has(name));
@@ -51,7 +51,7 @@ async function readAfter(
     await once(socket, secure ? "secureConnect" : "connect", { signal });
     signal.addEventListener("abort", () => socket.destroy());
     const ask = wordsOf(renamed.get("PSYNC") ?? "PSYNC", history, String(offset + 1));
-    // Redis takes this one only when it owes no answer.
+    // Redis accepts `PSYNC` only when no reply is pending.
     let isAsked = login === null;
     socket.write(login === null ? ask : wordsOf("AUTH", login.name, login.password));
     let said = "";
@@ -82,7 +82,7 @@ function wordsOf(...words: readonly string[]): string {
   );
 }
 
-/** The commands in what replicas are sent; something unknown stands for what cannot be read. */
+/** Returns the command names in a replication stream, with "?" for an unparsable remainder. */
 function namesIn(sent: string): readonly string[] {
   const names: string[] = [];
   for (let at = 0; at < sent.length;) {

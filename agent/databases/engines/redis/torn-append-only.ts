@@ -6,18 +6,18 @@ import { endOfOutput } from "#agent/supervision/output.ts";
 import { isLinkable, runInSandbox } from "#agent/supervision/sandbox.ts";
 import { redisPrograms } from "./programs.ts";
 
-/** What can have been written since the file was synced for the last time, and more. */
+/** Generous upper bound on the data written since the append-only file was last synced. */
 const TORN_BYTES_MAX = 64 * 1024 * 1024;
 const READ_BYTES = 1024 * 1024;
-/** Longest that a file is checked. Milliseconds. */
+/** Timeout for `redis-check-aof`. */
 const CHECK_MS_MAX = 600_000;
-/** Of the output of Redis, so many lines are its last words. */
+/** Number of final Redis log lines to search for the exit reason. */
 const SAID_LAST = 3;
 
 /**
- * Makes a Redis able to start after a power cut. The file system may have known the length of its append-only file before it had its end: there are
- * zeros then, and Redis refuses all of it. That end was on no disk, so it is cut off; half a command before it Redis leaves out by itself. No whole
- * file ends in a zero.
+ * Repairs the append-only file after a power loss. The file system may have stored its length but not its tail, leaving
+ * zeros that make Redis reject the file. That tail was never durable, so it is truncated; Redis itself skips a partial
+ * last command. An intact file never ends in a zero.
  */
 export async function mendAppendOnlyFile(
   workDir: string,
@@ -31,7 +31,7 @@ export async function mendAppendOnlyFile(
     return number === null ? [] : [{ path: root.below(folder).below(part), number: Number(number[1]) }];
   });
   const newest = parts.toSorted((a, b) => b.number - a.number)[0]?.path;
-  // Before 7.0 it is one file.
+  // Before Redis 7.0 there is a single append-only file.
   const path = newest ?? ((await root.list()).includes(name) ? root.below(name) : null);
   if (path === null) return;
   await using file = await path.open("update");
@@ -52,7 +52,7 @@ async function cutZeros(file: FileHandle): Promise<void> {
   await cut(file, end);
 }
 
-/** Only what can have been on no disk: to cut off more is for an operator to decide. */
+/** Truncates only as much as could have been unsynced. Discarding more is the operator's decision. */
 async function cut(file: FileHandle, end: number): Promise<void> {
   const { size } = await file.stat();
   if (end >= size || size - end >= TORN_BYTES_MAX) return;
@@ -60,21 +60,21 @@ async function cut(file: FileHandle, end: number): Promise<void> {
   await file.sync();
 }
 
-/** Whether Redis has ended at its last start because of a broken append-only file. */
+/** Whether Redis's last start failed because of a corrupt append-only file. */
 async function wasRefused(workDir: string): Promise<boolean> {
   const said = (await endOfOutput(workDir)).trimEnd().split("\n");
   return said.slice(-SAID_LAST).some((line) => line.includes("Bad file format reading"));
 }
 
 /**
- * A power cut may have left a hole with newer commands behind it: what was written last reached the disk in any order. Redis's own tool tells how far the file
- * is whole, which takes as long as to load it.
+ * Truncates at the first corruption: writes reach the disk in any order, so a power loss can leave a hole before newer
+ * commands. `redis-check-aof` finds it, which takes as long as loading the file.
  */
 async function cutFault(file: FileHandle, path: WorkloadPath, scratch: WorkloadPath): Promise<void> {
   const { checkAppendOnly } = await redisPrograms();
   const cwd = await scratch.makePrivate();
   try {
-    // The tool opens the file for writing, though it only reads.
+    // `redis-check-aof` opens the file for writing, though it only reads.
     const to = join(cwd, "checked.aof");
     await ((await isLinkable((await file.stat()).mode, "write")) ? path.linkTo(to) : path.copyTo(to));
     const options = { cwd, signal: AbortSignal.timeout(CHECK_MS_MAX) };

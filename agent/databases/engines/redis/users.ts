@@ -5,28 +5,31 @@ import type { WantedEngine } from "#agent/databases/engines/engine.ts";
 import { DEFAULT_USER, isOpen, portUser, type PortRole } from "#shared/databases/port-users.ts";
 import { isSince } from "./info.ts";
 
-/** The agent's, in each Redis that it makes: there an application may be the default user. */
+/** The agent's user in each Redis that it creates, which leaves the default user to applications. */
 export const AGENT_USER = "muster-agent";
 
-/** Everything but what would change the database itself, its replication or its seal. Clients find the master by asking each one's role. */
+/**
+ * Applications may do everything except change the configuration, replication or fence. They need `ROLE` to find the
+ * primary.
+ */
 const APPLICATION_RULES = ["~*", "&*", "+@all", "-@admin", "+role"];
-/** Redis checks it inside scripts and transactions, too. */
+/** Redis enforces this ACL rule inside scripts and transactions too. */
 const NO_WRITES = "-@write";
 const REPLICATION_COMMANDS = ["+ping", "+replconf", "+psync"];
 const REPLICATION_RULES = ["resetchannels", "-@all", ...REPLICATION_COMMANDS];
 
 export interface AclUser {
   readonly name: string;
-  /** Whether it may log in. */
+  /** Whether the user may log in. */
   readonly on: boolean;
-  /** In the order in which `ACL LIST` tells them. The password is in them as a hash only. */
+  /** ACL rules in `ACL LIST` order. The password appears only as a hash. */
   readonly rules: readonly string[];
 }
 
 /**
- * Throws CfgRefused for logins that Redis cannot have.
+ * Returns the desired ACL users. Throws `CfgRefused` for invalid logins.
  *
- * @param ownUser who the agent is there
+ * @param ownUser The user that the agent logs in as.
  */
 export function usersOf(
   { user, replUser, replicaSet }: Omit<WantedEngine, "cfg">,
@@ -54,7 +57,7 @@ export function usersOf(
     ...application(...more),
     name: portUser(user.name, role),
   });
-  // The variants come first: a proxy that can log in as the application must find them up to date.
+  // The per-port users come first: a proxy that can log in as the application must find them up to date.
   return [
     ...(writesViaPort ? [variant("safe")] : []),
     ...(hasReadPort ? [variant("read", NO_WRITES)] : []),
@@ -63,14 +66,14 @@ export function usersOf(
   ];
 }
 
-/** The same rules in the words of this version: until 6.2, whoever may run a command of publish and subscribe may use all channels. */
+/** Adapts ACL rules to a Redis version. Before 6.2 there are no channel rules: pub/sub may use all channels. */
 export function inWordsOf(version: string, users: readonly AclUser[]): readonly AclUser[] {
   if (isSince(version, "7.0")) return users;
   const isLeftOut = isSince(version, "6.2") ? isImplied : isOfChannels;
   return users.map((user) => ({ ...user, rules: user.rules.filter((rule) => !isLeftOut(rule)) }));
 }
 
-/** There it is no command of administrators, and the rule would not be listed. */
+/** In Redis 6.2 `ROLE` is not an admin command, so `ACL LIST` would omit this rule. */
 function isImplied(rule: string): boolean {
   return rule === "+role";
 }
@@ -88,15 +91,15 @@ export function passwordRule(password: string): string {
   return `#${createHash("sha256").update(password).digest("hex")}`;
 }
 
-/** Makes this user, in place of one with its name. */
+/** Returns the command that creates or replaces an ACL user. */
 export function userCommand({ name, on, rules }: AclUser): readonly string[] {
   return ["ACL", "SETUSER", name, "reset", on ? "on" : "off", ...rules];
 }
 
-/** What each user has after `reset`, and some versions list. */
+/** Rules that every user has after `reset`, and that only some versions list. */
 const USUAL = ["sanitize-payload", "alldbs"];
 
-/** Takes apart what `ACL LIST` says of each user: `user NAME on RULE RULE …`. */
+/** Parses `ACL LIST` lines: `user NAME on RULE RULE …`. */
 export function parseUsers(list: readonly string[]): readonly AclUser[] {
   return list.map((line) => {
     const [, name = "", state, ...rules] = line.split(" ");
@@ -104,7 +107,7 @@ export function parseUsers(list: readonly string[]): readonly AclUser[] {
   });
 }
 
-/** Redis lists rules in an order of its own, which differs between versions. */
+/** Compares users ignoring rule order, which differs between Redis versions. */
 export function isSameUser(one: AclUser, other: AclUser): boolean {
   const sorted = ({ name, on, rules }: AclUser) => [name, on, ...rules.toSorted()].join(" ");
   return sorted(one) === sorted(other);

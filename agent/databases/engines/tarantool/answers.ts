@@ -2,9 +2,9 @@ import { Type, type Static } from "typebox";
 
 import { checkerOf } from "#shared/lib/checker.ts";
 
-// What instance.lua answers.
+// Schemas of the responses from instance.lua.
 
-/** Where a database of Tarantool is with each member that writes or wrote: `box.info.vclock`. */
+/** Tarantool's vector clock (`box.info.vclock`): the position for each member that has ever written. */
 export const Vclock = Type.Record(Type.String({ pattern: "^\\d+$" }), Type.Integer({ minimum: 0 }), {
   additionalProperties: false,
 });
@@ -16,25 +16,25 @@ const Half = {
 
 const Member = Type.Object({
   uuid: Type.String(),
-  /** From there to here. */
+  /** Replication from that member to this database. */
   upstream: Type.Optional(
     Type.Object({ ...Half, peer: Type.Optional(Type.String()), lag: Type.Optional(Type.Number()) }),
   ),
-  /** From here to there. */
+  /** Replication from this database to that member. */
   downstream: Type.Optional(Type.Object(Half)),
 });
 
-/** A login that muster has made, and its purpose. `read_user` is the variant of `user` for the read port. */
+/** A login that muster created, and its purpose. `read_user` is the variant of `user` for the read port. */
 const KnownLogin = Type.Object({
   name: Type.String(),
   purpose: Type.Enum(["user", "repl_user", "read_user"]),
-  /** Of the password, as the engine keeps it. */
+  /** The password hash as Tarantool stores it. */
   hash: Type.String(),
 });
 
 const Process = {
   version: Type.String(),
-  /** Seconds. */
+  /** Process uptime in seconds. */
   uptime: Type.Number(),
 };
 
@@ -44,50 +44,50 @@ const Running = Type.Object({
   uuid: Type.String(),
   set_uuid: Type.String(),
   read_only: Type.Boolean(),
-  /** Whether an application has made anything there. */
+  /** Whether an application has created any space. */
   has_data: Type.Boolean(),
   position: Vclock,
-  /** Grows with each master whose writes its data has. */
+  /** The data's epoch, which increases with each primary whose writes it contains. */
   turn: Type.Integer({ minimum: 0 }),
-  /** It has got nothing since it loaded its data from the disk. */
+  /** The database has received no changes since it loaded its data from disk. */
   is_as_loaded: Type.Optional(Type.Literal(true)),
-  /** It can take no writes before another one has taken over its queue. */
+  /** The database cannot accept writes until another node takes over its synchronous queue. */
   is_stuck: Type.Optional(Type.Literal(true)),
-  /** What is full. */
+  /** The exhausted resource that prevents writes. */
   full: Type.Optional(Type.Union([Type.Literal("memory"), Type.Literal("disk")])),
   data_bytes: Type.Number(),
-  /** Whether it was told to answer writes only once enough replicas have them, and whether all spaces are so by now. */
+  /** `is_safe`: synchronous replication is requested. `keeps_promise`: all spaces are synchronous by now. */
   is_safe: Type.Boolean(),
   keeps_promise: Type.Boolean(),
-  /** Whether it is the master, and too few replicas are there to answer any write. */
+  /** Whether this is a primary with too few replicas to acknowledge any write. */
   is_short: Type.Boolean(),
-  /** Whether a write is on the disk before it is answered. */
+  /** Whether writes reach the disk before they are acknowledged. */
   writes_through: Type.Boolean(),
   requests_per_second: Type.Number(),
   connections: Type.Number(),
   replication: Type.Array(Member),
-  /** `box.cfg`, without what is a list. */
+  /** The scalar values of `box.cfg`. */
   cfg: Type.Record(Type.String(), Type.Union([Type.String(), Type.Number(), Type.Boolean()])),
-  /** From whom it replicates, or will once they answer. */
+  /** Replication sources, including those not connected yet. */
   sources: Type.Array(Type.String()),
-  /** Its program configures the engine itself, before muster: `open` takes writes, or follows others. Absent: it leaves that to muster. */
+  /** Set if the application calls `box.cfg` before muster does. `open` means writable or replicating. */
   own_start: Type.Optional(Type.Union([Type.Literal("open"), Type.Literal("sealed")])),
-  /** Where it sends the application for writes. */
+  /** The primary's address, which this database advertises to applications. */
   master: Type.Optional(Type.String()),
-  /** What it has that its master lacks, in words: it does not follow that one. */
+  /** Describes the writes that this replica has and its primary lacks. Replication is stopped while set. */
   diverged: Type.Optional(Type.String()),
   /** Names of the options that the operator has set. */
   options: Type.Array(Type.String()),
   logins: Type.Array(KnownLogin),
 });
 
-/** A database as it is. `bare`: the process runs, and no data is loaded yet. */
+/** The state of a Tarantool process. `bare` means that it runs but has not loaded any data. */
 const Look = Type.Union([
   Running,
   Type.Object({
     ...Process,
     status: Type.Union([Type.Literal("bare"), Type.Literal("loading"), Type.Literal("hot_standby")]),
-    /** Whether there is data in its folder. */
+    /** Whether the data directory contains a snapshot. */
     has_data: Type.Optional(Type.Boolean()),
   }),
 ]);
@@ -96,9 +96,9 @@ const Refusal = Type.Object({ option: Type.Optional(Type.String()), reason: Type
 
 const Outcome = Type.Object({
   refused: Type.Optional(Refusal),
-  /** Why it cannot be done now. */
+  /** Why the call cannot be executed now. */
   unavailable: Type.Optional(Type.String()),
-  /** Why it was not promoted. */
+  /** Why the promotion failed. */
   behind: Type.Optional(Type.String()),
   position: Type.Optional(Vclock),
   prolonged: Type.Optional(Type.Boolean()),

@@ -1,20 +1,20 @@
--- The application's connections. Most clients stay where they are for as long as their connection does, whether or not they may write there.
+-- Manages application connections. Most clients stay on a node until disconnected, even if it is read-only.
 
 pcall(ffi.cdef, 'int shutdown(int fd, int how);')
 local BOTH_WAYS = 2
 
--- Whom each session has logged in as. The engine itself does not tell which sessions there are.
+-- Tracks the user of each session, because Tarantool cannot list sessions.
 local function watch_clients()
     if kept.clients ~= nil then return end
     kept.clients = {}
     box.session.on_auth(function(name, is_success)
-        -- This program runs in a session, too.
+        -- Skip console sessions, such as the one that runs this code.
         if is_success and box.session.type() == 'binary' then kept.clients[box.session.id()] = name end
     end)
     box.session.on_disconnect(function() kept.clients[box.session.id()] = nil end)
 end
 
--- Where clients can go by now: so they look for the master, and find it. Replicas stay connected.
+-- Disconnects clients, so that they look up the new primary. Replicas stay connected.
 local function end_clients()
     local replicates = {}
     for _, login in ipairs(logins()) do
@@ -25,10 +25,10 @@ local function end_clients()
     end
 end
 
--- For clients that ask a function where to write: tarantool-python's MeshConnection and the cluster client of tarantool-java.
+-- Primary discovery function for tarantool-python's MeshConnection and tarantool-java's cluster client.
 rawset(_G, 'muster_masters', function() return kept.master ~= nil and {kept.master} or {} end)
 
--- The same for cartridge-java, in the form in which it asks a cluster of Cartridge.
+-- Primary discovery function for cartridge-java, in Cartridge's response format.
 rawset(_G, 'muster_endpoints', function()
     local endpoints = setmetatable({}, AS_MAP)
     if kept.master ~= nil then

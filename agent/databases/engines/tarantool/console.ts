@@ -7,19 +7,19 @@ import type { Locate } from "#agent/databases/engines/locate.ts";
 import { ENGINE_ANSWER_BYTES_MAX } from "#shared/lib/limits.ts";
 
 const GREETING_LINES = 2;
-/** Ends each answer, which is a document of YAML. */
+/** Terminator of each console response, which is a YAML document. */
 const END = "\n...\n";
-/** A text in base64: YAML writes it as it is, with or without quotes. */
+/** Matches a base64 string in YAML, which is unescaped and may be quoted. */
 const ANSWER = /^- '?([\w+/=]+)'?$/m;
 
-/** The unix socket that init.lua opens. */
+/** Client for the Tarantool admin console, the Unix socket that init.lua opens. */
 export class AdminConsole {
   readonly #path: string;
   readonly #locate: Locate | undefined;
-  /** Where the path led last, so that a lease renewal waits for no file operation. */
+  /** The resolved socket path, cached so that a lease renewal needs no file operation. */
   #socket: WorkloadPath;
 
-  /** @param locate lets the path be a link. Absent: no link is followed, as it could lead to another database. */
+  /** @param locate Validates a symlinked path. If absent, no link is followed, as it could lead to another database. */
   constructor(path: string, locate?: Locate) {
     this.#path = path;
     this.#locate = locate;
@@ -58,7 +58,7 @@ export class AdminConsole {
   }
 }
 
-/** Needs no deadline: a unix socket accepts or refuses at once. */
+/** Connects without a timeout, because a Unix socket accepts or refuses immediately. */
 async function connected(path: WorkloadPath): Promise<Socket> {
   try {
     const socket = path.connectSync();

@@ -1,10 +1,10 @@
 import { WorkloadPath } from "#agent/files/workload-path.ts";
 import type { DataFiles } from "#agent/databases/engines/data-files.ts";
 
-/** Snapshots and journals; and of vinyl one folder for each space. */
+/** Matches Tarantool's snapshots, write-ahead logs and per-space vinyl directories. */
 export const DATA = /\.(?:snap|xlog|vylog)(?:\.inprogress)?$|^\d+$/;
 
-/** In the folder that muster gives to the database: options cannot move them. */
+/** Lists Tarantool's data files. They are always in the working directory; options cannot move them. */
 export async function tarantoolFiles(workDir: string): Promise<DataFiles> {
   const folder = new WorkloadPath(workDir);
   const names = await folder.list();

@@ -30,10 +30,10 @@ import {
   ENGINE_LEASE_ANSWER_MS_MAX,
 } from "#shared/lib/limits.ts";
 
-/** The program of a database: `tarantool` runs it in the database's folder. */
+/** The startup script that `tarantool` runs in the database's directory. */
 export const INIT_FILE = fileURLToPath(new URL("./init.lua", import.meta.url));
 
-/** Each part knows those before it. */
+/** Lua files concatenated in this order; each may use the locals of earlier ones. */
 const PROGRAM_PARTS = [
   "kept.lua",
   "versions.lua",
@@ -49,22 +49,22 @@ const PROGRAM_PARTS = [
 ] as const;
 
 interface Options extends Omit<Database, "version"> {
-  /** Lets the operator's `admin.sock` be a link. Absent: no link is followed. */
+  /** Allows the operator's `admin.sock` to be a symlink. If absent, no link is followed. */
   readonly locate?: Locate;
-  /** The unix socket that init.lua opened in the database's folder. */
+  /** The Unix socket that init.lua opens in the database's directory. */
   readonly adminSocket: string;
-  /** Rejects with EngineUnreachable when somebody else answers there. Left out: whoever does is meant. */
+  /** Rejects with `EngineUnreachable` if a foreign process owns the socket. If absent, any owner is accepted. */
   readonly isOwn?: () => Promise<void>;
 }
 
-/** A Tarantool that was started with INIT_FILE. */
+/** Driver for a Tarantool that was started with `INIT_FILE`. */
 export class TarantoolEngine implements Engine {
   readonly #options: Options;
   readonly #console: AdminConsole;
-  /** What every call sends along: what is to be done is decided here, and done there. */
+  /** The Lua program sent with every call. The agent plans each change, and this program executes it. */
   #program: Promise<string> | null = null;
   #turn: Promise<unknown> = Promise.resolve();
-  /** Whether its program configures the engine itself, before muster: then it begins with no other data than it has. */
+  /** Whether the application calls `box.cfg` before muster does, in which case its data cannot be replaced. */
   hasOwnStart = false;
 
   constructor(options: Options) {
@@ -115,22 +115,22 @@ export class TarantoolEngine implements Engine {
   }
 
   /**
-   * Has vshard take this sharding, by role, or the function `muster_apply` of the application where vshard is not loaded. True when it is.
-   * Throws CfgRefused.
+   * Passes the per-role sharding config to vshard or, without vshard, to the application's `muster_apply` function.
+   * Returns whether vshard is loaded. Throws `CfgRefused`.
    */
   async shard(sharding: object): Promise<boolean> {
     const { has_vshard: hasVshard = false } = await this.#do("shard", sharding, ENGINE_CHANGE_MS_MAX);
     return hasVshard;
   }
 
-  /** Makes the engine's own spaces what this version of it has there. Throws CfgRefused. */
+  /** Upgrades Tarantool's system spaces to the running version. Throws `CfgRefused`. */
   async completeUpgrade(): Promise<void> {
     await this.#do("complete_upgrade", {}, ENGINE_CHANGE_MS_MAX);
   }
 
-  /** Waits for no other call: a long change must not end the writes. */
+  /** Bypasses the call queue, so that a slow change cannot let the lease expire. */
   async prolong(lease: Lease): Promise<boolean> {
-    // Where this fails, the database has to be told.
+    // If writing the lease file fails, the console call below still renews the lease.
     void noteLease(dirname(this.#options.adminSocket), lease).catch(() => {});
     const { prolonged = false } = await this.#do("prolong", leaseOf(lease), ENGINE_LEASE_ANSWER_MS_MAX);
     return prolonged;
@@ -152,10 +152,10 @@ export class TarantoolEngine implements Engine {
     await this.#do("release_dump", {});
   }
 
-  /** All that is known of its data is in it. */
+  /** Does nothing: this driver keeps no state about the data outside the database. */
   async forget(): Promise<void> {}
 
-  /** Waits for what is under way. The database goes on. */
+  /** Waits for pending calls. The database keeps running. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#turn;
   }
@@ -217,7 +217,7 @@ async function readProgram(): Promise<string> {
   return (await Promise.all(parts)).join("");
 }
 
-/** Throws Diverged for a database whose data differs from that of its master. */
+/** Throws `Diverged` if the database's data conflicts with its primary's. */
 function refuseDiverged(look: Look): void {
   const reason = isRunning(look) ? (look.diverged ?? conflictOf(look)) : null;
   if (reason !== null) throw new Diverged(reason);

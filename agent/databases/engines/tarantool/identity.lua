@@ -1,4 +1,5 @@
--- Makes the data in this folder that of another database, in a replica set that may be another one. Run by itself, with nobody else at the data.
+-- Rewrites the data in this directory for another instance and replica set uuid. Runs standalone and needs exclusive
+-- access.
 local own_uuid, set, memory = arg[1], arg[2], tonumber(arg[3])
 local SCHEMA, CLUSTER, OWN_SPACES = 272, 320, 512
 
@@ -7,7 +8,7 @@ local function answer(result)
     os.exit(0)
 end
 
--- Whether the snapshot names both already. Its first records tell, so that it need not be loaded.
+-- Whether the snapshot already has both uuids. Reads only its first records, to avoid loading it.
 local function fits(snapshot)
     local knows_instance, sets = false, {}
     for _, row in require('xlog').pairs(snapshot) do
@@ -36,7 +37,7 @@ if box.ctl.promote ~= nil then
 end
 local members = box.space._cluster
 local former = box.info.uuid
--- There is room for few of them. The others of its set make themselves known when they join it.
+-- `_cluster` has few slots, so remove the other members. They register again when they join.
 for _, member in ipairs(members:select()) do
     if member[2] ~= former and member[2] ~= own_uuid then members:delete(member[1]) end
 end

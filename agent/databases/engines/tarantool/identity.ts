@@ -7,10 +7,10 @@ import { Type } from "typebox";
 import { checkerOf } from "#shared/lib/checker.ts";
 import { DATA } from "./data-files.ts";
 
-/** Each part knows those before it. */
+/** Lua files concatenated in this order; each may use the locals of earlier ones. */
 const PARTS = ["kept.lua", "versions.lua", "snapshots.lua", "identity.lua"] as const;
 const PROGRAM = "muster-identity.lua";
-/** Where a file says whose it is. Bytes. */
+/** How much of a data file to read to find its instance uuid. */
 const HEAD_BYTES = 1024;
 const INSTANCE = /^(?:SNAP|XLOG|VYLOG|RUN|INDEX)\n(?:.*\n){1,4}?Instance: (?=[\da-f-]{36}\n)/;
 
@@ -20,14 +20,14 @@ const answers = checkerOf(Answer);
 interface Identity {
   readonly uuid: string;
   readonly replicaset: string;
-  /** For the case that the data has to be loaded. */
+  /** Memory limit in case the data has to be loaded. */
   readonly memoryBytes: number;
 }
 
 /**
- * Makes the data in a folder that of another database: Tarantool starts with no other one's.
+ * Rewrites the uuids in a data directory, because Tarantool does not start with another instance's data.
  *
- * @param run runs a program in that folder, and resolves with what it prints
+ * @param run Runs a program in that directory and resolves with its output.
  */
 export async function takeIdentity(
   folder: string,
@@ -39,7 +39,8 @@ export async function takeIdentity(
   const said = await run(["tarantool", PROGRAM, uuid, replicaset, String(memoryBytes)]);
   const answer: unknown = JSON.parse(said.split("\n").findLast((line) => line.startsWith("{")) ?? "");
   if (!answers.Check(answer)) throw new TypeError("Tarantool answers in an unknown form");
-  // Stored code may have left anything here, and what stays moves into the database's directory.
+  // Remove non-data files: code stored in the dump may have created them, and they would move into the database's
+  // directory.
   for (const name of await readdir(folder))
     if (!DATA.test(name)) await rm(join(folder, name), { recursive: true });
   const names = answer.files?.map((name) => normalize(name));
@@ -52,7 +53,7 @@ export async function takeIdentity(
   }
 }
 
-/** The head of each file is text without a checksum, and all uuids are of one length. */
+/** Overwrites the uuid in place. The file header is text without a checksum, and uuids have a fixed length. */
 async function sign(path: string, uuid: string): Promise<void> {
   await using file = await open(path, "r+");
   const { buffer, bytesRead } = await file.read(Buffer.alloc(HEAD_BYTES), 0, HEAD_BYTES, 0);

@@ -1,14 +1,14 @@
--- What the agent does inside a database.
--- `call` names a function below, `request` is its argument as JSON.
+-- The operations that the agent runs inside Tarantool. `call` names a function below, and `request` is its JSON
+-- argument.
 local call, request = ...
 
--- Writes -------------------------------------------------------------------------------------------------------------
+-- Write lease and read-only fence
 
 local LEASE_CHECK_S = 0.05
--- The next master may begin soon after the lease. Well before that, nobody is told any more that a write was done.
+-- The next primary may start soon after the lease expires, so no write is acknowledged later than this.
 local LATE_MS = 200
 
--- Since the machine has started: a process that was stopped for a while finds out.
+-- Returns the time since boot, which also advances while the process is suspended.
 local function uptime_ms()
     local file = io.open('/proc/uptime')
     local seconds = file:read('*n')
@@ -16,7 +16,7 @@ local function uptime_ms()
     return seconds * 1000
 end
 
--- Tells the process beside this one: see watch.lua.
+-- Publishes the lease to the watchdog process. See watch.lua.
 local function watch_lease()
     local watched = rawget(_G, 'muster_lease')
     if watched == nil then return end
@@ -30,17 +30,17 @@ local function seal()
     kept.lease = nil
     box.cfg({read_only = true})
     watch_lease()
-    -- It has taken no writes since it started.
+    -- Nothing to drain if the database has accepted no writes since it started.
     if kept.quorum ~= nil then return end
     settle_queue(QUEUE_S)
-    -- None is taken while others are being refused.
+    -- Retry, because the barrier write fails while other writes are being rolled back.
     for _ = 1, 10 do
         if pass_barrier() then break end
         fiber.sleep(QUEUE_CHECK_S)
     end
 end
 
--- What the agent has written down, as this process was too busy to hear it: see lease-file.ts.
+-- Reads a lease renewal that this process was too busy to receive from its file. See lease-file.ts.
 local function look_for_later_lease()
     local file = io.open('muster.lease')
     if file == nil then return end
@@ -49,13 +49,13 @@ local function look_for_later_lease()
     if term == kept.lease.term and ends ~= nil then kept.lease.ends = math.max(kept.lease.ends, ends) end
 end
 
--- Ends the writes with the lease, whether or not the agent still lives. A later lease of the same term finds it here again.
+-- Stops writes when the lease expires, even if the agent is dead. The term's lease can still be renewed.
 local function keep_lease()
     if kept.keeps_lease then return end
     kept.keeps_lease = true
     fiber.create(function()
         while kept.lease ~= nil do
-            -- Whatever may take long has a fiber of its own: this one must not miss the end.
+            -- Slow work runs in separate fibers, so that this loop does not miss the lease expiry.
             if kept.turn_is_due and not box.info.ro then
                 kept.turn_is_due = false
                 fiber.create(begin_turn, true)
@@ -63,11 +63,11 @@ local function keep_lease()
             if uptime_ms() >= kept.lease.ends then look_for_later_lease() end
             local late_ms = uptime_ms() - kept.lease.ends
             if late_ms >= 0 and not box.info.ro then
-                -- This process has stood still. Requests that it has read since may have come before this check: they wait for the journal now,
-                -- and their answers must not go out.
+                -- The process was stalled. Requests read since then may have run before this check and be waiting for
+                -- the WAL; disconnect clients so that those are not acknowledged.
                 if late_ms >= LATE_MS then end_clients() end
                 pcall(box.cfg, {read_only = true})
-                -- The next master may begin soon, and perhaps without what still waits here.
+                -- Fail the queued writes, because the next primary may start without them.
                 fiber.create(settle_queue, 0)
             end
             watch_lease()
@@ -77,9 +77,9 @@ local function keep_lease()
     end)
 end
 
--- Options ------------------------------------------------------------------------------------------------------------
+-- Applying `box.cfg` options
 
--- Sets one after another. When one is refused, those before it get their former values back.
+-- Sets options one at a time, and rolls back the earlier ones if one is rejected.
 local function set_options(options)
     local done = {}
     for _, option in ipairs(options) do
@@ -95,7 +95,7 @@ local function set_options(options)
     end
 end
 
--- An address that cannot be had would end a process that starts with it.
+-- Checks that the address can be bound, because Tarantool exits at startup otherwise.
 local function refuse_listen(listen)
     local address = uri.parse(listen)
     if address == nil then return 'is no address' end
@@ -107,9 +107,9 @@ local function refuse_listen(listen)
     server:close()
 end
 
--- Joining a set -------------------------------------------------------------------------------------------------------
+-- Joining a replica set
 
--- Makes this database known there, which the join itself could not do at a database that takes no writes: it would end this process.
+-- Registers this instance on the source first. Joining a read-only source unregistered would end this process.
 local function register_at(connection, uuid)
     local members = connection.space._cluster
     if members.index.uuid:get(uuid) ~= nil then return end
@@ -117,7 +117,7 @@ local function register_at(connection, uuid)
     members:insert({last == nil and 1 or last[1] + 1, uuid})
 end
 
--- The first member of the set from which this database can take its data, or what is wrong with each.
+-- Returns the first set member to bootstrap from, or nil and each member's error.
 local function find_source(sources, wanted_set, uuid)
     local wrong = {}
     for _, source in ipairs(sources) do
@@ -138,7 +138,8 @@ local function find_source(sources, wanted_set, uuid)
     return nil, table.concat(wrong, '; ')
 end
 
--- Before anybody can connect: what the set needs to be one. Others can then join it whether or not this database takes writes yet.
+-- Creates the replica set's uuid, logins and members before any client can connect, so that replicas can join even
+-- while this database is read-only.
 local function found(set)
     call_set(set.uuid)
     set_logins(set.logins)
@@ -149,7 +150,7 @@ local function found(set)
     end
 end
 
--- Calls --------------------------------------------------------------------------------------------------------------
+-- Calls from the agent
 
 local calls = {}
 
@@ -188,7 +189,7 @@ function calls.look()
     result.diverged = kept.follows ~= nil and kept.follows.diverged or nil
     result.options = list({unpack(kept.options)})
     result.logins = logins()
-    -- Everything below is the engine's own.
+    -- Space ids up to 511 are Tarantool's system spaces.
     local own = box.space._space:pairs(511, {iterator = 'GT'}):filter(function(space)
         return space.name ~= BARRIER
     end)
@@ -212,7 +213,7 @@ function calls.look()
     return result
 end
 
--- The first configuration of this process. From here until the end of `box.cfg` an error of the engine's ends the process.
+-- Applies the process's first configuration. Until `box.cfg` returns, any engine error is fatal.
 function calls.start(start)
     if not is_bare() then return DONE end
     local why = refuse_listen(start.listen)
@@ -231,7 +232,7 @@ function calls.start(start)
         end
     end
     if source ~= nil then
-        -- With none to be connected it would make a set of its own when the source is gone by now.
+        -- With a connect quorum of 0, Tarantool would bootstrap a new set if the source had just gone down.
         cfg.replication = {source.uri}
         cfg.replication_connect_quorum = 1
     end
@@ -288,8 +289,8 @@ end
 
 local UNLOADED = {unavailable = 'its data is not loaded: configure it first'}
 
--- Whether box.cfg would take these options, as far as their names and types go. It looks at all of them before it sets the first one, so with some
--- beside it that it does not know, nothing changes. Which it looks at first depends on their names and their number: so there are several tries.
+-- Validates option names and types. `box.cfg` checks all options before setting any, so adding unknown ones prevents
+-- any change. The check order depends on the names and their count, hence several attempts.
 function calls.judge(wanted)
     for _, option in ipairs(wanted.options) do
         for try = 1, 32 do
@@ -327,13 +328,13 @@ function calls.promote(promotion)
         lease.is_pending = true
         keep_lease()
     end
-    -- From now on it gets nothing from others, for all that they can have is what this set lacks.
+    -- Stop replicating: anything further that other nodes have is not part of this set's history.
     follow_all({})
     if kept.quorum == nil then pass_barrier() end
     local ok, err = pcall(open_writes, function()
         return kept.orders == order and (lease == nil or uptime_ms() < lease.ends)
     end)
-    -- What was said since stays as it is.
+    -- Do not undo a newer fence or promotion.
     if kept.orders ~= order then return {behind = 'it was told otherwise meanwhile'} end
     if ok and not box.info.ro then
         if lease ~= nil then lease.is_pending = nil end
@@ -353,10 +354,10 @@ end
 
 function calls.prolong(lease)
     local before = kept.lease
-    -- A promotion may still be under way, or have broken off with its caller: then not all is done that writes need.
+    -- A pending promotion is still running or was interrupted, so the database is not ready for writes.
     local is_same = before ~= nil and before.term == lease.term and not before.is_pending
     if not is_same or not is_loaded() then
-        -- Its program has let writes in that nobody has allowed.
+        -- The application enabled writes without a lease.
         if before == nil and kept.own_start == 'open' and is_loaded() then box.cfg({read_only = true}) end
         return {prolonged = false}
     end
@@ -366,7 +367,7 @@ function calls.prolong(lease)
     return {prolonged = true}
 end
 
--- The newest snapshot, which is made anew first, with all that belongs to it. The engine keeps these files until they are released.
+-- Takes a snapshot and returns its files, which Tarantool retains until they are released.
 local function dump()
     pcall(box.backup.stop)
     box.snapshot()
@@ -403,14 +404,14 @@ function calls.release_dump()
     return DONE
 end
 
--- The engine's own spaces stay as an older version has made them until somebody asks for this.
+-- Upgrades the system spaces, which Tarantool does only on request.
 function calls.complete_upgrade()
     if not is_loaded() then return UNLOADED end
     local ok, err = pcall(box.schema.upgrade)
     return ok and DONE or {refused = {reason = reason(err)}}
 end
 
--- Everything is in the journal already, unless the database has none.
+-- All data is already in the WAL, so a snapshot is needed only if the WAL is disabled.
 function calls.write_out()
     if not is_loaded() or box.cfg.wal_mode ~= 'none' then return {written = true} end
     if kept.snapshot == nil then
@@ -424,25 +425,25 @@ function calls.write_out()
     return {written = true}
 end
 
--- vshard must neither let this database take writes nor change how it replicates: both are decided elsewhere.
+-- vshard must not change `read_only` or replication, because muster controls both.
 local function configure_vshard(vshard, role, cfg)
     local ok, defaults = pcall(require('vshard.cfg').check, {sharding = {}})
     if ok and type(defaults) == 'table' and defaults.box_cfg_mode ~= nil then
         cfg.box_cfg_mode = 'manual'
     else
-        -- Versions that always set the options of the engine get those that it has.
+        -- Older vshard versions always call `box.cfg`, so pass them the current values.
         cfg.listen, cfg.read_only = box.cfg.listen, box.cfg.read_only
         cfg.replication = box.cfg.replication or {}
     end
     if role == 'router' then return vshard.router.cfg(cfg) end
     local uuid = box.info.uuid
     local own = cfg.sharding[set_uuid()]
-    -- One that does not take writes yet is no master yet: vshard would let it write.
+    -- Do not mark a read-only database as `master`, or vshard would make it writable.
     if box.info.ro and own ~= nil and own.replicas[uuid] ~= nil then own.replicas[uuid].master = nil end
     vshard.storage.cfg(cfg, uuid)
 end
 
--- The applied sharding, by role. Nothing is done for one that was applied before, in the same state of this database.
+-- Applies the per-role sharding config, unless it was already applied in the same database state.
 function calls.shard(sharding)
     local vshard = package.loaded.vshard
     if vshard ~= nil and not is_loaded() then

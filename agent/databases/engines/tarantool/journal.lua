@@ -1,5 +1,5 @@
--- Unless it is told otherwise, the engine leaves it to the kernel when the journal gets to the disk, which may take half a minute: a power cut
--- would take all that away. So it is sent there once a second, by the threads that the engine has for files.
+-- By default Tarantool leaves flushing the WAL to the kernel, so a power loss could lose 30 s of writes. This code
+-- syncs the WAL every second, using Tarantool's file I/O threads.
 
 local SYNC_EVERY_S = 1
 
@@ -11,13 +11,13 @@ local function is_left_to_kernel()
     return true
 end
 
--- Where a write is answered only once others have it, the disks of all have to have it as well: their power may fail at once. The mode of the journal can
--- only be chosen at a start. What a file system is told of a file it does at once: to write it through, as with `chattr +S`. New files in a folder
--- that is told so are like it.
+-- In `safe` mode an acknowledged write must be on disk, because all hosts may lose power at once. `wal_mode` can be set
+-- only at startup, so use the file system's sync attribute (`chattr +S`), which applies immediately. New files inherit
+-- it from their directory.
 local FLAGS = {get = 0x80086601, set = 0x40086602, sync = 8}
 pcall(ffi.cdef, 'int ioctl(int fd, unsigned long request, ...);')
 
--- Changes it where it differs; false: it cannot be so here.
+-- Sets or clears a file's sync attribute. Returns false if that is not possible.
 local function write_through(path, is_wanted)
     local file = fio.open(path, {'O_RDONLY'})
     if file == nil then return false end
@@ -41,7 +41,7 @@ local function newest_journals()
 end
 
 local function settle_journal()
-    -- It may have been so before this process started.
+    -- The sync attribute may still be set from an earlier process.
     if kept.is_safe == nil or kept.writes_through == false and not kept.is_safe then return end
     local is_wanted = kept.is_safe and is_left_to_kernel()
     local is_so = write_through(box.cfg.wal_dir, is_wanted)
@@ -61,8 +61,8 @@ local function sync_file(path)
     return ok, wrong
 end
 
--- `synced` has the size that each file had by then. Another one may have been begun since, so it is the last two; the name of a new one is
--- safe only with its folder.
+-- Syncs the last two WAL files, in case of a rotation, and the directory if a file is new. `synced` holds each file's
+-- size at its last sync.
 local function sync_journal(synced)
     for _, path in ipairs(newest_journals()) do
         local stat = fio.stat(path)

@@ -1,4 +1,4 @@
--- What all parts of the program share. It comes with each call, so it is always as new as the agent.
+-- State and helpers shared by all Lua parts. The code is sent with each call, so it always matches the agent.
 
 local digest = require('digest')
 local ffi = require('ffi')
@@ -19,25 +19,25 @@ local function is_bare()
     return type(box.cfg) == 'function'
 end
 
--- What a program makes of a database that configures the engine itself, at each start and before muster: `open` takes writes, or follows others.
+-- Classifies an application that calls `box.cfg` before muster: `open` if it is writable or replicating.
 local function own_start()
     if is_bare() then return nil end
     local sources = box.cfg.replication
     return (not box.cfg.read_only or sources ~= nil and #sources > 0) and 'open' or 'sealed'
 end
 
--- Lasts as long as the process.
+-- State that persists across calls for the lifetime of the process.
 local kept = rawget(_G, '_muster')
 if kept == nil then
     kept = {
         own_start = own_start(),
-        -- Held by whoever configures.
+        -- Mutex for configuration changes.
         turn = fiber.channel(1),
         -- Names of the options that the operator has set.
         options = {},
-        -- Counts what was said about writes: an older promotion that still waits must not undo a newer seal.
+        -- Counts fence and promote calls, so that a waiting promotion cannot undo a newer fence.
         orders = 0,
-        -- The lease that it was promoted with: its term, and when it ends. Nil: without one, or sealed since.
+        -- The lease's term and expiry. Nil if promoted without a lease, or fenced since.
         lease = nil,
     }
     rawset(_G, '_muster', kept)
@@ -55,7 +55,7 @@ local function list(names)
     return setmetatable(names, {__serialize = 'seq'})
 end
 
--- How far the data goes, without what only this database has (component 0).
+-- Returns the vector clock without component 0, which counts local-only writes.
 local function position()
     local result = setmetatable({}, AS_MAP)
     for id, lsn in pairs(box.info.vclock) do
@@ -64,7 +64,7 @@ local function position()
     return result
 end
 
--- Whether the data goes that far; or that other position does.
+-- Whether position `own` (default: the current one) has reached `after`.
 local function reaches(after, own)
     own = own or position()
     for id, lsn in pairs(after) do

@@ -28,7 +28,7 @@ export const TARANTOOL: EngineDriver = {
   host: hostTarantool,
   open: async ({ folder: cwd, files, memoryBytes, signal }, fits) => {
     const snapshots = files.filter((name) => name.endsWith(".snap"));
-    // `xlog.pairs` skips damaged blocks, and a starting engine does not read vinyl's runs.
+    // Verify checksums here: `xlog.pairs` skips damaged blocks, and startup does not read vinyl's run files.
     for (const name of [...(fits ? [] : snapshots), ...files.filter((one) => /\.(?:run|index)$/.test(one))])
       if (!(await isIntact(new WorkloadPath(cwd).below(name), signal)))
         throw new Error(`it cannot be opened: ${name} is damaged`);
@@ -52,7 +52,7 @@ async function hostTarantool(
   { uuid, folder, locate, watcher }: HostingOptions,
 ): Promise<HostedEngine> {
   const { workDir, listen, command, managed } = setting;
-  // Where this fails, the engine says why it does not start.
+  // If the repair fails, Tarantool reports why it cannot start.
   const prepare = async (): Promise<readonly string[]> => {
     await mendJournal(workDir).catch(() => {});
     await syncData(await tarantoolFiles(workDir)).catch(() => {});

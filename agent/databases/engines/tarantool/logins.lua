@@ -1,6 +1,6 @@
--- The users that muster makes.
+-- Manages the Tarantool users that muster creates.
 
--- In `_schema`, because it is there before all else and is replicated together with the users.
+-- The login list is stored in `_schema`, which always exists and is replicated along with the users.
 local RECORD = 'muster_logins'
 
 local GRANTS = {
@@ -34,7 +34,7 @@ local function each_grant(change, name, purpose)
     end
 end
 
--- A user is never dropped: the spaces that it has made would go with it.
+-- Users are disabled but never dropped, because dropping a user also drops its spaces.
 local function set_logins(wanted)
     local stays, has = {}, {}
     for _, login in ipairs(wanted) do

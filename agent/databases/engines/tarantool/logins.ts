@@ -4,20 +4,20 @@ import type { KnownLogin } from "./answers.ts";
 import { CfgRefused, type Login, type WantedEngine } from "#agent/databases/engines/engine.ts";
 import { portUser } from "#shared/databases/port-users.ts";
 
-/** The engine's own users and roles. */
+/** Tarantool's built-in users and roles. */
 const RESERVED: ReadonlySet<string> = new Set(["admin", "guest", "public", "replication", "super"]);
-/** As the engine has it for names. */
+/** The characters that Tarantool allows in names. */
 const PRINTABLE = /^[^\p{C}\p{Zl}\p{Zp}]+$/u;
-/** What its URIs admit in a login: it knows no escapes there. */
+/** The characters allowed in the login of a Tarantool URI, which has no escaping. */
 const IN_URI = /^[\w!$&'()*+,\-.;=~]+$/;
 
-/** What the engine keeps of a password: the base64 of its SHA-1, hashed twice ("chap-sha1"). */
+/** Hashes a password as Tarantool stores it ("chap-sha1"): SHA-1 twice, then base64. */
 export function hashPassword(password: string): string {
   const once = createHash("sha1").update(password).digest();
   return createHash("sha1").update(once).digest("base64");
 }
 
-/** The users that are to be there. Throws CfgRefused for a login that the engine could not take. */
+/** Returns the users that should exist. Throws `CfgRefused` for a login that Tarantool would reject. */
 export function wantedLogins({
   user,
   replUser,
@@ -47,7 +47,7 @@ export function wantedLogins({
   return logins;
 }
 
-/** The purposes whose user or password differs. */
+/** Returns the `purpose` of each login whose user or password has changed. */
 export function changedLogins(
   known: readonly KnownLogin[],
   wanted: readonly KnownLogin[],
@@ -60,7 +60,7 @@ export function changedLogins(
   });
 }
 
-/** How one database reaches another one. */
+/** Returns a replication URI, including the login. */
 export function uriOf({ name, password }: Login, address: string): string {
   return `${name}:${password}@${address}`;
 }

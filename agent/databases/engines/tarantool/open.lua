@@ -1,4 +1,4 @@
--- Loads a copy of a database's data, in a folder of its own, and prints how many records it has. Nothing is written to what is there.
+-- Verifies a backup: loads a copy of the data read-only in a scratch directory and prints the record count.
 local file = io.open((arg[0]:gsub('open%.lua$', 'snapshots.lua')))
 local load_data = loadstring(file:read('*a') .. 'return load_data')()
 file:close()

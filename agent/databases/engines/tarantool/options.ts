@@ -7,23 +7,23 @@ export interface Option {
   readonly value: unknown;
 }
 
-/** What muster decides itself. */
+/** Options that muster always sets. */
 const FIXED: Readonly<Record<string, unknown>> = {
-  // It would tell the makers of Tarantool about this host.
+  // Disables telemetry to Tarantool's vendor.
   feedback_enabled: false,
-  // A database starts whether or not the others are there.
+  // Lets a database start while its peers are down.
   replication_connect_quorum: 0,
 };
 
-/** @param version as the engine names its own, for example `3.1.0-0-g96f6d88` */
+/** @param version Tarantool's version string, for example `3.1.0-0-g96f6d88`. */
 export function fixedOptions(version: string): Readonly<Record<string, unknown>> {
   const [major = 0, minor = 0] = version.split(".").map((part) => Number.parseInt(part, 10));
-  // Since 2.11 it heeds that quorum only then, and else waits for hosts that do not answer.
+  // Since 2.11 the connect quorum applies only with `legacy`; otherwise Tarantool waits for unreachable hosts.
   const isNew = major > 2 || (major === 2 && minor >= 11);
   return isNew ? { ...FIXED, bootstrap_strategy: "legacy" } : FIXED;
 }
 
-/** What follows from the node and its replica set, or from the folder and the process that muster gives to the database. */
+/** Options that the operator cannot set, because muster derives them from the node, set, directory or process. */
 const NOT_THE_OPERATORS: ReadonlySet<string> = new Set([
   ...Object.keys(FIXED),
   "bootstrap_strategy",
@@ -39,7 +39,7 @@ const NOT_THE_OPERATORS: ReadonlySet<string> = new Set([
   "replication_anon",
   "read_only",
   "hot_standby",
-  // Who takes writes is decided elsewhere.
+  // Muster chooses the primary, so Tarantool's own elections stay off.
   "election_mode",
   "background",
   "username",
@@ -50,7 +50,7 @@ const NOT_THE_OPERATORS: ReadonlySet<string> = new Set([
   "memtx_dir",
   "wal_dir",
   "vinyl_dir",
-  // Turns the engine's own checks off.
+  // This option would disable Tarantool's own validation.
   "dont_check",
 ]);
 
@@ -77,8 +77,8 @@ interface Range {
 }
 
 /**
- * Values outside of these are taken by a running database, or look fine to the engine's own checks, and end the process when it starts with
- * them. Found by trying with Tarantool 2.6.0; all others are refused by the engine itself, which then goes on.
+ * Returns safe option ranges. Values outside them pass Tarantool's checks but crash it at startup (found by experiment
+ * on 2.6.0). Tarantool rejects other bad values without crashing.
  */
 function deadlyOutside(hostMemoryBytes: number): Readonly<Record<string, Range>> {
   return {
@@ -88,13 +88,12 @@ function deadlyOutside(hostMemoryBytes: number): Readonly<Record<string, Range>>
   };
 }
 
-/** These can grow while the database runs, and never shrink: they come last, so that nothing after them has to be taken back. */
+/** These options can only grow at runtime. They are applied last, because they cannot be rolled back. */
 const ONLY_GROW: ReadonlySet<string> = new Set(["memtx_memory", "vinyl_memory"]);
 
 /**
- * What an operator has set, in the order in which it is to be applied. The engine takes null and the empty text for "not set".
- *
- * Throws CfgRefused for what is not the operator's to set, and for what would end the process.
+ * Returns the operator's options in the order to apply them; null and "" mean unset. Throws `CfgRefused` for reserved
+ * options and for values that would crash the process.
  */
 export function checkOptions(
   cfg: Readonly<Record<string, unknown>>,

@@ -9,8 +9,8 @@ import { readOwnPidFile } from "#agent/supervision/pid-file.ts";
 import { EngineUnreachable } from "#agent/databases/engines/engine.ts";
 
 /**
- * Makes sure that whoever answers at the admin console in a folder is the Tarantool that the agent has started there: that one ends when
- * somebody else's has the console already.
+ * Verifies that an admin console belongs to the Tarantool that the agent started, which exits if another process
+ * already holds the socket.
  */
 export class OwnConsole {
   readonly #workDir: string;
@@ -20,7 +20,7 @@ export class OwnConsole {
     this.#workDir = workDir;
   }
 
-  /** Rejects with EngineUnreachable when it is not. */
+  /** Rejects with `EngineUnreachable` unless the agent's Tarantool owns the console. */
   async check(): Promise<void> {
     if (this.#known !== null && isAlive(this.#known)) return;
     this.#known = null;

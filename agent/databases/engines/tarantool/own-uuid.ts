@@ -1,10 +1,10 @@
 import { WorkloadPath } from "#agent/files/workload-path.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
-/** The head of a file with data names the database that has written it. */
+/** A data file's header contains the uuid of the instance that wrote it. */
 const HEAD_BYTES = 1024;
 
-/** The newest snapshot of the Tarantool in this folder; null when it has never had any data. Rejects with path_error. */
+/** Returns the newest snapshot in a directory, or null if there is none. Rejects with `path_error`. */
 async function snapshotIn(folder: WorkloadPath): Promise<WorkloadPath | null> {
   const names = await folder.list().catch((error: unknown) => {
     throw new AppError("path_error", { path: folder.text, cause: String(error) });
@@ -16,7 +16,7 @@ async function snapshotIn(folder: WorkloadPath): Promise<WorkloadPath | null> {
   return newest === undefined ? null : folder.below(newest);
 }
 
-/** The uuid of the Tarantool whose data is in this folder; null for none. It runs under no other one. */
+/** Returns the instance uuid of a directory's data, or null. Tarantool loads the data only under that uuid. */
 export async function uuidOfTarantool(folder: string): Promise<string | null> {
   const path = await snapshotIn(new WorkloadPath(folder));
   if (path === null || (await path.stat())?.isFile() !== true) return null;

@@ -8,20 +8,20 @@ import { CLOCKS } from "#shared/model/positions.ts";
 import { majorityOf, QUORUM } from "#shared/databases/quorum.ts";
 import { optionsThatVoidSafe } from "#shared/model/safe-options.ts";
 
-/** What a database is, whatever it is wanted to do. */
+/** The properties of a Tarantool database that do not depend on its desired configuration. */
 export interface Database {
   readonly uuid: string;
-  /** Where it listens, unless its options say otherwise. */
+  /** The listen address, unless an option overrides it. */
   readonly listen: string;
   readonly hostMemoryBytes: number;
-  /** Of the engine, as it names it. */
+  /** Tarantool's version string. */
   readonly version: string;
 }
 
 /** The argument of `start` in instance.lua. */
 export interface Start {
   readonly uuid: string;
-  /** Tried before anything else, and set by the change that follows. */
+  /** The listen address. `start` only tests it; the following `change` applies it. */
   readonly listen: string;
   readonly cfg: Readonly<Record<string, unknown>>;
   /** Names of the options that the operator has set. */
@@ -29,46 +29,46 @@ export interface Start {
   readonly set: {
     readonly uuid: string;
     readonly logins: readonly KnownLogin[];
-    /** The other members. */
+    /** The uuids of the replica set's other members. */
     readonly members: readonly string[];
   } | null;
-  /** Where a database without data may get it, the best first. */
+  /** The nodes that an empty database can bootstrap from, best first. */
   readonly sources: readonly { readonly address: string; readonly uri: string }[];
-  /** Whether it may begin the set when none of these has the data. */
+  /** Whether this database may create the replica set if no source has its data. */
   readonly founds: boolean;
 }
 
-/** The argument of `change` in instance.lua, in the order in which it is carried out. */
+/** The argument of `change` in instance.lua, with fields in execution order. */
 export interface Change {
   readonly seals: boolean;
   readonly options: readonly Option[];
   readonly names: readonly string[];
   readonly opens: boolean;
   readonly set_uuid: string | null;
-  /** Its own data becomes that of the set, which begins with it. */
+  /** The replica set to create from this database's data, if any. */
   readonly founds: Start["set"];
   readonly logins: readonly KnownLogin[] | null;
-  /** From whom it replicates; null: as before. */
+  /** New replication sources, or null to leave them unchanged. */
   readonly sources: readonly string[] | null;
-  /** That is its master, which must have all that this database has. */
+  /** Whether the source is the primary, which must have all of this database's writes. */
   readonly follows: boolean;
-  /** Where the application may write, as others reach it; absent: in no set. */
+  /** The primary's advertised address. Undefined outside a replica set. */
   readonly master: string | undefined;
   readonly master_uuid: string | undefined;
-  /** Writes are answered once enough replicas have them. */
+  /** Whether writes are acknowledged only once enough replicas have them. */
   readonly is_safe: boolean;
 }
 
-/** What is wanted, checked, in the engine's terms. */
+/** The desired configuration, validated and translated for Tarantool. */
 interface Target {
   readonly options: readonly Option[];
   readonly logins: readonly KnownLogin[];
-  /** All others that replicate, the master first. */
+  /** The other replicating members, primary first. */
   readonly sources: Start["sources"];
   readonly isMaster: boolean;
 }
 
-/** How a database starts that has loaded no data yet. Throws CfgRefused. */
+/** Plans the first configuration of a process that has not loaded its data. Throws `CfgRefused`. */
 export function planStart(self: Database, wanted: WantedEngine): Start {
   const { options, logins, sources, isMaster } = targetOf(self, wanted);
   const { replicaSet } = wanted;
@@ -88,7 +88,7 @@ export function planStart(self: Database, wanted: WantedEngine): Start {
   };
 }
 
-/** What differs from what is wanted, and its names; none when all is as wanted. Throws CfgRefused. */
+/** Plans the change to the desired configuration and names the settings that differ. Throws `CfgRefused`. */
 export function planChange(
   self: Database,
   is: Running,
@@ -129,7 +129,7 @@ export function planChange(
   const uris = (isMaster ? sourcesOfMaster(is, wanted, sources) : sources.slice(0, 1)).map(({ uri }) => uri);
   const replicates = uris.toSorted().join(" ") === is.sources.toSorted().join(" ") && !hasGivenUp(is);
 
-  // On a database that takes no writes the users are those of the master.
+  // A read-only database gets its users from the primary through replication.
   const loginNames = takesWrites ? changedLogins(is.logins, logins) : [];
   return {
     change: {
@@ -158,8 +158,8 @@ export function planChange(
 }
 
 /**
- * From whom the master of a set gets what it still needs before it takes writes; from nobody else, and nobody later: whatever others have that
- * it lacks was lost, and must not come back among newer writes.
+ * Returns the sources that a new primary catches up from before it accepts writes. Afterwards there are none: writes
+ * that it still lacks count as lost, and must not reappear among newer ones.
  */
 function sourcesOfMaster(
   { read_only: isSealed, position }: Running,
@@ -171,7 +171,7 @@ function sourcesOfMaster(
   return isSealed && !isWhole ? others : [];
 }
 
-/** The engine gives up a connection after some errors, and does not try again by itself. Where the data does not fit, that would be in vain. */
+/** Tarantool stops replication for good after some errors. Reconnecting helps unless the data conflicts. */
 function hasGivenUp(is: Running): boolean {
   return conflictOf(is) === null && is.replication.some(({ upstream }) => upstream?.status === "stopped");
 }
@@ -204,7 +204,7 @@ function targetOf(self: Database, wanted: WantedEngine): Target {
   return { options, logins, sources, isMaster: replicaSet.master.uuid === self.uuid };
 }
 
-/** The master first. */
+/** Returns the replica set's other members, primary first. */
 function othersOf(
   self: Database,
   { master, peers }: NonNullable<WantedEngine["replicaSet"]>,

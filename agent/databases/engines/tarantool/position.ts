@@ -1,13 +1,13 @@
 import { vclocks, type Vclock } from "./answers.ts";
 import type { Position } from "#agent/databases/engines/engine.ts";
 
-/** Equal vector clocks have equal texts. */
+/** Serializes a vector clock canonically, so that equal clocks give equal strings. */
 export function writePosition(vclock: Vclock): Position {
   const members = Object.entries(vclock).sort(([a], [b]) => Number(a) - Number(b));
   return JSON.stringify(Object.fromEntries(members));
 }
 
-/** Throws when it is not the position of a Tarantool. */
+/** Parses a replication position. Throws if it is not a Tarantool vector clock. */
 export function readPosition(position: Position): Vclock {
   const vclock: unknown = JSON.parse(position);
   if (!vclocks.Check(vclock)) throw new TypeError("this is not the position of a Tarantool");

@@ -1,8 +1,8 @@
--- The promise `safe`: a write of the application is answered once enough replicas have it. So all its spaces are synchronous, new ones, too; and those
--- in which the engine keeps what spaces, indexes, sequences and the like there are. Not so users and their rights: replicas may need a new login to hear of
--- it, and muster gives the logins that it has made to each new master anyway.
+-- The `safe` durability mode: a write is acknowledged once enough replicas have it. All application spaces, including
+-- new ones, and the system spaces that hold the schema become synchronous. Users and permissions do not: a replica may
+-- need a new login in order to receive it, and muster sets its logins on each new primary anyway.
 
--- In the data: which spaces were so before the promise was made, and stay so after it.
+-- `_schema` key listing the spaces that were synchronous before `safe` mode and stay so after it.
 local PROMISE = 'muster_promise'
 
 local OF_SCHEMA = {
@@ -25,7 +25,7 @@ end
 
 local function change_spaces(is_sync, chosen)
     local spaces = box.space._space:pairs():filter(may_be_sync):filter(chosen):totable()
-    -- What lists them comes last, or each of the others would wait for replicas.
+    -- Change `_space` last, or every other update would wait for replicas.
     table.sort(spaces, function(one, other)
         if (one[3] == '_space') ~= (other[3] == '_space') then return other[3] == '_space' end
         return one[1] < other[1]
@@ -41,8 +41,8 @@ local function has_quorum()
     return known >= option_of('replication_synchro_quorum')
 end
 
--- Nobody gets a copy of the data while writes wait for replicas: two that both need one would wait for ever. So where there are too few for any write,
--- each is refused at once after a while.
+-- No replica can join while writes wait for a quorum, which could deadlock. So once the quorum has been missing this
+-- long, writes are rejected immediately.
 local REFUSE_AFTER_S = 5
 local REFUSE_CHECK_S = 0.5
 
@@ -51,7 +51,7 @@ local function refuse_while_short()
     kept.watches_quorum = true
     local short_since, barred = nil, {}
     local function refuse(_, new)
-        -- What replicates is not refused: another one may be the master by now.
+        -- Replicated writes must pass, because another node may be the primary by now.
         if short_since == nil or not kept.is_safe or box.info.ro then return new end
         error('too few nodes of the replica set are there to have each write', 0)
     end
@@ -76,7 +76,8 @@ local function refuse_while_short()
     end)
 end
 
--- On the master: its replicas get it with the data. Not before there are enough of them: nobody can join while a write waits for others.
+-- Applies the durability mode on the primary, from where it replicates. Waits for a quorum first, because no replica
+-- can join while a write is waiting.
 local function keep_promise()
     if box.info.ro then return end
     local schema = box.space._schema

@@ -1,26 +1,26 @@
--- Synchronous spaces: the engine answers a write to them once enough replicas have it. Until then it waits in a queue, and so does each write
--- that comes after it. The queue is replicated, and has one owner: nobody else writes before it is empty.
+-- Manages Tarantool's synchronous queue. A write to a synchronous space, and every write after it, waits there until
+-- enough replicas have it. The queue is replicated and has one owner; no other node can write until it is empty.
 
--- How long writes may still wait for replicas when their master ends its writes.
+-- How long queued writes may still wait for replicas when the primary is fenced.
 local QUEUE_S = 0.1
 local QUEUE_CHECK_S = 0.002
--- How often it is looked who keeps up with the master, and how many looks one may be behind.
+-- Interval between checks of replica progress, and how many checks a replica may lag by.
 local QUEUE_COUNT_S = 0.3
 local QUEUE_COUNTS_MAX = 5
--- The engine takes no zero.
+-- Stands for a zero timeout, which Tarantool rejects.
 local NO_S = 0.001
 
 local BARRIER = '_muster_barrier'
 
--- Not left to the seal: a master that has to give way must not change the schema any more.
+-- Creates the barrier space in advance, because a primary that is stepping down must not change the schema.
 local function make_barrier()
     if box.info.ro or box.space[BARRIER] ~= nil then return end
-    -- Not possible before the schema is upgraded, in 3.0.
+    -- In Tarantool 3.0 this fails until the schema is upgraded.
     pcall(function() box.schema.space.create(BARRIER, {is_local = true}):create_index('primary') end)
 end
 
--- What is acknowledged may be missing from the vclock for as long as the journal writes it. A write to a local space is allowed on a sealed
--- database and ends, well or not, after all that came before. Where there was a tuple, it needs no more memory.
+-- Waits for pending WAL writes, which may be missing from the vclock even if acknowledged. A write to a local space is
+-- allowed when read-only, and succeeds or fails after all earlier ones. Reusing a tuple's place needs no extra memory.
 local function pass_barrier()
     local space = box.space[BARRIER]
     if space == nil then return true end
@@ -38,12 +38,12 @@ local function has_sync_spaces()
     return not sync_spaces():is_null()
 end
 
--- See keep_queue_moving.
+-- Recomputes the effective write quorum. See `keep_queue_moving`.
 local function settle_quorum()
     if kept.settle_quorum ~= nil then pcall(kept.settle_quorum) end
 end
 
--- Does something under other options, which get their former values back. One at a time, or the second would take those for the former ones.
+-- Runs a function with temporary options. Calls are serialized, so that none restores another's values.
 local function with_options(options, run)
     kept.options_turn = kept.options_turn or fiber.channel(1)
     kept.options_turn:put(true)
@@ -61,8 +61,8 @@ local function with_options(options, run)
     return result
 end
 
--- Refuses what has waited for replicas for longer than that. So nobody is told later that a write was done which the next master may lack,
--- and none waits there for ever.
+-- Fails the writes that have waited for replicas longer than the timeout, so that none hangs forever or is later
+-- acknowledged although the next primary may lack it.
 local function settle_queue(patience_s)
     if not has_sync_spaces() then return end
     local function is_empty()
@@ -73,7 +73,7 @@ local function settle_queue(patience_s)
         local ends = fiber.clock() + patience_s
         while fiber.clock() < ends and not is_empty() do fiber.sleep(QUEUE_CHECK_S) end
         box.cfg({replication_synchro_timeout = NO_S})
-        -- Before 2.8.1 nobody tells how long the queue is. Each turn lets those that wait find out.
+        -- Before 2.8.1 the queue length is unavailable. Each yield lets waiting writes notice the timeout.
         for _ = 1, 10 do
             if is_empty() then break end
             fiber.sleep(QUEUE_CHECK_S)
@@ -87,10 +87,10 @@ local function needs_queue()
     return owner ~= 0 and owner ~= box.info.id or has_sync_spaces() or has_owned_queues() or kept.is_safe
 end
 
--- More replicas than there can be: no number of them is enough.
+-- An unreachable quorum: more replicas than a set can have.
 local NEVER = 31
 
--- Before it loads its data.
+-- Sets an unreachable quorum before the data is loaded, on versions with `HAS_STUCK_QUEUES`.
 local function guard_queue(cfg)
     if not HAS_STUCK_QUEUES then return end
     kept.quorum = cfg.replication_synchro_quorum or 1
@@ -112,7 +112,7 @@ local function set_option(name, value)
     kept.quorum = quorum
 end
 
--- Whether it was to take writes, and still cannot.
+-- Whether a promotion was attempted and the synchronous queue still blocks writes.
 local function is_queue_stuck()
     return kept.probe ~= nil and kept.probe:is_empty() and kept.has_probed == true
 end
@@ -131,15 +131,15 @@ local function release_queue()
     kept.quorum, kept.probe, kept.has_probed = nil, nil, nil
 end
 
--- Before 2.6.2, one more replica that has a write while the engine notes that enough have it makes it note that again; then it wakes whoever comes next
--- too early, and takes writes for failed that are not, or ends. So a write has to wait there for all replicas that keep up: the last one is the only one
--- that the engine counts. The option keeps its value.
+-- Works around a bug before 2.6.2: an extra replica acknowledgement during a confirmation confirms the write twice,
+-- wakes the next one early, and causes false failures or a crash. So the internal quorum is raised to all replicas that
+-- keep up, and only the last acknowledgement counts. The `box.cfg` value is unchanged.
 local function keep_queue_moving()
     if not HAS_STUCK_QUEUES or kept.moves_queue then return end
     kept.moves_queue = true
     pcall(ffi.cdef, 'extern int replication_synchro_quorum;')
     local asked = 0
-    -- How far its own writes went at the last few looks.
+    -- This node's own log position at the last few checks.
     local went = {0}
     -- When each replica subscribed. A new one counts before it reports a position: its first acknowledgement may cover waiting writes.
     local subscribed = {}
@@ -176,7 +176,7 @@ local function keep_queue_moving()
         local wanted = math.max(box.cfg.replication_synchro_quorum, 1 + count_followers())
         if not is_polling and needs_polling() then fiber.create(poll) end
         if ffi.C.replication_synchro_quorum == wanted then return end
-        -- What waits for one that is gone has enough by now.
+        -- Recheck queued writes: those waiting for a departed replica now have a quorum.
         if wanted < asked then fiber.create(box.internal.cfg_set_replication_synchro_quorum) end
         ffi.C.replication_synchro_quorum = wanted
         asked = wanted
@@ -191,15 +191,15 @@ local function keep_queue_moving()
     end)
 end
 
--- What the former master had in its queue counts as done: whoever is to write here has all that was acknowledged there, and this database need
--- not wait for replicas that may be gone.
+-- Takes over and commits the former primary's queue. The new primary has all acknowledged writes, and need not wait for
+-- replicas that may be down.
 local function claim_queue()
     local take = box.ctl.promote or box.ctl.clear_synchro_queue
     if take == nil or not needs_queue() then return end
     with_options({replication_synchro_quorum = 1, replication_synchro_timeout = NO_S}, take)
 end
 
--- Takes writes. What comes before may take long: whoever has given the order says then whether it still counts.
+-- Enables writes. Claiming the queue may be slow, so `still_counts` then checks that the request is current.
 local function open_writes(still_counts)
     release_queue()
     claim_queue()

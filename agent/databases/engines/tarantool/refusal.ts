@@ -1,10 +1,12 @@
-/** An error of `box.cfg`, in the engine's words, and the option if it is known. */
+/** An error message from `box.cfg`, and the offending option if known. */
 interface Refusal {
   readonly option?: string;
   readonly reason: string;
 }
 
-/** "Incorrect value for option 'readahead': …" and "Can't set option 'wal_mode' dynamically" name the option themselves. */
+/**
+ * Extracts the option from "Incorrect value for option 'readahead': …" or "Can't set option 'wal_mode' dynamically".
+ */
 const NAMED = /option '([^']+)'(?:: (.*))?/s;
 
 export function readRefusal({ option, reason }: Refusal): {

@@ -11,7 +11,7 @@ const NOTHING = {
   replication: [],
 };
 
-/** Why writes are refused. */
+/** Why writes are rejected, by exhausted resource. */
 const FULL = {
   memory: "its memory is full; raise memtx_memory, or delete data",
   disk: "its journal cannot be written, as on a full disk",
@@ -47,7 +47,6 @@ export function reportOf(look: Look): EngineReport {
   };
 }
 
-/** What its operator should know of a program that configures the engine itself. */
 const OWN_START =
   "its program calls box.cfg itself, and lets in writes at each start that another master may lack: have it call that with read_only = true and without replication";
 
@@ -57,15 +56,15 @@ function warningOf(look: Running): Pick<EngineReport, "warning"> {
   return look.is_safe && !look.writes_through ? { warning: NOT_ON_DISK } : {};
 }
 
-/** What the engine says when a change of the master does not fit the data here, or the queue that it has had since its restart. */
+/** Tarantool's errors for a replicated change that conflicts with local data or with the queue loaded at restart. */
 const CONFLICT =
   /^(Duplicate key|Space '.*' does not exist|Tuple field|Can't (create|modify|drop) |CONFIRM message arrived for an unknown master)/;
-/** And when the master's journal begins later than the data here ends. */
+/** Tarantool's error when the primary's WAL starts after the replica's position. */
 const GAP = "Missing .xlog file";
 
-/** Why this database cannot take a change of its master, so that its data must be another one; null: it can, as far as anybody knows. */
+/** Returns why this replica cannot apply its primary's changes and needs a resync; null if no conflict is known. */
 export function conflictOf({ replication }: Running): string | null {
-  // Some versions try again for ever.
+  // Check for a WAL gap in any link status, because some versions retry forever.
   const gap = replication.find(({ upstream }) => upstream?.message?.startsWith(GAP))?.upstream?.message;
   if (gap !== undefined) return `its master no longer has the changes that it lacks: ${gap}`;
   const messages = replication.flatMap(({ upstream }) =>
@@ -83,7 +82,7 @@ function linksOf({ uuid, replication, sources, diverged }: Running): Replication
         const { status, peer, lag = null, message = null } = upstream;
         return [{ uuid, address: addressIn(peer), state: status, lagS: lag, error: message }];
       }
-      // Members that were taken out stay known to the engine, with a connection that has ended.
+      // Tarantool still lists removed members, with a closed connection.
       if (downstream?.status !== "follow") return [];
       return [{ uuid, address: null, state: downstream.status, lagS: null, error: null }];
     });
@@ -101,7 +100,7 @@ function linksOf({ uuid, replication, sources, diverged }: Running): Replication
   ];
 }
 
-/** Without the login. */
+/** Strips the login from a URI. */
 function addressIn(uri: string | undefined): string | null {
   return uri?.slice(uri.lastIndexOf("@") + 1) ?? null;
 }

@@ -1,6 +1,6 @@
--- Whether there is room for writes: in memory, and on the disk of the journal.
+-- Detects whether memory or the WAL disk is too full for writes.
 
--- As much as nearly every tuple takes, and more than most do. None is ever written.
+-- Probe payloads: one that nearly every tuple reaches, and one larger than most. Neither is committed.
 local SMALL = ('x'):rep(100)
 local LARGE = ('x'):rep(60 * 1024)
 
@@ -13,7 +13,7 @@ local function has_memory_for(sample)
     return ok or err.type ~= 'OutOfMemory'
 end
 
--- Each request to write, and how many changes the data has got.
+-- Counts write requests and committed changes.
 local function count_writes()
     local requests = 0
     for _, name in ipairs({'INSERT', 'REPLACE', 'UPDATE', 'UPSERT', 'DELETE'}) do
@@ -22,7 +22,7 @@ local function count_writes()
     return {requests = requests, changes = tonumber(box.info.signature)}
 end
 
--- Beside the journal.
+-- Tests for free space by writing a temporary file in the WAL directory.
 local function has_disk_for(sample)
     local path = fio.pathjoin(box.cfg.wal_dir, '.muster-room')
     local file = fio.open(path, {'O_CREAT', 'O_TRUNC', 'O_WRONLY'}, tonumber('600', 8))
@@ -32,8 +32,8 @@ local function has_disk_for(sample)
     return ok
 end
 
--- What is full; nil: nothing. It is tried in earnest only while all writes come to nothing: there may be some room left that is too small for
--- any of them.
+-- Returns 'memory', 'disk' or nil. The large probes run only while all writes fail, since the remaining space may be
+-- too small for any of them.
 local function what_is_full()
     local before, now = kept.writes, count_writes()
     local in_vain = before ~= nil and now.requests > before.requests and now.changes == before.changes

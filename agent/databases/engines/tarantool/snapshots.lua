@@ -1,5 +1,5 @@
--- Tarantool 2.6.0 waits for replicas to have what it reads from a snapshot into synchronous spaces, and ends in vain. So these spaces are none to it until
--- all of that is read. It has no call for that; the structures below are those of that version.
+-- Tarantool 2.6.0 waits for replicas while loading synchronous spaces from a snapshot, and then exits. So `is_sync` is
+-- cleared during the load. There is no API for that; the structs below match that version.
 local function load_data(cfg)
     if not _TARANTOOL:match('^2%.6%.0') then return box.cfg(cfg) end
     local ffi = require('ffi')
@@ -20,9 +20,9 @@ local function load_data(cfg)
             struct muster_space_def *def;
         };
     ]])
-    -- By id: what is yet to be told that it is none, what was, and the triggers that tell it that it is one again.
+    -- By space id: spaces whose `is_sync` is yet to be cleared, those cleared, and the triggers that restore it.
     local sync, waiting, triggers = {}, {}, {}
-    -- How far the data goes does not change before the journal is read.
+    -- The vclock signature stays constant until WAL replay starts.
     local began
     local function is_in_snapshot()
         began = began or box.info.signature
@@ -39,7 +39,8 @@ local function load_data(cfg)
         if not is_in_snapshot() then finish() end
         return record
     end
-    -- A space is what its record says only after that: so each is told with the next record. Those of indexes follow those of spaces.
+    -- A space exists only after its record is applied, so its flag is cleared at the next record. Index records follow
+    -- space records.
     local function tell()
         for id in pairs(sync) do
             set_sync(id, false)

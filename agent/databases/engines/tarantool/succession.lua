@@ -1,11 +1,12 @@
--- Who has taken the writes of the set, one after another, and how far its data went each time. It is a part of the data. Whoever has more than
--- that, or a turn of its own that the master does not know, has writes that the set lacks: following the master, it would stay different for ever.
+-- Detects divergence with a replicated history of epochs (`turns`): each primary and the position where it started. A
+-- replica that is past that position, or has an epoch unknown to the primary, has writes that the set lacks, and
+-- replication would never reconcile them.
 
 local SUCCESSION = 'muster_succession'
 local TURNS_MAX = 32
--- What nobody reaches.
+-- A log position that is never reached.
 local ANY = 2 ^ 53
--- How long the record of a turn may come after writes that were on their way when it began.
+-- How long an epoch's record may arrive after writes that were in flight when the epoch started.
 local TURN_LATE_S = 0.1
 
 local function turns_in(schema, options)
@@ -13,26 +14,26 @@ local function turns_in(schema, options)
     return record ~= nil and record[2] or {}
 end
 
--- Of the last one.
+-- Returns the number of the latest epoch.
 local function turn_number(turns)
     local last = turns[#turns]
     return last ~= nil and last[3] or 0
 end
 
--- The first write of a turn. Nothing may yield since writes were let in, or the position would lack some that others get before they hear of
--- this turn. `is_late`: there may have been some.
+-- Records a new epoch as the primary's first write. Nothing may yield after writes are enabled, or the position would
+-- miss writes that replicas receive before this record. `is_late`: such writes may exist.
 local function begin_turn(is_late)
     local turns = turns_in(box.space._schema)
     while #turns >= TURNS_MAX do table.remove(turns, 1) end
     local at = position()
     if is_late then at[tostring(box.info.id)] = ANY end
-    -- As the registry counts masters, so that the later one of two has the higher number, though neither knows of the other one.
+    -- Use the registry's term, so that the later of two primaries has the higher epoch even if they never synced.
     local number = math.max(turn_number(turns) + 1, kept.lease ~= nil and kept.lease.term or 0)
     table.insert(turns, {require('uuid').str(), at, number, box.info.id})
     kept.turn_is_due = not pcall(box.space._schema.replace, box.space._schema, {SUCCESSION, turns})
 end
 
--- What this database has beyond the position at which that turn began, in words; nil: nothing. `but`: the member whose writes do not count.
+-- Describes the local writes beyond an epoch's start position, or returns nil. Ignores member `but`.
 local function surplus_over(turn, but)
     local surplus = 0
     for id, lsn in pairs(position()) do
@@ -42,7 +43,7 @@ local function surplus_over(turn, but)
         or nil
 end
 
--- The first of these turns that this database has not heard of, if any; and whether its own last one is among them.
+-- Returns the first epoch in `turns` that this database lacks, and whether its own last epoch is among them.
 local function compare_turns(turns)
     local index, last = {}, 0
     for at, turn in ipairs(turns) do index[turn[1]] = at end
@@ -56,7 +57,7 @@ local function surplus_over_next(turns)
     return after ~= nil and surplus_over(after) or nil
 end
 
--- What this database has and a master with these turns lacks, in words; nil: nothing.
+-- Describes the local writes that a primary with these epochs lacks, or returns nil.
 local function find_surplus(turns)
     local after, is_known = compare_turns(turns)
     if after ~= nil then return surplus_over(after) end
@@ -67,20 +68,20 @@ local function connect_to(master)
     return netbox.connect(master.uri, {connect_timeout = CONNECT_S})
 end
 
--- Nil: it does not answer.
+-- Returns a remote database's epoch history, or nil if it does not respond.
 local function turns_at(connection)
     local ok, turns = pcall(function() return turns_in(connection.space._schema, {timeout = CONNECT_S}) end)
     return ok and turns or nil
 end
 
--- A database that has lost the end of its own journal, as in a power cut, gets that back from others only if it is no replica yet when it
--- connects: that is so while it waits for connections.
+-- A database that lost its WAL tail, as in a power loss, gets its own writes back from peers only if it connects before
+-- becoming a replica. That is the case while it waits for a connect quorum.
 local function replicate_from(uris)
     local patience = {replication_connect_quorum = 1, replication_connect_timeout = CONNECT_S, replication_sync_timeout = CONNECT_S}
     with_options(patience, function() box.cfg({replication = uris}) end)
 end
 
--- Replicates from the master once it is certain that this database has nothing that the master lacks.
+-- Starts replicating once this database is known to have no writes that the primary lacks.
 local function try_to_follow(master)
     local connection = connect_to(master)
     local turns = turns_at(connection)
@@ -91,9 +92,9 @@ local function try_to_follow(master)
     master.is_settled = true
 end
 
--- The engine connects to its master again by itself, whatever has become of that one. A master that has lost the end of its journal, as in a power
--- cut, gives the numbers of those writes to new ones, the record of its turn first. A replica that has the former ones skips these without a word.
--- So it asks for the turns of its master for as long as it follows.
+-- Polls the primary's epochs while replicating, because Tarantool reconnects unconditionally. A primary that lost its
+-- WAL tail reuses those sequence numbers, first for its epoch record, and a replica with the old writes silently skips
+-- the new ones.
 local function watch_turns(master)
     local connection
     while kept.follows == master and master.diverged == nil do
@@ -112,7 +113,7 @@ local function watch_turns(master)
     if kept.follows == master then box.cfg({replication = {}}) end
 end
 
--- The record of a turn has all before it, too: taken by a database that differs, it would wipe out the evidence.
+-- Rejects an epoch record on a diverged replica: it holds the whole history and would erase the evidence.
 local function refuse_foreign_turn(old, new)
     local master = kept.follows
     if master == nil or new == nil or new[1] ~= SUCCESSION or box.session.type() ~= 'applier' then return end
@@ -130,7 +131,7 @@ local function watch_master()
         kept.guards_turns = true
         box.space._schema:on_replace(refuse_foreign_turn)
     end
-    -- It has joined the set there, and was never told to follow.
+    -- The database bootstrapped from this source, so `follow` was never called.
     local from = box.cfg.replication or {}
     if kept.follows == nil and #from == 1 and kept.master_uuid ~= nil and kept.master_uuid ~= box.info.uuid then
         kept.follows = {uri = from[1], is_settled = true}
@@ -159,7 +160,7 @@ local function follow(master_uri)
     end)
 end
 
--- Replicates from all of these, or from nobody.
+-- Replicates from all of `uris`. An empty list stops replication.
 local function follow_all(uris)
     kept.follows = nil
     if #uris == 0 or not pcall(replicate_from, uris) then box.cfg({replication = uris}) end

@@ -2,22 +2,22 @@ import type { FileHandle } from "node:fs/promises";
 
 import { WorkloadPath } from "#agent/files/workload-path.ts";
 
-/** The engine's journal (src/box/xlog.c): a header in text, then blocks, each with a head of this size. */
+/** A Tarantool WAL file (src/box/xlog.c) has a text header, then blocks, each with a header of this size. */
 const HEAD_BYTES = 19;
 const MAGICS: ReadonlySet<number> = new Set([0xd5ba0bab, 0xd5ba0bba]);
-/** Stands behind the last block once the file was closed in order. */
+/** Marker after the last block of a cleanly closed file. */
 const END = 0xd510aded;
 const HEADER_END = "\n\n";
 const HEADER_BYTES_MAX = 4096;
-/** Read in one go; a longer block as a whole. */
+/** Read buffer size. A larger block is read whole. */
 const READ_BYTES = 4 * 1024 * 1024;
-/** What can have been written since the journal was synced for the last time, and more. */
+/** Generous upper bound on the data written since the WAL was last synced. */
 const TORN_BYTES_MAX = 64 * 1024 * 1024;
 
 /**
- * Makes a database able to start after a power cut. The file system may have known the name or the length of its newest files before it had what is in
- * them: there are zeros then, half a block, or nothing, and the engine refuses all of it. That was on no disk, so it goes. A journal in which whole
- * blocks follow is damaged in another way, and stays as it is.
+ * Repairs the WAL after a power loss. The file system may have stored the newest files' names or lengths but not their
+ * contents, leaving zeros, a partial block or nothing, which Tarantool rejects. That data was never durable, so it is
+ * removed. Damage followed by intact blocks has another cause and is left alone.
  */
 export async function mendJournal(workDir: string): Promise<void> {
   const folder = new WorkloadPath(workDir);
@@ -28,10 +28,10 @@ export async function mendJournal(workDir: string): Promise<void> {
       .toSorted()
       .toReversed()
       .map((name) => folder.below(name));
-  // What came after the snapshot before is kept for as long as that is.
+  // An incomplete snapshot can be deleted, because the WAL since the previous snapshot is retained with it.
   const [snapshot, former] = newestFirst(".snap");
   if (snapshot !== undefined && former !== undefined && !(await isClosed(snapshot))) await snapshot.remove();
-  /** In which nothing was written yet: they would begin after what is cut off. */
+  /** WAL files without blocks. They are deleted after a truncation, because they would start beyond it. */
   const begun: WorkloadPath[] = [];
   for (const path of newestFirst(".xlog")) {
     const state = await mend(path);
@@ -51,7 +51,7 @@ export async function isIntact(path: WorkloadPath, signal: AbortSignal): Promise
   return begin > 0 && (await lastBlockEnd(file, begin, size - 4, signal)) === size - 4;
 }
 
-/** `nothing`: not even its header is there. */
+/** Truncates a WAL file's torn tail. Returns `nothing` if even the header is missing. */
 async function mend(path: WorkloadPath): Promise<"nothing" | "begun" | "cut" | "whole"> {
   await using file = await path.open("update");
   const { size } = await file.stat();
@@ -70,7 +70,7 @@ async function isClosed(path: WorkloadPath): Promise<boolean> {
   return size >= 4 && (await read(file, size - 4, 4)).readUInt32BE() === END;
 }
 
-/** Where its blocks begin, and where the last whole one ends; 0 when there is not even a header. */
+/** Returns the offsets where the blocks start and the last intact one ends; both 0 without a header. */
 async function wholeUntil(
   file: FileHandle,
   size: number,
@@ -101,7 +101,7 @@ async function lastBlockEnd(
   return at;
 }
 
-/** The length of the block that begins there, or how many bytes it takes to tell. */
+/** Returns the length of the block at `at`, or how many bytes are needed to check it. */
 function readBlock(piece: Buffer, at: number): number | "torn" | { readonly needs: number } {
   if (piece.length - at < HEAD_BYTES) return { needs: HEAD_BYTES };
   if (!MAGICS.has(piece.readUInt32BE(at))) return "torn";
@@ -114,7 +114,7 @@ function readBlock(piece: Buffer, at: number): number | "torn" | { readonly need
   return crc32c(piece.subarray(at + HEAD_BYTES, end)) === sum.value ? end - at : "torn";
 }
 
-/** A number in MessagePack. */
+/** Reads a MessagePack unsigned integer. */
 function readCount(piece: Buffer, at: number): { readonly value: number; readonly next: number } | null {
   const kind = piece[at] ?? 0;
   if (kind < 0x80) return { value: kind, next: at + 1 };
@@ -146,7 +146,7 @@ const CRC = Uint32Array.from({ length: 256 }, (_, byte) => {
   return value;
 });
 
-/** As the engine has it: begun with zero, and not inverted. */
+/** Tarantool's CRC32C variant: initial value zero and no final inversion. */
 function crc32c(bytes: Buffer): number {
   let sum = 0;
   for (const byte of bytes) sum = (sum >>> 8) ^ (CRC[(sum ^ byte) & 0xff] ?? 0);

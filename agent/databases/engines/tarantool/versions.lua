@@ -1,9 +1,9 @@
--- What differs between versions of the engine.
+-- Compatibility helpers for different Tarantool versions.
 
--- Stands beside the uuid that the engine keeps of its replica set, where that is another one.
+-- `_schema` key for muster's replica set uuid, if it differs from Tarantool's own.
 local SET_RECORD = 'muster_replicaset'
 
--- 3.0 means by `cluster` what has many replica sets.
+-- Since Tarantool 3.0, `box.info.cluster` means a group of replica sets.
 local function own_set_uuid()
     return (box.info.replicaset or box.info.cluster).uuid
 end
@@ -13,7 +13,7 @@ local function set_uuid()
     return record ~= nil and record[2] or own_set_uuid()
 end
 
--- How another database calls its replica set, and what its engine does: whoever joins has to begin with the latter.
+-- Returns a remote database's set uuid for muster and for Tarantool. A joining node must use the latter.
 local function set_uuids_at(connection)
     local function get(key)
         local record = connection.space._schema:get(key, {timeout = CONNECT_S})
@@ -23,7 +23,7 @@ local function set_uuids_at(connection)
     return get(SET_RECORD) or own, own
 end
 
--- From 2.11 on, an engine keeps the uuid that its data began with.
+-- Sets the replica set uuid. Since 2.11 Tarantool's own is immutable, so a separate record overrides it.
 local function call_set(uuid)
     local schema = box.space._schema
     if own_set_uuid() ~= uuid then
@@ -37,14 +37,14 @@ local function call_set(uuid)
     end
 end
 
--- From 2.10 on, the queue of synchronous writes has an owner: without one it takes none. Whoever has a schema of that time has no replicas
--- that do not know what an owner is.
+-- Since 2.10 the synchronous queue accepts writes only if it has an owner. A schema of 2.10 or later implies that all
+-- replicas support owners.
 local function has_owned_queues()
     local version = box.space._schema:get('version')
     return version ~= nil and (version[2] > 2 or version[2] == 2 and version[3] >= 10)
 end
 
--- Before 2.6.2, what a database had in its own queue when it ended stays there until another one has taken the queue over, and the process
--- would end at once if enough replicas had it.
+-- Before 2.6.2, writes left in the synchronous queue at exit stay there until another node takes it over, and the
+-- process crashes if they reach a quorum.
 local HAS_STUCK_QUEUES = box.ctl.promote == nil and box.ctl.clear_synchro_queue ~= nil
 

@@ -1,12 +1,12 @@
--- A database that is busy with one command cannot end its writes when its lease does: the first writes that it does afterwards may be answered before it
--- has looked at the time. So a small process beside it ends it then, unless it has a later lease. Both see the same memory: when the lease ends, in
--- milliseconds since the machine has started, and its term; 0: no writes are taken.
+-- Lease watchdog. A Tarantool busy with one command cannot stop writes on lease expiry, and might acknowledge some
+-- before it checks the time. A forked process kills it in that case, unless the lease was renewed. They share the
+-- expiry (ms since boot; 0 while read-only) and the term in memory.
 local ffi = require('ffi')
 local tarantool = require('tarantool')
 
 local CHECK_MS = 200
--- After the end of the lease: before another one begins, and long after a database that is not busy has ended its writes. Where the whole host has stood
--- still, that one gets the time of a few checks more.
+-- Kill delay after lease expiry: before the next primary starts, but well after an idle database has fenced itself. A
+-- few extra checks allow for a stall of the whole host.
 local LATE_MS, LATE_CHECKS, LATE_CHECK_MS = 200, 5, 10
 local SIGKILL, SIGTERM, PARENT_DIES, NAME = 9, 15, 1, 15
 local READ_WRITE, SHARED_ANONYMOUS = 3, 0x21
@@ -32,7 +32,7 @@ local function uptime_ms()
     return seconds * 1000
 end
 
--- What the agent has written down as well: see lease-file.ts.
+-- Returns the lease expiry, including any renewal in the lease file. See lease-file.ts.
 local function last_end()
     local ends = lease[0]
     local file = ends > 0 and io.open('muster.lease')

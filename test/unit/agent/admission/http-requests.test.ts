@@ -8,7 +8,7 @@ import { fairlyScheduled } from "#agent/admission/http-requests.ts";
 import { HTTP_PIPELINED_MAX } from "#shared/lib/limits.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 
-test("pipelined requests are served one by one, and too many close their connection only", async () => {
+test("serves pipelined requests in order and closes only a connection that exceeds the limit", async () => {
   let served = 0;
   await using server = createServer(
     fairlyScheduled(new FakeClock(), ({ url }, response) => {

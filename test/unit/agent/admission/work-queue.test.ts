@@ -5,7 +5,7 @@ import { expect, test } from "vitest";
 import { WorkQueue } from "#agent/admission/work-queue.ts";
 import { CLIENT_WORK_SLICE_MS } from "#shared/lib/limits.ts";
 
-test("work beyond a time slice waits for the event loop, and addresses take turns", async () => {
+test("yields to the event loop after a time slice and serves addresses round-robin", async () => {
   let ran = "";
   const queue = new WorkQueue({ clock: { monotonicMs: () => (ran.length * CLIENT_WORK_SLICE_MS) / 2 } });
   for (const source of "aaaaaab") queue.run(source, () => void (ran += source));

@@ -20,7 +20,7 @@ import { RecordingLog } from "#test/support/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 
 const DAY_MS = 86_400_000;
-/** A process makes each certificate. */
+/** The timeout is long because each certificate is generated in a child process. */
 const MADE = { timeout: 60_000, interval: 20 };
 const SLOW = { timeout: 120_000 };
 const FIRST = LoginKey.draw();
@@ -36,7 +36,7 @@ let served: X509Certificate[];
 let keeper: CertificateKeeper;
 let authority: ClusterAuthority;
 
-/** A cluster as 0.2.0 has left it, on a host that is upgraded. */
+/** Sets up a cluster at the rules level of 0.2.0 whose host has been upgraded. */
 beforeEach(async () => {
   directory = await mkdtemp(join(tmpdir(), "muster-authority-"));
   [clock, log] = [new FakeClock(Date.now()), new RecordingLog()];
@@ -78,7 +78,7 @@ async function untilServed(count: number): Promise<X509Certificate> {
 }
 
 test(
-  "a cluster gets it as its level rises, and hosts renew their certificates, also without a majority",
+  "creates the CA when the rules level rises, and renews host certificates even without quorum",
   SLOW,
   async () => {
     await keeper.start();
@@ -106,7 +106,7 @@ test(
 );
 
 test(
-  "its key is kept encrypted with the key in use; a host says when it lacks that, and tries again what has failed",
+  "encrypts the CA key with the current login key, reports a missing key and retries failures",
   SLOW,
   async () => {
     const own = await issue({ name: "own", ca: true, to: 30 });
@@ -137,46 +137,42 @@ test(
   },
 );
 
-test(
-  "names that a CA of the chain may not sign are left out, also of a certificate from before the upgrade",
-  SLOW,
-  async () => {
-    const root = await issue({
-      name: "root",
-      ca: true,
-      constraints: { permittedSubtrees: ["Example", "host", "10.0.0.0/8"] },
-    });
-    const own = await issue({
-      name: "own",
-      ca: true,
-      issuer: root,
-      constraints: { excludedSubtrees: ["api.example", ".one.example"] },
-    });
-    const issuer = { certificate: own.certificate + root.certificate, key: own.key };
-    const { notBefore, notAfter } = issuedValidityFrom(clock.now());
-    const old = await makeCertificate({
-      commonName: "one.example",
-      dnsNames: ["one.example", "localhost", "api.example"],
-      addresses,
-      notBefore: new Date(notBefore),
-      notAfter: new Date(notAfter),
-      key: null,
-      as: "agent",
-      issuer,
-    });
-    await writeFile(join(directory, "api-certificate.pem"), old.certificate);
-    await writeFile(join(directory, "api-key.pem"), old.key);
-    await keeper.start();
-    await keeper.useIssuer(issuer);
-    expect(keeper.forbidden).toEqual(["api.example"]);
-    // Neither the daily check nor a start, when the CA is not known yet, replaces it for the missing names.
-    await keeper.reload();
-    await keeper.useIssuer(null);
-    expect(served.map(({ subjectAltName }) => subjectAltName)).toEqual([
-      "DNS:one.example, IP Address:10.0.0.1",
-    ]);
-  },
-);
+test("omits names that the CA chain forbids, also from a pre-upgrade certificate", SLOW, async () => {
+  const root = await issue({
+    name: "root",
+    ca: true,
+    constraints: { permittedSubtrees: ["Example", "host", "10.0.0.0/8"] },
+  });
+  const own = await issue({
+    name: "own",
+    ca: true,
+    issuer: root,
+    constraints: { excludedSubtrees: ["api.example", ".one.example"] },
+  });
+  const issuer = { certificate: own.certificate + root.certificate, key: own.key };
+  const { notBefore, notAfter } = issuedValidityFrom(clock.now());
+  const old = await makeCertificate({
+    commonName: "one.example",
+    dnsNames: ["one.example", "localhost", "api.example"],
+    addresses,
+    notBefore: new Date(notBefore),
+    notAfter: new Date(notAfter),
+    key: null,
+    as: "agent",
+    issuer,
+  });
+  await writeFile(join(directory, "api-certificate.pem"), old.certificate);
+  await writeFile(join(directory, "api-key.pem"), old.key);
+  await keeper.start();
+  await keeper.useIssuer(issuer);
+  expect(keeper.forbidden).toEqual(["api.example"]);
+  // The omitted names must not trigger a reissue, either in the daily check or at startup before the CA is known.
+  await keeper.reload();
+  await keeper.useIssuer(null);
+  expect(served.map(({ subjectAltName }) => subjectAltName)).toEqual([
+    "DNS:one.example, IP Address:10.0.0.1",
+  ]);
+});
 
 test.each<[string, Partial<CertificateWish>, string]>([
   [
@@ -190,13 +186,13 @@ test.each<[string, Partial<CertificateWish>, string]>([
   ["its time gone by", { from: -2, to: -1 }, "has expired"],
   ["a use for clients only", { uses: ["clientAuth"] }, "may not sign for servers"],
   ["a key that may not sign", { signs: false }, "is none of an authority"],
-])("one with %s is refused", async (_with, wish, why) => {
+])("rejects a CA certificate with %s", async (_with, wish, why) => {
   const issuer = await issue({ name: "root", ca: true });
   const given = await issue({ name: "own", ca: true, issuer, ...wish });
   await expect(authority.sealed(given)).rejects.toThrow(why);
 });
 
-test("what an agent was about to do undoes nothing that an administrator has done meanwhile", async () => {
+test("an agent's stale CA update does not overwrite an administrator's change", async () => {
   await raise();
   const set = { type: "authority.set", certificate: "made" } as const;
   await submit({ ...set, key: "first", instead_of: null });

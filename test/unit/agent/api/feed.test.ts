@@ -36,7 +36,7 @@ function started(): { readonly registry: Scripted; readonly feed: ChangeFeed } {
 }
 
 describe("ChangeFeed", () => {
-  test("what follows an index, in order, over indexes that changed nothing", () => {
+  test("returns changes after an index in order, skipping indexes without changes", () => {
     const { registry, feed } = started();
     for (const index of [11, 14, 15]) registry.apply(index);
     const told: number[] = [];
@@ -53,19 +53,19 @@ describe("ChangeFeed", () => {
     expect(feed.next(10)?.changes.map(({ id }) => id)).toEqual(["a", "b"]);
   });
 
-  test("what was before the start is not known", () => {
+  test("returns null for an index from before the feed started", () => {
     const { feed } = started();
     expect([feed.next(9), feed.next(10)]).toEqual([null, undefined]);
   });
 
-  test("exactly as much is kept as the limit says", () => {
+  test("retains exactly `EVENT_QUEUE_MAX` entries", () => {
     const { registry, feed } = started();
     for (let i = 1; i <= EVENT_QUEUE_MAX + 1; i += 1) registry.apply(10 + i);
     expect(feed.next(10)).toBe(null);
     expect(feed.next(11)?.index).toBe(12);
   });
 
-  test("after a snapshot, only what follows it; also when the new state is older", () => {
+  test("after a snapshot, returns only later changes", () => {
     const { registry, feed } = started();
     registry.apply(11);
     registry.state.index = 50;
@@ -75,7 +75,7 @@ describe("ChangeFeed", () => {
     expect(feed.next(50)?.index).toBe(51);
   });
 
-  test("listeners are told until they leave", () => {
+  test("notifies listeners until they unsubscribe", () => {
     const { registry, feed } = started();
     let told = 0;
     const subscription = feed.onAdvance(() => (told += 1));

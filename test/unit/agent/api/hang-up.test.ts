@@ -6,7 +6,7 @@ import { expect, test } from "vitest";
 
 import { hangUpSignal } from "#agent/api/hang-up.ts";
 
-test("fires when the caller hangs up, and at once when it has done so already", async () => {
+test("aborts when the client disconnects, or immediately if it already has", async () => {
   const answer = new ServerResponse(new IncomingMessage(new Socket()));
   const signal = hangUpSignal({ answer });
   expect(signal.aborted).toBe(false);

@@ -47,12 +47,12 @@ const report = (id: number, more: object): Promise<unknown> =>
   registry.submit({ type: "job.report", id, turn: 1, task: 0, ...more }, { by: "agent" });
 
 describe("waiting for a job", () => {
-  test("ends at once when it is over, or not there", async () => {
+  test("returns immediately for a finished or unknown job", async () => {
     expect(await wait(await submit())).toMatchObject({ status: "success" });
     expect(await wait(7)).toBeNull();
   });
 
-  test("ends with the change that is news, and with no other", async () => {
+  test("returns only on a change that matches the predicate", async () => {
     const id = await submit(LONG);
     const told = wait(id, ({ logged }) => logged > 1);
     let isOver = false;
@@ -66,14 +66,14 @@ describe("waiting for a job", () => {
     expect((await told)?.log.map(({ text }) => text)).toEqual(["one", "two"]);
   });
 
-  test("ends after ten seconds with the job as it is", async () => {
+  test("returns the job's current state after ten seconds", async () => {
     const id = await submit(LONG);
     const told = wait(id);
     await clock.advance(JOB_WAIT_MS_MAX + 200);
     expect(await told).toMatchObject({ status: "running" });
   });
 
-  test("ends when the server closes, and when the caller hangs up", async () => {
+  test("ends when the server closes or the client disconnects", async () => {
     const id = await submit(LONG);
     const told = wait(id);
     const caller = new AbortController();
@@ -85,7 +85,7 @@ describe("waiting for a job", () => {
   });
 });
 
-test("a job is canceled, and a refused one is an error of the job, not of the call", async () => {
+test("cancels a job; a rejected command fails the job, not the submit call", async () => {
   const id = await submit(LONG);
   expect(await jobs.cancel(id, { by })).toBe("canceling");
   await expect(jobs.cancel(99, { by })).rejects.toMatchObject({ kind: "not_found" });

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 
 import { KeptAnswers } from "#agent/api/kept-answers.ts";
 
-/** Answers of ten bytes each, of which 25 bytes are kept; `made` names those that were made. */
+/** Creates a 25-byte cache of 10-byte responses and records which responses it computes. */
 function kept() {
   const source = { version: "1", news: 0 };
   const made: string[] = [];
@@ -21,7 +21,7 @@ function kept() {
   return { source, made, answers, ask };
 }
 
-test("an answer is made once, until something that it is made of changes", () => {
+test("caches a response until its inputs change", () => {
   const { source, made, answers, ask } = kept();
   expect([ask("a"), ask("a"), made]).toEqual(["a1", "a1", ["a"]]);
   source.version = "2";
@@ -30,7 +30,7 @@ test("an answer is made once, until something that it is made of changes", () =>
   expect([answers.has("a"), ask("a"), made.length]).toEqual([false, "a2", 3]);
 });
 
-test("the oldest answers are forgotten where there is no room, and never the newest one", () => {
+test("evicts the oldest responses when full, but never the newest", () => {
   const { made, ask, answers } = kept();
   for (const name of ["a", "b", "c", "c"]) ask(name);
   expect([made, answers.has("a"), answers.has("b"), answers.has("c")]).toEqual([

@@ -4,10 +4,10 @@ import { expect, test } from "vitest";
 import { registerMeasure } from "#agent/api/measure.ts";
 import type { AnsweredRequest } from "#agent/ports/metrics.ts";
 
-test("an answer's time is told in seconds, from the request's begin to the end of the answer", async () => {
+test("records the duration in seconds from request start to response end", async () => {
   await using app = fastify();
   const answered: AnsweredRequest[] = [];
-  /** What the server's own clock says of the request, before and after it was counted. Milliseconds. */
+  /** Fastify's elapsed time for the request in milliseconds, before and after the metrics hook. */
   const elapsed: number[] = [];
   const look = (): void => {
     app.addHook("onResponse", async (_request, reply) => void elapsed.push(reply.elapsedTime));

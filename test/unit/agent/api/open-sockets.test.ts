@@ -5,14 +5,14 @@ import { expect, test } from "vitest";
 
 import { OpenSockets } from "#agent/api/open-sockets.ts";
 
-test("one address takes half of the connections at most, and others go on; who leaves makes room", async () => {
+test("limits each address to half of the connections and frees a slot on disconnect", async () => {
   const server = createServer();
   const sockets = new OpenSockets(server, 4);
   server.on("connection", (socket) => (socket.destroyed ? undefined : socket.write("hello")));
   server.listen(0, "127.0.0.1");
   await once(server, "listening");
   const { port } = server.address() as AddressInfo;
-  /** The connection once it is greeted; null when it is hung up on. */
+  /** Resolves to the socket once the greeting arrives, or to null if the server closes it. */
   const call = (localAddress: string): Promise<Socket | null> =>
     new Promise((resolve) => {
       const socket = connect({ port, host: "127.0.0.1", localAddress });

@@ -4,7 +4,7 @@ import { requestLevel, RequestLog } from "#agent/api/request-log.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
-describe("the level of a request's line", () => {
+describe("request log level", () => {
   test.each([
     ["GET", 200, 3, undefined, "debug"],
     ["HEAD", 200, 1000, undefined, "debug"],
@@ -23,8 +23,8 @@ describe("the level of a request's line", () => {
   });
 });
 
-describe("the log as Fastify wants it", () => {
-  test("a child that logs nothing is never made", () => {
+describe("Fastify logger adapter", () => {
+  test("creates a child logger only on first use", () => {
     const made: object[] = [];
     const child = new RecordingLog();
     const log: Log = Object.assign(new RecordingLog(), {

@@ -19,11 +19,11 @@ test.each([
   ["/a/7/8", ""],
   ["/a//", ""],
   ["/b", ""],
-  // A dot is a dot.
+  // A dot in a route matches literally, not as a regex wildcard.
   ["/v1.0/x", "GET"],
   ["/v1x0/x", ""],
   ["/", "GET"],
   ["/files/x/y", "GET"],
-])("%s has %j", (path, methods) => {
+])("%s allows the methods %j", (path, methods) => {
   expect(table.methodsOf(path).join(" ")).toBe(methods);
 });

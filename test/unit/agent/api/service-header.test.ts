@@ -16,7 +16,7 @@ test.each([
   " clustering  1.5 ",
   "compute 2.1, clustering 1.5",
   "compute 2.1,clustering 1.5,volume 3.0",
-])("%j asks for the clustering API", (versions) => {
+])("version header %j selects the clustering API", (versions) => {
   expect(routed("/v1/nodes", versions)).toBe("/clustering/v1/nodes");
 });
 
@@ -30,7 +30,7 @@ test.each([
   "clusterings 1.5",
   "re-clustering 1.5",
   "clustering-x 1.5",
-])("%j does not", (versions) => {
+])("version header %j does not select the clustering API", (versions) => {
   expect(routed("/v1/nodes", versions)).toBe("/v1/nodes");
 });
 
@@ -47,7 +47,7 @@ test.each([
   ["/muster/v1/status", "/muster/v1/status"],
   ["/bootstrap", "/bootstrap"],
   ["*", "*"],
-])("the claim moves only what several APIs have: %s goes to %s", (url, target) => {
+])("the clustering header reroutes only shared paths: %s goes to %s", (url, target) => {
   expect(routed(url, "clustering 1.5")).toBe(target);
 });
 
@@ -61,7 +61,7 @@ test.each([
   ["/v1/actions/12", "/v1/actions/12"],
   ["/v1/actions/12/", "/v1/actions/12/"],
   ["/v1/actions/bdb/1", "/v1/actions/bdb/1"],
-])("without a claim, actions with numbers are Redis Enterprise's: %s goes to %s", (url, target) => {
+])("without the header, numeric action ids belong to Redis Enterprise: %s goes to %s", (url, target) => {
   expect(routed(url)).toBe(target);
 });
 
@@ -74,11 +74,11 @@ test.each([
   ["/v3/clusters", "/v3/clusters"],
   ["/v1/nodes", "/v1/nodes"],
   ["/muster/v1/status", "/muster/v1/status"],
-])("so does a claim for the volume API: %s goes to %s", (url, target) => {
+])("the volume header reroutes only shared paths: %s goes to %s", (url, target) => {
   expect(routed(url, "compute 2.1, volume 3.70")).toBe(target);
 });
 
-test("clients that look for the clustering API are known by their library, and only there", () => {
+test("routes OpenStack clients to the clustering API by User-Agent, on shared paths only", () => {
   const client = "openstacksdk/0.101.0 keystoneauth1/5.0.0 python-requests/2.28.1 CPython/3.11.2";
   for (const url of ["/", "/v1", "/v1/", "/v1?x", "/v1/nodes"])
     expect(fromAgent(url, client)).toBe(`/clustering${url}`);

@@ -12,14 +12,14 @@ import { FakePasswords } from "#test/support/fake-passwords.ts";
 
 const MINUTE_MS = 60_000;
 
-describe("a login is remembered on its connection", () => {
+describe("per-connection login cache", () => {
   const ANN = basic("ann", "secret").authorization;
   const connection = {};
   let clock: FakeClock;
   let passwords: FakePasswords;
   let users: Map<string, User>;
   let verifier: Verifier;
-  /** Users as the cluster knows them, where this agent does not yet. */
+  /** Users committed in the cluster but not yet applied on this agent. */
   let committed: User[];
 
   function addUser(name: string, password: string): User {
@@ -64,14 +64,14 @@ describe("a login is remembered on its connection", () => {
     expect(verifier.recall(connection, ANN)).toMatchObject({ name: "ann", role: "admin" });
   });
 
-  test("not on another one, nor for another header of the same length", () => {
+  test("misses for another connection or a different header", () => {
     expect(verifier.recall({}, ANN)).toBeNull();
     expect(verifier.recall(connection, basic("ann", "secreT").authorization)).toBeNull();
     expect(verifier.recall(connection, `${ANN} `)).toBeNull();
     expect(verifier.recall(connection, ANN.slice(0, -1))).toBeNull();
   });
 
-  test("only the last one: users that share a connection are never taken for each other", async () => {
+  test("holds only the last login, so users who share a connection are never confused", async () => {
     addUser("bob", "secret");
     const bob = basic("bob", "secret").authorization;
     await check(bob);
@@ -80,14 +80,14 @@ describe("a login is remembered on its connection", () => {
     expect(verifier.recall(connection, ANN)).toBeNull();
   });
 
-  test("a wrong password is not remembered, and what was before stays", async () => {
+  test("does not cache a wrong password and keeps the previous entry", async () => {
     const wrong = basic("ann", "Secret").authorization;
     for (let i = 0; i < 2; i += 1) await expect(check(wrong)).rejects.toThrow();
     expect(verifier.recall(connection, wrong)).toBeNull();
     expect(verifier.recall(connection, ANN)?.name).toBe("ann");
   });
 
-  test("a user or a password that this agent learns of meanwhile is let in, and is no failed login", async () => {
+  test("accepts a user or password found by catching up, without counting a failed login", async () => {
     const known = users.get("ann");
     for (let i = 0; i < 40; i += 1) {
       const name = i % 2 === 0 ? "ann" : `new-${i}`;
@@ -98,21 +98,21 @@ describe("a login is remembered on its connection", () => {
     }
   });
 
-  test("until the password is another one", async () => {
+  test("is invalidated by a password change", async () => {
     addUser("ann", "new");
     expect(verifier.recall(connection, ANN)).toBeNull();
     await expect(check(ANN)).rejects.toThrow();
     expect(verifier.recall(connection, ANN)).toBeNull();
   });
 
-  test("until the user is deleted, also when there is a new one of that name", () => {
+  test("is invalidated by deleting the user, even if the name is reused", () => {
     users.delete("ann");
     expect(verifier.recall(connection, ANN)).toBeNull();
     addUser("ann", "secret");
     expect(verifier.recall(connection, ANN)).toBeNull();
   });
 
-  test("until the role is another one, which the next login has", async () => {
+  test("is invalidated by a role change, and the next login has the new role", async () => {
     const user = users.get("ann");
     if (user === undefined) throw new Error("no ann");
     users.set("ann", { ...user, role: "viewer" });
@@ -121,7 +121,7 @@ describe("a login is remembered on its connection", () => {
     expect(verifier.recall(connection, ANN)?.role).toBe("viewer");
   });
 
-  test("for five minutes after the hash, however often it is used", async () => {
+  test("expires five minutes after hashing, regardless of use", async () => {
     const { hashes } = passwords;
     await clock.advance(5 * MINUTE_MS - 1);
     expect(verifier.recall(connection, ANN)?.name).toBe("ann");
@@ -133,7 +133,7 @@ describe("a login is remembered on its connection", () => {
     expect(passwords.hashes).toBe(hashes + 1);
   });
 
-  test("no longer than in the table of all: the bound on that holds for connections, too", async () => {
+  test("is invalidated by eviction from the global credentials cache", async () => {
     for (let i = 0; i < VERIFIED_CREDENTIALS_MAX; i += 1) {
       addUser(`user-${i}`, "secret");
       if (i === VERIFIED_CREDENTIALS_MAX - 1) expect(verifier.recall(connection, ANN)).not.toBeNull();
@@ -142,17 +142,17 @@ describe("a login is remembered on its connection", () => {
     expect(verifier.recall(connection, ANN)).toBeNull();
   });
 
-  test("after a check that took a place of the address it came from", () => {
+  test("charges the password check to the source address", () => {
     expect(passwords.lastCaller).toBe("10.0.0.1");
   });
 });
 
-describe("while others guess at a user from many addresses", () => {
+describe("during a distributed brute-force attack on a user", () => {
   let clock: FakeClock;
   let verifier: Verifier;
   let hashes: FakePasswords;
 
-  /** What came of a login so far: the role, the kind of the refusal, or that there is no answer yet. */
+  /** Returns a login's immediate outcome: the role, the error kind, or a marker if still pending. */
   async function soon(password: string, source: string, name = "ann"): Promise<string> {
     const { authorization: header } = basic(name, password);
     const credentials = { username: name, password };
@@ -189,24 +189,24 @@ describe("while others guess at a user from many addresses", () => {
     expect(await soon("secret", "home")).toBe("admin");
     for (let n = 0; n < 30; n += 1)
       expect(await soon(`guess ${n}`, `10.0.0.${n}`, n % 2 === 0 ? "ann" : "Ann")).toBe("unauthenticated");
-    // This one closes the line.
+    // After this failure, further login attempts must wait in the queue.
     expect(await soon("guess", "10.0.1.1")).toBe("unauthenticated");
   });
 
-  test("a new address hears no sooner of a right password than of a wrong one, however the name is written", async () => {
+  test("delays right and wrong passwords alike from a new address, whatever the username's case", async () => {
     for (const [n, name] of ["ann", "ANN"].entries())
       for (const password of ["secret", "wrong"])
         expect(await soon(password, `10.0.2.${n} ${password}`, name)).toBe("no answer");
   });
 
-  test("the user gets in at once where they have logged in before, also when the password is not believed any more", async () => {
+  test("admits the user immediately from a known address, even after the cached login expires", async () => {
     expect(await soon("secret", "home")).toBe("admin");
     await clock.advance(5 * MINUTE_MS);
     expect(await soon("guess", "10.0.1.2")).toBe("unauthenticated");
     expect(await soon("secret", "home")).toBe("admin");
   });
 
-  test("and from elsewhere when it is their turn", async () => {
+  test("admits the user from a new address after the queue delay", async () => {
     const { authorization: header } = basic("ann", "secret");
     const from = { source: "a café", connection: {}, header };
     const late = verifier.check({ username: "ann", password: "secret" }, from);

@@ -18,10 +18,10 @@ test.each<[string, IncomingHttpHeaders, boolean]>([
   ["a page that hides where it is from", { origin: "null", host: "10.0.0.1:8080" }, true],
   ["a page in a file", { origin: "file://", host: "10.0.0.1:8080" }, true],
   ["a page, and nobody knows what it asks for", { origin: "http://10.0.0.1:8080" }, true],
-  // Behind a proxy that changes Host.
+  // Requests through a proxy that rewrites the Host header.
   ["a page of this site", { "sec-fetch-site": "same-origin", origin: "https://a.example", host: "b" }, false],
   ["a page of a sibling", { "sec-fetch-site": "same-site", origin: "https://b", host: "b" }, true],
-])("%s: foreign %#", (_what, headers, foreign) => {
+])("cross-origin check: %s (case %#)", (_what, headers, foreign) => {
   expect(isForeignPage(headers)).toBe(foreign);
 });
 
@@ -41,6 +41,6 @@ test.each<[string, IncomingHttpHeaders, boolean]>([
   ["the own name in some domain, from a page", { host: "node1.evil.example", ...PAGE }, true],
   ["the same, over plain HTTP", { host: "node1.evil.example", origin: "http://node1.evil.example" }, true],
   ["what is no name", { host: "a b" }, true],
-])("%s: foreign %#", (_what, headers, foreign) => {
+])("Host header check: %s (case %#)", (_what, headers, foreign) => {
   expect(isForeignHost(headers, OWN)).toBe(foreign);
 });

@@ -30,8 +30,8 @@ import { RecordingLog } from "#test/support/recording-log.ts";
 import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
 import { syncsDuring } from "#test/support/watched-syncs.ts";
 
-// Goal: what lies in the folder is whole and can be used, or it does not count; and nothing else in it is touched.
-// Method: real folders. The wall clock is the test's own, because names and ages come from it.
+// Checks that only complete, usable files count as backups and that other files are left untouched. Uses real
+// directories, and a fake wall clock because file names and ages derive from it.
 
 const IDENTITY: ClusterIdentity = { clusterId: "cluster-1", incarnation: 1, uid: 1, contacts: [] };
 
@@ -69,7 +69,7 @@ function made(host = "host-1"): BackupFolder {
   );
 }
 
-/** Something changes, and an hour passes. */
+/** Changes the registry and advances the wall clock by an hour. */
 function goOn(): void {
   registry.must({ type: "zone.rename", id: 1, name: `hall ${registry.state.index}` });
   wall += 3_600_000;
@@ -89,7 +89,7 @@ async function refusal(work: Promise<unknown>): Promise<AppError> {
 }
 
 describe("a backup", () => {
-  test("is a file for this user alone, named by cluster, time and index, and gives the same state again", async () => {
+  test("is an owner-only file named by cluster, time and index, and restores the same state", async () => {
     const folder = made();
     const { path, head } = await folder.save(registry.state, IDENTITY);
     expect(files()).toEqual([`muster-test-20261121T193000Z-${registry.state.index}.backup`]);
@@ -111,7 +111,7 @@ describe("a backup", () => {
     expect([folder.lastSuccessAt, folder.failures]).toEqual([wall, 0]);
   });
 
-  test("is whole on the disk before it has its name, and has its name there before it counts", async () => {
+  test("is fsynced before the rename, and its directory after it", async () => {
     const folder = made();
     const backups = join(persistent, "backups");
     const draft = join(backups, ".muster-host-1.draft");
@@ -128,7 +128,7 @@ describe("a backup", () => {
     expect(second[1]?.holds).toEqual(files());
   });
 
-  test("is the state as it was when it was asked for", async () => {
+  test("captures the state at the time of the call", async () => {
     const folder = made();
     const saving = folder.save(registry.state, IDENTITY);
     registry.must({ type: "zone.create", name: "later" });
@@ -136,7 +136,7 @@ describe("a backup", () => {
     expect((await folder.read(path)).state.zones.size).toBe(1);
   });
 
-  test("of a large registry is read back in a thread of its own", async () => {
+  test("of a large registry is verified in a worker thread", async () => {
     const folder = made();
     const cfg = { filler: "x".repeat(60_000) };
     for (let n = 2; n < 10; n += 1) {
@@ -149,7 +149,7 @@ describe("a backup", () => {
     expect((await folder.read(path)).state.nodes.size).toBe(8);
   });
 
-  test("is found by its absolute path, and relative to the persistent, the backups and the ephemeral folder", async () => {
+  test("is found by absolute path or relative to the persistent, backups or ephemeral directory", async () => {
     const folder = made();
     const { path, head } = await folder.save(registry.state, IDENTITY);
     const name = backupName(head);
@@ -172,14 +172,14 @@ describe("a backup", () => {
   });
 });
 
-describe("what is no whole backup is refused as recovery_filename, with the reason", () => {
-  test("a byte that changed, wherever it is", async () => {
+describe("rejects an invalid backup with a `recovery_filename` error", () => {
+  test("a flipped bit at any offset", async () => {
     const folder = made();
     const { path } = await folder.save(registry.state, IDENTITY);
     const good = readFileSync(path);
     const copy = join(base, "copy");
     const lineEnd = good.indexOf("\n");
-    // Every byte of the head, where single fields could slip through, and some of the rest.
+    // Corrupt every header byte, since a single field could go unchecked, and a sample of the body.
     const places = [...good.keys()].filter(
       (at) => at <= lineEnd + 1 || at % 97 === 0 || at === good.length - 1,
     );
@@ -198,7 +198,7 @@ describe("what is no whole backup is refused as recovery_filename, with the reas
     await folder.read(copy);
   });
 
-  test("a part of one, one with something behind it, and something else", async () => {
+  test("a truncated file, trailing bytes, or a file that is not a backup", async () => {
     const folder = made();
     const { path, head } = await folder.save(registry.state, IDENTITY);
     const good = readFileSync(path);
@@ -222,7 +222,7 @@ describe("what is no whole backup is refused as recovery_filename, with the reas
       "recovery_filename: FILE has form 2, this version of muster reads 1; upgrade muster",
     );
     expect((await refusal(folder.read(base))).message).toBe(`recovery_filename: ${base} is no file`);
-    // Holes only: it takes no room, and nobody reads it.
+    // The oversized file is sparse and never read, so it uses no disk space.
     truncateSync(copy, BACKUP_BYTES_MAX + 1);
     expect((await refusal(folder.read(copy))).message).toContain(`${copy} is larger than any backup`);
     const pipe = join(base, "pipe");
@@ -230,7 +230,7 @@ describe("what is no whole backup is refused as recovery_filename, with the reas
     expect((await refusal(folder.read(pipe))).message).toBe(`recovery_filename: ${pipe} is no file`);
   });
 
-  test("a right checksum over what cannot be used: no cluster, another cluster's head, a state that contradicts itself", async () => {
+  test("a valid checksum with no cluster, a mismatched header or inconsistent state", async () => {
     const folder = made();
     const copy = join(base, "copy");
     const said = async (content: string | Promise<PackedBackup>): Promise<string> => {
@@ -262,8 +262,8 @@ describe("what is no whole backup is refused as recovery_filename, with the reas
   });
 });
 
-describe("the folder", () => {
-  test("keeps the newest of this cluster by this host, and touches nothing else", async () => {
+describe("the backup directory", () => {
+  test("retains this host's newest backups of this cluster and leaves other files alone", async () => {
     const folder = made();
     const foreign = join(persistent, "backups");
     await made("host-2").save(registry.state, IDENTITY);
@@ -286,7 +286,7 @@ describe("the folder", () => {
     expect(left.size).toBe(before.length + BACKUPS_KEPT);
   });
 
-  test("counts what it holds, not its clock: set back, the newest are kept all the same", async () => {
+  test("retains the newest backups even if the clock goes backwards", async () => {
     const folder = made();
     const saved: string[] = [];
     for (let i = 0; i < BACKUPS_KEPT + 1; i += 1) {
@@ -304,7 +304,7 @@ describe("the folder", () => {
     expect(later.lastSuccessAt).toBe(wall);
   });
 
-  test("the first of a content outlives all that say the same: what is recovered from again and again", async () => {
+  test("retains the first of several backups with identical content", async () => {
     const folder = made();
     const { path } = await folder.save(registry.state, IDENTITY);
     for (let i = 0; i < 3 * BACKUPS_KEPT; i += 1) {
@@ -315,7 +315,7 @@ describe("the folder", () => {
     await folder.read(path);
   });
 
-  test("what another incarnation knew is not pushed out, neither by a later one nor by an earlier one", async () => {
+  test("never prunes backups of an earlier or later incarnation", async () => {
     const folder = made();
     const { path: former } = await folder.save(registry.state, IDENTITY);
     for (const incarnation of [2, 1]) {
@@ -328,7 +328,7 @@ describe("the folder", () => {
     expect(files()).toHaveLength(2 * BACKUPS_KEPT);
   });
 
-  test("the one just written stays, also when others hold more: before a recovery from an older copy", async () => {
+  test("retains the backup just written even if others have a higher index", async () => {
     const folder = made();
     const older = new RegistryLog();
     older.must(makeCluster());
@@ -341,10 +341,10 @@ describe("the folder", () => {
     await folder.read(path);
   });
 
-  test("what a crash left half-written does not count, and goes with the next one", async () => {
+  test("ignores a partial file left by a crash and removes it on the next save", async () => {
     const folder = made();
     const { path } = await folder.save(registry.state, IDENTITY);
-    // Its first line is whole: by that it would count.
+    // The truncated backup keeps a complete header, so a header check alone would accept it.
     const half = readFileSync(path).subarray(0, -10);
     rmSync(path);
     writeFileSync(join(persistent, "backups", ".muster-host-1.draft"), half);
@@ -353,7 +353,7 @@ describe("the folder", () => {
     expect(files()).toEqual([backupName((await folder.newest("cluster-1"))!.head)]);
   });
 
-  test("storage that is gone or full is a path_error, is counted, and leaves nothing", async () => {
+  test("reports unusable storage as `path_error`, counts the failure and leaves no file", async () => {
     const folder = made();
     rmSync(persistent, { recursive: true });
     const gone = await refusal(folder.save(registry.state, IDENTITY));
@@ -375,7 +375,7 @@ describe("the folder", () => {
     expect(files()).toHaveLength(1);
   });
 
-  test("what could not be used is not kept: it is read back as a recovery would", async () => {
+  test("discards a backup that fails read-back verification", async () => {
     const folder = made();
     registry.state.nextZoneId = 1;
     const error = await refusal(folder.save(registry.state, IDENTITY));
@@ -388,7 +388,7 @@ describe("the folder", () => {
     expect([files(), folder.failures]).toEqual([[], 1]);
   });
 
-  test("two at once are written one after the other", async () => {
+  test("serializes concurrent saves", async () => {
     const folder = made();
     const first = folder.save(registry.state, IDENTITY);
     goOn();

@@ -17,7 +17,7 @@ const HOUR = 3_600_000;
 const MINUTE = 60_000;
 const IDENTITY: ClusterIdentity = { clusterId: "cluster-1", incarnation: 1, uid: 1, contacts: [] };
 
-/** Keeps what it is given in memory; fails or hangs when told to. */
+/** In-memory backup store that can be set to fail or hang. */
 class MemoryBackups {
   readonly saved: BackupFile[] = [];
   tries = 0;
@@ -92,7 +92,7 @@ function keep({ intervalMs = 6 * HOUR, random = 0 } = {}): void {
 const change = (): Promise<unknown> =>
   registry.submit({ type: "zone.create", name: `zone ${registry.state.index}` }, { by: "agent" });
 
-describe("a backup is made", () => {
+describe("takes a backup", () => {
   test("soon after the host has become a member, then every interval", async () => {
     identity = null;
     keep();
@@ -108,7 +108,7 @@ describe("a backup is made", () => {
     expect(backups.saved.map(({ head }) => head.index)).toEqual([1, 2]);
   });
 
-  test("after a restart when the newest one is old enough, and not before", async () => {
+  test("after a restart, only once the newest backup is an interval old", async () => {
     await backups.save(registry.state, IDENTITY);
     await change();
     clock.jumpWall(4 * HOUR);
@@ -119,7 +119,7 @@ describe("a backup is made", () => {
     expect(backups.saved).toHaveLength(2);
   });
 
-  test("soon when the newest one says that it is of the future: the clock was wrong", async () => {
+  test("promptly if the newest backup is dated in the future", async () => {
     await backups.save(registry.state, IDENTITY);
     await change();
     clock.jumpWall(-10_000 * HOUR);
@@ -128,7 +128,7 @@ describe("a backup is made", () => {
     expect(backups.saved).toHaveLength(2);
   });
 
-  test("soon in another cluster, and once the cluster was recovered, though the index is the same", async () => {
+  test("promptly after the cluster id or incarnation changes, even at the same index", async () => {
     keep();
     await clock.advance(MINUTE);
     identity = { ...IDENTITY, clusterId: "cluster-2" };
@@ -139,7 +139,7 @@ describe("a backup is made", () => {
     expect(backups.saved.map(({ head }) => head.incarnation)).toEqual([1, 1, 2]);
   });
 
-  test("not by all agents at once", async () => {
+  test("with jitter between agents", async () => {
     keep({ random: 0 });
     keep({ random: 0.99 });
     await clock.advance(MINUTE);
@@ -154,19 +154,19 @@ describe("a backup is made", () => {
   });
 });
 
-describe("a backup is not made", () => {
-  test("of what was in the last one already", async () => {
+describe("skips the backup", () => {
+  test("if nothing changed since the last one", async () => {
     keep();
     await clock.advance(24 * HOUR);
     expect(backups.tries).toBe(1);
-    // So a quiet day does not look like one without backups.
+    // The last backup is reconfirmed so that an idle day does not look like missed backups.
     expect(clock.now() - backups.confirmedAt).toBeLessThan(6 * HOUR);
     await change();
     await clock.advance(6 * HOUR);
     expect(backups.tries).toBe(2);
   });
 
-  test("of that only while the last one is there", async () => {
+  test("of unchanged state only while the last backup still exists", async () => {
     keep();
     await clock.advance(MINUTE);
     backups.saved.length = 0;
@@ -175,7 +175,7 @@ describe("a backup is not made", () => {
     expect(backups.confirmedAt).toBe(0);
   });
 
-  test("of a copy that stands still or is not to be served; once it is well again, at once", async () => {
+  test("while the registry is halted or quarantined, and resumes once it is healthy", async () => {
     for (const ill of [{ quarantined: true }, { halted: "its disk is full" }]) {
       status = ill;
       keep();
@@ -203,8 +203,8 @@ describe("a backup is not made", () => {
   });
 });
 
-describe("a failure", () => {
-  test("is logged and tried again before the interval is over", async () => {
+describe("a backup failure", () => {
+  test("is logged and retried before the interval ends", async () => {
     backups.failing = true;
     keep();
     await clock.advance(MINUTE);
@@ -221,7 +221,7 @@ describe("a failure", () => {
     expect(backups.tries).toBe(tries);
   });
 
-  test("storage that gives no answer is told, and no second backup begins", async () => {
+  test("from hung storage is logged, and no second backup starts", async () => {
     const { promise, resolve } = Promise.withResolvers<void>();
     backups.hanging = promise;
     keep();
@@ -235,7 +235,7 @@ describe("a failure", () => {
   });
 });
 
-test("a host that is in no cluster any more is told once where backups of a former one are", async () => {
+test("logs the location of a former cluster's backups once after the host leaves", async () => {
   keep();
   await clock.advance(7 * HOUR);
   expect(backups.saved).toHaveLength(1);

@@ -13,7 +13,7 @@ import type { ErrorKind } from "#shared/errors/kinds.ts";
 import { LocalRegistry } from "#test/support/local-registry.ts";
 
 const CREATE = request({ clusterName: "my.cluster" });
-/** From what this host holds itself. */
+/** Request to recover from this host's own store. */
 const RECOVER = request({ credentials: { username: "", password: "" } });
 const FULL = new AppError("path_error", { path: "/backups", cause: "ENOSPC: no space left on device" });
 let dir: string;
@@ -25,7 +25,7 @@ beforeEach(async () => {
 });
 afterEach(() => rm(dir, { recursive: true, force: true }));
 
-/** A host that has created its cluster and knows no leader of it any more. */
+/** Returns a host that created a cluster and then lost quorum. */
 async function lostMember(): Promise<FakeHost> {
   const member = new FakeHost({ peer: FOUNDER, strangers: new FakeStrangers(), dir });
   await member.driver.resume();
@@ -44,14 +44,14 @@ function lead(member: FakeHost, quorum: boolean): void {
 
 const ofKind = (kind: ErrorKind) => (error: unknown) => isKind(error, kind);
 
-/** How the attempt at a recovery ends. */
+/** Runs a recovery and returns its final state. */
 async function recover(): Promise<BootstrapState> {
   await host.driver.start("recover_cluster", RECOVER);
   expect(host.driver.state.name).toBe("initiated");
   return host.settled();
 }
 
-/** The attempt waits before it replaces what the host holds, until the test lets it go on. */
+/** Pauses the recovery before the given step until the test resumes it. */
 function stickAt(stuck: "recover" | "copy", of = host) {
   const reached = Promise.withResolvers<void>();
   const { promise, resolve } = Promise.withResolvers<void>();
@@ -66,7 +66,7 @@ function stickAt(stuck: "recover" | "copy", of = host) {
 const members = (): number => host.runtime.registry.state.members.size;
 
 describe("a member whose cluster has no leader", () => {
-  test("recovers it from what it holds, and forgets nothing before", async () => {
+  test("recovers from its own store without clearing it first", async () => {
     expect(await recover()).toMatchObject({ name: "completed", action: "recover_cluster", attempt: 2 });
     expect(host.states).toEqual(["initiated", "running", "completed"]);
     expect(host.runtime.steps).not.toContain("forget");
@@ -84,7 +84,7 @@ describe("a member whose cluster has no leader", () => {
     expect(host.driver.steps).toHaveLength(5);
   });
 
-  test("may do nothing else, and with a leader not even that", async () => {
+  test("rejects create and join, and also recovery once there is a leader", async () => {
     for (const action of ["create_cluster", "join_cluster"] as const) {
       await expect(host.driver.start(action, CREATE)).rejects.toSatisfy(ofKind("already_in_cluster"));
     }
@@ -95,7 +95,7 @@ describe("a member whose cluster has no leader", () => {
     expect(host.runtime.steps).toEqual([]);
   });
 
-  test("is the member it was when the recovery fails, says why, and may try again", async () => {
+  test("stays a member after a failed recovery, reports the cause and can retry", async () => {
     host.backups.broken = FULL;
     const failed = await recover();
     expect(failed).toMatchObject({
@@ -132,7 +132,7 @@ describe("a member whose cluster has no leader", () => {
     expect(await host.restart()).toMatchObject({ name: "completed", action: "create_cluster" });
   });
 
-  test("is stopped when it takes too long, and stays a member", async () => {
+  test("stays a member when the recovery times out", async () => {
     const stuck = stickAt("copy");
     await host.driver.start("recover_cluster", RECOVER);
     await stuck.reached;
@@ -145,7 +145,7 @@ describe("a member whose cluster has no leader", () => {
     expect(host.runtime.steps).not.toContain("forget");
   });
 
-  test("has recovered once that is on the disk, whatever stops it then", async () => {
+  test("completes a persisted recovery despite a later shutdown or error", async () => {
     const write = host.runtime.recover.bind(host.runtime);
     host.runtime.recover = async (...args) => {
       await write(...args);
@@ -157,7 +157,7 @@ describe("a member whose cluster has no leader", () => {
     expect(host.runtime.steps).not.toContain("forget");
   });
 
-  test("has recovered even when nobody could tell at first what is on the disk", async () => {
+  test("completes a persisted recovery even if the identity is briefly unreadable", async () => {
     const { identity } = host.deps;
     const write = host.runtime.recover.bind(host.runtime);
     let unreadable = false;
@@ -184,7 +184,7 @@ describe("a member whose cluster has no leader", () => {
     expect(host.log.matching("restart the agent if it does not lead")).toHaveLength(1);
   });
 
-  test("that is removed meanwhile is out once the recovery has failed", async () => {
+  test("applies a concurrent removal after the recovery fails", async () => {
     const stuck = stickAt("copy");
     host.backups.broken = FULL;
     await host.driver.start("recover_cluster", RECOVER);
@@ -196,7 +196,7 @@ describe("a member whose cluster has no leader", () => {
     expect(host.disk.durable.cluster).toBeNull();
   });
 
-  test("that is removed meanwhile is in the new incarnation all the same", async () => {
+  test("ignores a concurrent removal if the recovery succeeds", async () => {
     const stuck = stickAt("copy");
     await host.driver.start("recover_cluster", RECOVER);
     await stuck.reached;
@@ -208,13 +208,13 @@ describe("a member whose cluster has no leader", () => {
   });
 });
 
-test("killed at each write of a member's recovery, the next life is a member: of the old incarnation or of the new one", async () => {
+test("a crash at any write of a recovery leaves a member of the old or the new incarnation", async () => {
   const incarnations = new Set<unknown>();
   for (let kill = 1; ; kill += 1) {
     host = await lostMember();
     const dead = await killedAt(kill, RECOVER);
     if (!dead) {
-      expect(kill).toBeGreaterThan(4); // initiated, running, the recovered store, completed
+      expect(kill).toBeGreaterThan(4); // Writes: initiated, running, recovered store, completed.
       break;
     }
     expect(await host.restart()).toMatchObject({ name: "completed" });
@@ -225,7 +225,7 @@ test("killed at each write of a member's recovery, the next life is a member: of
   expect([...incarnations]).toEqual([1, 2]);
 });
 
-test("killed at each write of a recovery from a backup, the next life has all of it or nothing", async () => {
+test("recovery from a backup is all-or-nothing with a crash at any write", async () => {
   const { path } = await host.backups.save(host.runtime.registry.state, identityOf(host));
   const { backups: kept } = host;
   const outcomes: unknown[] = [];
@@ -248,7 +248,7 @@ function identityOf({ disk }: FakeHost) {
   return disk.durable.cluster;
 }
 
-/** Starts a recovery and ends the process at its nth write; false when it was over before that. */
+/** Starts a recovery and simulates a crash at write number `kill`. Returns false if it finished first. */
 async function killedAt(kill: number, body: typeof RECOVER): Promise<boolean> {
   const victim = host;
   let writes = 0;
@@ -257,7 +257,7 @@ async function killedAt(kill: number, body: typeof RECOVER): Promise<boolean> {
     writes += 1;
     if (writes < kill) return Promise.resolve();
     dies.resolve(true);
-    return new Promise(() => undefined); // The process is gone: nothing after this happens.
+    return new Promise(() => undefined); // Simulate a crash: the write never completes.
   };
   const started = victim.driver.start("recover_cluster", body);
   const dead = await Promise.race([dies.promise, started.then(() => victim.settled()).then(() => false)]);

@@ -42,7 +42,7 @@ describe("creating a cluster", () => {
     expect(host.disk.durable.bootstrap.name).toBe("completed");
   });
 
-  test("tells its parts as they go, listeners too, and keeps them", async () => {
+  test("reports step progress to listeners and persists it", async () => {
     const seen: string[] = [];
     host.driver.onChange(() => {
       const line = host.driver.steps.map(({ name, state }) => `${name} ${state}`).join(", ");
@@ -60,7 +60,7 @@ describe("creating a cluster", () => {
     expect(host.driver.steps.map(({ name, state }) => `${name} ${state}`).join(", ")).toBe(done);
   });
 
-  test("of a new attempt nothing of the last one is told", async () => {
+  test("clears the previous attempt's steps", async () => {
     host.runtime.before = (step) => {
       if (step === "found") throw new Error("no");
     };
@@ -76,7 +76,7 @@ describe("creating a cluster", () => {
     expect(host.driver.steps).toHaveLength(4);
   });
 
-  test("is tried again as often as asked when it fails for what may pass", async () => {
+  test("retries transient failures up to `maxRetries`", async () => {
     let fails = 2;
     host.runtime.before = (step) => {
       if (step !== "found" || fails === 0) return;
@@ -93,7 +93,7 @@ describe("creating a cluster", () => {
     expect(host.driver.steps.filter(({ name }) => name === "found")).toHaveLength(3);
   });
 
-  test("`initiated` is on disk before the caller has its answer", async () => {
+  test("persists `initiated` before `start` returns", async () => {
     const seen: string[] = [];
     host.disk.beforeWrite = async () => void seen.push(host.driver.state.name);
     await host.driver.start("create_cluster", CREATE);
@@ -111,7 +111,7 @@ describe("creating a cluster", () => {
     await expect(host.driver.start("create_cluster", CREATE)).rejects.toSatisfy(ofKind("already_in_cluster"));
   });
 
-  test("of two requests at once one is taken", async () => {
+  test("accepts only one of two concurrent requests", async () => {
     const both = await Promise.allSettled([
       host.driver.start("create_cluster", CREATE),
       host.driver.start("create_cluster", CREATE),
@@ -126,7 +126,7 @@ describe("creating a cluster", () => {
     expect(JSON.stringify([host.disk.durable, host.log.lines])).not.toContain("correct horse");
   });
 
-  test("chosen storage folders are used, and again after a restart; without a choice the configured ones hold", async () => {
+  test("overrides only the requested storage paths and keeps them across a restart", async () => {
     const defaults = host.paths;
     await host.driver.start("create_cluster", { ...CREATE, paths: { persistent: join(dir, "mine") } });
     await host.settled();
@@ -138,7 +138,7 @@ describe("creating a cluster", () => {
   });
 });
 
-describe("a request that cannot be right is refused at once and changes nothing", () => {
+describe("rejects an invalid request immediately without changes", () => {
   test.each([
     ["a create without a name", "create_cluster", request()],
     ["a join without nodes", "join_cluster", request()],
@@ -157,7 +157,7 @@ describe("a request that cannot be right is refused at once and changes nothing"
     expect(host.states).toEqual([]);
   });
 
-  test("naming the field and what would be right", async () => {
+  test("and names the field and the valid values", async () => {
     const body = { ...CREATE, identity: { addr: "10.9.9.9", externalAddrs: [] } };
     await expect(host.driver.start("create_cluster", body)).rejects.toThrow(
       /node\.identity\.addr: .*10\.0\.0\.1/,
@@ -166,7 +166,7 @@ describe("a request that cannot be right is refused at once and changes nothing"
 });
 
 describe("a failure", () => {
-  test("of a path ends in path_error, and a new request is taken", async () => {
+  test("of a path ends in `path_error` and allows a new request", async () => {
     await writeFile(join(dir, "file"), "");
     await host.driver.start("create_cluster", { ...CREATE, paths: { persistent: join(dir, "file") } });
     const failed = await host.settled();
@@ -180,7 +180,7 @@ describe("a failure", () => {
     expect(await host.settled()).toMatchObject({ name: "completed", attempt: 2 });
   });
 
-  test("nobody expected ends in internal_error with an incident, and its cause in the log alone", async () => {
+  test("that is unexpected ends in `internal_error` with an incident id; only the log has the cause", async () => {
     host.runtime.before = (step) => {
       if (step === "found") throw new Error("the disk said something odd");
     };
@@ -195,10 +195,10 @@ describe("a failure", () => {
       { fields: { incident: details["incident"] } },
     ]);
     expect(details.message).toContain(String(details["incident"]));
-    expect(host.runtime.steps).toEqual(["forget", "forget"]); // Before the attempt, and after it.
+    expect(host.runtime.steps).toEqual(["forget", "forget"]); // Before and after the attempt.
   });
 
-  test("after the cluster was founded takes it back", async () => {
+  test("after cluster creation rolls it back", async () => {
     host.runtime.found = async (cluster) => {
       await host.deps.identity.saveCluster(cluster);
       (host.runtime.registry as LocalRegistry).quorum = false;
@@ -209,7 +209,7 @@ describe("a failure", () => {
     expect(host.driver.uid).toBeNull();
   });
 
-  test("that cannot be taken back is taken back before the next attempt", async () => {
+  test("of the rollback is cleaned up before the next attempt", async () => {
     let broken = true;
     host.runtime.before = (step) => {
       if (broken && step === "forget" && host.disk.seen.cluster !== null) throw new Error("not now");
@@ -230,13 +230,13 @@ describe("a failure", () => {
   });
 });
 
-describe("time", () => {
-  test("an attempt that takes too long is stopped and taken back", async () => {
+describe("timeouts", () => {
+  test("an attempt that times out is aborted and rolled back", async () => {
     const stuck = stickAt("found");
     await host.driver.start("create_cluster", CREATE);
     await stuck.reached;
     await host.clock.advance(121_000);
-    expect(host.driver.state.name).toBe("running"); // It has not unwound yet, so nothing else may start.
+    expect(host.driver.state.name).toBe("running"); // The attempt is still unwinding, which blocks new ones.
     await expect(host.driver.start("create_cluster", CREATE)).rejects.toSatisfy(
       ofKind("bootstrap_in_progress"),
     );
@@ -248,7 +248,7 @@ describe("time", () => {
     expect(host.disk.durable.cluster).toBeNull();
   });
 
-  test("nothing ticks when nothing runs", async () => {
+  test("no timers remain after an attempt", async () => {
     await host.driver.start("create_cluster", CREATE);
     await host.settled();
     expect(host.clock.timers).toBe(0);
@@ -275,7 +275,7 @@ describe("a restart", () => {
     ["removed, not yet forgotten", { name: "idle", reason: "removed" }, true, "idle", ["forget"]],
     ["completed", { name: "completed", ...attempt, endedAt: at }, true, "completed", []],
     ["completed, but the record is gone", { name: "completed", ...attempt, endedAt: at }, false, "error", []],
-  ])("%s", async (_what, state, entered, name, steps) => {
+  ])("resolves the persisted state: %s", async (_what, state, entered, name, steps) => {
     await host.deps.store.save(state);
     if (entered) await host.deps.identity.saveCluster(identity);
     expect(await host.restart()).toMatchObject({ name });
@@ -284,7 +284,7 @@ describe("a restart", () => {
     expect(host.disk.durable.bootstrap.name).toBe(name);
   });
 
-  test("in the middle says so, and a new request is taken", async () => {
+  test("during an attempt is reported as an error and allows a new request", async () => {
     await host.deps.store.save({ name: "running", ...attempt });
     expect(await host.restart()).toMatchObject({
       failure: {
@@ -302,7 +302,7 @@ describe("a restart", () => {
   });
 });
 
-test("killed at each write of a create, the next life finds `error` or `completed` and can always go on", async () => {
+test("a create can be retried after a crash at any write", async () => {
   for (let kill = 1; ; kill += 1) {
     const victim = new FakeHost({ peer: FOUNDER, strangers: new FakeStrangers(), dir });
     await victim.driver.resume();
@@ -312,12 +312,12 @@ test("killed at each write of a create, the next life finds `error` or `complete
       writes += 1;
       if (writes < kill) return Promise.resolve();
       dead = true;
-      return new Promise(() => undefined); // The process is gone: nothing after this happens.
+      return new Promise(() => undefined); // Simulate a crash: the write never completes.
     };
     const started = victim.driver.start("create_cluster", CREATE);
     await Promise.race([started.then(() => victim.settled()), until(() => dead)]);
     if (!dead) {
-      expect(kill).toBeGreaterThan(4); // initiated, running, identity, completed
+      expect(kill).toBeGreaterThan(4); // Writes: initiated, running, identity, completed.
       return;
     }
     victim.disk.beforeWrite = () => Promise.resolve();
@@ -329,14 +329,14 @@ test("killed at each write of a create, the next life finds `error` or `complete
   }
 });
 
-test("a host that was taken out of its cluster is idle again, says why, and may create another one under another peer id", async () => {
+test("a removed host becomes idle with a reason and can create a cluster under a new peer id", async () => {
   await host.driver.start("create_cluster", CREATE);
   await host.settled();
   await host.driver.removed("removed by admin");
   expect(host.driver.state).toEqual({ name: "idle", reason: "removed by admin", retired: host.peer });
   expect(host.driver.uid).toBeNull();
   expect(host.disk.durable.cluster).toBeNull();
-  // Under the peer id that it had, no cluster of its past would have it again.
+  // The retired peer id cannot be reused: a former cluster would never readmit it.
   await expect(host.driver.start("create_cluster", CREATE)).rejects.toSatisfy(ofKind("overloaded"));
   expect(host.driver.state.name).toBe("idle");
   host.peer = "12D3KooWAnother";
@@ -347,7 +347,7 @@ test("a host that was taken out of its cluster is idle again, says why, and may 
 });
 
 describe("closing", () => {
-  test("stops an attempt, which takes back what it did", async () => {
+  test("aborts and rolls back a running attempt", async () => {
     const stuck = stickAt("found");
     await host.driver.start("create_cluster", CREATE);
     await stuck.reached;
@@ -359,13 +359,13 @@ describe("closing", () => {
     await expect(host.driver.start("create_cluster", CREATE)).rejects.toSatisfy(ofKind("overloaded"));
   });
 
-  test("without an attempt is nothing", async () => {
+  test("is a no-op without an attempt", async () => {
     await host.driver[Symbol.asyncDispose]();
     expect(host.driver.state).toEqual({ name: "idle" });
   });
 });
 
-describe("an outcome that the disk refuses", () => {
+describe("an outcome that fails to save", () => {
   let refuses = true;
   let driver: BootstrapDriver;
 
@@ -381,7 +381,7 @@ describe("an outcome that the disk refuses", () => {
     expect(driver.state.name).toBe("running");
   });
 
-  test("is saved as soon as the disk takes it", async () => {
+  test("is retried until the write succeeds", async () => {
     await host.clock.until(() => host.log.matching("could not be saved").length > 2, 10_000);
     refuses = false;
     await host.clock.until(() => driver.state.name !== "running", 2000);
@@ -390,7 +390,7 @@ describe("an outcome that the disk refuses", () => {
     expect(host.clock.timers).toBe(0);
   });
 
-  test("stays open when the agent ends before, and the next start settles it", async () => {
+  test("stays `running` at shutdown and is rolled back on the next start", async () => {
     await driver[Symbol.asyncDispose]();
     expect(driver.state.name).toBe("running");
     expect(await host.restart()).toMatchObject({ name: "error" });
@@ -398,7 +398,7 @@ describe("an outcome that the disk refuses", () => {
   });
 });
 
-/** The attempt waits at this step until the test lets it go on. */
+/** Pauses the bootstrap attempt before the given step until the test resumes it. */
 function stickAt(stuck: "found" | "forget") {
   const reached = Promise.withResolvers<void>();
   const { promise, resolve } = Promise.withResolvers<void>();

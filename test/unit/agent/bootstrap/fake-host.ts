@@ -31,7 +31,7 @@ import { LocalRegistry } from "#test/support/local-registry.ts";
 import { MemoryDisk, openMemoryStores } from "#test/support/memory-store.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
-/** The only voter that LocalRegistry knows. */
+/** Peer id of the only voter in `LocalRegistry`. */
 export const FOUNDER = "12D3KooWLocal";
 const N = 1024;
 
@@ -42,12 +42,12 @@ export const proofs = joinProofs();
 
 type RuntimeStep = "found" | "follow" | "copy" | "recover" | "forget";
 
-/** Enters and leaves clusters as the composition root does, as far as bootstrap can see. */
+/** Fake of the runtime that bootstrap uses to enter and leave clusters. */
 export class FakeRuntime implements ClusterRuntime {
   registry: Registry = inNoCluster();
-  /** Called before each step; a test may throw or wait in it. */
+  /** Hook called before each runtime step, so that a test can throw or pause. */
   before: (step: RuntimeStep) => Promise<void> | void = () => undefined;
-  /** What a follower gets to see: the registry of whom it follows. */
+  /** The registry that this host adopts when it joins a cluster. */
   follows: Registry | null = null;
   readonly steps: string[] = [];
   readonly #disk: MemoryDisk;
@@ -69,7 +69,7 @@ export class FakeRuntime implements ClusterRuntime {
     await openMemoryStores(this.#disk).identity.saveCluster(cluster);
   }
 
-  /** What LocalRegistry holds is never on a disk: it is asked itself. */
+  /** Copies the in-memory state, because `LocalRegistry` never writes to disk. */
   async copy(): Promise<HeldCopy | null> {
     await this.#step("copy");
     const identity = await openMemoryStores(this.#disk).identity.cluster();
@@ -80,7 +80,7 @@ export class FakeRuntime implements ClusterRuntime {
     await this.#step("recover");
     await openMemoryStores(this.#disk).identity.saveCluster(cluster);
     const registry = new LocalRegistry();
-    // It numbers its commands anew, as another life of the agent.
+    // Clear the sessions: the new registry restarts its command numbering, like a restarted agent.
     Object.assign(registry.state, { ...state, sessions: new Map() });
     this.registry = registry;
   }
@@ -97,22 +97,22 @@ export class FakeRuntime implements ClusterRuntime {
   }
 }
 
-/** What a host has before it is in a cluster: nothing, and no leader. */
+/** Returns the empty, leaderless registry of a host that is not in a cluster. */
 function inNoCluster(): Registry {
   const registry = new LocalRegistry();
   registry.quorum = false;
   return registry;
 }
 
-/** For hosts that meet no other incarnation of their cluster. */
+/** Returns a split-brain tracker stub for hosts that never meet another cluster incarnation. */
 export function noSplit(): Pick<KnownSplit, "current" | "givesWay" | "met"> {
   return { current: null, givesWay: false, met: () => undefined };
 }
 
-/** Backups that lie in memory. */
+/** In-memory backup store. */
 export class FakeBackups implements Backups {
   readonly files = new Map<string, { readonly head: BackupHead; readonly state: RegistryState }>();
-  /** When set, nothing can be saved. */
+  /** If set, `save` throws this error. */
   broken: Error | null = null;
 
   pack(state: Readonly<RegistryState>, identity: ClusterIdentity): string {
@@ -150,27 +150,27 @@ function headOf(state: Readonly<RegistryState>, identity: ClusterIdentity): Back
   };
 }
 
-/** A host with everything that bootstrap needs of it: memory for a disk, a clock that stands still, real password work. */
+/** Host for bootstrap tests, with an in-memory disk, a fake clock and real password hashing. */
 export class FakeHost {
-  /** A test that plays a host which made itself a new key changes it, then restarts. */
+  /** To simulate a new host key, change this peer id and call `restart`. */
   peer: string;
   readonly clock: FakeClock;
   readonly disk = new MemoryDisk();
   readonly log = new RecordingLog();
   readonly runtime = new FakeRuntime(this.disk);
   readonly backups = new FakeBackups();
-  /** The names of the states that the driver went through. */
+  /** Names of the states the bootstrap driver has entered, in order. */
   readonly states: string[] = [];
-  /** Who answers at which API address. */
+  /** Peer resolution result for each API address. */
   readonly agents = new Map<string, FakeHost | PeerAddresses | Error>();
-  /** Members that this host sees alive. */
+  /** Members that this host considers alive. */
   readonly alive = new Set<string>();
-  /** Members whose agents answer this host. */
+  /** Members whose agents respond to this host. */
   readonly answering = new Set<string>();
   readonly #peerListeners = new Set<(event: PeerEvent) => void>();
-  /** Authorities that addresses had to be proven by. */
+  /** CA certificates passed to peer resolution to verify addresses. */
   readonly trusted: string[] = [];
-  /** Of those who want to join here. */
+  /** Throttles failed authentication attempts by joining hosts. */
   readonly guesses: GuessLine;
   listening: string[];
   readonly inventory: FakeInventory;
@@ -234,13 +234,13 @@ export class FakeHost {
     };
   }
 
-  /** The process is gone (kill -9); what was on disk stays. The next life reads it. */
+  /** Simulates `kill -9` and a restart from the same disk. */
   async restart(): Promise<BootstrapState> {
     this.driver = this.#boot();
     return this.driver.resume();
   }
 
-  /** Lets others join here. */
+  /** Starts accepting join requests. */
   sponsor(options: SponsorOptions = {}): void {
     const { transport, identity, clock, log } = this.deps;
     const { runtime } = this;
@@ -279,7 +279,7 @@ export class FakeHost {
     strangers.start();
   }
 
-  /** A member connects to this host. */
+  /** Simulates a member connecting to this host. */
   connect(host: FakeHost): void {
     this.answering.add(host.peer);
     const { clusterId, incarnation } = this.disk.durable.cluster ?? { clusterId: "", incarnation: 1 };
@@ -296,7 +296,7 @@ export class FakeHost {
     for (const listener of this.#peerListeners) listener({ type: "up", peer: host.peer, hello });
   }
 
-  /** Waits for the attempt under way to be over. */
+  /** Waits for the current bootstrap attempt to finish. */
   async settled(): Promise<BootstrapState> {
     const over = (state: BootstrapState): boolean => state.name === "error" || state.name === "completed";
     if (over(this.driver.state)) return this.driver.state;
@@ -327,7 +327,7 @@ export class FakeHost {
   }
 }
 
-/** A request as the dialect makes it of the reference's smallest body. */
+/** Returns the bootstrap request that the API builds from a minimal body, with optional overrides. */
 export function request(more: Partial<BootstrapRequest> = {}): BootstrapRequest {
   return {
     nodes: [],

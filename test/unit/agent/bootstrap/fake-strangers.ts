@@ -2,29 +2,29 @@ import type { PeerAddresses, StrangerChannel, StrangerTransport, Wire } from "#a
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** Given in place of a message: the line is cut. */
+/** Returned by an interceptor to close the channel instead of delivering the message. */
 export const CUT = Symbol("cut");
 
-/** A message on its way, for tests that look at it, change it or cut the line. */
+/** A message in transit, which a test can inspect, modify or drop. */
 export interface Said {
   readonly from: MemberId;
   readonly to: MemberId;
-  /** 0 for the first message of a conversation, whoever speaks. */
+  /** Zero-based position of the message on its channel, counting both directions. */
   readonly count: number;
   readonly body: Wire;
 }
 
 type Handler = (channel: StrangerChannel) => Promise<void>;
 
-/** All join conversations between agents in one process. */
+/** In-process network for the join protocol. */
 export class FakeStrangers {
   readonly handlers = new Map<MemberId, Handler>();
-  /** Conversations that sponsors are still busy with. */
+  /** Server-side join handlers that have not finished yet. */
   readonly busy = new Set<Promise<void>>();
-  /** What arrives in place of what was said; CUT closes the channel on both sides instead. */
+  /** Returns the body to deliver for a sent message, or `DISCONNECT` to close both ends. */
   meddle: (said: Said) => Wire | typeof CUT = ({ body }) => body;
 
-  /** Where an agent calls from: each from an address of its own. */
+  /** Returns a peer's source address; by default each peer has its own. */
   sourceOf: (peer: MemberId) => string = (peer) => peer;
 
   transportOf(self: MemberId, listening: readonly string[]): StrangerTransport {
@@ -38,7 +38,7 @@ export class FakeStrangers {
     };
   }
 
-  /** A conversation that `from` begins with `to`. */
+  /** Opens a channel and starts the receiving peer's handler. */
   #open(from: MemberId, to: MemberId): StrangerChannel {
     const handler = this.handlers.get(to);
     if (handler === undefined) throw new AppError("peer_unreachable", { peer: to });
@@ -49,7 +49,7 @@ export class FakeStrangers {
       (peer) => this.sourceOf(peer),
     );
     const asked = handler(line.endOf(to))
-      .catch(() => undefined) // A handler's defect is its own side's business.
+      .catch(() => undefined) // Handler errors do not propagate to the client.
       .finally(() => line.close());
     this.busy.add(asked);
     void asked.finally(() => this.busy.delete(asked));
@@ -57,7 +57,7 @@ export class FakeStrangers {
   }
 }
 
-/** Two ends, each with what it has not read yet. */
+/** Both ends of a channel, each with a queue of unread messages. */
 class Line {
   readonly #ends: Record<MemberId, { readonly unread: Wire[]; wake: () => void }>;
   readonly #pair: readonly [MemberId, MemberId];
@@ -125,7 +125,7 @@ class Line {
   }
 }
 
-/** Where an agent is found, as its API would tell. */
+/** Returns a peer's mesh addresses as its API would report them. */
 export function addressesOf(peer: MemberId): PeerAddresses {
   return { peer, meshAddrs: [`/dns4/${peer}/tcp/9444`] };
 }

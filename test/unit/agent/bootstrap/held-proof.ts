@@ -1,9 +1,9 @@
 import type { Scram } from "#agent/ports/credentials.ts";
 
-/** One conversation's SCRAM that makes its proof only when the test says so. */
+/** SCRAM wrapper for one handshake that delays the client proof until `release` is called. */
 export interface HeldProof {
   readonly scram: Scram;
-  /** Resolves when the other side has asked for the proof. */
+  /** Resolves when the server requests the client proof. */
   readonly asked: Promise<void>;
   release(): void;
 }

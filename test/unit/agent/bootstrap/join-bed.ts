@@ -11,10 +11,10 @@ import type { BootstrapRequest, JoinCredentials } from "#shared/bootstrap/config
 import type { BootstrapState } from "#shared/bootstrap/machine.ts";
 import type { LocalRegistry } from "#test/support/local-registry.ts";
 
-/** A join with the password of the bed's administrator. */
+/** Join request with the fixture's administrator password. */
 export const JOIN = request({ nodes: ["10.0.0.1"] });
 
-/** A cluster of one that lets others in, and hosts of no cluster beside it. */
+/** A single-host cluster that accepts joins, with a factory for joining hosts. */
 export class JoinBed implements AsyncDisposable {
   readonly strangers = new FakeStrangers();
   readonly founder: FakeHost;
@@ -32,7 +32,7 @@ export class JoinBed implements AsyncDisposable {
     founder.sponsor();
     await founder.driver.start("create_cluster", request({ clusterName: "my.cluster", ...more }));
     expect(await founder.settled()).toMatchObject({ name: "completed" });
-    // The log and the sponsor tell one time.
+    // Align the sponsor's clock with the registry's.
     founder.clock.jumpWall(bed.registry.state.at - founder.clock.now());
     return bed;
   }
@@ -41,7 +41,7 @@ export class JoinBed implements AsyncDisposable {
     return this.founder.runtime.registry as LocalRegistry;
   }
 
-  /** A host that finds the founder at 10.0.0.1, its clock right. */
+  /** Creates a non-member host with a synchronized clock that reaches the sponsor at 10.0.0.1. */
   async newcomer(peer: string, address = "10.0.0.2"): Promise<FakeHost> {
     const host = new FakeHost({ peer, strangers: this.strangers, dir: this.#dir, address });
     host.agents.set("10.0.0.1", this.founder);
@@ -51,7 +51,7 @@ export class JoinBed implements AsyncDisposable {
     return host;
   }
 
-  /** A new join token of the cluster, made at the founder; valid for an hour. */
+  /** Issues a join token, valid for an hour by default. */
   token(ttlMs = 3_600_000): Promise<{ readonly id: string; readonly token: string }> {
     const { registry } = this;
     return issueToken(
@@ -66,13 +66,13 @@ export class JoinBed implements AsyncDisposable {
   }
 }
 
-/** Starts a join and waits for its end. */
+/** Starts a join and waits for it to finish. */
 export async function attempt(host: FakeHost, body: BootstrapRequest = JOIN): Promise<BootstrapState> {
   await host.driver.start("join_cluster", body);
   return host.settled();
 }
 
-/** A join by other means than a password. */
+/** Builds a join request that authenticates with a token or certificate. */
 export function joinWith(
   credentials: Partial<JoinCredentials>,
   more: Partial<BootstrapRequest> = {},
@@ -80,7 +80,7 @@ export function joinWith(
   return request({ credentials: { username: "", password: "", ...credentials }, ...more });
 }
 
-/** What `error` says. */
+/** Builds the expected bootstrap `error` state. */
 export function failure(code: string, details: object = {}): object {
   return { name: "error", failure: { code, details } };
 }

@@ -23,20 +23,20 @@ import { RecordingLog } from "#test/support/recording-log.ts";
 import { makeMember, RegistryLog } from "#test/support/registry-log.ts";
 
 export const PASSWORD = "correct horse";
-/** So many that no test with fewer than four of them elects a leader by accident. */
+/** Seven voters, so that a test with fewer than four hosts cannot elect a leader by accident. */
 const MEMBERS = [1, 2, 3, 4, 5, 6, 7];
 
-/** What is on the disk of a member that was switched off. */
+/** Disk contents of a stopped member. */
 export interface DiskContents {
   readonly entries: readonly Entry[];
-  /** Commit index that this member knew. */
+  /** The member's persisted commit index. */
   readonly commit: number;
   readonly identity?: Partial<ClusterIdentity>;
 }
 
 /**
- * A cluster of which only some disks are left. Its hosts run the real registry and bootstrap over a mesh in memory. The test chooses
- * the disks, and how far each log goes.
+ * A cluster of which only some disks survive. Hosts run the real registry and bootstrap over an in-memory mesh. The
+ * test chooses the disks and the length of each log.
  */
 export class LostCluster implements AsyncDisposable {
   readonly clock = new SystemClock();
@@ -100,7 +100,7 @@ export class Host {
     );
   }
 
-  /** Writes what a member has on its disk. */
+  /** Writes a member's identity, log and bootstrap state to the disk. */
   async fill({ entries, commit, identity = {} }: DiskContents): Promise<void> {
     const stores = openMemoryStores(this.disk);
     const term = entries.at(-1)?.term ?? 0;
@@ -161,7 +161,7 @@ export class Host {
         meshAddrs: listening,
       },
     };
-    // Elections take a fraction of the time that a recovery gives them, on a busy machine too.
+    // Fast ticks let elections finish well within the time recovery waits for them, even under load.
     this.group = buildGroup(deps, { starts, raft: { tickMs: 20 } });
     this.group.membership.start();
     this.#disk = this.group.replica.watchDisk(stores.disk, { reserveBytes: 1000 });
@@ -175,7 +175,7 @@ export class Host {
     await comeBack(deps, this.group, this.bootstrap);
   }
 
-  /** Ends the process as kill -9 does. */
+  /** Simulates `kill -9`. */
   async kill(): Promise<void> {
     const { mesh, strangers } = this.#cluster;
     mesh.leave(this.peer);
@@ -195,7 +195,7 @@ export class Host {
     return this.disk.durable.cluster;
   }
 
-  /** Recovers, and waits for the end of it. */
+  /** Runs a recovery and returns its final state. */
   async recover(request: BootstrapRequest): Promise<BootstrapState> {
     const { promise, resolve } = Promise.withResolvers<BootstrapState>();
     const watch = this.bootstrap.onChange((state) => {
@@ -213,8 +213,8 @@ export class Host {
 }
 
 /**
- * The log of a cluster of seven with an administrator, a zone and what `more` adds. An entry of a later leader has `term`; everything
- * before it is of term 1.
+ * Builds the log of a seven-member cluster with an administrator and one zone, all in term 1. Entries added by `more`
+ * get `term`.
  */
 export async function history(
   more: (log: RegistryLog) => void = () => undefined,
@@ -245,7 +245,7 @@ export async function history(
 
 let derived: ReturnType<typeof passwords.derive> | null = null;
 
-/** The same in all histories, because they begin with the same entries. */
+/** Returns a cached password verifier, so that all generated logs start with identical entries. */
 function verifier(): ReturnType<typeof passwords.derive> {
   derived ??= passwords.derive(PASSWORD);
   return derived;

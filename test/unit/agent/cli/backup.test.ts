@@ -34,7 +34,7 @@ let dir: string;
 let server: Server;
 let target: Target;
 let urls: string[];
-/** What the agent answers to whoever asks for a backup. */
+/** The fake agent's response to a backup request. */
 let sends: { status: number; body: string | Buffer; digest?: string; breaksOff?: true };
 
 function state(): RegistryState {
@@ -89,7 +89,7 @@ afterEach(() => {
 const file = (name = "one.backup"): string => join(dir, name);
 
 describe("saving a backup", () => {
-  test("gives a file for this user alone, as the agent sent it", async () => {
+  test("writes the response unchanged to an owner-only file", async () => {
     const head = await saveBackup(target, file(), { newest: false });
     expect(readFileSync(file(), "utf8")).toBe(sends.body);
     expect(statSync(file()).mode & 0o777).toBe(0o600);
@@ -98,12 +98,12 @@ describe("saving a backup", () => {
     expect(urls).toEqual(["/muster/v1/backup", "/muster/v1/backup?consistency=linearizable"]);
   });
 
-  test("is over when the disk has it", async () => {
+  test("fsyncs the file before returning", async () => {
     const synced = await syncsDuring(() => saveBackup(target, file(), { newest: false }));
     expect(synced).toEqual([{ path: file(), holds: Buffer.byteLength(sends.body) }]);
   });
 
-  test("overwrites nothing, and asks nobody then", async () => {
+  test("rejects an existing file before sending a request", async () => {
     writeFileSync(file(), "mine");
     await expect(saveBackup(target, file(), { newest: false })).rejects.toThrow(
       `${file()} exists; a backup overwrites nothing`,
@@ -114,7 +114,7 @@ describe("saving a backup", () => {
     );
   });
 
-  test("leaves no file when the agent refuses, breaks off, or sends what is not right", async () => {
+  test("leaves no file after an error, truncated or corrupt response", async () => {
     const save = () => saveBackup(target, file(), { newest: false });
     sends = {
       status: 403,
@@ -133,8 +133,8 @@ describe("saving a backup", () => {
   });
 });
 
-describe("looking into a backup", () => {
-  test("tells what is in it, and nothing that is secret", async () => {
+describe("inspecting a backup", () => {
+  test("summarizes the contents without secrets", async () => {
     writeFileSync(file(), await packed());
     const found = await inspectBackup(file());
     expect(found).toMatchObject({
@@ -172,7 +172,7 @@ describe("looking into a backup", () => {
     }
   });
 
-  test("says clearly what must not be used, and shows nothing of its content", async () => {
+  test("flags a corrupt backup and hides its contents", async () => {
     writeFileSync(file(), (await packed()).replace('"hall"', '"hull"'));
     const changed = await inspectBackup(file());
     expect([changed.content, changed.problem]).toEqual([
@@ -195,7 +195,7 @@ describe("looking into a backup", () => {
     });
   });
 
-  test("a file that is none is told", async () => {
+  test("rejects a missing file or a directory", async () => {
     await expect(inspectBackup(file("missing"))).rejects.toThrow(/missing cannot be read \(ENOENT\)/);
     mkdirSync(file("folder"));
     await expect(inspectBackup(file("folder"))).rejects.toThrow(/folder is no file/);

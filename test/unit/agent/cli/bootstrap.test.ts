@@ -17,7 +17,7 @@ import {
 } from "#agent/cli/bootstrap.ts";
 import type { Target } from "#agent/cli/client.ts";
 
-// An agent as far as this client sees one: it says what the test has put in line, one answer for each request.
+// The fake agent records each request and returns the next response queued by the test.
 
 interface Asked {
   readonly line: string;
@@ -56,7 +56,7 @@ const status = (state: string, more: object = {}): Said => [
 const step = (name: string, state: string) => ({ name, state, start_time: "2026-11-21T19:50:08Z" });
 
 describe("a bootstrap", () => {
-  test("is followed to its end, each step told once as it begins and as it ends", async () => {
+  test("is polled to completion, reporting each step's start and end once", async () => {
     const [preflight, contact] = [step("preflight", "done"), step("contact", "running")];
     answers.push(
       [200],
@@ -71,7 +71,7 @@ describe("a bootstrap", () => {
     expect(told).toEqual(["preflight …", "preflight done", "contact …", "contact done"]);
     expect([failureOf(end), outcomeText(end)]).toEqual([null, "this host is in the cluster as node 3"]);
     expect(asked[0]).toMatchObject({ line: "POST /v1/bootstrap/join_cluster", body: { a: 1 } });
-    // Each look names the state that is known, so that no change between two of them is waited over.
+    // Each long poll passes the last known state, so a change between polls is not missed.
     expect(asked.slice(1).map(({ line }) => line)).toEqual([
       "GET /v1/bootstrap?wait=1s&state=initiated",
       "GET /v1/bootstrap?wait=1s&state=initiated",
@@ -81,7 +81,7 @@ describe("a bootstrap", () => {
     ]);
   });
 
-  test("that ends while it is looked at without a login is looked at once more, for the steps and the uid", async () => {
+  test("is fetched again for steps and uid if it completes during an unauthenticated poll", async () => {
     const bare: Said = [200, { bootstrap_status: { state: "completed" } }];
     const whole = status("completed", { steps: [step("preflight", "done"), step("contact", "done")] });
     answers.push([200], bare, whole);
@@ -91,7 +91,7 @@ describe("a bootstrap", () => {
     expect(outcomeText(end)).toBe("this host is in the cluster as node 3");
     expect(asked.at(-1)?.line).toBe("GET /v1/bootstrap");
 
-    // As after a join by token, whose host knows no login.
+    // The extra status request can fail, e.g. after a token join where the CLI has no credentials.
     for (const refused of [401, 503]) {
       answers.push([200], bare, [refused, { error_code: "unauthenticated" }]);
       const known = await runBootstrap(target, "join_cluster", {}, () => undefined);
@@ -99,7 +99,7 @@ describe("a bootstrap", () => {
     }
   });
 
-  test("that fails says its code and why", async () => {
+  test("that fails reports its error code and message", async () => {
     const details = { message: "give node.identity.rack_id", current_rack_ids: ["a"] };
     answers.push([200], status("error", { error_code: "rack_id_required", error_details: details }));
     const end = await runBootstrap(target, "join_cluster", {}, () => undefined);
@@ -107,14 +107,14 @@ describe("a bootstrap", () => {
     expect(standingText(end)).toBe("error (rack_id_required: give node.identity.rack_id)");
   });
 
-  test("that finds a degraded cluster says with which flag to try again", async () => {
+  test("that finds a degraded cluster suggests `--uid`", async () => {
     const details = { message: "the cluster is degraded", failed_nodes: [{ uid: 2 }], replace_candidate: 2 };
     answers.push([200], status("error", { error_code: "repair_required", error_details: details }));
     const end = await runBootstrap(target, "join_cluster", {}, () => undefined);
     expect(failureOf(end)).toBe("repair_required: the cluster is degraded (here: --uid 2)");
   });
 
-  test("that is refused says so in the agent's words", async () => {
+  test("that is rejected reports the agent's message", async () => {
     const run = () => runBootstrap(target, "create_cluster", {}, () => undefined);
     answers.push([
       409,
@@ -130,7 +130,7 @@ describe("a bootstrap", () => {
     await expect(run()).rejects.toThrow("the agent answered 502");
   });
 
-  test("of a host that asks for credentials afterwards is over, too", async () => {
+  test("counts as complete once the host requires credentials", async () => {
     answers.push([200], status("joining_cluster"), [401, {}]);
     const end = await runBootstrap(target, "join_cluster", {}, () => undefined);
     expect([end, failureOf(end), outcomeText(end)]).toEqual([
@@ -140,7 +140,7 @@ describe("a bootstrap", () => {
     ]);
   });
 
-  test("is shown with its steps, words of a newer version included", async () => {
+  test("is printed with its steps, including states from newer versions", async () => {
     const steps = [
       { ...step("preflight", "done"), end_time: "2026-11-21T19:50:09Z" },
       step("dance", "resting"),
@@ -161,7 +161,7 @@ describe("a bootstrap", () => {
   });
 });
 
-describe("the outline of a recovery", () => {
+describe("a recovery plan", () => {
   const own = {
     source: "store",
     where: "host-1",
@@ -203,7 +203,7 @@ describe("the outline of a recovery", () => {
     expect(asked).toMatchObject([{ line: "POST /v1/bootstrap/validate/recover_cluster", body }]);
   });
 
-  test("a rehearsal that fails says for what", async () => {
+  test("reports why the dry run failed", async () => {
     const error_details = { field: "action", message: "action: host-2 answers and has a leader" };
     const bootstrap_status = { state: "error", error_code: "config_error", error_details };
     answers.push([406, { error_code: "config_error", description: "…", error_details, bootstrap_status }]);

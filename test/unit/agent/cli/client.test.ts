@@ -33,7 +33,7 @@ const MEMBER = {
   total_memory: 8 * 1024 ** 3,
 };
 
-/** An agent as far as the command line sees one: answers by path, echoes what it was sent. */
+/** Creates a fake agent with canned responses for some paths; other paths echo the request. */
 function handler(): Server {
   return createServer((request, response) => {
     const answers: Record<string, [number, string]> = {
@@ -80,12 +80,12 @@ describe("a call", () => {
     }
   });
 
-  test("any status is an answer; a body that is no JSON is null", async () => {
+  test("resolves for any status, with null `json` for a non-JSON body", async () => {
     expect(await call(overTcp, "GET", "/broken")).toMatchObject({ status: 503 });
     expect(await call(overTcp, "GET", "/no-json")).toMatchObject({ status: 200, json: null, text: "<html>" });
   });
 
-  test("an answer without an end is not read to its end", async () => {
+  test("rejects an oversized response", async () => {
     const piece = Buffer.alloc(1024 * 1024);
     let sent = 0;
     const endless = createServer((_request, response) => {
@@ -108,7 +108,7 @@ describe("a call", () => {
     endless.close();
   });
 
-  test("nobody there, and nobody who speaks HTTP", async () => {
+  test("fails on an invalid URL, a missing listener or a closed connection", async () => {
     const nowhere = { ...overUnix, url: `unix:${join(dir, "nobody.sock")}` };
     await expect(call({ ...overTcp, url: "one:9443" }, "GET", "/")).rejects.toThrow(
       "one:9443 is none of https:",
@@ -124,8 +124,8 @@ describe("a call", () => {
   });
 });
 
-describe("succeed", () => {
-  test("says what to do without credentials, and repeats what the agent said", async () => {
+describe("a call that must succeed", () => {
+  test("explains authentication failures and includes the agent's error", async () => {
     await expect(succeed(overTcp, "GET", "/secret")).rejects.toThrow(
       /wants credentials: give --user and --password-file/,
     );
@@ -139,12 +139,12 @@ describe("succeed", () => {
   });
 });
 
-describe("demand", () => {
-  test("an agent's refusal is told in the agent's own words", async () => {
+describe("a call with a parsed response", () => {
+  test("throws the agent's error message unchanged", async () => {
     await expect(demand(overTcp, "POST", "/refused", () => ({}))).rejects.toThrow(/^cannot do that: why$/);
   });
 
-  test("sends method and body, and hands over what could be read", async () => {
+  test("sends the method and body and returns the parsed result", async () => {
     const echo = await demand(overUnix, "PATCH", "/any", (body) => body, { a: 1 });
     expect(echo).toMatchObject({ method: "PATCH", body: '{"a":1}' });
   });
@@ -159,7 +159,7 @@ describe("members", () => {
     ]);
   });
 
-  test("an answer in another form is refused, not shown", async () => {
+  test("a malformed response is rejected", async () => {
     const odd = createServer((_request, response) => response.end('{"members":[{"name":7}]}'));
     await new Promise<void>((up) => odd.listen(0, "127.0.0.1", up));
     const url = `http://127.0.0.1:${(odd.address() as AddressInfo).port}`;

@@ -15,8 +15,8 @@ import { bootstrapCommands } from "#agent/cli/bootstrap-commands.ts";
 import { NoAnswer } from "#agent/cli/client.ts";
 import { issue } from "#test/support/certificates.ts";
 
-// Flags in, request out, and what is printed. The agent is one that says yes to everything. Only what concerns the process itself is
-// tried with one: starting it takes a while.
+// Checks each command's request and output against a fake agent that accepts everything. Spawning is slow, so only
+// process-level behaviour is tested in a child process.
 
 interface Asked {
   readonly line: string;
@@ -62,7 +62,7 @@ async function answer(request: IncomingMessage, response: ServerResponse): Promi
   response.end(method === "POST" ? undefined : JSON.stringify({ bootstrap_status: outcome }));
 }
 
-/** The command in this process; `err` is what its message would be. */
+/** Runs a CLI command in-process. `err` is the error message it would print. */
 async function muster(argv: readonly string[], at = url): Promise<{ out: string; err: string | null }> {
   const program = new Command();
   bootstrapCommands(program);
@@ -82,7 +82,7 @@ async function muster(argv: readonly string[], at = url): Promise<{ out: string;
   }
 }
 
-/** The same as a process of its own. */
+/** Runs a CLI command in a child process. */
 async function musterProcess(argv: readonly string[], input: string) {
   const child = spawn(process.execPath, [MUSTER, ...argv, "--url", url], { cwd: dir });
   child.stdin.end(input);
@@ -172,11 +172,11 @@ describe("the request that a command makes", () => {
     expect(asked[0]?.body).toEqual(body);
   });
 
-  test("the caller's own login is not the cluster's administrator, but the administrator's serves for it", async () => {
+  test("authenticates as `--user`, falling back to `--admin`", async () => {
     await muster(["join", "h", ...ADMIN, "--user", "u", "--password-file", file("password")]);
     expect(asked.map(({ login }) => login)).toEqual(["u:geheim ä", "u:geheim ä"]);
     asked = [];
-    // The host ignores credentials before it is in the cluster, and asks for some once it is.
+    // A host ignores credentials until it joins a cluster, and requires them afterwards.
     await muster(["join", "h", ...ADMIN]);
     expect(asked.map(({ login }) => login)).toEqual(["me@example.com:geheim ä", "me@example.com:geheim ä"]);
     asked = [];
@@ -184,14 +184,14 @@ describe("the request that a command makes", () => {
     expect(asked.map(({ login }) => login)).toEqual([null, null]);
   });
 
-  test("only the end of the line is cut from a password: it may begin and end with blanks", async () => {
+  test("strips the line ending from a password but keeps surrounding spaces", async () => {
     await muster(["join", "h", "--admin", "me", "--admin-password-file", file("blanks")]);
     expect(asked[0]?.body).toMatchObject({ credentials: { password: " geheim  " } });
     expect(asked.map(({ login }) => login)).toEqual(["me: geheim  ", "me: geheim  "]);
   });
 });
 
-describe("an agent whose certificate nobody vouches for", () => {
+describe("an agent with an untrusted certificate", () => {
   const LOGIN = ["--user", "me", "--password-file", file("password")] as const;
 
   test.each([
@@ -205,7 +205,7 @@ describe("an agent whose certificate nobody vouches for", () => {
       true,
       "gives no answer: its certificate is of an authority that is not trusted here (--ca FILE trusts it, --insecure any)",
     ],
-  ])("%s: it is told nothing, unless --insecure says that it may", async (_whose, byAuthority, refusal) => {
+  ])("%s: gets no request without `--insecure`", async (_whose, byAuthority, refusal) => {
     const issuer = byAuthority ? { issuer: await issue({ name: "somebody", ca: true }) } : {};
     const { certificate, key } = await issue({ name: "localhost", ...issuer });
     const agent = createTlsServer({ cert: certificate, key }, (request, response) => {
@@ -225,8 +225,8 @@ describe("an agent whose certificate nobody vouches for", () => {
   });
 });
 
-describe("what is printed", () => {
-  test("an attempt that fails ends with exit code 1, its code and a sentence", async () => {
+describe("output", () => {
+  test("a failed attempt exits with 1 and prints the error code and message", async () => {
     outcome = {
       state: "error",
       error_code: "access_denied",
@@ -255,12 +255,12 @@ describe("what is printed", () => {
     [["join", "--token-file", file("empty")], `${file("empty")} is empty`],
     [["join", "--token-file", file("nowhere")], `${file("nowhere")} cannot be read: there is no such file`],
     [["recover", "--user", "u"], "--user and --password-file go together"],
-  ])("%j asks nobody: %s", async (argv, sentence) => {
+  ])("%j fails without a request: %s", async (argv, sentence) => {
     expect([await muster(argv), asked]).toEqual([{ out: "", err: sentence }, []]);
   });
 });
 
-test("options of the connection may stand before the command, where it has them", async () => {
+test("connection options may precede a subcommand that supports them", async () => {
   const login = ["--user", "me", "--password-file", file("password")];
   const run = async (...argv: readonly string[]) => {
     const child = spawn(process.execPath, [MUSTER, ...argv], { stdio: ["ignore", "ignore", "pipe"] });

@@ -44,7 +44,7 @@ function shown(more: Partial<DatabaseAccess>): readonly string[] {
   return databaseText(access, NOW).split("\n");
 }
 
-test("a database that is well is told in a few lines, which are aligned", () => {
+test("prints a healthy database as a short aligned summary", () => {
   expect(shown({})).toEqual([
     "database     shop: redis, 2 copies, fast",
     "writes       go to db1",
@@ -63,7 +63,7 @@ test("a database that is well is told in a few lines, which are aligned", () => 
   ]);
 });
 
-test("what is wrong with one stands out", () => {
+test("highlights the problems of an unhealthy database", () => {
   const lines = shown({
     nodes: [
       copy(1, { state: "silent", lag: null, version: null, data_bytes: null }),

@@ -27,7 +27,7 @@ function folder(name: string): string {
 }
 
 describe("layout", () => {
-  test("each agent has an address and a folder of its own, and the same two ports", () => {
+  test("each agent has its own address and directory, and the same two ports", () => {
     const agents = layOut({ dir: folder("a"), agents: 3, basePort: 9443 });
     expect(agents.map(({ name, url, meshPort }) => [name, url, meshPort])).toEqual([
       ["muster-1", "https://127.0.0.1:9443", 9444],
@@ -37,11 +37,11 @@ describe("layout", () => {
     expect(new Set(agents.map(({ dir }) => dir)).size).toBe(3);
   });
 
-  test("the file it writes is one the agent understands, in a folder too deep for a unix socket as well", async () => {
+  test("writes a valid config, even in a directory too deep for a unix socket", async () => {
     for (const dir of [folder("b"), folder(`b/${"deep/".repeat(30)}`)]) {
       const [agent] = layOut({ dir, agents: 1, basePort: 9443 }) as [DevAgent];
       await prepare(agent);
-      await prepare(agent); // Again, as at the second start.
+      await prepare(agent); // Simulate a second start.
       const outcome = readConfig(["--config", agent.configFile], {});
       expect(outcome).toMatchObject({
         type: "run",
@@ -50,7 +50,7 @@ describe("layout", () => {
     }
   });
 
-  test("a port in use is named", async () => {
+  test("reports a port that is in use", async () => {
     const port = await freePorts("127.0.0.1", 2);
     await using server = createServer().listen(port, "127.0.0.2");
     await once(server, "listening");
@@ -60,7 +60,7 @@ describe("layout", () => {
 });
 
 describe("credentials", () => {
-  test("are made once, kept, and readable by their owner alone", async () => {
+  test("are generated once, persisted and owner-only", async () => {
     const made = await loadCredentials(folder("d"));
     expect(made.password.length).toBeGreaterThanOrEqual(16);
     const file = join(folder("d"), "credentials.json");
@@ -71,7 +71,7 @@ describe("credentials", () => {
     expect(await loadCredentials(folder("e"))).not.toEqual(made);
   });
 
-  test("a damaged file is refused, not replaced: the cluster knows the old ones", async () => {
+  test("a corrupt file is rejected, not regenerated, since the cluster uses the old credentials", async () => {
     await loadCredentials(folder("f"));
     const file = join(folder("f"), "credentials.json");
     writeFileSync(file, '{"username": "adm');
@@ -80,29 +80,29 @@ describe("credentials", () => {
   });
 });
 
-describe("what an earlier run left", () => {
-  /** A process that lives until it is told to stop, with these words on its command line. */
+describe("cleanup after a previous run", () => {
+  /** Spawns a process that idles until killed, with `words` on its command line. */
   async function bystander(words: string): Promise<ReturnType<typeof spawn>> {
     const child = spawn(process.execPath, ["-e", "console.log(); setInterval(() => {}, 1000)", "--", words]);
-    // Right after it was spawned, the system may not show its command line yet.
+    // Wait for output: a process's command line may not be visible right after spawning.
     await once(child.stdout, "data");
     return child;
   }
 
   async function recorded(dir: string, parent: number, agents: readonly number[]): Promise<RunRecord> {
-    await loadCredentials(dir); // Makes the folder.
+    await loadCredentials(dir); // Creates the directory.
     writeFileSync(join(dir, "running.json"), JSON.stringify({ parent, agents }));
     return new RunRecord(dir);
   }
 
-  test("its agents are stopped; a process that only has the number of one is left alone", async () => {
+  test("stops leftover agents but not a process that reused a pid", async () => {
     const dir = folder("g");
     const [ours, stranger] = [
       await bystander(`--config ${dir}/muster-1/muster.json`),
       await bystander("something else"),
     ];
     const ended = once(ours, "exit");
-    const gone = 2 ** 22; // More than the highest process number there is.
+    const gone = 2 ** 22; // Above the highest possible pid.
     const told: string[] = [];
     const record = await recorded(dir, gone, [ours.pid ?? 0, stranger.pid ?? 0, gone]);
     await record.takeOver((line) => told.push(line));
@@ -110,17 +110,17 @@ describe("what an earlier run left", () => {
     expect(told).toEqual([`stopping agent ${ours.pid}, left over from an earlier run`]);
     expect(stranger.exitCode ?? stranger.signalCode).toBeNull();
     stranger.kill();
-    await record.takeOver(() => expect.unreachable()); // Nothing is left to take over.
+    await record.takeOver(() => expect.unreachable()); // No leftover agents remain.
   });
 
-  test("a run that still goes on is not disturbed", async () => {
+  test("fails if that run is still active", async () => {
     const other = await bystander("muster.js dev");
     const record = await recorded(folder("h"), other.pid ?? 0, []);
     await expect(record.takeOver(() => undefined)).rejects.toThrow(/already runs a cluster/);
     other.kill();
   });
 
-  test("a torn record is no record", async () => {
+  test("ignores a truncated run record", async () => {
     await loadCredentials(folder("i"));
     writeFileSync(join(folder("i"), "running.json"), '{"parent":');
     await new RunRecord(folder("i")).takeOver(() => expect.unreachable());

@@ -9,7 +9,7 @@ import { brokenEngineFiles } from "#agent/cli/engine-files.ts";
 const folder = mkdtempSync(join(tmpdir(), "muster-engine-files-"));
 afterAll(() => rmSync(folder, { recursive: true }));
 
-test("files for the way into a Redis are checked, but for those that only the service sees", async () => {
+test("validates Redis access files, except systemd credentials", async () => {
   const login_file = join(folder, "login");
   const broken = (login: string) => {
     writeFileSync(login_file, login);

@@ -19,7 +19,7 @@ beforeEach(async () => {
 
 test("a pipe is read to its end", async () => {
   execFileSync("mkfifo", [file]);
-  // More than a pipe holds, so no single read gets all of it.
+  // Larger than the pipe buffer, so several reads are needed.
   const bytes = 2 * 1024 * 1024;
   const [text] = await Promise.all([readText(file, bytes), writeFile(file, "x".repeat(bytes))]);
   expect(text.length).toBe(bytes);

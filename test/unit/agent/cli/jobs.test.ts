@@ -39,7 +39,7 @@ const ENDED = { ...JOB, status: "error", index: 15, ended_at_ms: 1_800_000_001_0
 let server: Server;
 let asked: string[];
 let printed: string;
-/** Of an older agent there are none. */
+/** Step timings in the job response; older agents omit them. */
 let times: readonly object[] | undefined;
 beforeEach(async () => {
   times = undefined;
@@ -75,20 +75,20 @@ async function muster(...args: readonly string[]): Promise<string[]> {
   return printed.trimEnd().split("\n");
 }
 
-test("lists them", async () => {
+test("`jobs` lists the jobs", async () => {
   const [head, row] = await muster();
   expect(head).toMatch(/^ID +STATUS +OPERATIONS +BY +RECEIVED +ENDED +TOOK$/);
   expect(row).toMatch(/^7 +running +GROUP_ADD +admin +2027-01-15T08:00:00Z +- +-$/);
 });
 
-test("shows one, and of its log nothing that a terminal would obey", async () => {
+test("`jobs show` escapes terminal control characters in the log", async () => {
   const text = (await muster("show", "7")).join("\n");
   expect(text).toMatch(/^status +running$/m);
   expect(text).toMatch(/^GROUP_ADD +running +-$/m);
   expect(text).toContain("at it\\u001b[2J");
 });
 
-test("shows what its time went into, and for how long it has waited by now", async () => {
+test("`jobs show` prints step timings, including the current wait", async () => {
   const at = JOB.received_at_ms;
   const time = {
     kind: "hosts",
@@ -111,7 +111,7 @@ test("shows what its time went into, and for how long it has waited by now", asy
   expect(text).toMatch(/^3\.24 s +2\.00 s +- +- +make it \(now\)$/m);
 });
 
-test("waits until it has ended, change by change, and says by the exit code how", async () => {
+test("`jobs wait` long-polls until the job ends and exits with 1 on failure", async () => {
   const text = (await muster("wait", "7")).join("\n");
   expect(text).toMatch(/^GROUP_ADD +error +the node group a already exists$/m);
   const path = "/muster/v1/jobs/7";
@@ -119,7 +119,7 @@ test("waits until it has ended, change by change, and says by the exit code how"
   expect(process.exitCode).toBe(1);
 });
 
-test("cancels one", async () => {
+test("`jobs cancel` cancels the job", async () => {
   expect(await muster("cancel", "7")).toEqual(["job 7: running"]);
   expect(asked).toEqual(["DELETE /muster/v1/jobs/7"]);
 });

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 
 import { yieldedTable } from "#agent/cli/cluster.ts";
 
-test("what became of the side that gave way, in words", () => {
+test("prints the backups and lost changes of the side that yielded after a split", () => {
   const only_here = { entries: 4, records: ["zones/hall 3", "users/eve"], more: 2 };
   const hosts = [
     { host: "one", backup: "/persist/backups/a", only_here: { ...only_here, entries: 3 } },

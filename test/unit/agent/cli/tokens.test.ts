@@ -61,39 +61,39 @@ test("create prints the token and nothing else", async () => {
   expect(asked).toEqual(["POST /muster/v1/tokens {}"]);
 });
 
-test("create says how long it is valid and what it is for", async () => {
+test("create sends `--ttl` and `--note`", async () => {
   expect(JSON.parse(await muster("create", "--ttl", "12h", "--note", "rack 7", "--json"))).toEqual(TOKEN);
   expect(asked).toEqual(['POST /muster/v1/tokens {"ttl_s":43200,"note":"rack 7"}']);
 });
 
-test("list shows what became of each", async () => {
+test("list shows each token's state", async () => {
   const [head, row] = (await muster("list")).split("\n");
   expect(head).toMatch(/^ID +STATE +EXPIRES +MADE BY +USED BY +NOTE$/);
   expect(row).toMatch(/^t1 +used +2027-01-15T08:00:00Z +admin +host-2 +rack 7$/);
 });
 
-test("list shows what a terminal would obey", async () => {
+test("list escapes terminal control characters", async () => {
   note = "\u001b[2J\nt2 unused";
   const lines = (await muster("list")).split("\n");
   expect(lines).toHaveLength(2);
   expect(lines[1]).toMatch(/ \\u001b\[2J\\u000at2 unused$/);
 });
 
-test("revoke takes one back", async () => {
+test("revoke deletes the token", async () => {
   expect(await muster("revoke", "t/1")).toBe("the token t/1 is revoked");
   expect(asked).toEqual(["DELETE /muster/v1/tokens/t%2F1"]);
 });
 
-describe("times", () => {
+describe("TTL parsing", () => {
   test.each([
     ["90s", 90],
     ["30m", 1800],
     ["12h", 43_200],
     ["30d", 2_592_000],
-  ])("%s", (text, value) => expect(seconds(text)).toBe(value));
+  ])("accepts %s", (text, value) => expect(seconds(text)).toBe(value));
 
   test.each(["", "0s", "5", "1w", "-1h", "1.5h", "500ms", "1500ms", "31d", "99999999999s", "h"])(
-    "%j is none",
+    "rejects %j",
     (text) => {
       expect(() => seconds(text)).toThrow(InvalidArgumentError);
     },

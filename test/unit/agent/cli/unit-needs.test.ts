@@ -50,6 +50,6 @@ test.each<[string, Partial<UnitWishes>, Partial<UnitRights>, readonly string[]]>
     { killMode: "control-group" },
     ["KillMode=process"],
   ],
-])("%s", (_what, wishes, rights, lines) => {
+])("lists the missing systemd unit lines for %s", (_what, wishes, rights, lines) => {
   expect(missingLines({ ...DEFAULTS, ...wishes }, { ...UNIT, ...rights })).toEqual(lines);
 });

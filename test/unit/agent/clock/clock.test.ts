@@ -14,7 +14,7 @@ clockSuite("FakeClock", () => {
   return { clock, pass: (ms) => clock.advance(ms) };
 });
 
-describe("only in the fake", () => {
+describe("FakeClock-specific behaviour", () => {
   test("timers fire in the order of due times, ties in the order of setting", async () => {
     const clock = new FakeClock();
     const seen: string[] = [];
@@ -34,13 +34,13 @@ describe("only in the fake", () => {
     expect(clock.monotonicMs()).toBe(0);
   });
 
-  test("until() says which condition never came true", async () => {
+  test("until() throws if the condition is not met in time", async () => {
     await expect(new FakeClock().until(() => false, 100)).rejects.toThrow("not so within 100 ms");
   });
 });
 
-describe("intervals of the system's clock", () => {
-  test("that divide each other share their wake-ups, whenever they were set", () => {
+describe("system clock intervals", () => {
+  test("share wake-ups when one period divides the other, regardless of start time", () => {
     using _real = { [Symbol.dispose]: () => vi.useRealTimers() };
     vi.useFakeTimers({ now: 17, toFake: ["setTimeout", "clearTimeout", "setImmediate", "performance"] });
     const wakeUps = new Map<number, string>();
@@ -58,7 +58,7 @@ describe("intervals of the system's clock", () => {
     expect([...wakeUps.values()].join(" ")).toMatch(/^(a |ab )(ab ){2,4}abc (ab ){4}abc( ab)*$/);
   });
 
-  test("one that was late is called once and goes on from there", () => {
+  test("fire once when late, without catching up", () => {
     let now = 0;
     using _real = { [Symbol.dispose]: () => vi.useRealTimers() };
     vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "setImmediate"] });
@@ -66,7 +66,7 @@ describe("intervals of the system's clock", () => {
     let calls = 0;
     using _ticks = metronome.every(10, () => (calls += 1));
     const pass = (ms: number): void => {
-      vi.runOnlyPendingTimers(); // The immediate that sets the timer.
+      vi.runOnlyPendingTimers(); // Runs the `setImmediate` that arms the timer.
       now += ms;
       vi.runOnlyPendingTimers();
     };
@@ -76,7 +76,7 @@ describe("intervals of the system's clock", () => {
     expect(calls).toBe(2);
   });
 
-  test("that are told to rest come together within their slack, at whole seconds if they can; roused ones come at once", () => {
+  test("coalesce within their slack when deferred, preferring whole seconds, and resume when woken", () => {
     using _real = { [Symbol.dispose]: () => vi.useRealTimers() };
     vi.useFakeTimers({ now: 17, toFake: ["setTimeout", "clearTimeout", "setImmediate", "performance"] });
     const metronome = new Metronome({ nowMs: () => performance.now() });
@@ -94,7 +94,7 @@ describe("intervals of the system's clock", () => {
     c.rest(620, 250);
     d.rest(5000);
     vi.advanceTimersByTime(1600 - (performance.now() - began));
-    const timer = 1; // A timer is set a millisecond later than it is due, lest it come early.
+    const timer = 1; // Timers are set 1 ms late so that they never fire early.
     expect(Object.fromEntries(first)).toEqual({ a: 1000 + timer, b: 1000 + timer, c: 500 + timer });
     d.rouse();
     vi.advanceTimersByTime(100 + timer);

@@ -4,7 +4,6 @@ import { Gathering } from "#agent/clock/gathering.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 
 let clock: FakeClock;
-/** When it was acted. */
 let acts: number[];
 const act = (): void => void acts.push(clock.monotonicMs());
 
@@ -13,7 +12,7 @@ beforeEach(() => {
   acts = [];
 });
 
-test("all changes of a moment are acted on once, counted from the first", async () => {
+test("fires once per burst, `afterMs` after the first change", async () => {
   using gathering = new Gathering({ clock }, act, { afterMs: 100 });
   gathering.add();
   await clock.advance(60);
@@ -25,7 +24,7 @@ test("all changes of a moment are acted on once, counted from the first", async 
   expect(acts).toEqual([100, 1160]);
 });
 
-test("the first change after a quiet time is acted on at once, those that follow it together", async () => {
+test("with `everyMs`, fires immediately after a quiet period and batches later changes", async () => {
   using gathering = new Gathering({ clock }, act, { everyMs: 250 });
   gathering.add();
   expect(acts).toEqual([0]);
@@ -36,7 +35,7 @@ test("the first change after a quiet time is acted on at once, those that follow
   expect(acts).toEqual([0, 250]);
 });
 
-test("it waits for company, and for its time since it has acted last", async () => {
+test("respects both `afterMs` and `everyMs`", async () => {
   using gathering = new Gathering({ clock }, act, { afterMs: 20, everyMs: 100 });
   gathering.add();
   await clock.advance(30);
@@ -45,7 +44,7 @@ test("it waits for company, and for its time since it has acted last", async () 
   expect(acts).toEqual([20, 120]);
 });
 
-test("the earliest moment that anybody asks for counts, and never the present one", async () => {
+test("uses the earliest requested delay and never fires synchronously for one", async () => {
   using gathering = new Gathering({ clock }, act);
   gathering.add(500);
   gathering.add(200);
@@ -58,7 +57,7 @@ test("the earliest moment that anybody asks for counts, and never the present on
   expect(acts).toEqual([200, 1000]);
 });
 
-test("who acts at once has acted on what was gathered, too", async () => {
+test("firing immediately clears the pending call", async () => {
   using gathering = new Gathering({ clock }, act, { afterMs: 100 });
   gathering.add();
   gathering.now();
@@ -66,7 +65,7 @@ test("who acts at once has acted on what was gathered, too", async () => {
   expect(acts).toEqual([0]);
 });
 
-test("what was dropped is not acted on, and after its end nothing is", async () => {
+test("does not fire after being canceled or disposed", async () => {
   const gathering = new Gathering({ clock }, act, { afterMs: 100 });
   gathering.add();
   gathering.drop();

@@ -12,7 +12,7 @@ const BY = { by: "agent" } as const;
 const IDENTITY = { clusterId: "c1", incarnation: 1, uid: 1, contacts: [] };
 const [OLD, NEW, THIRD] = ["/ip4/10.0.0.2/tcp/1", "/ip4/10.0.9.2/tcp/1", "/ip4/10.0.9.3/tcp/1"] as const;
 
-/** An agent in a cluster of two; the registry has the other one at its old address. */
+/** Sets up a two-member cluster whose registry has the other member's old address. */
 async function memberOfTwo() {
   const local = ownedRegistry();
   const self = makeMember(1);
@@ -37,7 +37,7 @@ async function memberOfTwo() {
   return { clock, cluster, told, doubted, membership, other: other.peer, hear, local };
 }
 
-test("a member that moved is dialled where it says that it is, before the registry can know", async () => {
+test("dials a member's gossiped address before the registry has it", async () => {
   const { told, other, hear } = await memberOfTwo();
   expect(told.at(-1)).toEqual([{ peer: other, meshAddrs: [OLD] }]);
   hear(other, [NEW]);
@@ -46,7 +46,7 @@ test("a member that moved is dialled where it says that it is, before the regist
   expect(told.at(-1)).toEqual([{ peer: other, meshAddrs: [THIRD, OLD] }]);
 });
 
-test("what is known already is not told again, and strangers are not dialled", async () => {
+test("ignores unchanged addresses and non-members", async () => {
   const { cluster, told, other, hear } = await memberOfTwo();
   const before = told.length;
   hear(other, [OLD]);
@@ -65,7 +65,7 @@ test("a change of the registry leaves the reported addresses in place", async ()
   expect(told.at(-1)).toEqual([{ peer: other, meshAddrs: [NEW] }]);
 });
 
-test("members that come with a snapshot are told at once", async () => {
+test("passes members from a snapshot to the transport immediately", async () => {
   const { told, other, local } = await memberOfTwo();
   local.leap({ type: "member.add", member: makeMember(3, { mesh_addrs: [THIRD] }) });
   expect(told.at(-1)).toEqual([
@@ -74,7 +74,7 @@ test("members that come with a snapshot are told at once", async () => {
   ]);
 });
 
-test("members that come one by one, as when the log is replayed, are told together", async () => {
+test("batches rapid member additions, as during log replay", async () => {
   const { clock, told, local } = await memberOfTwo();
   const before = told.length;
   for (let n = 3; n < 60; n += 1) await local.submit({ type: "member.add", member: makeMember(n) }, BY);
@@ -84,7 +84,7 @@ test("members that come one by one, as when the log is replayed, are told togeth
   expect(told.length).toBeLessThanOrEqual(before + 2);
 });
 
-test("the connection to a member that is found dead is doubted, no other one", async () => {
+test("flags a connection as suspect only when its member is declared dead", async () => {
   const { doubted, membership, other, hear } = await memberOfTwo();
   hear(other, [OLD]);
   membership.find(other, "suspect");

@@ -15,7 +15,7 @@ const nameOf = ({ n }: Agent): string => makeMember(n).name;
 const reasonOf = ({ bootstrap: { state } }: Agent): string =>
   state.name === "idle" ? (state.reason ?? "") : state.name;
 
-/** Three voters. The third was cut off and recovered; then both sides were written to. */
+/** Splits three voters: partitions and recovers the third, then writes to both sides. */
 async function splitInTwo() {
   const [first, second, third] = (await bed.voters(3)) as [Agent, Agent, Agent];
   const living = [first, second];
@@ -28,14 +28,14 @@ async function splitInTwo() {
   return { first, second, third, living };
 }
 
-/** Both sides meet, and everybody knows of it. */
+/** Heals the partition and waits until every agent has detected the split. */
 async function meet(agents: readonly Agent[]): Promise<void> {
   bed.mesh.heal();
   await bed.clock.until(() => agents.every(({ split }) => split.current !== null));
 }
 
-describe("a cluster that lives beside a recovery of it", () => {
-  test("stands when they meet, and both sides name each other for as long as they do", async () => {
+describe("a live cluster split from a recovered incarnation", () => {
+  test("keeps running, and both sides report the split while connected", async () => {
     const { first, second, third, living } = await splitInTwo();
     const all = [...living, third];
     await meet(all);
@@ -59,7 +59,7 @@ describe("a cluster that lives beside a recovery of it", () => {
     await bed.write(first, "still");
   });
 
-  test("is known to hosts that joined since, which the other side cannot know", async () => {
+  test("is reported to hosts that joined after the split", async () => {
     const { third, living } = await splitInTwo();
     const newcomer = bed.agent(4);
     await bed.wait(third.replica.submit({ type: "member.add", member: makeMember(4) }, BY));
@@ -70,7 +70,7 @@ describe("a cluster that lives beside a recovery of it", () => {
     expect(newcomer.split.current).toEqual(third.split.current);
   });
 
-  test("gives way as a whole when a person says so, and tells what only it had", async () => {
+  test("yields on all hosts at an operator's request and reports its divergent records", async () => {
     const { first, second, third, living } = await splitInTwo();
     await meet([...living, third]);
     const { to, hosts, notReached } = await bed.wait(second.departure.giveWay());
@@ -96,12 +96,12 @@ describe("a cluster that lives beside a recovery of it", () => {
     await bed.write(third, "lives on");
     expect(zonesOf(third)).toEqual(["before", "after", "lives on"]);
 
-    // Where the split is still shown, the same command must not end the rest.
+    // The surviving side must refuse to yield, even if it still reports the split.
     await expect(bed.wait(third.departure.giveWay())).rejects.toMatchObject({ kind: "change_refused" });
     expect(third.bootstrap.state.name).toBe("completed");
   });
 
-  test("goes on when the recovered side gives way", async () => {
+  test("keeps running when the recovered side yields", async () => {
     const { first, second, third, living } = await splitInTwo();
     await meet([...living, third]);
     const { to, hosts } = await bed.wait(third.departure.giveWay());
@@ -113,7 +113,7 @@ describe("a cluster that lives beside a recovery of it", () => {
     expect(second.bootstrap.state.name).toBe("completed");
   });
 
-  test("never gives way to one that gives way to it", async () => {
+  test("keeps at least one side when both yield concurrently", async () => {
     const { first, third, living } = await splitInTwo();
     await meet([...living, third]);
     const met = living.find(({ peer }) => peer === third.split.current?.peer) ?? first;
@@ -123,7 +123,7 @@ describe("a cluster that lives beside a recovery of it", () => {
     expect(statesOf([...living, third])).toContain("completed");
   });
 
-  test("does not give way where this host cannot save what it holds, nor do the others", async () => {
+  test("does not yield on any host if the local backup fails", async () => {
     const { second, third, living } = await splitInTwo();
     await meet([...living, third]);
     second.backups.broken = new Error("no room");
@@ -132,7 +132,7 @@ describe("a cluster that lives beside a recovery of it", () => {
     await bed.write(second, "goes on");
   });
 
-  test("keeps what it had acknowledged when it has no leader as they meet", async () => {
+  test("keeps acknowledged writes if it is leaderless when the sides reconnect", async () => {
     const { first, second, third } = await splitInTwo();
     await bed.down(first);
     await bed.down(second);
@@ -146,14 +146,14 @@ describe("a cluster that lives beside a recovery of it", () => {
     expect(notReached).toEqual([nameOf(first)]);
   });
 
-  test("refuses to give way to nobody", async () => {
+  test("refuses to yield without a split", async () => {
     const [first] = (await bed.voters(1)) as [Agent];
     await expect(bed.wait(first.departure.giveWay())).rejects.toMatchObject({ kind: "change_refused" });
     expect(first.bootstrap.state.name).toBe("completed");
   });
 });
 
-test("two recoveries that were made apart name each other, and one gives way when a person says so", async () => {
+test("two independent recoveries detect each other, and one yields at an operator's request", async () => {
   const [first, second, lost] = (await bed.voters(3)) as [Agent, Agent, Agent];
   await bed.down(lost);
   bed.mesh.cut([first.peer], [second.peer]);
@@ -171,8 +171,8 @@ test("two recoveries that were made apart name each other, and one gives way whe
   await bed.write(first, "lives on");
 });
 
-describe("what was left of a cluster that was lost", () => {
-  test("gives way by itself, with a backup", async () => {
+describe("a leftover member of a lost cluster", () => {
+  test("yields automatically after a backup", async () => {
     const [lost, straggler, third] = (await bed.voters(3)) as [Agent, Agent, Agent];
     await bed.down(lost);
     bed.mesh.cut([third.peer], [straggler.peer]);
@@ -187,7 +187,7 @@ describe("what was left of a cluster that was lost", () => {
     expect(third.replica.status()).toMatchObject({ role: "leader", config: { voters: [third.peer] } });
   });
 
-  test("does so after a restart, too", async () => {
+  test("also yields after a restart", async () => {
     const [lost, straggler, third] = (await bed.voters(3)) as [Agent, Agent, Agent];
     await bed.down(lost);
     await bed.down(straggler);
@@ -198,7 +198,7 @@ describe("what was left of a cluster that was lost", () => {
     expect(again.backups.files.size).toBe(1);
   });
 
-  test("stays while it cannot save what it holds", async () => {
+  test("does not yield until its backup succeeds", async () => {
     const [lost, straggler, third] = (await bed.voters(3)) as [Agent, Agent, Agent];
     await bed.down(lost);
     bed.mesh.cut([third.peer], [straggler.peer]);
@@ -215,9 +215,9 @@ describe("what was left of a cluster that was lost", () => {
 });
 
 describe("a member of the earlier incarnation", () => {
-  test("cannot reach the recovered one with anything that was under way to it", async () => {
+  test("cannot affect the recovered cluster with in-flight messages", async () => {
     const [first, second, third] = (await bed.voters(3)) as [Agent, Agent, Agent];
-    bed.mesh.latencyMs = 400; // Appends, votes and answers of the former life are on their way when it ends.
+    bed.mesh.latencyMs = 400; // Keeps old Raft messages in flight during the recovery.
     await bed.clock.advance(2000);
     bed.mesh.cut([third.peer], [first.peer, second.peer], { oneWay: true });
     const { term: before } = third.replica.status();
@@ -228,7 +228,7 @@ describe("a member of the earlier incarnation", () => {
     expect(term).toBeGreaterThan(before);
   });
 
-  test("hears nothing of a recovery that could not be written", async () => {
+  test("is unaffected by a recovery that failed to persist", async () => {
     const agents = (await bed.voters(3)) as [Agent, Agent, Agent];
     const [first, second, third] = agents;
     third.disk.broken = new Error("EIO");
@@ -241,7 +241,7 @@ describe("a member of the earlier incarnation", () => {
     await bed.write(second, "as ever");
   });
 
-  test("does not believe who it knows nothing of", async () => {
+  test("ignores a later incarnation claimed by a non-member", async () => {
     const agents = (await bed.voters(3)) as [Agent, Agent, Agent];
     const stranger = bed.mesh.join("peer-9");
     stranger.setCluster({ clusterId: "c1", incarnation: 7, lineage: "x" });

@@ -4,7 +4,7 @@ import { openMemoryStores } from "#test/support/memory-store.ts";
 
 import { BY, LivingBed, zonesOf, type Agent } from "./living-bed.ts";
 
-test("the last member ends its cluster by force only; all that it held is in a backup, and nothing else", async () => {
+test("the last member dissolves its cluster only with force, leaving just a backup", async () => {
   const bed = new LivingBed();
   const [agent] = (await bed.voters(1)) as [Agent];
   await expect(bed.wait(agent.departure.leave(BY))).rejects.toThrow("muster leave --force");
@@ -21,7 +21,7 @@ test("the last member ends its cluster by force only; all that it held is in a b
   expect([zonesOf(agent), await openMemoryStores(agent.disk).identity.cluster()]).toEqual([[], null]);
 });
 
-test("it goes on when the backup cannot be written", async () => {
+test("the cluster keeps running if the backup fails", async () => {
   const bed = new LivingBed();
   const [agent] = (await bed.voters(1)) as [Agent];
   agent.backups.broken = new Error("no room");

@@ -35,7 +35,7 @@ async function clusterOfThree() {
   return { cluster, local, clock, probed, linked };
 }
 
-test("a member that was removed is talked to for a moment, so that it hears of it, and then cut off", async () => {
+test("a removed member stays connected briefly so that it receives its removal", async () => {
   const { local, clock, probed, linked } = await clusterOfThree();
   await local.submit({ type: "member.remove", peer: "peer-3" }, BY);
   await clock.advance(250);
@@ -50,7 +50,7 @@ test("a member that was removed is talked to for a moment, so that it hears of i
   expect(linked.at(-1)).toEqual([]);
 });
 
-test("whoever forgets its cluster talks to nobody of it any more", async () => {
+test("leaving the cluster disconnects all peers, including recently removed ones", async () => {
   const { cluster, local, clock, linked } = await clusterOfThree();
   await local.submit({ type: "member.remove", peer: "peer-3" }, BY);
   await cluster.forget();

@@ -23,14 +23,14 @@ import { FakeStrangers } from "#test/unit/agent/bootstrap/fake-strangers.ts";
 export const BY = { by: "admin" } as const;
 const identity = (uid: number) => ({ clusterId: "c1", incarnation: 1, uid, contacts: [] });
 
-/** Members with real consensus and all ways out of a cluster, over a network that can be cut; without bootstraps of their own. */
+/** Runs members with real consensus and leave logic, but fake bootstrap, on a partitionable network. */
 export class LivingBed {
   readonly clock = new FakeClock();
   readonly mesh = new FakeMesh({ clock: this.clock });
   readonly #strangers = new FakeStrangers();
   readonly #prng = new Prng(3);
 
-  /** A host on this disk; one that was on it before is gone. */
+  /** Creates an agent on `disk`, replacing any previous agent of that host. */
   agent(n: number, disk = new MemoryDisk()) {
     const peer = `peer-${n}`;
     const { clock } = this;
@@ -79,14 +79,14 @@ export class LivingBed {
     return { n, peer, disk, log, replica, cluster, bootstrap, backups, split, departure };
   }
 
-  /** The host is down; its disk stays. */
+  /** Stops a host and keeps its disk. */
   async down({ peer, cluster, departure }: Agent): Promise<void> {
     this.mesh.leave(peer);
     await this.wait(departure[Symbol.asyncDispose]());
     await this.wait(cluster.stop());
   }
 
-  /** A host that was down comes back with its disk. */
+  /** Restarts a stopped host from its disk. */
   async up({ n, disk }: Agent): Promise<Agent> {
     const agent = this.agent(n, disk);
     const own = await openMemoryStores(disk).identity.cluster();
@@ -102,7 +102,7 @@ export class LivingBed {
     return seen;
   }
 
-  /** So many voters, all of which know the zone "before". */
+  /** Starts `count` voters and waits until all have replicated a zone named "before". */
   async voters(count: number): Promise<Agent[]> {
     const agents = Array.from({ length: count }, (_, i) => this.agent(i + 1));
     const [first, ...others] = agents as [Agent, ...Agent[]];
@@ -126,7 +126,7 @@ export class LivingBed {
     if (!result.ok) throw AppError.of(result.refusal);
   }
 
-  /** As an operator has it done there, whatever the others do meanwhile. */
+  /** Forces a recovery on one host, as an operator would, regardless of the other hosts. */
   async recover({ n, cluster }: Agent): Promise<void> {
     const copy = await this.wait(cluster.copy());
     if (copy === null) throw new Error("nothing is held");

@@ -1,6 +1,6 @@
 import { LocalRegistry } from "#test/support/local-registry.ts";
 
-/** A registry that is entered and left without anything happening. */
+/** Returns a `LocalRegistry` with no-op lifecycle methods. */
 export function ownedRegistry() {
   const nothing = (): Promise<void> => Promise.resolve();
   const entered = { found: nothing, follow: nothing, resume: nothing, stop: nothing, forget: nothing };

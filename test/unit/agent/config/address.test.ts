@@ -21,6 +21,6 @@ test.each([
   "10.0.0.1:65536",
   "10.0.0.1:",
   "1.2.3:4",
-])("%o is none", (text) => {
+])("rejects %o as a socket address", (text) => {
   expect(parseSocketAddress(text)).toBeNull();
 });

@@ -11,7 +11,7 @@ afterAll(() => rmSync(dir, { recursive: true }));
 
 let files = 0;
 
-/** A configuration file with this content. */
+/** Writes a configuration file and returns its path. */
 function file(content: unknown): string {
   files += 1;
   const path = join(dir, `muster-${files}.json`);
@@ -41,7 +41,7 @@ function printed(argv: readonly string[], env: Record<string, string> = {}): str
 }
 
 describe("defaults", () => {
-  test("an empty configuration is a complete one", () => {
+  test("an empty configuration yields all defaults", () => {
     expect(config([])).toEqual({
       name: hostname(),
       dataDir: "/var/lib/muster",
@@ -102,7 +102,7 @@ describe("defaults", () => {
     });
   });
 
-  test("folders follow the data folder, and are absolute", () => {
+  test("paths derive from the data directory and are absolute", () => {
     const { dataDir, paths } = config(["--data-dir", "data"]);
     expect(dataDir).toBe(join(process.cwd(), "data"));
     expect(paths.persistent).toBe(join(process.cwd(), "data", "persist"));
@@ -117,17 +117,17 @@ test.each([
   expect(outcome).toMatchObject({ config: { senlin: { deletesInUse } } });
 });
 
-describe("where a Sentinel listens", () => {
+describe("Sentinel listen addresses", () => {
   const listen = (...argv: string[]) =>
     config(argv).sentinel.listen.map(({ address, port }) => `${address} ${port}`);
 
-  test("is where the API does, unless something else is set to that port", () => {
+  test("default to the API's addresses, skipping ports already configured", () => {
     const api = ["--api-listen", "https://10.0.0.1:9443", "--api-listen", "http://127.0.0.1:8001"];
     expect(listen(...api)).toEqual(["10.0.0.1 26379", "127.0.0.1 26379", "10.0.0.1 8001"]);
     expect(listen("--api-listen", "unix:/run/muster.sock")).toEqual([]);
   });
 
-  test("can be chosen, and be nowhere", () => {
+  test("can be overridden or disabled", () => {
     expect(listen("--sentinel-listen", "10.0.0.1:1000")).toEqual(["10.0.0.1 1000"]);
     const none = readConfig(["--config", file({ sentinel: { listen: [] } })], {});
     expect(none).toMatchObject({ config: { sentinel: { listen: [] } } });
@@ -137,17 +137,17 @@ describe("where a Sentinel listens", () => {
   });
 });
 
-describe("where the ports of replica sets are", () => {
+describe("replica set port listen addresses", () => {
   const listen = (...argv: string[]) => config(argv).database.portListen;
 
-  test("is where the API is, and on the host itself", () => {
+  test("default to the API's addresses plus loopback", () => {
     expect(listen("--api-listen", "https://10.0.0.1:9443")).toEqual(["10.0.0.1", "127.0.0.1", "::1"]);
     expect(listen("--api-listen", "unix:/run/muster.sock")).toEqual(["127.0.0.1", "::1"]);
-    // Several agents of one machine: `npm start`.
+    // `npm start` runs several agents on one machine, each on its own loopback address.
     expect(listen("--api-listen", "https://127.0.0.2:9443")).toEqual(["127.0.0.2"]);
   });
 
-  test("can be chosen, and be nowhere", () => {
+  test("can be overridden or disabled", () => {
     expect(listen("--database-port-listen", "10.0.0.1")).toEqual(["10.0.0.1"]);
     const none = readConfig(["--config", file({ database: { port_listen: [] } })], {});
     expect(none).toMatchObject({ config: { database: { portListen: [] } } });
@@ -157,7 +157,7 @@ describe("where the ports of replica sets are", () => {
   });
 });
 
-describe("three sources, the later one wins key by key", () => {
+describe("source precedence per key", () => {
   const content = {
     name: "from-file",
     log: { level: "debug" },
@@ -180,7 +180,7 @@ describe("three sources, the later one wins key by key", () => {
     });
   });
 
-  test("MUSTER_CONFIG names the file, and --config another one", () => {
+  test("`--config` overrides `MUSTER_CONFIG`", () => {
     const [one, two] = [file({ name: "one" }), file({ name: "two" })];
     expect(readConfig([], { MUSTER_CONFIG: one })).toMatchObject({ config: { name: "one" } });
     expect(readConfig(["--config", two], { MUSTER_CONFIG: one })).toMatchObject({ config: { name: "two" } });
@@ -196,14 +196,14 @@ describe("three sources, the later one wins key by key", () => {
     expect(config(flags, { MUSTER_API_LISTEN: "unix:/b" }).api.listen).toEqual(listen);
   });
 
-  test("a printed configuration gives the same agent again", () => {
+  test("`--print-config` output round-trips", () => {
     const argv = ["--data-dir", "/d", "--bigstore-path", "/flash", "--raft-tick-ms=25", "--name", "n"];
     const text = printed(["--config", file({}), ...argv, "--print-config"]);
     expect(readConfig(["--config", file(text)], {})).toEqual({ type: "run", config: config(argv) });
   });
 });
 
-describe("refused by name, with the source", () => {
+describe("validation names the setting and its source", () => {
   test.each<[string, readonly string[], Record<string, string>, RegExp]>([
     [
       "unknown flag",
@@ -273,7 +273,7 @@ describe("refused by name, with the source", () => {
     expect(problems(argv, env)).toEqual([expect.stringMatching(sentence)]);
   });
 
-  test("an unknown key of the file, in a section too", () => {
+  test("rejects unknown keys in the file, including nested ones", () => {
     const path = file({ mesh_lisen: ["0.0.0.0:1"], log: { levle: "info" }, raft: 7 });
     expect(problems(["--config", path])).toEqual([
       `${path}: \`mesh_lisen\` is not a known key; did you mean mesh_listen?`,
@@ -287,7 +287,7 @@ describe("refused by name, with the source", () => {
     expect(problems(["--config", path])).toEqual([`${path}: \`data_dir\`: {"a":1} must be string`]);
   });
 
-  test("a file that was asked for and is missing, broken, or no object", () => {
+  test("rejects an explicit file that is missing, malformed or not an object", () => {
     expect(problems(["--config", "/nowhere/muster.json"])).toEqual([
       "/nowhere/muster.json: cannot be read (ENOENT)",
     ]);
@@ -295,7 +295,7 @@ describe("refused by name, with the source", () => {
     expect(problems(["--config", file("[]")])[0]).toContain("must hold one JSON object");
   });
 
-  test("files as editors save them", () => {
+  test("accepts BOMs, UTF-16, CRLF and comments, but not Latin-1", () => {
     const text =
       '{\r\n  // of this host\r\n  "name": "hé-9", # not a name\r\n  "backup": { "interval_h": 3 }\r\n}\r\n';
     const name = text.replace("hé-9", "h9");
@@ -315,14 +315,14 @@ describe("refused by name, with the source", () => {
     ]);
   });
 
-  test("a key given twice, and a mistake, are told with their places", () => {
+  test("reports line and column for duplicate keys and syntax errors", () => {
     const twice = file('{"name": "a",\n "log": {"level": "info"},\n "name": "b"}');
     expect(problems(["--config", twice])).toEqual([`${twice}: \`name\` is given twice: line 3, column 2`]);
     const broken = file('{"name": "a",\n "log": {"level": "info"},,}');
     expect(problems(["--config", broken])).toEqual([`${broken}: is not JSON: line 2, column 28`]);
   });
 
-  test("values as people type them, and a comma behind the last one", () => {
+  test("normalizes case, whitespace and numeric strings, and accepts trailing commas", () => {
     const typed = file(
       '{"log": {"level": " INFO "}, "backup": {"interval_h": "3"}, "mesh_seeds": ["a.example:1",],}',
     );
@@ -334,7 +334,7 @@ describe("refused by name, with the source", () => {
     );
   });
 
-  test("what a template had nothing for is not given", () => {
+  test("treats null and empty values as unset", () => {
     const path = file({ name: null, mesh_beacon: null });
     const settled = JSON.parse(
       printed(["--config", path, "--print-config"], { MUSTER_DATA_DIR: "" }),
@@ -343,7 +343,7 @@ describe("refused by name, with the source", () => {
   });
 });
 
-test("variables that a container platform sets for a service called muster are no settings", () => {
+test("ignores `MUSTER_*` service variables injected by container platforms", () => {
   const surroundings = {
     MUSTER_PORT: "tcp://10.0.0.1:9443",
     MUSTER_SERVICE_HOST: "10.0.0.1",
@@ -361,7 +361,7 @@ test("variables that a container platform sets for a service called muster are n
   expect(config([], { MUSTER_NAME: "h1.example." }).name).toBe("h1.example");
 });
 
-describe("contradictions", () => {
+describe("conflicting settings", () => {
   test.each<[string, readonly string[], string]>([
     [
       "API and mesh on one port",
@@ -413,7 +413,7 @@ describe("contradictions", () => {
     expect(problems(argv)).toEqual([sentence]);
   });
 
-  test("wildcards of two families stand beside each other, and [::] alone is for both", () => {
+  test("IPv4 and IPv6 wildcards can coexist, and [::] alone covers both", () => {
     const places = (...argv: string[]): readonly string[] => {
       const { mesh, api } = config(["--api-listen", "https://127.0.0.1:1", ...argv]);
       return [...mesh.listen, ...api.listen].map((at) => ("address" in at ? `${at.address} ${at.port}` : ""));
@@ -426,7 +426,7 @@ describe("contradictions", () => {
     expect(api.listen.map((at) => ("address" in at ? at.address : ""))).toEqual(["0::", "0.0.0.0"]);
   });
 
-  test("ports that the system chooses never collide, nor do different addresses", () => {
+  test("port 0 and distinct addresses never conflict", () => {
     config(["--api-listen", "https://0.0.0.0:0", "--mesh-listen", "0.0.0.0:0"]);
     config(["--api-listen", "https://127.0.0.1:1", "--mesh-listen", "127.0.0.2:1"]);
   });
@@ -437,7 +437,7 @@ describe("an object store for backups of databases", () => {
   const place = at("https://s3.example.com");
   const rest = ["--database-backup-s3-bucket", "ours", "--database-backup-s3-key-file", "/srv/key"];
 
-  test("is none unless it is named, and has the usual region and prefix", () => {
+  test("is off by default and has a default region and prefix", () => {
     expect(config([]).database.backups.bucket).toBeUndefined();
     expect(config([...place, ...rest]).database.backups.bucket).toEqual({
       endpoint: new URL("https://s3.example.com"),
@@ -449,7 +449,7 @@ describe("an object store for backups of databases", () => {
     });
   });
 
-  test("is refused without its bucket and key, or with more than a place in its URL", () => {
+  test("requires a bucket, a key file and a URL without path or credentials", () => {
     expect(problems(place)).toEqual([
       expect.stringMatching(/backup_s3_bucket.* is needed for backups in an object store/),
       expect.stringMatching(/backup_s3_key_file.* is needed/),
@@ -508,7 +508,7 @@ describe("engines", () => {
     expect(readConfig(["--config", file(shown)], {})).toMatchObject({ config: { engines: read } });
   });
 
-  test("may name the files with what gets the agent into a Redis of others", () => {
+  test("accept credential files for an unmanaged Redis", () => {
     const files = { login_file: "/etc/muster/cache.login", tls_ca_file: "/etc/redis/ca.crt" };
     const text = JSON.stringify([{ ...REDIS, ...files }]);
     expect(config(["--engines", text]).engines).toEqual([{ ...read[1], files }]);
@@ -602,18 +602,18 @@ describe("engines", () => {
       [TARANTOOL, { ...other, listen: "0.0.0.0:3301" }],
       ["0.0.0.0:3301 of tnt2 is the same place as 127.0.0.1:3301 of tnt1 (--engines)"],
     ],
-  ])("%s is refused by name", (_, engines, rules) => {
+  ])("rejects %s with a specific error", (_, engines, rules) => {
     const path = file({ engines });
     const expected = rules.map((rule) => (typeof rule === "string" ? `${path}: \`engines\`: ${rule}` : rule));
     expect(problems(["--config", path])).toEqual(expected);
   });
 
-  test("a flag that is not JSON", () => {
+  test("rejects a flag value that is not JSON", () => {
     expect(problems(["--engines", "tnt1"])).toEqual(['--engines: "tnt1" must be array']);
   });
 });
 
-describe("what only prints", () => {
+describe("informational flags", () => {
   test("--help names every flag; --version is the version", () => {
     const help = printed(["--help", "--nonsense"]);
     for (const flag of ["--config", "--data-dir", "--api-listen", "--raft-tick-ms", "--print-config"]) {
@@ -626,7 +626,7 @@ describe("what only prints", () => {
 describe("services", () => {
   const WEB = { binary: "nginx", cluster: "web", check: { http: "http://127.0.0.1/" }, interval_s: 5 };
 
-  test("are read from a file as editors write it", () => {
+  test("are read from files with CRLF, a BOM or UTF-16", () => {
     const text = JSON.stringify({ services: [WEB] }, null, "\t").replaceAll("\n", "\r\n");
     const path = file("");
     for (const content of [
@@ -650,7 +650,7 @@ describe("services", () => {
     ],
     ["one name twice", [WEB, WEB], "two services have the name nginx; give one of them another `name`"],
     ["the agent's name", [{ ...WEB, name: "muster-agent" }], "two services have the name muster-agent"],
-  ])("%s is refused by name", (_, services, rule) => {
+  ])("rejects %s with a specific error", (_, services, rule) => {
     const path = file({ services });
     expect(problems(["--config", path])[0]).toContain(`${path}: \`services\`: ${rule}`);
   });
@@ -659,7 +659,7 @@ describe("services", () => {
 describe("systems", () => {
   const WEB = { name: "web", command: ["/usr/bin/nginx", "-g", "daemon off;"] };
 
-  test("are what instances may run here, and nothing else is", () => {
+  test("define exactly what instances may run on this host", () => {
     const systems = JSON.stringify([
       { ...WEB, user: "www-data" },
       { name: "none", kind: "fake" },
@@ -717,7 +717,7 @@ describe("systems", () => {
       "entry 1 (a): `initrd` needs `kernel`",
     ],
     ["one name twice", [WEB, WEB], "two systems have the name web"],
-  ])("%s is refused by name", (_, systems, rule) => {
+  ])("rejects %s with a specific error", (_, systems, rule) => {
     const path = file({ systems });
     expect(problems(["--config", path])[0]).toContain(`${path}: \`systems\`: ${rule}`);
   });

@@ -14,7 +14,7 @@ const folderOf = (dataDir: string, ...paths: string[]) =>
     },
   });
 
-test("the folder of the socket, where it is one for the whole host", () => {
+test("returns the directory of a host-wide socket", () => {
   expect(folderOf("/var/lib/muster", "/run/muster/muster.sock")).toBe("/run/muster");
   expect(folderOf("/var/lib/muster", "/var/lib/muster-socket/s")).toBe("/var/lib/muster-socket");
 });
@@ -28,10 +28,10 @@ test.each([
     "/srv/muster-dev/agent-1/data",
     ["/srv/muster-dev/agent-1/muster.sock"],
   ],
-])("none with %s", (_what, dataDir, paths) => {
+])("returns undefined with %s", (_what, dataDir, paths) => {
   expect(folderOf(dataDir, ...paths)).toBeUndefined();
 });
 
-test("of several the first that is not the agent's own", () => {
+test("picks the first socket outside the agent's own directory", () => {
   expect(folderOf("/data", "/data/s", "/run/a/s", "/run/b/s")).toBe("/run/a");
 });

@@ -16,7 +16,7 @@ const holderOf = (one: Issued, more: readonly Issued[] = []) =>
     key: one.key,
   });
 
-/** Whose certificate this is, shown with these others, to a cluster that trusts these. */
+/** Verifies a certificate and its intermediates against the trusted CAs and returns its common name. */
 function shown(
   one: Issued,
   more: readonly Issued[] = [],
@@ -31,26 +31,26 @@ function shown(
 const denied = (message: RegExp) =>
   expect.objectContaining({ kind: "access_denied", message: expect.stringMatching(message) });
 
-describe("a chain that leads to a trusted certificate proves its holder", () => {
-  test("by one in between", () => expect(shown(admin, [between])).resolves.toBe("admin@example.com"));
+describe("accepts a chain to a trusted CA", () => {
+  test("through an intermediate", () => expect(shown(admin, [between])).resolves.toBe("admin@example.com"));
   test("directly", () => expect(shown(admin, [], [between])).resolves.toBe("admin@example.com"));
-  test("with others beside it", async () => {
+  test("with unrelated certificates included", async () => {
     const other = await issue({ name: "other", ca: true });
     await expect(shown(admin, [other, between], [other, root])).resolves.toBe("admin@example.com");
   });
-  test("with an RSA key, and of an authority with one", async () => {
+  test("with RSA leaf and CA keys", async () => {
     const rsaRoot = await issue({ name: "rsa root", ca: true, keys: "rsa" });
     const rsa = await issue({ name: "admin", issuer: rsaRoot, keys: "rsa" });
     await expect(shown(rsa, [], [rsaRoot])).resolves.toBe("admin");
   });
-  test("made for clients", async () => {
+  test("with `clientAuth` key usage", async () => {
     const client = await issue({ name: "admin", issuer: root, uses: ["clientAuth"] });
     await expect(shown(client)).resolves.toBe("admin");
   });
 });
 
-describe("an authority's own bounds are kept, as OpenSSL keeps them", () => {
-  test("how many authorities may follow", async () => {
+describe("enforces CA constraints as OpenSSL does", () => {
+  test("path length", async () => {
     const last = await issue({ name: "last", ca: true, issuer: root, pathLength: 0 });
     const below = await issue({ name: "below", ca: true, issuer: last });
     await expect(shown(await issue({ name: "admin", issuer: last }), [last])).resolves.toBe("admin");
@@ -59,7 +59,7 @@ describe("an authority's own bounds are kept, as OpenSSL keeps them", () => {
     );
   });
 
-  test("which names it may give", async () => {
+  test("name constraints", async () => {
     const team = await issue({ name: "team", ca: true, issuer: root, permits: "O=team" });
     const member = await issue({ name: "x", subject: "O=team, CN=admin", issuer: team });
     await expect(shown(member, [team])).resolves.toBe("admin");
@@ -68,14 +68,14 @@ describe("an authority's own bounds are kept, as OpenSSL keeps them", () => {
     );
   });
 
-  test("for what it may issue", async () => {
+  test("extended key usage", async () => {
     const servers = await issue({ name: "servers", ca: true, issuer: root, uses: ["serverAuth"] });
     await expect(shown(await issue({ name: "admin", issuer: servers }), [servers])).rejects.toThrow(
       denied(/not meant for clients/),
     );
   });
 
-  test("also when it is trusted itself", async () => {
+  test("path length of the trust anchor itself", async () => {
     const last = await issue({ name: "last", ca: true, issuer: root, pathLength: 0 });
     const below = await issue({ name: "below", ca: true, issuer: last });
     await expect(shown(await issue({ name: "admin", issuer: below }), [below], [last])).rejects.toThrow(
@@ -84,7 +84,7 @@ describe("an authority's own bounds are kept, as OpenSSL keeps them", () => {
   });
 });
 
-describe("what proves nobody", () => {
+describe("denies access for", () => {
   test.each<[string, () => Promise<string>, RegExp]>([
     ["a chain with a gap", () => shown(admin), /no authority that the cluster trusts/],
     [
@@ -184,7 +184,7 @@ describe("what proves nobody", () => {
     await expect(Promise.resolve().then(attempt)).rejects.toThrow(denied(message));
   });
 
-  test("somebody else's certificate", async () => {
+  test("a certificate presented without its private key", async () => {
     const { sign } = holderOf(admin);
     const other = certificates.holder({ certificate: root.certificate, key: root.key });
     await expect(
@@ -198,21 +198,21 @@ describe("what proves nobody", () => {
   });
 
   test.each(["", "nonsense", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----"])(
-    "%j for a certificate",
+    "the unparsable certificate %j",
     async (chain) => {
       const shownAs = { chain, signature: "", binding: BINDING, trustedCa: root.certificate };
       await expect(certificates.holderOf(shownAs)).rejects.toThrow(denied(/cannot be read/));
     },
   );
 
-  test("more certificates than a chain has", async () => {
+  test("a chain that is too long", async () => {
     const chain = admin.certificate.repeat(6);
     const shownAs = { chain, signature: "", binding: BINDING, trustedCa: root.certificate };
     await expect(certificates.holderOf(shownAs)).rejects.toThrow(denied(/cannot be read/));
   });
 });
 
-describe("what a joiner cannot use", () => {
+describe("rejects invalid joiner credentials", () => {
   const unusable = (field: string) =>
     expect.objectContaining({ kind: "config_error", facts: expect.objectContaining({ field }) });
 
@@ -231,13 +231,13 @@ describe("what a joiner cannot use", () => {
     expect(() => holderOf(weak)).toThrow(unusable("credentials.client_key"));
   });
 
-  test("authorities that are none", () => {
+  test("an unparsable trusted CA", () => {
     expect(() => certificates.demandAuthorities("nonsense")).toThrow(unusable("credentials.trusted_ca"));
     expect(() => certificates.demandAuthorities(root.certificate)).not.toThrow();
   });
 });
 
-test("a key that lies beside the certificate in the file is never sent", () => {
+test("never sends a private key bundled in the certificate file", () => {
   const holder = certificates.holder({ certificate: admin.key + admin.certificate, key: admin.key });
   expect(holder.chain).not.toContain("PRIVATE KEY");
 });

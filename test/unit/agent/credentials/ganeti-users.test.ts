@@ -23,7 +23,7 @@ async function right(username: string, password: string): Promise<string | null>
   return (await users.find({ username, password }))?.may ?? null;
 }
 
-/** The example of the documentation ("Users and passwords"), with its passwords. */
+/** Example users file from the Ganeti documentation ("Users and passwords"). */
 const EXAMPLE = `# Give Jack and Fred read-only access
 jack abc123
 fred {cleartext}foo555
@@ -45,7 +45,7 @@ test.each([
     "with tabs and blanks",
     (text: string) => Buffer.from(text.replaceAll(" ", "\t ").replaceAll("\n", " \n  ")),
   ],
-])("the example is understood %s", async (_how, save) => {
+])("parses the documentation example %s", async (_how, save) => {
   writeFileSync(path, save(EXAMPLE));
   expect(await right("jack", "abc123")).toBe("look");
   expect(await right("fred", "foo555")).toBe("look");
@@ -54,13 +54,13 @@ test.each([
   expect(await right("nobody", "")).toBeNull();
 });
 
-test("letters with marks are the same letters, however they are put together", async () => {
+test("normalizes Unicode in usernames and passwords", async () => {
   writeFileSync(path, "jürgen geheim-ä write\n".normalize("NFD"));
   expect(await right("jürgen".normalize("NFC"), "geheim-ä".normalize("NFC"))).toBe("write");
   expect(await right("jürgen".normalize("NFD"), "geheim-ä".normalize("NFD"))).toBe("write");
 });
 
-test("a hash counts for its user and realm only", async () => {
+test("an HA1 hash is valid only for its user and realm", async () => {
   // echo -n 'jack:Ganeti Remote API:abc123' | openssl md5
   writeFileSync(
     path,
@@ -71,7 +71,7 @@ test("a hash counts for its user and realm only", async () => {
   expect(await right("fred", "abc123")).toBeNull();
 });
 
-test("what changes in the file counts at once, and a missing file names nobody", async () => {
+test("picks up file changes immediately and treats a missing file as empty", async () => {
   expect(await right("jack", "one")).toBeNull();
   writeFileSync(path, "jack one write");
   expect(await right("jack", "one")).toBe("write");
@@ -82,7 +82,7 @@ test("what changes in the file counts at once, and a missing file names nobody",
   expect(await right("jack", "two")).toBeNull();
 });
 
-test("lines that name nobody are told by their numbers, without what is in them", async () => {
+test("logs invalid lines by number, without their contents", async () => {
   writeFileSync(path, "jack\nfred {sha}secret1\n\nann {HA1}secret2\neve {secret3\nbob fine\n");
   expect(await right("bob", "fine")).toBe("look");
   expect(await right("fred", "{sha}secret1")).toBeNull();

@@ -9,7 +9,7 @@ const EVERY_MS = 1000;
 
 let clock: FakeClock;
 let line: GuessLine;
-/** Who was judged, in order. */
+/** Callers whose credentials were checked, in order. */
 let judged: string[];
 
 beforeEach(() => {
@@ -18,7 +18,7 @@ beforeEach(() => {
   judged = [];
 });
 
-/** A guess that is free of waiting twice; resolves with false when it was refused. */
+/** Attempts a login with an allowance of two unthrottled failures. Returns false on `too_many_attempts`. */
 async function guess(name: string, right = false): Promise<boolean> {
   const check = async () => {
     judged.push(name);
@@ -33,7 +33,7 @@ async function guess(name: string, right = false): Promise<boolean> {
   }
 }
 
-test("who has guessed wrong too often is judged in turn, one wrong guess a time", async () => {
+test("allows one failed attempt per interval once the allowance is used up", async () => {
   const guesses = Array.from({ length: 5 }, () => guess("a"));
   await clock.advance(0);
   expect(judged).toHaveLength(3);
@@ -45,7 +45,7 @@ test("who has guessed wrong too often is judged in turn, one wrong guess a time"
   expect(await Promise.all(guesses)).toEqual(Array(5).fill(true));
 });
 
-test("one check at a time: whoever has guessed least does not wait for those who guess", async () => {
+test("runs one check at a time, starting with the caller with the fewest attempts", async () => {
   const held = Promise.withResolvers<void>();
   const check = async () => held.promise;
   void line.judge([{ name: "b", free: 2 }], check, () => false);
@@ -58,7 +58,7 @@ test("one check at a time: whoever has guessed least does not wait for those who
   expect(judged).toEqual(["c", "a", "a"]);
 });
 
-test("who has not guessed wrong too often is not held up by those who have", async () => {
+test("throttled callers do not delay others", async () => {
   for (let i = 0; i < 3; i += 1) await guess("a");
   const slow = guess("a");
   expect(await guess("b")).toBe(true);
@@ -67,14 +67,14 @@ test("who has not guessed wrong too often is not held up by those who have", asy
   await slow;
 });
 
-test("right ones keep nobody waiting, and count for nothing", async () => {
+test("successful logins add no delay and are not counted", async () => {
   for (let i = 0; i < 3; i += 1) await guess("a");
   const right = Array.from({ length: 20 }, () => guess("a", true));
   await clock.advance(EVERY_MS);
   expect(await Promise.all(right)).toEqual(Array(20).fill(true));
 });
 
-test("a right one does not make older wrong ones younger", async () => {
+test("a successful login does not extend the expiry of earlier failures", async () => {
   await guess("a");
   await guess("a");
   await clock.advance(14 * 60_000);
@@ -84,7 +84,7 @@ test("a right one does not make older wrong ones younger", async () => {
   expect(judged).toHaveLength(5);
 });
 
-test("who has guessed less goes first; of equals who came last", async () => {
+test("orders by fewest failures, then by latest arrival", async () => {
   for (let i = 0; i < 3; i += 1) await guess("a");
   for (let i = 0; i < 2; i += 1) await guess("b");
   judged = [];
@@ -94,7 +94,7 @@ test("who has guessed less goes first; of equals who came last", async () => {
   expect(judged).toEqual(["b", "a", "a"]);
 });
 
-test("a check that could not be made is no wrong guess", async () => {
+test("a check that throws is not a failed attempt", async () => {
   const broken = () => Promise.reject(new Error("no disk"));
   for (let i = 0; i < 5; i += 1) {
     await expect(line.judge([{ name: "a", free: 2 }], broken, () => true)).rejects.toThrow("no disk");
@@ -103,7 +103,7 @@ test("a check that could not be made is no wrong guess", async () => {
   expect(judged).toHaveLength(1);
 });
 
-test("the line is bounded: whose turn would come last has to go, and nobody waits for ever", async () => {
+test("evicts the lowest-priority attempt from a full queue and times out waiters", async () => {
   for (let i = 0; i < 3; i += 1) await guess("a");
   const waiting = Array.from({ length: GUESSES_WAITING_MAX }, () => guess("a"));
   const one = guess("a", true);
@@ -116,7 +116,7 @@ test("the line is bounded: whose turn would come last has to go, and nobody wait
   expect(clock.timers).toBe(0);
 });
 
-test("only so many guessers are remembered: the one that guessed longest ago is forgotten", async () => {
+test("evicts the least recent caller when the tracking table is full", async () => {
   for (let i = 0; i < 3; i += 1) await guess("a");
   for (let i = 0; i < GUESSERS_MAX; i += 1) await guess(`other-${i}`);
   judged = [];

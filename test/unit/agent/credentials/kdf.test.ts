@@ -5,7 +5,7 @@ import { isKind } from "#shared/errors/app-error.ts";
 
 const CHEAP = { n: 1024, r: 8, p: 1 };
 
-test("the key is scrypt's: RFC 7914, section 12, third vector (first 32 bytes)", async () => {
+test("matches the third scrypt test vector of RFC 7914, section 12 (first 32 bytes)", async () => {
   const kdf = new ScryptQueue();
   const key = await kdf.derive("pleaseletmein", Buffer.from("SodiumChloride"), { n: 16_384, r: 8, p: 1 });
   expect(key.toString("hex")).toBe("7023bdcb3afd7348461c06cd81fd38ebfda8fbba904f8e3ea9b543f6545da1f2");
@@ -18,7 +18,7 @@ test("an accent typed as one character or as two is the same password (RFC 8265,
   expect(await kdf.derive("cafe\u0301", salt, CHEAP)).toEqual(composed);
 });
 
-test("hashes run in the order in which they were asked for, whatever each costs", async () => {
+test("runs hashes in FIFO order regardless of cost", async () => {
   const kdf = new ScryptQueue();
   const salt = Buffer.from("salt");
   const done: string[] = [];
@@ -29,7 +29,7 @@ test("hashes run in the order in which they were asked for, whatever each costs"
   expect(done).toEqual(["dear", "cheap"]);
 });
 
-test("one too many is refused as overloaded, and the queue is free again afterwards", async () => {
+test("rejects with `overloaded` while the queue is full", async () => {
   const kdf = new ScryptQueue({ waitingMax: 4 });
   const salt = Buffer.from("salt");
   const taken = Array.from({ length: 3 }, () => kdf.derive("a", salt, CHEAP));
@@ -41,7 +41,7 @@ test("one too many is refused as overloaded, and the queue is free again afterwa
 test("a hash that fails does not hold up the next one", async () => {
   const kdf = new ScryptQueue();
   const salt = Buffer.from("salt");
-  const bad = kdf.derive("a", salt, { n: 1000, r: 8, p: 1 }); // No power of two.
+  const bad = kdf.derive("a", salt, { n: 1000, r: 8, p: 1 }); // Invalid: `n` is not a power of two.
   const good = kdf.derive("a", salt, CHEAP);
   await expect(bad).rejects.toThrow(Error);
   await expect(good).resolves.toHaveLength(32);

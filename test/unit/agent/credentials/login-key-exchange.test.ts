@@ -58,7 +58,7 @@ async function start(peer: string): Promise<Host> {
 
 const use = (id: string) => registry.submit({ type: "login_key.use", id, instead_of: null, as_of: 0 }, BY);
 
-test("a new key is on the disks of all who are named as its holders, and who comes later asks for it", async () => {
+test("a new key is persisted by all reported holders and fetched by hosts that start later", async () => {
   const [one, two] = [await start("peer-1"), await start("peer-2")];
   const { id, holders } = await one.exchange.spread(["peer-1", "peer-2", "peer-3"]);
   expect([...holders]).toEqual(["peer-1", "peer-2"]);
@@ -69,7 +69,7 @@ test("a new key is on the disks of all who are named as its holders, and who com
     await again.read();
     expect(again.keys.get(id)?.id).toBe(id);
   }
-  // Until it is in use, another try gives the same key.
+  // Retries distribute the same key until it is activated.
   expect((await one.exchange.spread([])).id).toBe(id);
   await use(id);
   const three = await start("peer-3");
@@ -77,7 +77,7 @@ test("a new key is on the disks of all who are named as its holders, and who com
   expect((await one.exchange.spread([])).id).not.toBe(id);
 });
 
-test("a key that was not used before a host went is not used after it, nor one that was used once", async () => {
+test("never reuses a key distributed before a member's removal, or a formerly active key", async () => {
   const one = await start("peer-1");
   const { id } = await one.exchange.spread(["peer-1", "peer-2"]);
   await registry.submit({ type: "member.remove", peer: "peer-2" }, BY);
@@ -88,7 +88,7 @@ test("a key that was not used before a host went is not used after it, nor one t
   expect((await one.exchange.spread(["peer-1"])).id).not.toBe(second);
 });
 
-test("a snapshot tells of a key that is to be had from others, and of a host that must not have the next one", async () => {
+test("handles key activation and member removal that arrive in a snapshot", async () => {
   const [one, two] = [await start("peer-1"), await start("peer-2")];
   const { id } = await one.exchange.spread([]);
   registry.leap({ type: "login_key.use", id, instead_of: null, as_of: 0 });
@@ -98,7 +98,7 @@ test("a snapshot tells of a key that is to be had from others, and of a host tha
   expect((await one.exchange.spread([])).id).not.toBe(next.id);
 });
 
-test("only members are answered", async () => {
+test("serves requests from members only", async () => {
   const one = await start("peer-1");
   const { id } = await one.exchange.spread([]);
   const ask = (from: FakeTransport, method: string, body: object) =>
@@ -116,7 +116,7 @@ test("only members are answered", async () => {
   });
 });
 
-test("a key is lost once all members have said that they lack it, until somebody puts it into the folder", async () => {
+test("marks a key lost once all members lack it, until its file is restored", async () => {
   const key = LoginKey.draw();
   await use(key.id);
   const one = await start("peer-1");
@@ -124,7 +124,7 @@ test("a key is lost once all members have said that they lack it, until somebody
   expect(one.exchange.isLost(key.id)).toBe(false);
   await start("peer-3");
   await vi.waitFor(() => expect(one.exchange.isLost(key.id)).toBe(true), LONG);
-  // As an editor of another system saves it.
+  // Write the key as a Windows editor might: UTF-16 with BOM and CRLF.
   const text = `\uFEFF${key.secret.toString("base64url")}\r\n`;
   const file = join(root, "kept.key");
   await writeFile(file, Buffer.from(text, "utf16le"));

@@ -8,7 +8,7 @@ import { LoginKeyFiles } from "#agent/credentials/login-key-files.ts";
 import { LoginKey } from "#agent/credentials/login-key.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
-test("a key that several members send at once is kept once, and none of them hears of a failure", async () => {
+test("concurrent adds of one key all succeed and store it once", async () => {
   await using folder = await mkdtempDisposable(join(tmpdir(), "muster-keys-"));
   const files = new LoginKeyFiles(folder.path, { log: new RecordingLog() });
   const added: string[] = [];
@@ -19,7 +19,7 @@ test("a key that several members send at once is kept once, and none of them hea
   expect(added).toHaveLength(1);
 });
 
-test("a key that was copied here by hand is for the agent's user only from then on", async () => {
+test("restricts a manually copied key file to mode 0600", async () => {
   await using folder = await mkdtempDisposable(join(tmpdir(), "muster-keys-"));
   const { id, secret } = LoginKey.draw();
   const path = join(folder.path, "from host-2.key");
@@ -31,7 +31,7 @@ test("a key that was copied here by hand is for the agent's user only from then 
   expect((await stat(path)).mode & 0o777).toBe(0o600);
 });
 
-test("where there are too many, the oldest one that nobody needs makes room", async () => {
+test("evicts the oldest unneeded key at the limit", async () => {
   await using folder = await mkdtempDisposable(join(tmpdir(), "muster-keys-"));
   const known = Array.from({ length: 256 }, () => LoginKey.draw());
   for (const [age, { id, secret }] of known.entries()) {

@@ -6,7 +6,7 @@ const PLACE = { node: "uuid-1", field: "user" } as const;
 const key = new LoginKey(Buffer.alloc(32, 7));
 
 test.each(["user1:pass1", "", "password alone", "ä🔑:\u0000\ud800\n", `long:${"x".repeat(2000)}`])(
-  "a login comes back as it was: %j",
+  "round-trips the login %j",
   (login) => {
     const sealed = key.seal(login, PLACE);
     expect(sealed).toMatch(/^[\w.-]+$/);
@@ -15,7 +15,7 @@ test.each(["user1:pass1", "", "password alone", "ä🔑:\u0000\ud800\n", `long:$
   },
 );
 
-test("the same login of the same node is always the same text, and any other is another", () => {
+test("encryption is deterministic per key, node, field and login", () => {
   const sealed = key.seal("user1:pass1", PLACE);
   expect(new LoginKey(key.secret).seal("user1:pass1", PLACE)).toBe(sealed);
   const others = [
@@ -28,7 +28,7 @@ test("the same login of the same node is always the same text, and any other is 
   expect(new Set([sealed, ...others].map(data)).size).toBe(5);
 });
 
-test("it opens with its key at its place only, and only when nothing was changed", () => {
+test("decryption fails with another key, node or field, or a modified ciphertext", () => {
   const sealed = key.seal("user1:pass1", PLACE);
   expect(key.open(sealed, { ...PLACE, node: "uuid-2" })).toBeNull();
   expect(key.open(sealed, { ...PLACE, field: "replUser" })).toBeNull();
@@ -43,7 +43,7 @@ test("it opens with its key at its place only, and only when nothing was changed
   }
 });
 
-test("what a stored login says of its form does not change: others must read it", () => {
+test("the ciphertext format is stable", () => {
   expect(key.seal("user1:pass1", PLACE)).toBe(
     "1.KE5dODBi4Lg9UQ3z.9S-PoZj-JEBr8D-Z08qvI0jF3KBGKCpq1DZyNMk30NTjVwOHq8Sn8Ik",
   );

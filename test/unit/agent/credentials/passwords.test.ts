@@ -6,7 +6,7 @@ import { passwordsSuite } from "#test/suites/passwords.ts";
 import { FakePasswords } from "#test/support/fake-passwords.ts";
 
 const scrypt = (n = 1024): ScryptPasswords => new ScryptPasswords({ kdf: new ScryptQueue() }, { n });
-/** Makes verifiers as another agent would, so that nothing about them is remembered where they are checked. */
+/** Derives verifiers on a separate instance, so that the instance under test has nothing cached. */
 const elsewhere = scrypt();
 
 passwordsSuite("ScryptPasswords", scrypt);
@@ -19,13 +19,13 @@ passwordsSuite("ScryptPasswords with another agent's verifiers", () => {
 });
 passwordsSuite("FakePasswords", () => new FakePasswords());
 
-test("a verifier tells its cost, and one of another cost is checked at its own", async () => {
+test("checks a verifier at the cost stored in it", async () => {
   const dearer = await scrypt(2048).derive("correct horse");
   expect(dearer).toMatchObject({ kdf: "scrypt", n: 2048, r: 8, p: 1 });
   expect(await scrypt().verify("correct horse", dearer)).toBe(true);
 });
 
-describe("a password that was made here a moment ago", () => {
+describe("a recently derived password", () => {
   async function made() {
     const kdf = new ScryptQueue();
     const here = new ScryptPasswords({ kdf }, { n: 1024 });
@@ -33,7 +33,7 @@ describe("a password that was made here a moment ago", () => {
     return { here, verifier, hashes: vi.spyOn(kdf, "derive") };
   }
 
-  test("is not hashed again for the first login, however its accents are typed", async () => {
+  test("is not rehashed for the first login, in either Unicode normal form", async () => {
     const { here, verifier, hashes } = await made();
     expect(await here.verify("cafe\u0301 au lait", verifier)).toBe(true);
     expect(hashes).not.toHaveBeenCalled();
@@ -56,13 +56,13 @@ describe("a password that was made here a moment ago", () => {
     expect(hashes).toHaveBeenCalledTimes(3);
   });
 
-  test("is no pass when the user's key has changed meanwhile", async () => {
+  test("is rejected if the stored key has changed", async () => {
     const { here, verifier } = await made();
     const { stored_key } = await elsewhere.derive("another one");
     expect(await here.verify("caf\u00e9 au lait", { ...verifier, stored_key })).toBe(false);
   });
 
-  test("is forgotten when enough others were made after it", async () => {
+  test("is evicted from the cache by newer ones", async () => {
     const { here, verifier, hashes } = await made();
     for (let i = 0; i < 8; i += 1) await here.derive(`another ${i}`);
     hashes.mockClear();

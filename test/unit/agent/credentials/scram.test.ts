@@ -15,7 +15,7 @@ const passwords = new ScryptPasswords({ kdf }, { n: 1024 });
 const verifier = await passwords.derive("correct horse");
 const BINDING = ["joiner", "sponsor", "cluster"];
 
-test("the keys are those of SCRAM-SHA-256: the example of RFC 7677, section 3", () => {
+test("matches the SCRAM-SHA-256 example of RFC 7677, section 3", () => {
   const salted = pbkdf2Sync("pencil", Buffer.from("W22ZaJ0SNY7soEsUEjb6gQ==", "base64"), 4096, 32, "sha256");
   const signed = [
     "n=user,r=rOprNGfwEbeRWgbNEkqO",
@@ -31,7 +31,7 @@ test("the keys are those of SCRAM-SHA-256: the example of RFC 7677, section 3", 
   );
 });
 
-test("with the right password each side is sure of the other", async () => {
+test("the right password authenticates both sides", async () => {
   const client = scram.client({ username: "admin", password: "correct horse" });
   const server = scram.server(client.first, verifier, verifier);
   const { proof, confirmedBy } = await client.prove(server.challenge, BINDING);
@@ -47,12 +47,12 @@ test("a wrong password is refused", async () => {
   expect(server.check(proof, BINDING)).toBeNull();
 });
 
-test.each(["", "AAAA", "A".repeat(44), "not base64 at all"])("%j is no proof", (proof) => {
+test.each(["", "AAAA", "A".repeat(44), "not base64 at all"])("rejects the malformed proof %j", (proof) => {
   const client = scram.client({ username: "admin", password: "correct horse" });
   expect(scram.server(client.first, verifier, verifier).check(proof, BINDING)).toBeNull();
 });
 
-describe("whatever is changed on the way, the proof does not verify", () => {
+describe("verification fails after tampering", () => {
   const changes: Record<string, (given: ScramChallenge) => ScramChallenge> = {
     nonce: (given) => ({ ...given, nonce: given.nonce.slice(8) + given.nonce.slice(0, 8) }),
     salt: (given) => ({ ...given, salt: Buffer.from("another salt 16b").toString("base64") }),
@@ -75,7 +75,7 @@ describe("whatever is changed on the way, the proof does not verify", () => {
     expect(server.check(proof, BINDING)).toBeNull();
   });
 
-  test.each([0, 1, 2])("in what both sides know for themselves: item %i", async (item) => {
+  test.each([0, 1, 2])("in the channel binding: item %i", async (item) => {
     const client = scram.client({ username: "admin", password: "correct horse" });
     const server = scram.server(client.first, verifier, verifier);
     const { proof } = await client.prove(server.challenge, BINDING);
@@ -96,18 +96,18 @@ describe("whatever is changed on the way, the proof does not verify", () => {
   });
 });
 
-test("a proof that was overheard serves nobody a second time", async () => {
+test("rejects a replayed proof", async () => {
   const client = scram.client({ username: "admin", password: "correct horse" });
   const { proof } = await client.prove(scram.server(client.first, verifier, verifier).challenge, BINDING);
   expect(scram.server(client.first, verifier, verifier).check(proof, BINDING)).toBeNull();
 });
 
-test("the client is not taken in by a server that does not know the verifier", async () => {
+test("the client rejects a server that lacks the verifier", async () => {
   const client = scram.client({ username: "admin", password: "correct horse" });
   const liar = await passwords.derive("a guess");
   const { challenge } = scram.server(client.first, liar, liar);
   const { proof, confirmedBy } = await client.prove(challenge, BINDING);
-  // It can answer anything, for instance what it computes from its guess, or the proof itself.
+  // An impostor server can return any signature, such as one from a guessed password or the client's own proof.
   const own = await scram.client({ username: "admin", password: "a guess" }).prove(challenge, BINDING);
   for (const signature of [own.proof, proof, "", "A".repeat(44)]) expect(confirmedBy(signature)).toBe(false);
 });
@@ -128,7 +128,7 @@ test.each([
 });
 
 describe("an unknown user", () => {
-  test("gets a challenge of the same form and cost, which fails to the end", async () => {
+  test("gets a challenge of the same shape and cost, and fails only at the proof", async () => {
     const client = scram.client({ username: "nobody", password: "correct horse" });
     const server = scram.server(client.first, null, verifier);
     const known = scram.server(client.first, verifier, verifier).challenge;
@@ -157,15 +157,15 @@ test.each([
   ["too much work", { n: 1 << 15, r: 8, p: 100 }],
   ["no number", { n: Number.NaN, r: 8, p: 1 }],
   ["absurd", { n: 2 ** 60, r: 8, p: 1 }],
-])("the client refuses a challenge that is %s", async (_what, cost) => {
+])("the client rejects the challenge cost: %s", async (_what, cost) => {
   const strict = new ScramSha256({ kdf });
   const client = strict.client({ username: "admin", password: "correct horse" });
   const asked = client.prove({ nonce: "n", salt: verifier.salt, ...cost }, BINDING);
   await expect(asked).rejects.toSatisfy((error) => isKind(error, "access_denied"));
 });
 
-test("whatever cost an agent is configured with, hosts of the default accept what it makes of it", async () => {
-  /** Costs nothing. */
+test("clamps any configured cost to one that default clients accept", async () => {
+  /** Skips the expensive key derivation. */
   const free = { derive: async () => Buffer.alloc(32) } as unknown as ScryptQueue;
   const client = new ScramSha256({ kdf: free }).client({ username: "admin", password: "correct horse" });
   const prove = (n: number) => client.prove({ nonce: "n", salt: verifier.salt, n, r: 8, p: 1 }, BINDING);
@@ -174,7 +174,7 @@ test("whatever cost an agent is configured with, hosts of the default accept wha
   expect([16_384, 32_768, 262_144].map(provableN)).toEqual([16_384, 32_768, 262_144]);
 });
 
-test("what is made by default is accepted by default", async () => {
+test("a default client accepts a default verifier", async () => {
   const made = await new ScryptPasswords({ kdf }).derive("correct horse");
   const client = new ScramSha256({ kdf }).client({ username: "admin", password: "correct horse" });
   const server = scram.server(client.first, made, made);

@@ -58,7 +58,7 @@ const node = () => {
 };
 
 describe("a command with logins", () => {
-  test("is stored encrypted, and read as it was", async () => {
+  test("is stored encrypted and decrypts to the original", async () => {
     await raise();
     await use();
     await logins.submit(REGISTER, BY);
@@ -74,7 +74,7 @@ describe("a command with logins", () => {
     expect(JSON.stringify(node())).not.toContain("secret");
   });
 
-  test("waits for the key of a cluster that is just getting one", async () => {
+  test("waits for the cluster's first key", async () => {
     const submitted = logins.submit(REGISTER, BY);
     await raise();
     await clock.advance(1000);
@@ -84,7 +84,7 @@ describe("a command with logins", () => {
     expect(node().user).toHaveProperty("sealed");
   });
 
-  test("hears of the key that a snapshot names", async () => {
+  test("proceeds when the key is activated by a snapshot", async () => {
     const submitted = logins.submit(REGISTER, BY);
     await clock.advance(1000);
     registry.leap(
@@ -95,7 +95,7 @@ describe("a command with logins", () => {
     expect(node().user).toHaveProperty("sealed");
   });
 
-  test("waits for a key that others have", async () => {
+  test("waits for a key to be fetched from other members", async () => {
     await raise();
     await use();
     keys.clear();
@@ -107,7 +107,7 @@ describe("a command with logins", () => {
     expect(node().user).toHaveProperty("sealed");
   });
 
-  test("is refused when there is none in time: nothing is stored", async () => {
+  test("is rejected and not stored if no key arrives in time", async () => {
     await raise();
     const submitted = expect(logins.submit(REGISTER, BY)).rejects.toMatchObject({
       kind: "logins_unavailable",
@@ -117,14 +117,14 @@ describe("a command with logins", () => {
     expect(registry.state.nodes.size).toBe(0);
   });
 
-  test("goes as it is while a member has an older program", async () => {
+  test("stays unencrypted while a member runs an older version", async () => {
     await registry.submit({ type: "member.add", member: makeMember(2) }, BY);
     await logins.submit(REGISTER, BY);
     expect(node().user).toBe(LOGINS.user);
   });
 });
 
-test("a repeated request gets its answer, whatever key there was when it came first", async () => {
+test("an idempotent retry returns the original result across encryption key changes", async () => {
   await registry.submit({ type: "member.add", member: makeMember(2) }, BY);
   const once = { ...BY, key: "k" };
   const first = await logins.submit(REGISTER, once);
@@ -143,14 +143,14 @@ test("a repeated request gets its answer, whatever key there was when it came fi
   expect(logins.open(node()).user).toBe("shop:other");
 });
 
-describe("a login that cannot be read", () => {
+describe("an encrypted login", () => {
   beforeEach(async () => {
     await raise();
     await use();
     await logins.submit(REGISTER, BY);
   });
 
-  test("is asked for, named, and given as soon as its key is there", () => {
+  test("with a missing key is reported and becomes readable once the key is fetched", () => {
     keys.clear();
     expect(() => logins.open(node())).toThrow(/asks the other members/);
     expect(wanted).toEqual([key.id]);
@@ -159,11 +159,11 @@ describe("a login that cannot be read", () => {
     expect(logins.open(node()).user).toBe(LOGINS.user);
   });
 
-  test("is never taken from another node", () => {
+  test("cannot be decrypted for another node", () => {
     expect(() => logins.open({ ...node(), uuid: "uuid-2" })).toThrow(/is not what was encrypted/);
   });
 
-  test("moves with the registration of its host", () => {
+  test("stays readable when its registration moves to a new uuid", () => {
     const { user } = node();
     if (typeof user !== "object") throw new Error("it is in clear text");
     const moved = { uuid: "uuid-2", zoneId: 1, uri: "u:1", cfg: {}, hostname: "h", name: "n" };
@@ -171,7 +171,7 @@ describe("a login that cannot be read", () => {
   });
 });
 
-test("a login that is on its way is encrypted for the node that is to have it, and for no other", async () => {
+test("a login encrypted in advance decrypts only for its target node", async () => {
   await raise();
   await use();
   const user = await logins.seal("default:secret", "db");

@@ -6,23 +6,23 @@ import { RandomTokenSecrets } from "#agent/credentials/token-secrets.ts";
 const tokens = new RandomTokenSecrets();
 const BINDING = ["muster join", "joiner", "sponsor", "cluster", "hello", "challenge"];
 
-test("a secret has 256 random bits; what is kept of it tells neither the secret nor a proof", () => {
+test("a secret has 256 random bits, and the stored keys yield neither it nor a proof", () => {
   const [one, two] = [tokens.draw(), tokens.draw()];
   expect(Buffer.from(one.secret, "base64url")).toHaveLength(32);
   expect(one.secret).not.toBe(two.secret);
   expect(one.id).not.toBe(two.id);
   expect(JSON.stringify(one.keys)).not.toContain(one.secret);
-  // RFC 5802, section 3: whoever has the stored key alone cannot make a client key of it.
+  // RFC 5802, section 3: the client key cannot be derived from the stored key alone.
   const forged = toBase64(hmac(fromBase64(one.keys.stored_key), JSON.stringify(BINDING)));
   expect(tokens.check(one.keys, forged, BINDING)).toBeNull();
 });
 
-test("no id begins as a flag does", () => {
+test("token ids never start with a dash", () => {
   const ids = Array.from({ length: 2000 }, () => tokens.draw().id);
   expect(ids.filter((id) => !/^\w[\w-]{11}$/.test(id))).toEqual([]);
 });
 
-test("with the secret each side is sure of the other", () => {
+test("the secret authenticates both sides", () => {
   const { secret, keys } = tokens.draw();
   const { proof, confirmedBy } = tokens.prove(secret, BINDING);
   const signature = tokens.check(keys, proof, BINDING);
@@ -31,7 +31,7 @@ test("with the secret each side is sure of the other", () => {
   expect(confirmedBy("")).toBe(false);
 });
 
-test("another secret, an unknown token and nonsense are refused", () => {
+test("rejects a wrong secret, an unknown token and malformed proofs", () => {
   const { keys } = tokens.draw();
   const { proof } = tokens.prove(tokens.draw().secret, BINDING);
   expect(tokens.check(keys, proof, BINDING)).toBeNull();
@@ -42,7 +42,7 @@ test("another secret, an unknown token and nonsense are refused", () => {
   }
 });
 
-test.each(BINDING.map((_, i) => i))("text %i of the binding, when it is another one, fits no proof", (at) => {
+test.each(BINDING.map((_, i) => i))("changing binding item %i invalidates the proof", (at) => {
   const { secret, keys } = tokens.draw();
   const other = BINDING.with(at, "other");
   const { proof, confirmedBy } = tokens.prove(secret, BINDING);

@@ -51,7 +51,7 @@ test("a file in place of the directory is reported", async () => {
 });
 
 test.runIf(process.getuid?.() === 0)(
-  "root checks the directory with the rights of the agent's user",
+  "root checks the directory with the permissions of the agent's user",
   async () => {
     const nobody = 65_534;
     for (const directory of [root, share]) await chmod(directory, 0o755);
@@ -63,7 +63,7 @@ test.runIf(process.getuid?.() === 0)(
   },
 );
 
-test("a sweep leaves the unfinished files of others", async () => {
+test("a sweep deletes only its own unfinished backups", async () => {
   for (const name of ["ours", "ours.unfinished", "theirs.unfinished"]) {
     await mkdir(join(share, name));
     await utimes(join(share, name), 1, 1);

@@ -4,7 +4,7 @@ import { MeshDatabaseBackups } from "#agent/databases/backups/exchange.ts";
 import type { Wire } from "#agent/ports/transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
-test("a host without backups is told from one that is silent, talks nonsense, or cannot read its own", async () => {
+test("distinguishes a host without backups from one that is unreachable or fails to list them", async () => {
   const answers = new Map<string, Wire>([
     ["empty", { backups: [] }],
     ["strange", { backups: 7 }],

@@ -11,7 +11,7 @@ import { LocalRegistry } from "#test/support/local-registry.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { SET, withReplicaSet } from "#test/support/replica-set.ts";
 
-test("an agent that stops does not wait for a place that hangs", async () => {
+test("shutdown does not wait for a hung backup store", async () => {
   const clock = new FakeClock();
   const asked = Promise.withResolvers<void>();
   const list = () => {
@@ -45,7 +45,7 @@ test("an agent that stops does not wait for a place that hangs", async () => {
   expect(isOver).toBe(true);
 });
 
-test("a backup at a replica has all that its master had when it was asked for", async () => {
+test("a backup on a replica waits for the primary's position at request time", async () => {
   const clock = new FakeClock();
   const registry = new LocalRegistry({ clock });
   registry.replace(withReplicaSet(["a", "b"]).state);
@@ -78,7 +78,7 @@ test("a backup at a replica has all that its master had when it was asked for", 
     engine,
   } as const;
   await using keeper = new BackupKeeper(deps, [source], { intervalMs: 0, keepMs: 1 });
-  /** What it says in the end. Virtual time does not wait for the disk. */
+  /** Runs a backup and returns its error. Yields between ticks because fake time does not wait for disk I/O. */
   const told = async (looks: (n: number) => void = () => {}): Promise<string> => {
     const over: string[] = [];
     void keeper.take("b", null, new AbortController().signal).catch((error) => over.push(String(error)));

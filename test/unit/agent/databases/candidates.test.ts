@@ -12,7 +12,8 @@ import { LocalRegistry } from "#test/support/local-registry.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { SET, withReplicaSet } from "#test/support/replica-set.ts";
 
-// One table for every caller of the rule. The primary is a, the replica c is healthy, and each row describes the replica b.
+// One table covers every caller of candidate selection. `a` is the primary, `c` is a healthy replica, and each row
+// describes replica `b`.
 
 interface Replica {
   readonly report?: Partial<EngineReport> | null;
@@ -21,7 +22,10 @@ interface Replica {
   readonly isDrained?: true;
 }
 
-/** With the replica that is chosen, and whether b takes over when a version names it. */
+/**
+ * Columns: description, state of replica `b`, expected candidate, and whether `b` is promoted when a configuration
+ * version names it as primary.
+ */
 const ROWS: readonly (readonly [string, Replica, string, boolean])[] = [
   ["is healthy", {}, "b", true],
   ["has a worse priority", { priority: 200 }, "c", true],
@@ -80,7 +84,7 @@ function clusterWith({ report = {}, priority = 100, zone = 1, isDrained }: Repli
   return { view, drained, master, agent };
 }
 
-describe.each(ROWS)("a replica that %s", (_, replica, chosen, followsVersion) => {
+describe.each(ROWS)("candidate selection with a replica that %s", (_, replica, chosen, followsVersion) => {
   test("in a failover", () => {
     const { view, master } = clusterWith(replica);
     const reportOf = (node: string) => (node === "a" ? null : view.reportOf(node));
@@ -92,7 +96,7 @@ describe.each(ROWS)("a replica that %s", (_, replica, chosen, followsVersion) =>
     expect(nextStep(clusterWith(replica).drained)).toMatchObject({ type: "master.release", next: chosen });
   });
 
-  test("when a version names it", () => {
+  test("when a configuration version names it as primary", () => {
     const step = nextStep({ ...clusterWith(replica).view, version: 3, wish: "b" });
     expect(step?.type === "master.release").toBe(followsVersion);
   });
@@ -118,7 +122,7 @@ describe.each(ROWS)("a replica that %s", (_, replica, chosen, followsVersion) =>
   });
 });
 
-test("a drain asks the preferred replica before it settles for another", () => {
+test("a drain queries the preferred replica before choosing another", () => {
   const { drained } = clusterWith({ priority: 1, report: null });
   expect(nextStep({ ...drained, isPending: (node) => node === "b" })).toMatchObject({ type: "ask" });
 });

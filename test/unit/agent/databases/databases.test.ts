@@ -17,7 +17,7 @@ import { RecordingLog } from "#test/support/recording-log.ts";
 import { makeMember } from "#test/support/registry-log.ts";
 import { withReplicaSet } from "#test/support/replica-set.ts";
 
-test("a copy of a database's folder on the same host is refused by name", async () => {
+test("rejects two databases with the same uuid on one host and names both", async () => {
   const dataDir = mkdtempSync(join(tmpdir(), "muster-databases-"));
   using _end = { [Symbol.dispose]: () => rmSync(dataDir, { recursive: true }) };
   const engines = ["tnt1", "tnt2"].map((name, at) => {
@@ -45,7 +45,7 @@ test("a copy of a database's folder on the same host is refused by name", async 
 });
 
 test.each(["a change", "a snapshot"])(
-  "a host that has lost what it knew of its databases gets back their uuids from the cluster, by %s",
+  "a host that lost its local state recovers its database uuids from %s",
   async (how) => {
     const dataDir = mkdtempSync(join(tmpdir(), "muster-databases-"));
     using _end = { [Symbol.dispose]: () => rmSync(dataDir, { recursive: true }) };

@@ -24,13 +24,13 @@ function fencing(managed: boolean) {
   return { clock, kill, over, done };
 }
 
-test("a database that the agent runs is ended, and takes no writes from then on", async () => {
+test("fences a managed database by killing it", async () => {
   const { kill, done } = fencing(true);
   await done;
   expect(kill.mock.calls.map(([workDir]) => workDir)).toEqual(["/srv/shop"]);
 });
 
-test("one that others run is left alone, and may take writes until its lease is over", async () => {
+test("fences an unmanaged database by waiting for its lease to expire", async () => {
   const { clock, kill, over } = fencing(false);
   await clock.advance(LEASE_MS - 1);
   expect(over).not.toHaveBeenCalled();

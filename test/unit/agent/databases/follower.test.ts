@@ -24,22 +24,22 @@ let withdrawable: AbortSignal | undefined;
 let fails: Error | null;
 let rivals: string | null;
 let elsewhere: string | null;
-/** Why the database cannot be made anew; null: it can. */
+/** Reason the database cannot be reinitialized, or null if it can. */
 let obstacle: string | null;
-/** For what it was to be made anew, and with whose data. */
+/** Reason and source primary of each reinitialization request. */
 let renewed: (readonly [reason: string, master: string | null])[];
 let renewal: { -readonly [Key in "order" | "renew" | "restore" | "isEmpty"]: Renewal[Key] };
-/** What the engine was told, whether or not it took it. */
+/** Configurations sent to the engine, including rejected ones. */
 let told: WantedEngine[];
 let taken: WantedEngine[];
-/** How often it was to load its data. */
+/** Number of calls to the engine's `load`. */
 let loaded: number;
-/** How often it was to send its clients away. */
+/** Number of times the engine was instructed to disconnect writing clients. */
 let dismissed: number;
-/** An option that it does not take. */
+/** Option values that the fake engine rejects. */
 let refuses: Readonly<Record<string, unknown>>;
 
-/** An agent at the host of the node `b`. */
+/** Starts the configurator for node `b`. */
 beforeEach(async () => {
   clock = new FakeClock();
   registry = new LocalRegistry({ clock });
@@ -114,14 +114,14 @@ const of = { replicaset: SET, version: 1 };
 const grant = (node: string) => submit({ type: "master.grant", ...of, term: term(), node, position: null });
 const masters = () => told.map(({ replicaSet }) => replicaSet?.master.uuid);
 
-test("while its set cannot begin, it tells why", async () => {
+test("reports why its replica set cannot start", async () => {
   rivals = "db-a and db-b have different data";
   await clock.advance(5000);
   expect(follower.error).toBe(rivals);
   expect(told).toEqual([]);
 });
 
-test("one that was made anew, and follows nobody yet, tells what it has once its set has no master", async () => {
+test("a reinitialized database loads its data once its set has no primary", async () => {
   await grant("a");
   await memory.change({ applied: 1 });
   loaded = 0;
@@ -132,7 +132,7 @@ test("one that was made anew, and follows nobody yet, tells what it has once its
   expect([loaded > 0, told]).toEqual([true, []]);
 });
 
-test("a replica begins once its master takes writes", async () => {
+test("configures a replica once its primary accepts writes", async () => {
   await clock.advance(60_000);
   await grant("a");
   await clock.advance(2000);
@@ -144,7 +144,7 @@ test("a replica begins once its master takes writes", async () => {
   expect(follower).toMatchObject({ applied: 1, error: null });
 });
 
-test("another master is followed once it takes writes, and the former one until then", async () => {
+test("follows the former primary until the new one accepts writes", async () => {
   taking = "a";
   await grant("a");
   await submit({ type: "master.release", ...of, term: term(), next: "c" });
@@ -156,7 +156,7 @@ test("another master is followed once it takes writes, and the former one until 
   expect(masters().at(-1)).toBe("c");
 });
 
-test("while the writes are handed on it is left alone, but not for long, and not when it has restarted", async () => {
+test("briefly defers configuration during a switchover, except after a restart", async () => {
   taking = "a";
   await grant("a");
   const before = told.length;
@@ -170,7 +170,7 @@ test("while the writes are handed on it is left alone, but not for long, and not
   expect(masters().slice(before)).toEqual(["b", "b"]);
 });
 
-test("a former master sends its clients away once all know where to, and only once", async () => {
+test("a former primary disconnects writers once, after the new primary accepts writes", async () => {
   registry.replace(withReplicaSet(["a", "b", "c"], { level: 3 }).state);
   await grant("b");
   await submit({ type: "master.writes", replicaset: SET, term: term() });
@@ -184,7 +184,7 @@ test("a former master sends its clients away once all know where to, and only on
   expect(dismissed).toBe(1);
 });
 
-test("the master itself waits for nobody, and begins its set once only", async () => {
+test("the primary is configured immediately and bootstraps its set only once", async () => {
   await grant("b");
   expect(told.at(-1)?.replicaSet).toMatchObject({ master: { uuid: "b" }, exists: false });
   await memory.change({ promoted: { replicaset: SET, term: term() } });
@@ -193,7 +193,7 @@ test("the master itself waits for nobody, and begins its set once only", async (
   expect(told.at(-1)?.replicaSet).toMatchObject({ exists: true });
 });
 
-test("a refused option is told, and tried again with the next version", async () => {
+test("reports a rejected option and retries with the next version", async () => {
   taking = "a";
   await grant("a");
   fails = new CfgRefused("readahead", "is too small");
@@ -208,7 +208,7 @@ test("a refused option is told, and tried again with the next version", async ()
   expect(follower).toMatchObject({ applied: 3, error: null });
 });
 
-test("one that refuses an option follows another master all the same, with the options from before", async () => {
+test("follows a new primary with the previous options if the new ones are rejected", async () => {
   taking = "a";
   await submit({ type: "node.update", uuid: "b", cfg: { readahead: 1 } });
   await submit({ type: "config.apply" });
@@ -225,7 +225,7 @@ test("one that refuses an option follows another master all the same, with the o
   expect(follower).toMatchObject({ applied: 2, error: "readahead: is refused" });
 });
 
-test("what is refused while it runs is tried first when it has started anew", async () => {
+test("tries options rejected at runtime first after a restart", async () => {
   taking = "a";
   await grant("a");
   await submit({ type: "node.update", uuid: "b", cfg: { memory: 1 } });
@@ -235,7 +235,7 @@ test("what is refused while it runs is tried first when it has started anew", as
   expect(follower).toMatchObject({ applied: 1, refused: 2, error: "memory: is refused" });
   const before = told.length;
   refuses = {};
-  // The options from before may still be on their way to the former process.
+  // A request with the previous options may still be in flight to the old process.
   expect(withdrawable?.aborted).toBe(false);
   follower.started();
   expect([withdrawable?.aborted, follower.error]).toEqual([true, null]);
@@ -244,7 +244,7 @@ test("what is refused while it runs is tried first when it has started anew", as
   expect(follower).toMatchObject({ applied: 2, refused: null, error: null });
 });
 
-test("options with which the process ends again and again give way to those from before", async () => {
+test("falls back to the previous options after repeated crashes", async () => {
   taking = "a";
   await submit({ type: "node.update", uuid: "b", cfg: { memory: 2 } });
   await submit({ type: "config.apply" });
@@ -265,7 +265,7 @@ test("options with which the process ends again and again give way to those from
   expect(taken.at(-1)).toMatchObject({ cfg: { memory: 2 } });
 });
 
-test("a database that does not answer is tried again, ever more seldom", async () => {
+test("retries an unreachable database with backoff", async () => {
   taking = "a";
   fails = new EngineUnreachable("it is not there");
   await grant("a");
@@ -279,7 +279,7 @@ test("a database that does not answer is tried again, ever more seldom", async (
   expect(follower).toMatchObject({ applied: 1, error: null });
 });
 
-test("a database that another host has is left alone, and why is told, until that has it no more", async () => {
+test("reports and skips a database while another host owns it", async () => {
   elsewhere = "host-1 has it";
   taking = "a";
   await grant("a");
@@ -291,7 +291,7 @@ test("a database that another host has is left alone, and why is told, until tha
   expect(follower).toMatchObject({ applied: 1, error: null });
 });
 
-test("one with writes that its master lacks is made anew, and follows at once", async () => {
+test("reinitializes a diverged database and follows the primary immediately", async () => {
   taking = "a";
   fails = new Diverged("it has writes that db-a lacks");
   await grant("a");
@@ -300,7 +300,7 @@ test("one with writes that its master lacks is made anew, and follows at once", 
   expect(follower).toMatchObject({ applied: 1, error: null });
 });
 
-test("while it cannot be made anew it tells why, and tries again", async () => {
+test("reports and retries a blocked reinitialization", async () => {
   taking = "a";
   fails = new Diverged("it has writes that db-a lacks");
   obstacle = "its master has no data";
@@ -318,7 +318,7 @@ test("while it cannot be made anew it tells why, and tries again", async () => {
 });
 
 test.each([null, "it is the master"])(
-  "an order makes one anew that would follow its master; obstacle: %s",
+  "attempts to reinitialize a healthy replica on request; obstacle: %s",
   async (why) => {
     obstacle = why;
     taking = "a";
@@ -340,8 +340,8 @@ test.each([null, "it is the master"])(
   },
 );
 
-describe("where a backup is restored to its set", () => {
-  /** The cluster knows restores from the third level on. */
+describe("when a backup is restored to the set", () => {
+  /** Restores require rules level 3. */
   const restore = async (node: string) => {
     registry.replace(withReplicaSet(["a", "b", "c"], { level: 3 }).state);
     await grant("a");
@@ -349,7 +349,7 @@ describe("where a backup is restored to its set", () => {
   };
   const index = () => registry.state.masters.get(SET)?.restore?.index ?? 0;
 
-  test("a database that gets it does so once, and then tells what it has", async () => {
+  test("the target restores once and then loads its data", async () => {
     await restore("b");
     await clock.advance(1000);
     expect(memory.known.generation).toEqual({ replicaset: SET, index: index() });
@@ -357,7 +357,7 @@ describe("where a backup is restored to its set", () => {
     expect(loaded).toBeGreaterThan(0);
   });
 
-  test("any other follows nobody until that one takes writes, and then gives up its data for that", async () => {
+  test("other nodes stop replicating, then reinitialize once the target accepts writes", async () => {
     await restore("c");
     await clock.advance(1000);
     expect(told.at(-1)?.replicaSet).toMatchObject({ master: { uuid: "b" }, peers: [], isOff: true });
@@ -376,7 +376,7 @@ describe("where a backup is restored to its set", () => {
     expect(renewed[0]).toEqual([expect.stringContaining("before a backup was restored"), "c"]);
   });
 
-  test("one without data has nothing to give up", async () => {
+  test("an empty node needs no reinitialization", async () => {
     renewal.isEmpty = async () => true;
     taking = "c";
     await restore("c");

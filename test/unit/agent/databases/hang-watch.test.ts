@@ -5,7 +5,7 @@ import type { EngineReport } from "#shared/model/engines.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
-test("a process that runs for less time than at the last look is another one, and data that differs is told once", async () => {
+test("detects a restart from decreased uptime and reports divergence once", async () => {
   const clock = new FakeClock();
   const uptimesS = [100, 101, 0.5, 1.5];
   let looks = 0;

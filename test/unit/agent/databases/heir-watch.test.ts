@@ -8,14 +8,14 @@ import { LocalRegistry } from "#test/support/local-registry.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { SET, withReplicaSet } from "#test/support/replica-set.ts";
 
-// The node a is on peer-1, whose agent watches; b and c replicate from it.
+// The monitor runs on peer-1, which hosts primary `a`; `b` and `c` are replicas.
 
 type Has = Readonly<{ changes: number; refuses?: string }>;
 
 let clock: FakeClock;
 let registry: LocalRegistry;
 let watch: HeirWatch;
-/** What each database has; one that is not here does not answer. */
+/** State of each database; one without an entry is unresponsive. */
 let has: Record<string, Has>;
 let refused: string | null;
 
@@ -58,11 +58,11 @@ const synced = () => registry.state.masters.get(SET)?.synced;
 beforeEach(() => start(3));
 afterEach(() => watch[Symbol.asyncDispose]());
 
-test("the registry knows who has all data of the master", () => {
+test("records the in-sync replicas in the registry", () => {
   expect(synced()).toEqual(["b", "c"]);
 });
 
-test("who lacks some for a while is none of them, until it has it", async () => {
+test("drops a persistently lagging replica until it catches up", async () => {
   has = { a: { changes: 9 }, b: { changes: 9 }, c: { changes: 5 } };
   await clock.advance(BEHIND_MS_MAX - 1000);
   expect(synced()).toEqual(["b", "c"]);
@@ -73,13 +73,13 @@ test("who lacks some for a while is none of them, until it has it", async () => 
   expect(synced()).toEqual(["b", "c"]);
 });
 
-test("nor is one that does not answer", async () => {
+test("drops an unresponsive replica", async () => {
   has = { a: { changes: 5 }, c: { changes: 5 } };
   await clock.advance(BEHIND_MS_MAX + 3000);
   expect(synced()).toEqual(["c"]);
 });
 
-test("where a Redis began is told once for each history in which it counts", () => {
+test("records a Redis start position once per replication id", () => {
   const told = (position: string, known?: string) =>
     beginningOf("redis", { position } as EngineReport, known);
   expect([told("h:0"), told("h:5"), told("h:9", "h:5"), told("i:9", "h:5")]).toEqual([
@@ -96,13 +96,13 @@ test("nothing is written while nothing changes", async () => {
   expect(registry.state.index).toBe(index);
 });
 
-test("the next one is who has all data now, and would take writes", async () => {
+test("picks a candidate that is caught up and can accept writes", async () => {
   expect(await watch.next()).toBe("b");
   has = { a: { changes: 5 }, b: { changes: 5, refuses: "its disk is full" }, c: { changes: 5 } };
   expect(await watch.next()).toBe("c");
   has = { a: { changes: 6 }, b: { changes: 5 }, c: { changes: 5 } };
   expect(await watch.next()).toBeNull();
-  // One that only lacks data yet is worth a moment.
+  // With a timeout, a lagging replica gets time to catch up.
   const awaited = watch.next(1000);
   await clock.advance(200);
   has = { a: { changes: 7 }, b: { changes: 5 }, c: { changes: 6 } };
@@ -113,14 +113,14 @@ test("the next one is who has all data now, and would take writes", async () => 
   expect(await nobody).toBeNull();
 });
 
-test("it tells when the master refuses writes", async () => {
+test("reports when the primary rejects writes", async () => {
   expect(refused).toBeNull();
   has = { a: { changes: 5, refuses: "its disk is full" } };
   await clock.advance(3000);
   expect(refused).toBe("its disk is full");
 });
 
-test("under the rules of before nobody is told, and the next one is known all the same", async () => {
+test("at rules level 2, records nothing but still picks a candidate", async () => {
   await watch[Symbol.asyncDispose]();
   await start(2);
   await clock.advance(10_000);

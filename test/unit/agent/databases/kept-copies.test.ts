@@ -41,18 +41,18 @@ test("all data files are moved aside, and nothing else", async () => {
   expect(await copies.list()).toEqual([]);
 });
 
-test("without data nothing is made", async () => {
+test("creates no copy without data files", async () => {
   await copies.setAside(ABOUT);
   await expect(copies.setAside({ ...ABOUT, at: ABOUT.at + 1 })).rejects.toThrow("no data files");
   expect(await copies.list()).toHaveLength(1);
 });
 
-test("a move that broke off at any step is completed, or was none", async () => {
+test("completes an interrupted move, or ignores it if it had not started", async () => {
   await copies.setAside(ABOUT);
   const path = join(folder, "muster-copies", COPY);
   const unfinished = `${path}.unfinished`;
   const moved = (await readdir(path)).filter((name) => name !== "about.json");
-  // As it is after a power cut when so many of them had been moved.
+  // Simulate a power loss after `count` files were moved.
   for (let count = 0; count <= moved.length; count += 1) {
     await rename(path, unfinished);
     for (const name of moved.slice(count)) await rename(join(unfinished, name), join(folder, name));
@@ -61,7 +61,7 @@ test("a move that broke off at any step is completed, or was none", async () => 
     expect(await left()).toEqual(OTHERS);
     expect(await copies.list()).toMatchObject([{ name: COPY }]);
   }
-  // Before it was said what it is to be, nothing had been moved.
+  // An unfinished copy without `about.json` means that no files had been moved yet.
   await mkdir(unfinished);
   await writeFile(join(folder, "3.snap"), "");
   await copies.finish();

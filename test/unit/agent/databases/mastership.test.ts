@@ -35,17 +35,17 @@ let keeper: MastershipKeeper;
 let self: string;
 let fenced: number;
 let hasEnded: boolean;
-/** Who could take the writes. */
+/** Replica that can be promoted, if any. */
 let heir: string | null;
-/** Whether the agent comes back in a moment. */
+/** Whether the stopping agent is about to restart. */
 let returns: boolean;
 let works: boolean;
 let isBound: boolean;
 const PATIENCE_MS = 30_000;
-/** What this agent hears of the registry when it asks for a lease. */
+/** Hook that lets a test change the registry during a lease renewal. */
 let news: (() => Promise<void>) | null;
 
-/** An agent at the host of the node `a`; the one before, if any, has ended. */
+/** Starts an agent for node `a`. Any previous agent must have stopped. */
 function startAgent(): void {
   const uptimeMs = () => clock.monotonicMs();
   const office = new LeaseOffice({ registry, uptimeMs });
@@ -122,7 +122,7 @@ const release = async (next: string | null) => {
   const term = registry.state.masters.get(SET)?.term ?? 0;
   await submit({ type: "master.release", replicaset: SET, term, next, version: 1 });
 };
-/** The node takes the place of `b`, whose data went that far. */
+/** Makes `a` the primary after `b` steps down at `position`. */
 const succeed = async (position: string) => {
   await grant("b");
   await release("a");
@@ -132,7 +132,7 @@ const succeed = async (position: string) => {
 };
 const master = () => registry.state.masters.get(SET);
 
-test("it takes writes only once it is the master, and for as long as that can be proved", async () => {
+test("accepts writes only as primary and while a quorum renews its lease", async () => {
   await clock.advance(5000);
   expect(instance.takesWrites).toBe(false);
   await grant("a");
@@ -147,7 +147,7 @@ test("it takes writes only once it is the master, and for as long as that can be
   expect(master()).toMatchObject({ node: "a" });
 });
 
-test("the lease is for whom the registry names once a majority has answered", async () => {
+test("does not extend the lease if the primary changed during renewal", async () => {
   await grant("a");
   await clock.advance(500);
   const before = instance.lease;
@@ -163,14 +163,14 @@ test("the lease is for whom the registry names once a majority has answered", as
   expect(instance.lease).toEqual(before);
 });
 
-test("an agent that stands still ends no later than its lease", async () => {
+test("a lease never extends beyond `ENGINE_LEASE_MS`", async () => {
   await grant("a");
   await clock.advance(1000);
   const { untilMs = 0 } = instance.lease ?? {};
   expect(untilMs).toBeLessThanOrEqual(clock.monotonicMs() + ENGINE_LEASE_MS);
 });
 
-test("asked for its place it seals, tells how far its data goes, and only then the next one is named", async () => {
+test("on release, becomes read-only and reports its position before the next primary is named", async () => {
   await grant("a");
   await clock.advance(500);
   instance.write("k", "v");
@@ -181,7 +181,7 @@ test("asked for its place it seals, tells how far its data goes, and only then t
   expect(master()).toMatchObject({ node: "b", former: "a", position: "1" });
 });
 
-test("it waits for the data that the former master had, and then gives up with the same wish", async () => {
+test("steps down with the same target position if it cannot catch up", async () => {
   await succeed("3");
   await clock.advance(2000);
   expect(instance.takesWrites).toBe(false);
@@ -191,7 +191,7 @@ test("it waits for the data that the former master had, and then gives up with t
   expect(master()).toMatchObject({ node: null, released: true, position: "3" });
 });
 
-test("asked for its place before it had the data, it hands on what it was waiting for", async () => {
+test("passes on the target position if released before catching up", async () => {
   await succeed("3");
   await clock.advance(1000);
   await release("b");
@@ -199,7 +199,7 @@ test("asked for its place before it had the data, it hands on what it was waitin
   expect(master()).toMatchObject({ node: "b", position: "3" });
 });
 
-test("with the data it takes writes", async () => {
+test("accepts writes once caught up", async () => {
   await succeed("3");
   await clock.advance(1000);
   instance.writes = 3;
@@ -207,7 +207,7 @@ test("with the data it takes writes", async () => {
   expect(instance.takesWrites).toBe(true);
 });
 
-test("a database that has restarted since it took writes gives up its place, also under a new agent", async () => {
+test("a restarted primary steps down, even if its agent also restarted", async () => {
   await grant("a");
   await clock.advance(500);
   await keeper[Symbol.asyncDispose]();
@@ -218,7 +218,7 @@ test("a database that has restarted since it took writes gives up its place, als
   expect(instance.takesWrites).toBe(false);
 });
 
-test("a new agent goes on with the lease of the one before", async () => {
+test("a restarted agent continues the lease without interrupting writes", async () => {
   await grant("a");
   await clock.advance(450);
   await keeper[Symbol.asyncDispose]();
@@ -231,7 +231,7 @@ test("a new agent goes on with the lease of the one before", async () => {
   }
 });
 
-test("a master that does not answer is ended before anybody takes its place", async () => {
+test("an unresponsive primary is fenced before it is released", async () => {
   await grant("a");
   await clock.advance(500);
   instance.stop();
@@ -242,7 +242,7 @@ test("a master that does not answer is ended before anybody takes its place", as
   expect(master()).toMatchObject({ node: null, released: true, position: null });
 });
 
-test("a master whose process is gone gives up at once", async () => {
+test("a primary whose process exited steps down immediately", async () => {
   await grant("a");
   await clock.advance(500);
   instance.stop();
@@ -253,7 +253,7 @@ test("a master whose process is gone gives up at once", async () => {
   expect(master()).toMatchObject({ node: null, released: true, position: null });
 });
 
-test("without others to take its place it is promoted again after a restart, with what it has", async () => {
+test("a primary without replicas is promoted again after a restart", async () => {
   await submit({ type: "replicaset.update", uuid: SET, nodes: [{ uuid: "a", master: true }] });
   await submit({ type: "config.apply" });
   await grant("a", "0");
@@ -268,7 +268,7 @@ test("without others to take its place it is promoted again after a restart, wit
   expect(instance.takesWrites).toBe(true);
 });
 
-test("the first master of a set never gives up by itself, and others begin the set when it was replaced before", async () => {
+test("a set's first primary never steps down unprompted, and releasing it early leaves `begun` unset", async () => {
   memory.known = { ...memory.known, follows: null };
   await grant("a");
   await clock.advance(60_000);
@@ -278,7 +278,7 @@ test("the first master of a set never gives up by itself, and others begin the s
   expect(master()).not.toHaveProperty("begun");
 });
 
-test("the set has begun before its first write; from then on a master that knows nothing of that gives up", async () => {
+test("sets `begun` before the first write; a primary that then loses its local state steps down", async () => {
   await grant("a");
   await clock.advance(500);
   expect(instance.takesWrites).toBe(true);
@@ -291,7 +291,7 @@ test("the set has begun before its first write; from then on a master that knows
   expect(master()).toMatchObject({ node: null, released: true, position: null, begun: true });
 });
 
-test("an agent that stops leaves a long lease, which all know of until it has ended", async () => {
+test("a stopping agent leaves an extended lease that stays recorded until it expires", async () => {
   await grant("a");
   await clock.advance(500);
   await keeper[Symbol.asyncDispose]();
@@ -306,7 +306,7 @@ test("an agent that stops leaves a long lease, which all know of until it has en
   expect(instance.takesWrites).toBe(true);
 });
 
-test("on a host that has a copy of the master's folder it never takes writes, nor gives up the place of the master", async () => {
+test("a clone of the primary on another host neither accepts writes nor releases the role", async () => {
   await keeper[Symbol.asyncDispose]();
   self = "peer-2";
   memory.known = { ...memory.known, promoted: { replicaset: SET, term: 1 } };
@@ -319,11 +319,11 @@ test("on a host that has a copy of the master's folder it never takes writes, no
   expect(master()).toMatchObject({ node: null, former: "a", released: false });
 });
 
-test("an agent that stops has another database take the writes first, with all data", async () => {
+test("a stopping agent first switches over without data loss", async () => {
   await grant("a");
   await clock.advance(500);
   instance.write("k", "v");
-  // The newest version names it, too.
+  // The newest configuration version also names `a` as primary.
   await submit({ type: "config.apply" });
   heir = "b";
   await keeper[Symbol.asyncDispose]();
@@ -332,7 +332,7 @@ test("an agent that stops has another database take the writes first, with all d
   expect(master()?.version, "what names it is no reason to come back").toBe(2);
 });
 
-test("unless it is back in a moment", async () => {
+test("a restarting agent does not switch over", async () => {
   await grant("a");
   await clock.advance(500);
   [heir, returns] = ["b", true];
@@ -341,7 +341,7 @@ test("unless it is back in a moment", async () => {
   expect(instance.takesWrites).toBe(true);
 });
 
-test("a master that is busy keeps its place for as long as the patience lasts", async () => {
+test("a busy primary keeps its role until the busy timeout", async () => {
   await grant("a");
   await clock.advance(500);
   instance.stop();
@@ -356,7 +356,7 @@ test("a master that is busy keeps its place for as long as the patience lasts", 
   expect(keeper.isBusy).toBe(false);
 });
 
-test("a master that refuses writes gives its place to one that takes them, and keeps it while there is none", async () => {
+test("a primary that rejects writes switches over once there is a candidate", async () => {
   await grant("a");
   await clock.advance(500);
   keeper.refuses("its disk is full");
@@ -368,7 +368,7 @@ test("a master that refuses writes gives its place to one that takes them, and k
   expect(master()).toMatchObject({ node: "b", former: "a" });
 });
 
-test("one that refused writes for a moment keeps its place", async () => {
+test("a primary that briefly rejected writes keeps its role", async () => {
   await grant("a");
   heir = "b";
   keeper.refuses("its disk is full");

@@ -13,7 +13,7 @@ beforeEach(async () => {
 });
 afterEach(() => rm(folder, { recursive: true }));
 
-test("what is known of a database outlasts the agent; another uuid means another database", async () => {
+test("persists local state across restarts and resets it when the uuid changes", async () => {
   const path = join(folder, "new", "instance.json");
   const open = (uuid: string | null = null) => openMemory(path, uuid);
   const promoted = { replicaset: "s", term: 3 };
@@ -33,7 +33,7 @@ test("what is known of a database outlasts the agent; another uuid means another
   await expect(open()).rejects.toMatchObject({ name: "StoreDamaged" });
 });
 
-test("a database of which nothing is known gets a uuid, until it is told another one", async () => {
+test("a new database keeps a random uuid until it adopts another", async () => {
   const path = join(folder, "instance.json");
   const first = await openMemory(path, null);
   expect(first.known).toMatchObject({ uuid: expect.stringMatching(/^[\da-f-]{36}$/), drawn: true });
@@ -43,7 +43,7 @@ test("a database of which nothing is known gets a uuid, until it is told another
   expect((await openMemory(path, null)).known).toMatchObject({ uuid: "from-before", drawn: false });
 });
 
-test("a Tarantool that has data has its uuid", async () => {
+test("reads a Tarantool's uuid from its newest snapshot", async () => {
   expect(await uuidOfTarantool(join(folder, "missing"))).toBeNull();
   const head = (uuid: string) => `SNAP\n0.13\nVersion: 2.6.0\nInstance: ${uuid}\nVClock: {1: 5}\n\n\u0001`;
   await writeFile(join(folder, "00000000000000000000.snap"), head("old"));

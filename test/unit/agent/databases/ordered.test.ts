@@ -7,7 +7,7 @@ import { expect, test } from "vitest";
 import { OrderedDatabases } from "#agent/databases/ordered.ts";
 import { freePorts } from "#test/support/free-port.ts";
 
-test("databases that are ordered at the same moment are all known after a restart", async () => {
+test("persists all concurrently added databases", async () => {
   const dataDir = await mkdtemp(join(tmpdir(), "muster-ordered-"));
   await using _ = { [Symbol.asyncDispose]: () => rm(dataDir, { recursive: true }) };
   const names = ["a", "b", "c", "d"];
@@ -24,14 +24,14 @@ test("databases that are ordered at the same moment are all known after a restar
   await Promise.all(wanted.slice(1).map(({ uuid }) => ordered.remove(uuid, { keeps: false })));
   expect(await known()).toEqual(["a"]);
 
-  // The next one with that port waits for the end of the one before.
+  // Adding a database on a used port waits until the previous one is removed.
   const next = ordered.add({ uuid: crypto.randomUUID(), name: "e", engine: "redis", port }, "127.0.0.1");
   await ordered.remove(wanted[0]?.uuid ?? "", { keeps: false });
   expect((await next).name).toBe("e");
   expect(await known()).toEqual(["e"]);
 });
 
-test("data that is kept does not replace data that was kept earlier", async () => {
+test("retained data does not overwrite data retained earlier", async () => {
   const dataDir = await mkdtemp(join(tmpdir(), "muster-ordered-"));
   await using _ = { [Symbol.asyncDispose]: () => rm(dataDir, { recursive: true }) };
   const ordered = new OrderedDatabases(dataDir);

@@ -17,20 +17,19 @@ import { LocalRegistry } from "#test/support/local-registry.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { SET, withReplicaSet } from "#test/support/replica-set.ts";
 
-// Of the node `b`, whose files are those of a Tarantool.
+// Working directory of node `b`, containing Tarantool data files.
 
 let folder: string;
 let registry: LocalRegistry;
 let instance: FakeInstance;
 let known: Memory;
 let master: Partial<EngineReport> | null;
-/** What was done, in order. */
+/** Engine and supervisor calls, in order. */
 let done: string[];
-/** How often it says that it still writes. */
+/** Number of times the engine reports that it is still flushing. */
 let writes: number;
-/** The process does not end. */
 let stays: boolean;
-/** Why the process cannot begin without its files. */
+/** Reason the process cannot start without its data files, or null if it can. */
 let bound: string | null;
 let clock: FakeClock;
 let renewal: Renewal;
@@ -102,13 +101,13 @@ afterEach(async () => {
 
 const { signal } = new AbortController();
 
-test("it keeps its data where its process would not begin without", async () => {
+test("keeps the data if the process cannot start without it", async () => {
   bound = "its program would not begin without";
   expect(await renewal.renew("it differs", "a", signal)).toBe(bound);
   expect(done).toEqual([]);
 });
 
-test("its process ends once all is written, and begins again without the data, which is kept", async () => {
+test("flushes, stops, moves the data aside and restarts empty", async () => {
   writes = 2;
   const renewing = renewal.renew("it differs", "a", signal);
   await expect.poll(() => clock.advance(1000).then(() => done.length)).toBeGreaterThan(5);
@@ -130,7 +129,7 @@ test.each<[what: string, set: () => unknown, reason: string]>([
   ["its disk has no room for both", () => (master = { ...RUNS, dataBytes: 1e18 }), "make room"],
   ["its process does not end", () => (stays = true), "does not end"],
   ["it does not answer", () => instance.stop(), "does not answer"],
-])("it keeps its data while %s", async (_, set, reason) => {
+])("keeps the data if %s", async (_, set, reason) => {
   await set();
   expect(await renewal.renew("it differs", "a", signal)).toContain(reason);
   expect(await readdir(folder)).toContain("1.snap");
@@ -138,7 +137,7 @@ test.each<[what: string, set: () => unknown, reason: string]>([
   expect(done).not.toContain("forgotten");
 });
 
-test("it never starts with a part of its data", async () => {
+test("finishes an interrupted move before starting the database", async () => {
   const copies = new KeptCopies({ data: () => tarantoolFiles(folder) });
   await copies.setAside({ at: 1, reason: "it differs", engine: "tarantool", uuid: "b" });
   const [copy] = await copies.list();
@@ -149,12 +148,12 @@ test("it never starts with a part of its data", async () => {
   await expect.poll(() => renewal.copies).toHaveLength(1);
 });
 
-test("one that follows nobody keeps its data", async () => {
+test("keeps the data if there is no primary to follow", async () => {
   for (const nobody of [null, "b"])
     expect(await renewal.renew("it differs", nobody, signal)).toContain("follows nobody");
 });
 
-test("by order also one that does not answer is made anew, and without a copy where none is wanted", async () => {
+test("on request, reinitializes an unresponsive database without retaining a copy", async () => {
   instance.stop();
   const answers: (string | null)[] = [];
   const answer = (obstacle: string | null): void => void answers.push(obstacle);
@@ -177,7 +176,7 @@ async function grant(node: string): Promise<void> {
   expect((await registry.submit(command, { by: "test" })).result).toMatchObject({ ok: true });
 }
 
-describe("a backup that takes the place of the data", () => {
+describe("a staged backup", () => {
   const generation = { replicaset: SET, index: 40 };
   type Staged = NonNullable<Awaited<ReturnType<Renewal["staged"]["about"]>>>;
   const content = async () => (await readdir(folder)).filter((name) => !name.startsWith("muster-"));
@@ -189,7 +188,7 @@ describe("a backup that takes the place of the data", () => {
     await renewal.staged.finish(job);
   }
 
-  test("comes once all is written and the process has ended; what was there is kept", async () => {
+  test("replaces the data after flush and stop, retaining the old files", async () => {
     await stage(7);
     const restoring = renewal.restore(7, generation, signal);
     await expect.poll(() => clock.advance(1000).then(() => done.length)).toBeGreaterThan(3);
@@ -200,7 +199,7 @@ describe("a backup that takes the place of the data", () => {
     expect(renewal.copies).toMatchObject([{ bytes: 4, reason: expect.stringContaining("backup") }]);
   });
 
-  test("is not there for another job", async () => {
+  test("is not used by another job", async () => {
     await stage(7);
     expect(await renewal.restore(8, generation, signal)).toContain("restore it once more");
     expect(await content()).toEqual(["1.snap"]);
@@ -226,23 +225,20 @@ describe("a backup that takes the place of the data", () => {
         await rename(join(folder, "2.vylog"), join(folder, "muster-restore", "files", "2.vylog"));
       },
     ],
-  ])(
-    "is put there to the end by the agent's next life, where the last one ended when %s",
-    async (_, before) => {
-      await stage(7);
-      const about = await renewal.staged.about();
-      await renewal.staged.order(about as NonNullable<typeof about>, generation);
-      await before();
-      renewal = build();
-      renewal.start();
-      await expect.poll(() => clock.advance(1000).then(() => done.at(-1))).toBe("runs empty");
-      expect(await content()).toEqual(["2.snap", "2.vylog"]);
-      expect(known.generation).toEqual(generation);
-      expect(await readdir(folder)).not.toContain("muster-restore");
-    },
-  );
+  ])("is fully restored after a restart if the agent stopped when %s", async (_, before) => {
+    await stage(7);
+    const about = await renewal.staged.about();
+    await renewal.staged.order(about as NonNullable<typeof about>, generation);
+    await before();
+    renewal = build();
+    renewal.start();
+    await expect.poll(() => clock.advance(1000).then(() => done.at(-1))).toBe("runs empty");
+    expect(await content()).toEqual(["2.snap", "2.vylog"]);
+    expect(known.generation).toEqual(generation);
+    expect(await readdir(folder)).not.toContain("muster-restore");
+  });
 
-  test("leaves nothing behind when its job has ended before", async () => {
+  test("is deleted if its job has already ended", async () => {
     await stage(7);
     registry.state.jobs.set(7, { id: 7, status: "error" } as Job);
     renewal = build();

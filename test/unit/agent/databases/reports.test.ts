@@ -14,7 +14,7 @@ function two(): readonly [MeshEngineReports, MeshEngineReports] {
   return [here, there] as [MeshEngineReports, MeshEngineReports];
 }
 
-test("a host tells of its own databases, and asks others for theirs", async () => {
+test("serves local database reports and fetches remote ones", async () => {
   const [here, there] = two();
   expect(await here.of("there")).toEqual([]);
   const serving = there.serve(async () => [STATUS]);
@@ -30,7 +30,7 @@ test.each([
   ["is none", [{ ...STATUS, applied: "3" }]],
   ["is too long", Array.from({ length: ENGINES_PER_HOST_MAX + 1 }, () => STATUS)],
   ["has too long a text", [{ ...STATUS, error: "x".repeat(5000) }]],
-])("an answer that %s is refused", async (_, engines) => {
+])("rejects a response that %s", async (_, engines) => {
   const [here, there] = two();
   there.serve(async () => engines as EngineStatus[]);
   await expect(here.of("there")).rejects.toMatchObject({ kind: "peer_refused" });

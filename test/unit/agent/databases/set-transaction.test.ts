@@ -22,7 +22,7 @@ const scaledTo = (...uuids: string[]) => ({
   nodes: uuids.map((uuid, i) => ({ uuid, peer, port: 7000 + i })),
 });
 
-/** A database with the replicas a and b, and a job that waits for one task. */
+/** Sets up a replica set with nodes `a` and `b`, and a job waiting on one task. */
 function withTask(work: string, params: Record<string, unknown>) {
   const log = withHosts(1, { level: 4 });
   const { state } = log;
@@ -69,7 +69,7 @@ describe("a host that dies after its first commit", () => {
   });
 });
 
-test("a refused command undoes those before it", async () => {
+test("a rejected command rolls back the whole transaction", async () => {
   const { log, runUntilFirstCommit, overdue } = withTask(JOIN, scaledTo("a", "b", "c", "unknown"));
   const before = stagedConfiguration(log.state);
   await expect(runUntilFirstCommit()).rejects.toThrow("node_not_discovered");

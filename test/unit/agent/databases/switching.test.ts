@@ -7,11 +7,11 @@ import { FakeClock } from "#test/support/fake-clock.ts";
 import { LocalRegistry } from "#test/support/local-registry.ts";
 import { SET, withReplicaSet } from "#test/support/replica-set.ts";
 
-// The node a takes writes; b and c replicate from it.
+// Node `a` is the primary; `b` and `c` are its replicas.
 
 let clock: FakeClock;
 let registry: LocalRegistry;
-/** How many changes each has; one that is not here does not answer. */
+/** Number of changes on each node; a node without an entry is unresponsive. */
 let has: Record<string, number>;
 
 const must = async (command: Command): Promise<void> => {
@@ -35,7 +35,7 @@ function asked(to: readonly string[]) {
   return handOver(wish, AbortSignal.timeout(10_000), parts);
 }
 
-/** What the agents of the two do then. */
+/** Submits the commands with which the old and new primaries' agents complete a switchover. */
 async function follows(next: string): Promise<void> {
   const term = () => registry.state.masters.get(SET)?.term ?? 0;
   await must({ type: "master.released", replicaset: SET, term: term(), position: '{"1":5}' });
@@ -43,18 +43,18 @@ async function follows(next: string): Promise<void> {
   await must({ type: "master.writes", replicaset: SET, term: term() });
 }
 
-test("the first copy that has all data takes the writes, and the answer comes once it does", async () => {
+test("promotes the first caught-up replica and returns once it accepts writes", async () => {
   has = { a: 5, b: 4, c: 5 };
   const answer = asked(["b", "c"]);
   await clock.advance(0);
   expect(registry.state.masters.get(SET)).toMatchObject({ node: null, next: "c" });
   await follows("c");
   expect(await answer).toEqual({ host: "tnt3.public.i" });
-  // Asked again by a former life, it only tells what there is.
+  // Repeating a completed switchover only returns the current primary.
   expect(await asked(["b", "c"])).toEqual({ host: "tnt3.public.i" });
 });
 
-test("where all copies lag or are silent, nothing changes, and each is told with its reason", async () => {
+test("fails with each replica's reason if all are lagging or unresponsive", async () => {
   has = { a: 5, b: 2 };
   const answer = expect(asked(["b", "c"])).rejects.toThrow(
     /the copy on tnt2.public.i lags 3 changes behind; the copy on tnt3.public.i does not answer/,
@@ -64,7 +64,7 @@ test("where all copies lag or are silent, nothing changes, and each is told with
   expect(registry.state.masters.get(SET)).toMatchObject({ node: "a", next: null });
 });
 
-test("where the copy fails as it takes over, it is told who takes them instead", async () => {
+test("names the actual primary if the target fails during promotion", async () => {
   const answer = expect(asked(["b"])).rejects.toThrow(
     /tnt2.public.i could not take them after all; tnt3.public.i does/,
   );
@@ -77,7 +77,7 @@ test("where the copy fails as it takes over, it is told who takes them instead",
   await answer;
 });
 
-test("a handover that the leader has made meanwhile counts, and its new primary stays", async () => {
+test("accepts a concurrent switchover by the leader and keeps its primary", async () => {
   has = { a: 5, b: 4 };
   const answer = asked(["b", "c"]);
   await clock.advance(0);

@@ -35,7 +35,7 @@ import { readHistory } from "#agent/instances/replicas/history.ts";
 import { boundOutput, endOfOutput } from "#agent/supervision/output.ts";
 import { readOwnPidFile } from "#agent/supervision/pid-file.ts";
 
-/** Looks like a torn journal and like a torn append-only file, so each repair would truncate it. */
+/** File content that resembles both a torn WAL and a torn AOF, so either repair would truncate it. */
 const SECRET = "secret\n\n\0\0\0";
 const NAMES = ["a.1.incr.aof", "about.json"];
 let [dataDir, workDir, store] = ["", "", ""];
@@ -81,7 +81,7 @@ describe.each([
     ["512/0", "a removal", () => below("512").remove()],
     ["512", "a backup", () => linked("512")],
     ["512", "a backup below it", () => linked("512/about.json")],
-  ])("named %s does not lead %s to other files, or block it", async (name, _what, work) => {
+  ])("named %s cannot redirect or block %s", async (name, _what, work) => {
     await mkdir(dirname(join(workDir, name)), { recursive: true });
     await plant(join(workDir, name));
     expect(await work().then(String, String)).not.toContain("secret");
@@ -99,7 +99,7 @@ test("a link named admin.sock does not lead to another console", async () => {
   );
 });
 
-test("the console answers while Node's thread pool is blocked, also through the operator's link", async () => {
+test("the console responds while Node's thread pool is blocked, also through the operator's symlink", async () => {
   const reply = `greeting\n\n---\n- ${btoa("true")}\n...\n`;
   await using server = createServer((socket) => socket.once("data", () => socket.end(reply)));
   await once(server.listen(join(workDir, "real.sock")), "listening");
@@ -133,7 +133,7 @@ test.each([
   expect(dirname(stage.text)).toBe(join(dataDir, root));
 });
 
-describe("a path that a database names", () => {
+describe("a path supplied by a database", () => {
   const own = (path: string) => locatorOf({ workDir, managed: true, command: null }, dataDir)(path);
   const declared = (path: string) =>
     locatorOf({ workDir, managed: true, command: ["redis-server"] }, dataDir, [`${dataDir}/other`])(path);
@@ -146,14 +146,14 @@ describe("a path that a database names", () => {
     expect(() => below("a/../../b")).toThrow(UnsafePath);
   });
 
-  test("leaves its directory only with the operator's command", async () => {
+  test("may leave its directory only with an operator-defined command", async () => {
     const path = join(dataDir, "redis.conf");
     await writeFile(path, "hz 20");
     expect(await (await declared(path)).readText()).toBe("hz 20");
     await expect(own(path)).rejects.toThrow(UnsafePath);
   });
 
-  test("may be the operator's include with muster's command too, but not a file of the agent", async () => {
+  test("may be an external include with the default command, but never an agent file", async () => {
     const locate = locatorOf({ workDir, managed: true, command: null }, dataDir);
     const filesWith = async (included: string) => {
       await writeFile(join(workDir, "redis.conf"), `include ${included}\n`);

@@ -3,8 +3,8 @@ import { describe, expect, test } from "vitest";
 import { makeMember } from "#test/support/registry-log.ts";
 import { Replicas } from "#test/unit/agent/registry/replicas.ts";
 
-describe("members whose join broke off", () => {
-  test("are removed by the leader after a while", async () => {
+describe("members with an incomplete join", () => {
+  test("are removed by the leader after a timeout", async () => {
     const replicas = await Replicas.form(1, { joiningMs: 5000 });
     const { replica } = replicas.host(1);
     await replicas.write(replicas.host(1), { type: "member.add", member: makeMember(7) });
@@ -17,7 +17,7 @@ describe("members whose join broke off", () => {
   test.each([
     ["ahead", 3_600_000],
     ["back", -3_600_000],
-  ])("neither sooner nor later when the leader's wall clock is set %s", async (_way, byMs) => {
+  ])("time out on schedule when the leader's wall clock is set %s", async (_way, byMs) => {
     const replicas = await Replicas.form(1, { joiningMs: 5000 });
     const { replica } = replicas.host(1);
     await replicas.write(replicas.host(1), { type: "member.add", member: makeMember(7) });
@@ -27,7 +27,7 @@ describe("members whose join broke off", () => {
     await replicas.clock.until(() => replica.state.members.size === 1, 5000);
   });
 
-  test("a member that tries again has its time anew", async () => {
+  test("restart the timeout by retrying", async () => {
     const replicas = await Replicas.form(1, { joiningMs: 5000 });
     const { replica } = replicas.host(1);
     for (let tries = 1; tries <= 3; tries += 1) {

@@ -9,8 +9,8 @@ const failedAt = (seenBy: Host, of: Host): number | null | undefined =>
 const configure = (replicas: Replicas, settings: { readonly failed_after_ms: number }) =>
   replicas.write(replicas.anyUp(), { type: "cluster.configure", ...settings });
 
-describe("the mark of a failed member", () => {
-  test("comes after the grace, is the same everywhere, and goes when the member is back for a while", async () => {
+describe("marking members as failed", () => {
+  test("marks a member on all hosts after the grace period and clears it after a stable return", async () => {
     const replicas = await Replicas.form(3);
     await configure(replicas, { failed_after_ms: 20_000 });
     const lost = followerOf(replicas);
@@ -28,7 +28,7 @@ describe("the mark of a failed member", () => {
     await replicas.clock.until(() => failedAt(lost, lost) === null, 10_000);
   });
 
-  test("a leader that is not well judges nobody; time counts only while it is", async () => {
+  test("the grace period runs only while the leader is healthy", async () => {
     const replicas = await Replicas.form(3);
     await configure(replicas, { failed_after_ms: 10_000 });
     const lost = followerOf(replicas);
@@ -43,7 +43,7 @@ describe("the mark of a failed member", () => {
     await replicas.clock.until(() => failedAt(leader, lost) !== null, 4000);
   });
 
-  test("a new leader counts anew", async () => {
+  test("a new leader restarts the grace period", async () => {
     const replicas = await Replicas.form(5);
     await configure(replicas, { failed_after_ms: 20_000 });
     const lost = followerOf(replicas);
@@ -57,7 +57,7 @@ describe("the mark of a failed member", () => {
     await replicas.clock.until(() => failedAt(leaderOf(replicas), lost) !== null, 10_000);
   });
 
-  test("so does one that leads again", async () => {
+  test("a re-elected leader restarts the grace period", async () => {
     const replicas = await Replicas.form(5);
     await configure(replicas, { failed_after_ms: 20_000 });
     const old = leaderOf(replicas);
@@ -72,7 +72,7 @@ describe("the mark of a failed member", () => {
     await replicas.clock.until(() => failedAt(old, lost) !== null, 10_000);
   });
 
-  test("without a majority nobody is marked", async () => {
+  test("marks no member without quorum", async () => {
     const replicas = await Replicas.form(3);
     await configure(replicas, { failed_after_ms: 1000 });
     const [one, ...others] = replicas.hosts as [Host, ...Host[]];

@@ -17,7 +17,10 @@ let log: RegistryLog;
 let nowMs: number;
 let alive: Set<string>;
 let duty: InstanceHosts;
-/** The term in which this agent leads, and when each host has last asked what is committed; one that is not named asks all the time. */
+/**
+ * The leader's Raft term, and each host's last commit index request (lease renewal). Hosts without an entry renew
+ * continuously.
+ */
 let term: number;
 let askedMs: Map<string, number>;
 let offer: ReturnType<typeof offers>;
@@ -68,7 +71,7 @@ function dies(peer: string): void {
   askedMs.set(peer, nowMs);
 }
 
-test("an instance of a dead host starts elsewhere once the lease of that is over, and not before", async () => {
+test("moves a dead host's instance only after its lease expires", async () => {
   create(1, "peer-1");
   dies("peer-1");
   await run(LEASE_MS - RUN_MS);
@@ -77,7 +80,7 @@ test("an instance of a dead host starts elsewhere once the lease of that is over
   expect(at()).toMatchObject({ host: "peer-2", former: "peer-1" });
 });
 
-test("a host that is back before its lease is over keeps its instances", async () => {
+test("a host that returns before its lease expires keeps its instances", async () => {
   create(1, "peer-1");
   const { term: before } = at();
   dies("peer-1");
@@ -88,7 +91,7 @@ test("a host that is back before its lease is over keeps its instances", async (
   expect(at().term).toBe(before);
 });
 
-test("a leader that cannot know of all leases waits for a whole one", async () => {
+test("waits a full lease period if the leader may have missed a renewal", async () => {
   create(1, "peer-1");
   log.must({ type: "instance.release", uuid: "i-1", next: "peer-3" });
   await run(LEASE_MS - RUN_MS);
@@ -97,7 +100,7 @@ test("a leader that cannot know of all leases waits for a whole one", async () =
   expect(at().host).toBe("peer-3");
 });
 
-test("a lease that was given in another term is waited for", async () => {
+test("waits out a lease that may have been granted in another term", async () => {
   create(1, "peer-1");
   dies("peer-1");
   await run(LEASE_MS - RUN_MS);
@@ -110,7 +113,7 @@ test("a lease that was given in another term is waited for", async () => {
   expect(at().host).toBe("peer-2");
 });
 
-test("what cannot run elsewhere, or is not to, waits for its host", async () => {
+test("does not move instances that have local disks, opt out or are stopped", async () => {
   const disks = [{ uuid: "d", name: null, size: 1024 }];
   create(1, "peer-1", { disk_template: "file", disks });
   log.must({ type: "instance.made", uuid: "i-1" });
@@ -130,7 +133,7 @@ test.each<[own: string[], group: string[], cluster: string[], why: string | null
   [["fix-storage"], ["failover"], [], "it has the tag ganeti:watcher:autorepair:fix-storage"],
   [["result:failover"], [], [], null],
 ])(
-  "the nearest tags say whether it waits: %j, of its group %j, of the cluster %j",
+  "the most specific autorepair tags decide failover: instance %j, group %j, cluster %j",
   async (own, group, cluster, why) => {
     const tags = (repairs: string[]) => repairs.map((repair) => `ganeti:watcher:autorepair:${repair}`);
     create(1, "peer-1", { tags: tags(own) });
@@ -144,7 +147,7 @@ test.each<[own: string[], group: string[], cluster: string[], why: string | null
   },
 );
 
-test("an instance without a host gets one as soon as there is room, and all of a host do not go to the same one", async () => {
+test("places an instance once there is capacity and spreads a dead host's instances", async () => {
   offer = offers({}, { memory: 100 });
   create(1, null);
   await run(5000);
@@ -158,7 +161,7 @@ test("an instance without a host gets one as soon as there is room, and all of a
   expect([at(1).host, at(2).host]).toEqual(["peer-2", "peer-3"]);
 });
 
-test("one whose host is lost before its disks have come goes back to them", async () => {
+test("returns an instance to its source if the target dies before the disks are copied", async () => {
   create(1, "peer-1", { disk_template: "file", disks: [{ uuid: "d", name: null, size: 1024 }] });
   log.must({ type: "instance.made", uuid: "i-1" });
   log.must({ type: "instance.release", uuid: "i-1", next: "peer-2" });

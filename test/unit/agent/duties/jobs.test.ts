@@ -9,7 +9,7 @@ import { withHosts } from "#test/support/instances.ts";
 import { LocalRegistry } from "#test/support/local-registry.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
-/** What becomes of a job whose host answers, or not, at each of these seconds. */
+/** Returns a job's final status, given whether its host is alive in each second. */
 async function statusAfter(work: string, answers: readonly boolean[]): Promise<string | undefined> {
   const clock = new FakeClock();
   const registry = new LocalRegistry({ clock });

@@ -16,7 +16,7 @@ let registry: LocalRegistry;
 let duty: LoginEncryption;
 let keys: Map<string, LoginKey>;
 let alive: Set<string>;
-/** Who takes a key that is given to them. */
+/** Peers that accept a distributed key. */
 let taking: Set<string>;
 let lost: boolean;
 let nowMs: number;
@@ -49,7 +49,7 @@ beforeEach(async () => {
   });
 });
 
-/** The leader's turns, until they change nothing any more. */
+/** Runs the controller until the registry stops changing. */
 async function turns(everyMs = 60_000): Promise<void> {
   for (let before = -1; before !== registry.state.index;) {
     before = registry.state.index;
@@ -61,14 +61,14 @@ async function turns(everyMs = 60_000): Promise<void> {
 const submit = (command: Command) => registry.submit(command, { by: "agent" });
 const inUse = () => loginKeyOf(registry.state)?.id ?? null;
 
-/** All logins that the registry holds, staged and frozen. */
+/** Returns all logins in the staged configuration and in the stored versions. */
 function stored(): unknown[] {
   const { nodes, configVersions } = registry.state;
   const all = [...nodes.values(), ...[...configVersions.values()].flatMap((version) => version.nodes)];
   return all.flatMap((node) => LOGIN_FIELDS.map((field) => node[field])).filter((one) => one !== undefined);
 }
 
-test("a key is not in use before every voter that is alive has it, and a majority of all", async () => {
+test("activates a key only once all live voters and a quorum have it", async () => {
   taking.delete("peer-3");
   await turns();
   expect(inUse()).toBeNull();
@@ -83,7 +83,7 @@ test("a key is not in use before every voter that is alive has it, and a majorit
   expect(keys.has(inUse() ?? "")).toBe(true);
 });
 
-test("all that is stored in clear text is encrypted, in frozen versions as well; then nothing is submitted", async () => {
+test("encrypts all plaintext logins, including stored versions, and then stays idle", async () => {
   await submit({ type: "node.update", uuid: "a", user: "shop:x", repl_user: "copier:x" });
   await submit({ type: "config.apply" });
   await submit({ type: "node.update", uuid: "b", user: "shop:x" });
@@ -97,7 +97,7 @@ test("all that is stored in clear text is encrypted, in frozen versions as well;
   expect(registry.state.index).toBe(index);
 });
 
-test("when nobody has the key any more, another one takes its place", async () => {
+test("replaces a lost key", async () => {
   await submit({ type: "node.update", uuid: "a", user: "shop:x" });
   await turns();
   const former = inUse();
@@ -109,11 +109,11 @@ test("when nobody has the key any more, another one takes its place", async () =
   await turns();
   expect(inUse()).not.toBe(former);
   expect(keys.has(inUse() ?? "")).toBe(true);
-  // What cannot be read stays as it is: its key may come back.
+  // Undecryptable logins are left unchanged, because their key may be restored.
   expect(stored()).toMatchObject([{ sealed: expect.stringContaining(former ?? "") }]);
 });
 
-test("once a host is out of the cluster, all logins are encrypted with a key that it never had; hosts that go together share one", async () => {
+test("rotates the key after a member is removed, batching removals in quick succession", async () => {
   await submit({ type: "node.update", uuid: "a", user: "shop:x" });
   await submit({ type: "config.apply" });
   await turns();
@@ -132,7 +132,7 @@ test("once a host is out of the cluster, all logins are encrypted with a key tha
   expect([former, next]).not.toContain(inUse());
 });
 
-test("a key that was handed out before a host went and came to use after that is not kept", async () => {
+test("replaces a key distributed before a removal but activated after it", async () => {
   await turns();
   const late = LoginKey.draw();
   keys.set(late.id, late);

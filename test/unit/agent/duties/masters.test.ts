@@ -17,12 +17,15 @@ let log: RegistryLog;
 let nowMs: number;
 let alive: Set<string>;
 let quorum: boolean;
-/** Hosts that were asked, one entry for each time. */
+/** Hosts queried for reports, one entry per request. */
 let asked: string[];
-/** Null: the host does not answer. */
+/** Produces each node's report; set to null to make hosts time out. */
 let report: ((node: string) => Partial<EngineReport> | null) | null;
 let duty: Masters;
-/** The term in which this agent leads, and when each host has last asked what is committed; one that is not named asks all the time. */
+/**
+ * The leader's Raft term, and each host's last commit index request (lease renewal). Hosts without an entry renew
+ * continuously.
+ */
 let term: number;
 let askedMs: Map<string, number>;
 
@@ -84,13 +87,13 @@ async function run(ms = RUN_MS): Promise<void> {
 }
 
 const master = (): Master | undefined => log.state.masters.get(SET);
-/** The set gets its master, which takes writes. */
+/** Elects the set's first primary and marks it as serving. */
 const begin = async (): Promise<void> => {
   await run(2 * RUN_MS);
   log.must({ type: "master.serve", replicaset: SET, term: master()?.term ?? 0, lease_ms: null });
 };
 
-test("a set that was never there begins at once, one that is made again after the lease of its former master", async () => {
+test("a new set gets a primary immediately; a recreated set waits out the old lease", async () => {
   await run(2 * RUN_MS);
   expect(master()?.node).toBe("a");
   log.must({ type: "replicaset.delete", uuid: SET });
@@ -104,7 +107,7 @@ test("a set that was never there begins at once, one that is made again after th
   expect(master()?.node).toBe("b");
 });
 
-test("a dead host's master is released; another one follows after the lease, and once it has said how far its data goes", async () => {
+test("replaces a dead host's primary after its lease expires, using fresh replica positions", async () => {
   await run(2 * RUN_MS);
   alive.delete("peer-1");
   await run();
@@ -118,7 +121,7 @@ test("a dead host's master is released; another one follows after the lease, and
   expect(log.state.replicaSets.get(SET)?.master).toBe("b");
 });
 
-test("a host that has not asked for a lease for as long as one lasts is replaced at once, alive or not", async () => {
+test("replaces a primary that stops renewing its lease, even if its host is alive", async () => {
   await begin();
   askedMs.set("peer-1", nowMs);
   await run(RELEASE_MS_MAX - RUN_MS);
@@ -127,7 +130,7 @@ test("a host that has not asked for a lease for as long as one lasts is replaced
   expect(master()?.node).toBe("b");
 });
 
-test("a master whose agent is away on purpose is waited for as long as its lease lasts", async () => {
+test("waits out the extended lease of a deliberately stopped agent", async () => {
   await begin();
   const lease_ms = 10_000;
   log.must({ type: "master.serve", replicaset: SET, term: master()?.term ?? 0, lease_ms });
@@ -139,11 +142,11 @@ test("a master whose agent is away on purpose is waited for as long as its lease
   expect(master()?.node).toBe("b");
 });
 
-test("a lease that this leader may not have heard of is waited for", async () => {
+test("waits out a lease that another leader may have granted", async () => {
   await begin();
   askedMs.set("peer-1", nowMs);
   await run(RELEASE_MS_MAX - RUN_MS);
-  // Another one leads and may give leases: this agent does not know it yet, and the release goes through that one.
+  // Simulate a deposed leader: its release goes through a new leader, which may have granted leases.
   const submitted = nowMs;
   while (master()?.node === "a") await run();
   term = 3;
@@ -175,7 +178,7 @@ test("the successor is the replica that is furthest ahead when the lease ends", 
   expect(master()).toMatchObject({ node: "c", position: '{"1":10}' });
 });
 
-test("a cluster without failover waits for the host of its master", async () => {
+test("keeps a dead host's primary if automatic failover is off", async () => {
   log.must({ type: "cluster.configure", automatic_failover: false });
   await run(2 * RUN_MS);
   alive.delete("peer-1");
@@ -183,7 +186,7 @@ test("a cluster without failover waits for the host of its master", async () => 
   expect(master()?.node).toBe("a");
 });
 
-test("a leader that is new takes nobody for dead of whom it may not have heard yet", async () => {
+test("a new leader waits before treating a host as dead", async () => {
   await run(2 * RUN_MS);
   duty.reset();
   alive.delete("peer-1");
@@ -193,7 +196,7 @@ test("a leader that is new takes nobody for dead of whom it may not have heard y
   expect(master()?.node).toBeNull();
 });
 
-test("one that is new waits for the whole lease again", async () => {
+test("a new leader waits a full lease period again", async () => {
   await run(2 * RUN_MS);
   alive.delete("peer-1");
   await run(1000);
@@ -205,7 +208,7 @@ test("one that is new waits for the whole lease again", async () => {
   expect(master()?.node).toBe("b");
 });
 
-test("masters that fail one after the other are replaced ever less often", async () => {
+test("backs off when primaries fail repeatedly", async () => {
   await run(2 * RUN_MS);
   const failed: number[] = [];
   while (nowMs < 55_000) {
@@ -220,7 +223,7 @@ test("masters that fail one after the other are replaced ever less often", async
   expect(failed.length).toBeGreaterThan(4);
 });
 
-test("a host that does not answer is asked once a second", async () => {
+test("queries an unresponsive host at most once a second", async () => {
   await run(2 * RUN_MS);
   report = null;
   log.must({ type: "replicaset.set_master", uuid: SET, node: "b" });
@@ -232,7 +235,7 @@ test("a host that does not answer is asked once a second", async () => {
   expect(master()?.node).toBe("a");
 });
 
-test("a master that still waits for the data of the one before is not replaced; what it said before that is no proof", async () => {
+test("does not replace a primary that is still catching up, despite its stale reports", async () => {
   const wish = (node: string) => {
     log.must({ type: "replicaset.set_master", uuid: SET, node });
     log.must({ type: "config.apply" });
@@ -252,7 +255,7 @@ test("a master that still waits for the data of the one before is not replaced; 
   expect(master()).toMatchObject({ node: null, next: "c" });
 });
 
-test("a master that takes no writes and cannot say so is replaced; one that does for a moment only is not", async () => {
+test("replaces a primary that stays read-only, but tolerates brief periods", async () => {
   await run(2 * RUN_MS);
   const quiet = (): Partial<EngineReport> => ({ position: '{"1":9}', takesWrites: false });
   const busy = report;
@@ -268,7 +271,7 @@ test("a master that takes no writes and cannot say so is replaced; one that does
   expect(master()?.former).toBe("a");
 });
 
-test("a database that moves to another host takes writes there once its lease on the former one is over", async () => {
+test("promotes a moved database only after its lease on the old host expires", async () => {
   await begin();
   const engines = log.state.members.get("peer-1")?.engines ?? [];
   log.must({ type: "replicaset.update", uuid: SET, nodes: [{ uuid: "a", master: true }] });
@@ -283,7 +286,7 @@ test("a database that moves to another host takes writes there once its lease on
   expect(master()).toMatchObject({ node: "a", host: "peer-3" });
 });
 
-test("a host that is drained hands its masters on, and gets none back before it is in service again", async () => {
+test("moves primaries off a drained host until it is back in service", async () => {
   const role = (name: "drained" | "regular") =>
     log.must({
       type: "member.assign_role",
@@ -311,7 +314,7 @@ test("a host that is drained hands its masters on, and gets none back before it 
   expect(master()).toMatchObject({ node: null, former: "b", next: "a" });
 });
 
-test("what could not be committed is tried again", async () => {
+test("retries a failed commit", async () => {
   quorum = false;
   await run(1000);
   expect(master()).toBeUndefined();
@@ -320,7 +323,7 @@ test("what could not be committed is tried again", async () => {
   expect(master()?.node).toBe("a");
 });
 
-test("nodes that are agents and no databases need no master", async () => {
+test("elects no primary for a set of agent nodes", async () => {
   log.must({ type: "node.register", uuid: "uuid-1", zone_id: 1, uri: "u:1", cfg: {} });
   log.must({ type: "replicaset.create", uuid: "agents", nodes: [{ uuid: "uuid-1", master: true }] });
   log.must({ type: "config.apply" });
@@ -328,7 +331,7 @@ test("nodes that are agents and no databases need no master", async () => {
   expect([...log.state.masters.keys()]).toEqual([SET]);
 });
 
-test("hundreds of sets get their masters within seconds, and each host is asked for all of its databases at once", async () => {
+test("elects primaries for 180 sets within seconds, batching queries per host", async () => {
   const engines = Array.from({ length: 60 }, (_, i) => ({
     uuid: `x${i}`,
     name: `x${i}`,
@@ -348,7 +351,7 @@ test("hundreds of sets get their masters within seconds, and each host is asked 
   expect(asked.length).toBeLessThanOrEqual(6);
 });
 
-test("a set goes on with a backup that was restored, and never with what is older, whoever is named", async () => {
+test("after a restore, never promotes a node with older data, even on request", async () => {
   log = withReplicaSet(["a", "b", "c"], { level: 3 });
   duty = makeDuty();
   await begin();

@@ -18,7 +18,7 @@ function service(n: number, more: Partial<ServiceReport> = {}): ServiceReport {
   return { name: `daemon-${n}`, binary: `daemon-${n}`, cluster: "farm", ...state, ...more };
 }
 
-/** The leader of twenty hosts that have fifty services each. */
+/** Sets up the leader of 20 hosts with 50 services each. */
 async function farm() {
   const registry = new LocalRegistry();
   const membership = new FakeMembership("peer-1");
@@ -41,7 +41,7 @@ async function farm() {
   for (let n = 1; n <= HOSTS; n += 1) hear(n, all);
   const duty = new ServiceClusters({ registry, membership, log: new RecordingLog() });
   let nowMs = 0;
-  /** Lets the duty run for so many seconds, as a leader does; how many entries that has cost. */
+  /** Runs the controller for `seconds` and returns the number of log entries written. */
   const run = async (seconds: number): Promise<number> => {
     const before = registry.state.index;
     for (let turn = 0; turn < seconds * 5; turn += 1) {
@@ -54,7 +54,7 @@ async function farm() {
   return { registry, membership, hear, all, run, clusters, submit };
 }
 
-test("a thousand services of twenty hosts take one entry, and none while they come and go", async () => {
+test("registers 1000 services in one log entry and writes none for health changes", async () => {
   const { run, clusters, hear, all, membership } = await farm();
   expect(await run(60)).toBe(1);
   expect(clusters()).toHaveLength(SERVICES_EACH);
@@ -78,7 +78,7 @@ test("a thousand services of twenty hosts take one entry, and none while they co
   expect(await run(60)).toBe(0);
 });
 
-test("a host that is not heard of keeps its places; one that has a service no more loses that one", async () => {
+test("keeps the services of a host without a report, but drops one that is no longer reported", async () => {
   const { run, clusters, hear, all, membership } = await farm();
   await run(1);
   const unheard = { ...membership.view("peer-2"), report: null, liveness: "unknown" } as const;
@@ -89,7 +89,7 @@ test("a host that is not heard of keeps its places; one that has a service no mo
   expect(clusters()[1]).toMatchObject({ binary: "daemon-1", numHosts: HOSTS, numDownHosts: 1 });
 });
 
-test("a cluster without hosts is forgotten once no operator has set anything", async () => {
+test("deletes an empty service cluster unless it has operator settings", async () => {
   const { run, clusters, hear, submit } = await farm();
   await run(1);
   await submit({ type: "servicecluster.disable", id: 1, reason: "old" });
@@ -101,7 +101,7 @@ test("a cluster without hosts is forgotten once no operator has set anything", a
   expect(clusters()).toEqual([]);
 });
 
-test("a service that a host begins to tell of later is registered", async () => {
+test("registers a service that is first reported later", async () => {
   const { run, clusters, hear, all } = await farm();
   await run(60);
   hear(1, [...all, service(SERVICES_EACH)]);

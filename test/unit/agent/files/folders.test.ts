@@ -13,7 +13,7 @@ beforeEach(async () => {
 });
 afterEach(() => rm(dir, { recursive: true, force: true }));
 
-test("folders have the mode that is asked for, whatever the umask; those that are there keep theirs", async () => {
+test("creates directories with the requested mode despite the umask, and keeps existing modes", async () => {
   const before = process.umask(0o077);
   try {
     await mkdir(join(dir, "old"), 0o700);
@@ -27,7 +27,7 @@ test("folders have the mode that is asked for, whatever the umask; those that ar
   ]);
 });
 
-test("what another user has left in a data folder is named with its owner", async () => {
+test("reports another user's file in the data directory with its owner", async () => {
   await mkdir(join(dir, "store"));
   await writeFile(join(dir, "store", "LOCK"), "");
   const paths = ["", "missing", "store", "store/LOCK"].map((name) => join(dir, name));

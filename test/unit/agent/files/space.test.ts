@@ -5,11 +5,11 @@ import { expect, test } from "vitest";
 import { spaceOf, spaceUnder } from "#agent/files/space.ts";
 import { df } from "#test/support/df.ts";
 
-test("a file system has the size that df shows", async () => {
+test("reports the same file system size as df", async () => {
   expect((await spaceUnder(tmpdir())).totalBytes).toBe(df(tmpdir()).size);
 });
 
-test("blocks are counted in their own size, not in that of fast transfers", () => {
+test("multiplies block counts by frsize, falling back to bsize", () => {
   const counted = { blocks: 1000, bavail: 250, bsize: 1024 * 1024 };
   expect(spaceOf({ ...counted, frsize: 4096 })).toEqual({ totalBytes: 4_096_000, freeBytes: 1_024_000 });
   for (const untold of [{}, { frsize: 0 }]) {

@@ -18,7 +18,7 @@ afterEach(async () => {
   await rm(folder, { recursive: true });
 });
 
-test("it takes the place of what has its name, for nobody but its owner", async () => {
+test("replaces an existing file and a stale temporary file, with owner-only permissions", async () => {
   await writeFile(path, "a longer text than the new one", { mode: 0o644 });
   await writeFile(`${path}.new`, "what a crash left behind", { mode: 0o644 });
   await writeWhole(path, "new", 0o600);
@@ -27,7 +27,7 @@ test("it takes the place of what has its name, for nobody but its owner", async 
   expect(await readdir(folder)).toEqual(["key"]);
 });
 
-test("the disk has first its content, then its name", async () => {
+test("syncs the file before the rename and the directory after it", async () => {
   await using any = await open(folder);
   const prototype = Object.getPrototypeOf(any) as FileHandle;
   const synced: string[] = [];

@@ -24,7 +24,7 @@ const route = (target: Route["target"], term = 1): Route => ({
   safe: null,
 });
 
-/** A database that answers each piece of data with its name and that. */
+/** Starts a fake database that echoes each chunk, prefixed with its name. */
 async function database(name: string): Promise<NonNullable<Route["target"]> & { readonly server: Server }> {
   const server = createServer({ allowHalfOpen: true }, (socket) => {
     socket.on("data", (bytes) => socket.write(`${name}:${bytes.toString()}`));
@@ -60,7 +60,7 @@ afterEach(() => {
 
 const isOpen = () => vi.waitFor(async () => (await client()).destroy());
 
-test("bytes go both ways, to the database that takes writes", async () => {
+test("proxies bytes in both directions between client and primary", async () => {
   const { server: _, ...a } = await database("a");
   set.lead(route(a));
   set.listen([ADDRESS]);
@@ -68,13 +68,13 @@ test("bytes go both ways, to the database that takes writes", async () => {
   const socket = await client();
   socket.write("hello");
   expect(await said(socket)).toBe("a:hello");
-  // Whoever sends all and hangs up gets the answers all the same.
+  // A client that half-closes the connection still receives the responses.
   socket.end();
   expect(await text(socket)).toBe("bye");
   await vi.waitFor(() => expect(set.report).toMatchObject({ open: 0, sent: 5, got: 10, trouble: null }));
 });
 
-test("who was led to a former master has to connect again, and waits for the next one", async () => {
+test("disconnects clients of a former primary and holds new ones until the next primary", async () => {
   const [{ server: _a, ...a }, { server: _b, ...b }] = [await database("a"), await database("b")];
   set.lead(route(a));
   set.listen([ADDRESS]);
@@ -94,12 +94,12 @@ test("who was led to a former master has to connect again, and waits for the nex
   );
   set.lead(route(b, 2));
   expect(await answer).toBe("b:2");
-  // The same one again may have been another's replica in between.
+  // A new term disconnects clients even if the primary is the same: it may have been a replica meanwhile.
   set.lead(route(b, 3));
   await once(second.resume(), "end");
 });
 
-test("a database that does not accept connections yet is tried again", async () => {
+test("retries a database that does not accept connections yet", async () => {
   const { server, ...a } = await database("a");
   server.close();
   set.lead(route(a));
@@ -113,7 +113,7 @@ test("a database that does not accept connections yet is tried again", async () 
   expect(await answer).toBe("a:hello");
 });
 
-test("a client that does not read holds the database back, and not this host's memory", async () => {
+test("applies backpressure to the database when the client does not read", async () => {
   const piece = Buffer.alloc(1024 * 1024);
   let sent = 0;
   const server = createServer((socket) => {
@@ -141,7 +141,7 @@ test("a client that does not read holds the database back, and not this host's m
   expect(got).toBe(200 * piece.length);
 });
 
-test("a taken port is told in words, and opens once it is free", async () => {
+test("reports a port in use, and listens once it is free", async () => {
   const other = createServer();
   servers.push(other);
   await once(other.listen(port, ADDRESS), "listening");
@@ -153,7 +153,7 @@ test("a taken port is told in words, and opens once it is free", async () => {
   await client();
 });
 
-test("without room for it a connection is closed at once", async () => {
+test("closes a connection immediately when over the connection limit", async () => {
   set.listen([ADDRESS]);
   await isOpen();
   await vi.waitFor(() => expect(set.report.open).toBe(0));

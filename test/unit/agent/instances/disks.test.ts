@@ -8,7 +8,7 @@ import { diskSuite, writeAt } from "#test/suites/disks.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { simulatedGroup, volumesIn } from "#test/support/volumes.ts";
 
-// With qcow2, and with real LVM: test/programs/disks.test.ts.
+// Disks on qcow2 and real LVM are tested in test/programs/disks.test.ts.
 
 describe("raw files", () => {
   diskSuite({ diskTemplate: "file", read: (path) => readFile(path), write: writeAt, lose: rm });
@@ -37,7 +37,7 @@ describe("a volume group", () => {
   });
   afterEach(() => rm(folder, { recursive: true }));
 
-  test("keeps a volume that muster has not tagged, whatever it is called, and has that much less room", async () => {
+  test("leaves an untagged volume untouched despite its name, and subtracts it from the capacity", async () => {
     const volumes = volumesIn(group);
     await writeFile(inGroup("muster.i-1.d-1.data"), Buffer.alloc(4 * MIB, "x"));
     await writeFile(inGroup("muster.i-1.d-1.tags"), "muster.zeroed=4\n");
@@ -53,7 +53,7 @@ describe("a volume group", () => {
     expect((await readFile(inGroup("muster.i-1.d-1.data"))).equals(Buffer.alloc(4 * MIB, "x"))).toBe(true);
   });
 
-  test("hands out nothing of a volume beyond where its zeroing was broken off, and goes on from there", async () => {
+  test("exposes only the zeroed part of a volume after an interruption, and resumes zeroing", async () => {
     const volumes = volumesIn(group);
     await writeFile(inGroup("muster.i-1.d-1.data"), Buffer.alloc(8 * MIB, "x"));
     await writeFile(inGroup("muster.i-1.d-1.tags"), "muster\nmuster.zeroed=4\n");
@@ -66,7 +66,7 @@ describe("a volume group", () => {
     expect([bytes.indexOf(0), bytes.lastIndexOf("x")]).toEqual([4 * MIB, 4 * MIB - 1]);
   });
 
-  test("is not offered where LVM scans volumes", async () => {
+  test("is not offered if LVM has scan_lvs enabled", async () => {
     const log = new RecordingLog();
     await writeFile(inGroup("config"), "scan_lvs=1\n");
     const volumes = volumesIn(group, log);

@@ -9,7 +9,7 @@ import { wantInstance, withHosts } from "#test/support/instances.ts";
 
 let folder: string;
 let exports: Exports;
-/** What the disk of the instance holds; null: it cannot be read to its end. */
+/** Content of the instance's disk. Null makes the transfer fail midway. */
 let content: string | null;
 
 beforeEach(async () => {
@@ -51,7 +51,7 @@ const write = () =>
   });
 const disk = () => readFile(join(exports.folderOf("web1.example.com"), "disk-d-1"), "utf8");
 
-test("an export takes the place of the former one, and one that fails leaves that alone and nothing behind", async () => {
+test("an export replaces the previous one; a failed export keeps it and leaves no files behind", async () => {
   content = "first";
   await write();
   content = "second";

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 
 import { FakeDriver } from "#agent/instances/drivers/fake.ts";
 
-test("one that is told to take its time runs when that has passed, and not before", async () => {
+test("an instance is up only after simulated_wait_time has elapsed", async () => {
   const driver = new FakeDriver();
   const launch = { uuid: "a", name: "a.example", system: "nothing", run: 1, memory: 64, vcpus: 1, home: "" };
   const start = driver.start({

@@ -12,35 +12,31 @@ import { INSTANCE_LEASE_MS } from "#shared/lib/limits.ts";
 
 const AGENT = new URL("../../../support/hanging-agent.ts", import.meta.url).pathname;
 
-test(
-  "an instance ends before another host may start it, though its agent hangs",
-  { timeout: 120_000 },
-  async () => {
-    const root = await mkdtemp(join(tmpdir(), "muster-fence-"));
-    const agent = spawn(process.execPath, [AGENT, root], { stdio: ["ignore", "ignore", "inherit"] });
-    const found = (name: string): Promise<ProcessIdentity> =>
-      vi.waitFor(
-        async () => {
-          const identity = await readPidFile(join(root, "instances", name));
-          if (identity === null) throw new Error(`${name} does not run`);
-          return identity;
-        },
-        { timeout: 60_000 },
-      );
-    try {
-      const instance = await found("i-1");
-      agent.kill("SIGSTOP");
-      const stoppedMs = uptimeMs();
-      expect(isAlive(instance)).toBe(true);
-      await vi.waitFor(() => expect(isAlive(instance)).toBe(false), { timeout: 60_000, interval: 20 });
-      // Its last lease cannot be younger than that.
-      expect(uptimeMs()).toBeLessThan(stoppedMs + INSTANCE_LEASE_MS);
-    } finally {
-      agent.kill("SIGKILL");
-      const fence = await found("fence");
-      await rm(root, { recursive: true });
-      const isOver = (): void => expect(isAlive(fence), "it has nothing to do any more").toBe(false);
-      await vi.waitFor(isOver, { timeout: 30_000 });
-    }
-  },
-);
+test("stops an instance before its lease expires even if the agent hangs", { timeout: 120_000 }, async () => {
+  const root = await mkdtemp(join(tmpdir(), "muster-fence-"));
+  const agent = spawn(process.execPath, [AGENT, root], { stdio: ["ignore", "ignore", "inherit"] });
+  const found = (name: string): Promise<ProcessIdentity> =>
+    vi.waitFor(
+      async () => {
+        const identity = await readPidFile(join(root, "instances", name));
+        if (identity === null) throw new Error(`${name} does not run`);
+        return identity;
+      },
+      { timeout: 60_000 },
+    );
+  try {
+    const instance = await found("i-1");
+    agent.kill("SIGSTOP");
+    const stoppedMs = uptimeMs();
+    expect(isAlive(instance)).toBe(true);
+    await vi.waitFor(() => expect(isAlive(instance)).toBe(false), { timeout: 60_000, interval: 20 });
+    // The instance's last lease was issued no later than the moment the agent was suspended.
+    expect(uptimeMs()).toBeLessThan(stoppedMs + INSTANCE_LEASE_MS);
+  } finally {
+    agent.kill("SIGKILL");
+    const fence = await found("fence");
+    await rm(root, { recursive: true });
+    const isOver = (): void => expect(isAlive(fence), "it has nothing to do any more").toBe(false);
+    await vi.waitFor(isOver, { timeout: 30_000 });
+  }
+});

@@ -15,23 +15,23 @@ beforeEach(async () => {
 });
 afterEach(() => rm(directory, { recursive: true }));
 
-test("a history names its format", async () => {
+test("writes the format version to the history file", async () => {
   await writeHistory(directory, HISTORY);
   expect(JSON.parse(await readFile(file(), "utf8"))).toEqual({ format: 1, ...HISTORY });
   expect(await readHistory(directory, "i-1")).toEqual(HISTORY);
 });
 
-test("a history of 0.3.0, which names no format, is read", async () => {
+test("reads a 0.3.0 history file, which has no format version", async () => {
   await writeFile(file(), JSON.stringify(HISTORY));
   expect(await readHistory(directory, "i-1")).toEqual(HISTORY);
 });
 
-test("a newer format is refused, and not mistaken for damage", async () => {
+test("rejects a newer format without treating it as damage", async () => {
   await writeFile(file(), '{"format":2}');
   await expect(readHistory(directory, "i-1").catch(nullIfDamaged)).rejects.toThrow("upgrade muster");
 });
 
-test.each(["", "null", '{"format":1}'])("%j is damaged", async (text) => {
+test.each(["", "null", '{"format":1}'])("treats %j as damaged", async (text) => {
   await writeFile(file(), text);
   await expect(readHistory(directory, "i-1")).rejects.toThrow("is damaged");
   expect(await readHistory(directory, "i-1").catch(nullIfDamaged)).toBeNull();

@@ -22,7 +22,7 @@ async function serve(address: string, listener: RequestListener): Promise<string
   return `http://${address}:${(server.address() as AddressInfo).port}`;
 }
 
-/** Downloads from a server with this listener, onto a small disk. */
+/** Downloads an image onto a small simulated disk from an HTTP server that runs `listener`. */
 async function fetched(listener: RequestListener): Promise<string> {
   const folder = await mkdtemp(join(tmpdir(), "muster-images-"));
   onTestFinished(() => rm(folder, { recursive: true }));
@@ -39,7 +39,7 @@ async function fetched(listener: RequestListener): Promise<string> {
   }
 }
 
-test("a redirect within the server is followed, and a content encoding is undone", async () => {
+test("follows a same-server redirect and decodes the content encoding", async () => {
   const image = fetched(({ url }, out) => {
     if (url === "/") out.writeHead(302, { location: "mirror" }).end();
     else out.writeHead(200, { "content-encoding": "gzip" }).end(gzipSync("image"));

@@ -14,13 +14,14 @@ import { RecordingLog } from "#test/support/recording-log.ts";
 import type { RegistryLog } from "#test/support/registry-log.ts";
 import { WITHOUT_DISKS } from "#test/support/without-disks.ts";
 
-// An agent that has been away, or is slow, knows less than the cluster. What it asks a majority for comes while it asks.
+// Tests instance reconciliation on an agent whose registry state is stale because it was offline or slow. The missed
+// updates arrive during the read barrier.
 
 const UUID = "i-1";
 let log: RegistryLog;
 let clock: FakeClock;
 let runs: FakeRuns;
-/** What others have told the registry, and this host learns from a majority only. */
+/** Applies the registry updates that this host receives only through a read barrier. */
 let news: () => void;
 let starts: number;
 let keeper: InstanceKeeper;
@@ -81,7 +82,7 @@ function keeperWith(storage: ConstructorParameters<typeof InstanceKeeper>[0]["st
   );
 }
 
-test("an instance that was made while the agent was away goes on", async () => {
+test("keeps running an instance that was created while the agent was offline", async () => {
   const up = { state: "up", run: 99, memory: 128, vcpus: 1 } as const;
   runs.set(UUID, up);
   news = create;
@@ -90,14 +91,14 @@ test("an instance that was made while the agent was away goes on", async () => {
   expect(runs.get(UUID)).toEqual(up);
 });
 
-test("one that no member knows is ended", async () => {
+test("stops an instance that is not in the registry", async () => {
   runs.set(UUID, { state: "up", run: 99, memory: 128, vcpus: 1 });
   keeper.start();
   await clock.until(() => onGone.mock.calls.length > 0);
   expect(runs.get(UUID)).toBeUndefined();
 });
 
-test("one that was stopped while the agent was away is not started", async () => {
+test("does not start an instance that was stopped while the agent was offline", async () => {
   create();
   news = () => log.must({ type: "instance.stop", uuid: UUID, grace_s: 0 });
   keeper.start();
@@ -109,23 +110,26 @@ test.each([
   { wanted: "up", isKnown: true },
   { wanted: "down", isKnown: true },
   { wanted: "down", isKnown: false },
-])("a disk that this host knows nothing of stays if the cluster does: %o", async ({ wanted, isKnown }) => {
-  const local = await mkdtemp(join(tmpdir(), "muster-unit-"));
-  onTestFinished(() => rm(local, { recursive: true }));
-  const storage = new Storage({ local, shared: null });
-  create();
-  if (wanted === "down") log.must({ type: "instance.stop", uuid: UUID, grace_s: 0 });
-  const disks = [{ uuid: "d-1", name: null, size: 1 }];
-  const place = await storage.make({ ...(log.state.instances.get(UUID) as Instance), disks, made: false });
-  const file = place.disks[0]?.path ?? "";
-  await writeFile(file, "kept", { flag: "r+" });
-  if (isKnown) news = () => log.must({ type: "instance.change", uuid: UUID, disks });
-  keeper = keeperWith(storage);
-  keeper.start();
-  await clock.until(() => keeper.report?.state === wanted);
-  const begin = await readFile(file, "utf8").then(
-    (text) => text.slice(0, 4),
-    () => null,
-  );
-  expect(begin).toBe(isKnown ? "kept" : null);
-});
+])(
+  "keeps a disk missing from the stale state only if the current state lists it: %o",
+  async ({ wanted, isKnown }) => {
+    const local = await mkdtemp(join(tmpdir(), "muster-unit-"));
+    onTestFinished(() => rm(local, { recursive: true }));
+    const storage = new Storage({ local, shared: null });
+    create();
+    if (wanted === "down") log.must({ type: "instance.stop", uuid: UUID, grace_s: 0 });
+    const disks = [{ uuid: "d-1", name: null, size: 1 }];
+    const place = await storage.make({ ...(log.state.instances.get(UUID) as Instance), disks, made: false });
+    const file = place.disks[0]?.path ?? "";
+    await writeFile(file, "kept", { flag: "r+" });
+    if (isKnown) news = () => log.must({ type: "instance.change", uuid: UUID, disks });
+    keeper = keeperWith(storage);
+    keeper.start();
+    await clock.until(() => keeper.report?.state === wanted);
+    const begin = await readFile(file, "utf8").then(
+      (text) => text.slice(0, 4),
+      () => null,
+    );
+    expect(begin).toBe(isKnown ? "kept" : null);
+  },
+);

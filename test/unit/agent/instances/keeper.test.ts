@@ -14,7 +14,7 @@ import { WITHOUT_DISKS } from "#test/support/without-disks.ts";
 const SELF = "12D3KooWLocal";
 const GRACE_S = 3600;
 
-test("a slow start says what it has waited for", () => {
+test("a slow start reports the duration of each phase", () => {
   let nowMs = 500;
   const times = new StartTimes({ monotonicMs: () => nowMs });
   nowMs += 700;
@@ -28,7 +28,7 @@ test("a slow start says what it has waited for", () => {
   expect(times.sentence).toBe("its start took 2.05 s: disks 0.70 s, lease 0.10 s, program 1.25 s");
 });
 
-test("one that is stopped right after a restart is asked to end as well, and not left alone until its time is over", async () => {
+test("a stop right after a restart shuts the instance down without waiting out the grace period", async () => {
   const registry = new LocalRegistry();
   const submit = async (command: Command): Promise<void> => {
     expect((await registry.submit(command, { by: "agent" })).result).toMatchObject({ ok: true });

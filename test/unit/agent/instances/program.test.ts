@@ -4,7 +4,7 @@ import type { Launch } from "#agent/instances/drivers/driver.ts";
 import { offeredFor } from "#agent/instances/drivers/program.ts";
 import type { SystemSetting } from "#agent/ports/instances.ts";
 
-test("a command gets its port, and is otherwise passed as written", async () => {
+test("substitutes the port in a command and leaves other arguments unchanged", async () => {
   const literal = ["PORT=1; echo ${PORT}", "${OSP_WHO}", "$PORTS", "$$"];
   const command = ["/bin/echo", "$PORT", "--listen=:${PORT}", ...literal] as const;
   const system = { name: "web", kind: "process", user: null, command } as SystemSetting;

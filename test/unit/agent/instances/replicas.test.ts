@@ -18,7 +18,7 @@ import type { Command } from "#shared/registry/commands.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { wantInstance, withHosts } from "#test/support/instances.ts";
 
-// Both sides of a catch-up, on real files. With QEMU: test/e2e/replicas.test.ts.
+// Tests both sides of a disk replica's catch-up on real files. See test/e2e/replicas.test.ts for tests with QEMU.
 
 const uuid = "i-1";
 const [A, B] = ["peer-1", "peer-2"];
@@ -27,7 +27,7 @@ let folder: string;
 
 beforeEach(async () => {
   folder = await mkdtemp(join(tmpdir(), "muster-replica-"));
-  // That needs qemu-img.
+  // The real `DiskFile.written` requires qemu-img.
   vi.spyOn(DiskFile.prototype, "written").mockResolvedValue([[0, 4]]);
 });
 afterEach(() => rm(folder, { recursive: true }));
@@ -39,7 +39,7 @@ async function begin() {
   log.must({ type: "instance.create", ...wish, nics: [], host: A, secondary: B });
   const now = () => log.state.instances.get(uuid) as Instance;
   const epoch = () => now().replica?.epoch ?? 0;
-  /** What the second host learns from a majority only. */
+  /** Registry commands that the secondary host receives only through a read barrier. */
   const unheard: Command[] = [];
   const handlers = new Map<string, Parameters<Transport["onRequest"]>[1]>();
   const storage = new Storage({ local: join(folder, "second"), shared: null });
@@ -66,7 +66,7 @@ async function begin() {
     (await request(OPEN, { epoch: epoch(), writers, key: null }, from)) as Static<typeof Opened>;
   const [own, replica] = [join(folder, "own"), storage.placeOf(now()).disks[0]?.path ?? ""];
   await writeFile(own, randomBytes(4 * BLOCK_BYTES));
-  /** `before`: what a guest does while a request is on its way. */
+  /** Runs a catch-up of the replica. `before` simulates guest activity while a request is in flight. */
   const copy = async (before?: (method: string) => Promise<void>) => {
     const opened = await opening();
     const guest = { isStill: false };
@@ -92,7 +92,7 @@ async function begin() {
   return { log, now, unheard, request, opening, copy, fallBehind, areTwins, own, replica };
 }
 
-test("a block that overtakes a newer write of the guest, each time, is the same on both in the end", async () => {
+test("disks converge even if every copied block overwrites a newer guest write", async () => {
   const { copy, areTwins, own, replica } = await begin();
   await copy(async (method) => {
     if (method !== WRITE) return;
@@ -105,7 +105,7 @@ test("a block that overtakes a newer write of the guest, each time, is the same 
   expect(await areTwins()).toBe(true);
 });
 
-test("nobody changes a replica but the host of its instance, in its last session, while it is behind", async () => {
+test("a replica accepts writes only while behind, from the instance's host, in the latest session", async () => {
   const { request, opening, copy, fallBehind, areTwins } = await begin();
   const block = { disk: "d-1", blocks: [0], data: [randomBytes(BLOCK_BYTES).toString("base64")] };
   await expect(opening(WRITERS, "peer-3")).rejects.toThrow("the registry says otherwise");
@@ -120,13 +120,13 @@ test("nobody changes a replica but the host of its instance, in its last session
   expect(await areTwins()).toBe(true);
 });
 
-test("it is not made anew by an order that both hosts take for the last one after a restart", async () => {
+test("does not reinitialize a replica when both hosts have stale state after a restart", async () => {
   const { now, unheard, opening } = await begin();
   unheard.push({ type: "instance.caught_up", uuid, epoch: now().replica?.epoch ?? 0, state: "equal" });
   await expect(opening()).rejects.toThrow("the registry says otherwise");
 });
 
-test("one whose disk was lost says so until it is whole again", async () => {
+test("reports a replica with a lost disk as incomplete until it has caught up", async () => {
   const { opening, copy, fallBehind, areTwins, replica } = await begin();
   await copy();
   fallBehind();
@@ -139,7 +139,7 @@ test("one whose disk was lost says so until it is whole again", async () => {
   ]);
 });
 
-test("what a host wrote that the instance has never had is kept, until the replica is ordered anew", async () => {
+test("preserves diverged writes on a replica until reinitialization is requested", async () => {
   const { log, opening, copy, fallBehind, areTwins } = await begin();
   await copy();
   fallBehind();
@@ -150,7 +150,7 @@ test("what a host wrote that the instance has never had is kept, until the repli
   expect((await opening(others)).wasWhole).toBe(false);
 });
 
-test("disks that a later host has taken over are not written by one that does not know of that", async () => {
+test("a host with stale state cannot claim disks taken over in a later term", async () => {
   const { log, now } = await begin();
   const { index } = log.state;
   await claim(folder, now(), log.state);

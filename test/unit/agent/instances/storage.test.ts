@@ -29,12 +29,12 @@ beforeEach(async () => {
 });
 afterEach(() => rm(root, { recursive: true }));
 
-test("a disk is as large as it is to be", async () => {
+test("creates a disk with the requested size", async () => {
   await storage.make({ ...instance, disks: [disk] });
   expect((await stat(path("disk-d-1"))).size).toBe(1024 * 1024);
 });
 
-test("what a link leads to is not taken for a disk or a home", async () => {
+test("rejects a symlink in place of a disk or home directory", async () => {
   await symlink(join(root, "precious"), path("disk-d-1"));
   await expect(storage.make({ ...instance, disks: [disk] })).rejects.toThrow("not a regular file");
   expect(await readFile(join(root, "precious"), "utf8")).toBe("precious");
@@ -43,18 +43,15 @@ test("what a link leads to is not taken for a disk or a home", async () => {
   await expect(storage.make({ ...instance, disks: [disk] })).rejects.toThrow("is a link");
 });
 
-test.each(["../outside", "..", "a/b", ""])(
-  "nothing is kept for an instance or a disk called %j",
-  async (uuid) => {
-    await expect(storage.make({ ...instance, disks: [], uuid })).rejects.toThrow("malformed");
-    await expect(storage.make({ ...instance, disks: [{ ...disk, uuid }] })).rejects.toThrow("malformed");
-    await expect(storage.discard(uuid)).rejects.toThrow("malformed");
-  },
-);
+test.each(["../outside", "..", "a/b", ""])("rejects the instance or disk ID %j", async (uuid) => {
+  await expect(storage.make({ ...instance, disks: [], uuid })).rejects.toThrow("malformed");
+  await expect(storage.make({ ...instance, disks: [{ ...disk, uuid }] })).rejects.toThrow("malformed");
+  await expect(storage.discard(uuid)).rejects.toThrow("malformed");
+});
 
 const retired = (...names: readonly string[]) => join(root, "disks", "muster-retired", ...names);
 
-test("the former system is kept after a reinstall, and a failed attempt does not replace it", async (context) => {
+test("retains the previous system after a reinstall, even if an attempt fails", async (context) => {
   context.skip(
     !isRetiredKept(await spaceUnder(root), { ageMs: 0, neededBytes: 2 ** 30 }),
     "the disk is too full to keep anything",
@@ -72,7 +69,7 @@ test("the former system is kept after a reinstall, and a failed attempt does not
   expect(await storage.known()).toEqual(["i-1"]);
 });
 
-test("retired files expire, and other files beside them stay", async () => {
+test("prunes expired retired files and keeps unrelated files", async () => {
   await storage.make({ ...instance, disks: [disk] });
   await storage.retire({ ...instance, disks: [disk] });
   await storage.remove("i-1", "file");

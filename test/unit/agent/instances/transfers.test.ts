@@ -22,16 +22,16 @@ type Handler = Parameters<Transport["onRequest"]>[1];
 const UUID = "i-1";
 let root: string;
 let log: RegistryLog;
-/** Nobody waits here. */
+/** Fake clock whose `sleep` returns immediately. */
 const clock = Object.assign(new FakeClock(), { sleep: async () => undefined });
 let handlers: Map<string, Handler>;
-/** Requests that are carried out, but whose answers get lost. */
+/** Number of requests that are executed but whose responses are dropped. */
 let lost: number;
 let asked: number;
 let hosts: Map<string, Transfers>;
-/** What instances were held for. */
+/** Log of instance pause and resume events. */
 let holds: string[];
-/** What hosts hear of the registry once they ask for its news. */
+/** Applies the registry updates that hosts receive during a read barrier. */
 let news: (() => void) | null;
 
 function host(peer: string): Transfers {
@@ -94,7 +94,7 @@ beforeEach(async () => {
   await writeFile(path("peer-1", "installed"), "7\n");
   await writeFile(path("peer-1", "home", "letter"), "dear");
   await symlink("letter", path("peer-1", "home", "link"));
-  // 64 MiB, mostly holes.
+  // Create a sparse disk file of 64 MiB.
   await using disk = await open(path("peer-1", "disk-d"), "w");
   await disk.write(Buffer.alloc(2 * 1024 * 1024, "x"), 0, null, 8 * 1024 * 1024);
   await disk.truncate(64 * 1024 * 1024);
@@ -107,7 +107,7 @@ afterEach(async () => {
 
 const fetchAs = (peer: string) => (hosts.get(peer) as Transfers).fetch(at(), new AbortController().signal);
 
-test("disks come whole, though answers get lost, and their holes stay holes", async () => {
+test("transfers disks intact and sparse despite lost responses", async () => {
   lost = 2;
   await mkdir(path("peer-2"), { recursive: true });
   await writeFile(path("peer-2", "older"), "from another time");
@@ -124,7 +124,7 @@ test("disks come whole, though answers get lost, and their holes stay holes", as
   expect(asked, "they are here already").toBe(before);
 });
 
-test("nobody gets them but the host that the registry names", async () => {
+test("sends disks only to the host named in the registry", async () => {
   await expect(fetchAs("peer-3")).rejects.toThrow("the registry names another host");
   log.must({ type: "instance.arrived", uuid: UUID, term: at().term });
   const late = { ...at(), source: "peer-1" };
@@ -134,7 +134,7 @@ test("nobody gets them but the host that the registry names", async () => {
   await expect(access(path("peer-2"))).rejects.toThrow();
 });
 
-test("a member asks for instances and exports, and for no other folder", async () => {
+test("rejects path traversal in instance and export names", async () => {
   const ask = handlers.get("peer-1") as Handler;
   const { signal } = new AbortController();
   const bring = hosts.get("peer-2") as Transfers;
@@ -152,7 +152,7 @@ test("a member asks for instances and exports, and for no other folder", async (
   expect(asked).toBe(before);
 });
 
-/** A job asks this of one host. */
+/** Submits a job with a single task for the host `peer`. */
 function order(work: string, peer: string, params: object): void {
   const step = { do: "hosts", work, timeout_ms: 60_000, tasks: [{ peer, params }] } as StepWish;
   log.must(jobCommand({ ops: [{ name: "TEST", params: {}, steps: [step] }] }, { name: "a" }));
@@ -165,9 +165,9 @@ const copyTo = (peer: string, wanted: Parameters<Transfers["bring"]>[0]) =>
     signal: new AbortController().signal,
   });
 
-test("an instance stands still while it is copied for a job, and for nobody else", async () => {
+test("pauses an instance for a copy only if a job authorizes the copy", async () => {
   const wanted = { kind: "instance", of: UUID } as const;
-  // These have to do with it, but need no copy.
+  // These jobs are related, but neither authorizes a copy of this instance.
   order(SETTLE, "peer-3", { uuid: UUID });
   order(EXPORT, "peer-3", { uuid: "i-2", from: "peer-1" });
   await expect(copyTo("peer-3", wanted)).rejects.toThrow("the registry names another host");
@@ -179,7 +179,7 @@ test("an instance stands still while it is copied for a job, and for nobody else
   expect(new Set(holds)).toEqual(new Set([`${UUID} stands still`, "goes on"]));
 });
 
-test("an export goes to the host that a job asks to read it, and to no other", async () => {
+test("sends an export only to the host that has a task to import it", async () => {
   const folder = join(root, "peer-1", "exports", "web");
   await mkdir(join(folder, "home"), { recursive: true });
   await writeFile(join(folder, "home", "letter"), "dear");
@@ -193,7 +193,7 @@ test("an export goes to the host that a job asks to read it, and to no other", a
   expect(await readFile(join(root, "copy of peer-2", "home", "letter"), "utf8")).toBe("dear");
 });
 
-test("a host that has not heard of a job yet asks for the news before it refuses", async () => {
+test("catches up with the registry before rejecting a request for an unknown job", async () => {
   news = () => order(EXPORT, "peer-3", { uuid: UUID, from: "peer-1" });
   await copyTo("peer-3", { kind: "instance", of: UUID });
   expect(await readFile(join(root, "copy of peer-3", "home", "letter"), "utf8")).toBe("dear");
@@ -203,7 +203,7 @@ test.each<[string, (ask: () => Promise<unknown>) => unknown]>([
   ["nobody asks for it any more", () => clock.advance(120_000)],
   ["whoever asks has begun anew", (ask) => ask()],
   ["the agent stops", () => (hosts.get("peer-1") as Transfers)[Symbol.dispose]()],
-])("an instance that stands still for a copy goes on when %s", async (_why, happens) => {
+])("resumes an instance paused for a copy when %s", async (_why, happens) => {
   order(EXPORT, "peer-3", { uuid: UUID, from: "peer-1" });
   const ask = (transfer: string) =>
     (handlers.get("peer-1") as Handler)(

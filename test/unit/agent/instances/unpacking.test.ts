@@ -18,7 +18,8 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { Unpacking } from "#agent/instances/unpacking.ts";
 
-// Goal: what GNU tar packs comes out as it was; and whatever an archive says, only plain files and folders are made, where an instance has some.
+// Verifies that GNU tar archives are extracted faithfully, and that no archive can create anything but regular files
+// and directories at the paths where an instance expects them.
 
 const MIB = 1024 * 1024;
 let root: string;
@@ -32,7 +33,7 @@ beforeEach(async () => {
 });
 afterEach(() => rm(root, { recursive: true }));
 
-/** What is packed comes as a network brings it. */
+/** Extracts an archive in unaligned chunks, as they would arrive over a network. */
 async function unpack(
   archive: Buffer,
   options: Partial<Parameters<typeof Unpacking.into>[1]> = {},
@@ -43,15 +44,15 @@ async function unpack(
   return await unpacking.finish();
 }
 
-/** As the agents of 0.1.0 and 0.2.0 call it, unless something else is said. */
+/** Runs tar with the options that agents 0.1.0 and 0.2.0 use, plus any extra arguments. */
 const tar = (...more: string[]): Buffer =>
   execFileSync("tar", ["-C", from, "--numeric-owner", "--sparse", ...more, "-cf", "-", "."], {
     maxBuffer: 256 * MIB,
   });
 const sh = (script: string) => execFileSync("sh", ["-ec", script], { cwd: from, stdio: "pipe" });
 
-describe("what is sent in good faith", () => {
-  test("a disk in many pieces, with its holes", async () => {
+describe("well-formed archives", () => {
+  test("extracts a fragmented sparse disk and preserves its holes", async () => {
     await using disk = await open(join(from, "disk-d"), "w");
     for (let n = 0; n < 100; n += 1) await disk.write(Buffer.alloc(8192, `${n}`), 0, null, n * 65_536 + 4096);
     await disk.truncate(64 * MIB);
@@ -61,13 +62,13 @@ describe("what is sent in good faith", () => {
     expect([blocks * 512 < 4 * MIB, mode & 0o777]).toEqual([true, 0o600]);
   });
 
-  test("a file that seems larger than octal digits can say", async () => {
+  test("extracts a sparse file whose size overflows the octal header field", async () => {
     sh("truncate -s 9G home/map; printf end | dd of=home/map bs=1 seek=9663676416 conv=notrunc 2>/dev/null");
     await unpack(tar());
     expect((await stat(join(into, "home", "map"))).size).toBe(9 * 1024 * MIB + 3);
   });
 
-  test("programs, links, second names, long names and such in no known encoding", async () => {
+  test("extracts executables, symlinks, hard links, long names and non-UTF-8 names", async () => {
     const long = `${"n".repeat(200)}/${"m".repeat(200)}`;
     sh(`cd home; printf x >run; chmod 4755 run; ln run twin; ln -s run link; ln -s /usr/bin/env out
       mkdir -p ${long}; printf deep >${long}/file; printf latin >"$(printf 'caf\\351')"; mkfifo fifo; touch -d @5 run`);
@@ -86,8 +87,8 @@ describe("what is sent in good faith", () => {
   });
 });
 
-describe("from elsewhere", () => {
-  test("links in a home come along where they stay in it", async () => {
+describe("untrusted archives", () => {
+  test("keeps only symlinks that stay inside the home directory", async () => {
     sh(`cd home; mkdir -p a/b; ln -s ../../c a/b/stays; ln -s ../.. a/b/up; ln -s /etc etc
       ln -s ../../../disk-d a/b/disk; ln -s b/up/../x a/round; ln -s .. top`);
     const leftOut = await unpack(tar(), { keepsLinks: false });
@@ -131,7 +132,7 @@ describe("from elsewhere", () => {
     ],
     "anything else": ["head -c 99999 /dev/urandom >x", "cannot read the archive"],
   };
-  test.each(Object.keys(HOSTILE))("%s is refused", async (name) => {
+  test.each(Object.keys(HOSTILE))("rejects %s", async (name) => {
     const [script = "", says = ""] = HOSTILE[name] ?? [];
     sh(script);
     await expect(unpack(await readFile(join(from, "x")))).rejects.toThrow(says);
@@ -139,7 +140,7 @@ describe("from elsewhere", () => {
     await expect(lstat("/tmp/g")).rejects.toThrow();
   });
 
-  test("what takes the room of all others is refused before it is written", async () => {
+  test("aborts extraction before the disk fills up", async () => {
     await writeFile(join(from, "home", "large"), Buffer.alloc(100 * MIB, 1));
     let free = 200 * MIB;
     const space = async () => ({ totalBytes: 1000 * MIB, freeBytes: (free -= 40 * MIB), hasFreeFiles: true });

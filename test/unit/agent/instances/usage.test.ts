@@ -12,7 +12,7 @@ const clock = new FakeClock();
 const machine = { uuid: "i-1", name: "vm1", kind: "vm", diskTemplate: "sharedfile" } as Instance;
 const registry = { state: { instances: new Map([[machine.uuid, machine]]) } };
 
-/** By what its own driver tells, and its runner. */
+/** Computes a VM's usage from the figures of the VM driver (`own`) and the process driver (`runner`). */
 function measure(own: Figures | null, runner: Figures, former: readonly NamedUsage[] = []) {
   const driver = (kind: Driver["kind"], told: Figures | null) => ({
     kind,
@@ -27,14 +27,14 @@ function measure(own: Figures | null, runner: Figures, former: readonly NamedUsa
   );
 }
 
-test("the traffic of a machine is what its guest has made, and QEMU's only where nothing else counts", async () => {
+test("VM I/O uses guest counters, and QEMU process counters only for missing figures", async () => {
   const qemu = { memory: 5, read: 900, written: 900, received: 7, sent: 8 };
   expect(await measure({ read: 1, written: 2 }, qemu)).toMatchObject([{ ...qemu, read: 1, written: 2 }]);
   const [early] = await measure(null, qemu);
   expect([early?.memory, early?.read, early?.received]).toEqual([5, undefined, undefined]);
 });
 
-test("how busy it is comes from two measurements of one run", async () => {
+test("derives CPU utilization from two samples of the same run", async () => {
   const first = await measure(null, { processor: 100 });
   await clock.advance(10_000);
   const second = await measure(null, { processor: 115 }, first);

@@ -22,7 +22,7 @@ function inventoryOf(machine: RecordedMachine, paths = PATHS, slow = () => Promi
   return { clock, log, inventory: new HostInventory({ clock, log, machine, slow }, { paths }) };
 }
 
-test("all facts of a recorded machine, valid by the schema; the slow ones follow", async () => {
+test("collects schema-valid facts and adds the slow facts later", async () => {
   await using machine = await RecordedMachine.of({
     ...USUAL_FILES,
     "/proc/cpuinfo": "processor\t: 0\n",
@@ -60,7 +60,7 @@ test("all facts of a recorded machine, valid by the schema; the slow ones follow
   expect(clock.timers).toBe(0);
 });
 
-test("live facts are collected every 10 s, steady ones every minute; listeners hear of news only, and every hour", async () => {
+test("polls live facts every 10 s and static ones every minute; notifies on significant change and hourly", async () => {
   await using machine = await RecordedMachine.of(USUAL_FILES);
   const { clock, inventory } = inventoryOf(machine);
   await inventory.start();
@@ -90,7 +90,7 @@ test("live facts are collected every 10 s, steady ones every minute; listeners h
   inventory.close();
 });
 
-test("a probe that fails keeps its last good answer and is named as stale", async () => {
+test("a failing probe keeps its last good value and is marked stale", async () => {
   await using machine = await RecordedMachine.of(USUAL_FILES);
   const { clock, inventory } = inventoryOf(machine);
   await inventory.start();
@@ -103,7 +103,7 @@ test("a probe that fails keeps its last good answer and is named as stale", asyn
   inventory.close();
 });
 
-test("a hung mount delays nothing, is never asked twice, hides no other, and counts when it answers late", async () => {
+test("a hung mount blocks nothing, is queried once, and its late result is used", async () => {
   const mountinfo = `${USUAL_FILES["/proc/self/mountinfo"]}40 27 0:50 / /nfs rw - nfs4 server:/x rw\n`;
   await using machine = await RecordedMachine.of({ ...USUAL_FILES, "/proc/self/mountinfo": mountinfo });
   const hung = Promise.withResolvers<Space>();
@@ -134,7 +134,7 @@ test("a hung mount delays nothing, is never asked twice, hides no other, and cou
   inventory.close();
 });
 
-test("slow facts that never come are stale, and nothing waits for them", async () => {
+test("marks hanging slow facts stale without waiting for them", async () => {
   await using machine = await RecordedMachine.of(USUAL_FILES);
   const { clock, log, inventory } = inventoryOf(machine, PATHS, () => never());
   await inventory.start();
@@ -146,7 +146,7 @@ test("slow facts that never come are stale, and nothing waits for them", async (
   inventory.close();
 });
 
-test("slow facts that failed are asked for again, until they are there", async () => {
+test("retries slow facts until they succeed", async () => {
   await using machine = await RecordedMachine.of(USUAL_FILES);
   let asked = 0;
   const { clock, inventory } = inventoryOf(machine, PATHS, async () => {
@@ -162,7 +162,7 @@ test("slow facts that failed are asked for again, until they are there", async (
   inventory.close();
 });
 
-test("a folder that a unit mounts over itself is told as the host has it", async () => {
+test("reports the host's mount point for a directory that is bind-mounted onto itself", async () => {
   await using machine = await RecordedMachine.of({
     ...USUAL_FILES,
     "/proc/self/mountinfo": [
@@ -179,7 +179,7 @@ test("a folder that a unit mounts over itself is told as the host has it", async
   inventory.close();
 });
 
-test("a folder that is not made yet is measured by the nearest one above; links are followed", async () => {
+test("measures a missing directory at its nearest ancestor, following symlinks", async () => {
   await using machine = await RecordedMachine.of(USUAL_FILES);
   await mkdir(`${machine.root}/big`);
   await symlink(`${machine.root}/big`, `${machine.root}/link`);
@@ -205,7 +205,7 @@ test("a folder that is not made yet is measured by the nearest one above; links 
   inventory.close();
 });
 
-test("slow facts are read once for each start of the machine, and anew where the file was damaged", async () => {
+test("reads slow facts once per boot, and again if the cache file is damaged", async () => {
   const bootId = "/proc/sys/kernel/random/boot_id";
   await using machine = await RecordedMachine.of({ ...USUAL_FILES, [bootId]: "first\n" });
   const keepIn = `${machine.root}/hardware.json`;
@@ -221,7 +221,7 @@ test("slow facts are read once for each start of the machine, and anew where the
       { paths: PATHS, keepIn },
     );
     await inventory.start();
-    // Virtual time does not wait for the disk.
+    // Poll in real time, because the fake clock does not wait for disk I/O.
     await vi.waitFor(async () => {
       await clock.advance(100);
       expect(inventory.current().static.os.virtualization).toBe("KVM");

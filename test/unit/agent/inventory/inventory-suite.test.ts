@@ -8,7 +8,7 @@ import { RecordedMachine, USUAL_FILES } from "./tree.ts";
 
 const SLOW = { model: null, physicalCores: null, sockets: null, virtualization: null };
 
-/** Shorter than the period after which everything is collected anyway. Milliseconds. */
+/** Wait timeout. Shorter than the periodic collection interval, so a periodic run cannot satisfy a test. */
 const SOON_MS = 5000;
 
 inventorySuite("HostInventory", async () => {

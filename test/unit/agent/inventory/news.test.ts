@@ -35,7 +35,7 @@ const AT_ONCE = 0;
 const IF_IT_LASTS = 60_000;
 const NEVER = Infinity;
 
-test("the passing of time and the load are no news", () => {
+test("does not publish changes in time or load", () => {
   const later = { ...facts({ load: [9, 9, 9], uptime_s: 20 }), collected_at_ms: 2 };
   expect(tellAfterMs(facts(), later)).toBe(NEVER);
 });
@@ -53,7 +53,7 @@ test.each([
   expect(tellAfterMs(facts(), facts(live))).toBe(afterMs);
 });
 
-test("of little, 64 MiB count, and so does the loss of half", () => {
+test("when space is low, publishes a change of 64 MiB or a drop by half", () => {
   const told = facts({ disk: 200 * MIB });
   expect(tellAfterMs(told, facts({ disk: 140 * MIB }))).toBe(NEVER);
   expect(tellAfterMs(told, facts({ disk: 130 * MIB }))).toBe(IF_IT_LASTS);
@@ -61,27 +61,27 @@ test("of little, 64 MiB count, and so does the loss of half", () => {
   expect(tellAfterMs(facts({ disk: 20 * MIB }), facts({ disk: 9 * MIB }))).toBe(AT_ONCE);
 });
 
-test("what seldom changes is always news", () => {
+test("publishes a change in static facts immediately", () => {
   const base = facts();
   expect(tellAfterMs(base, { ...base, static: { ...base.static, memory_total: 8 * GIB } })).toBe(AT_ONCE);
 });
 
-test("disk space that is found out is news, even if it is none", () => {
+test("publishes previously unknown disk space immediately, even if zero", () => {
   expect(tellAfterMs(facts({ disk: null }), facts({ disk: 0 }))).toBe(AT_ONCE);
 });
 
-test("a probe that is late for a moment is no news, neither then nor when it has answered", () => {
+test("publishes a stale probe only if it stays stale", () => {
   const news = new News();
   const late = { ...facts(), stale: ["storage"] };
   expect(news.take(facts(), 0)).toBe(true);
   expect([news.take(late, 10_000), news.take(facts(), 20_000)]).toEqual([false, false]);
-  // One that stays late is told once; that it is well again, at once.
+  // A probe that stays stale is published once; its recovery is published immediately.
   const told = [30_000, 60_000, 90_000, 100_000, 170_000].map((atMs) => news.take(late, atMs));
   expect(told).toEqual([false, false, true, false, false]);
   expect(news.take(facts(), 171_000)).toBe(true);
 });
 
-test("memory that goes up and down is no news, and what sinks steadily is told once a minute", () => {
+test("ignores fluctuating memory and publishes a steady decline at most once a minute", () => {
   const news = new News();
   expect(news.take(facts(), 0)).toBe(true);
   for (let atMs = 10_000; atMs < 600_000; atMs += 10_000) {

@@ -34,7 +34,7 @@ test.each([
   expect(parseMemInfo(text)).toEqual({ total, free });
 });
 
-test("parseMemInfo refuses what is not meminfo", () => {
+test("parseMemInfo returns null for malformed input", () => {
   expect(parseMemInfo("nonsense")).toBeNull();
 });
 
@@ -101,11 +101,11 @@ describe("mountOf", () => {
     ["/var/library", "/var"],
     ["/home", "/"],
     ["/srv/x", "new"],
-  ])("%s lies on %s", (path, source) => {
+  ])("%s is on %s", (path, source) => {
     expect(mountOf(path, mounts)?.source).toBe(source);
   });
 
-  test("no mounts known", () => {
+  test("returns null without mounts", () => {
     expect(mountOf("/x", [])).toBeNull();
   });
 });

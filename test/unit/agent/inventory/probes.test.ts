@@ -19,7 +19,7 @@ const ip = (address: string, cidr: string) => ({
   internal: false,
 });
 
-test("a file tree: text without its last newline, names, and nulls for what is missing or no file", async () => {
+test("reads trimmed text and directory entries, and returns null for missing files or failed commands", async () => {
   await using recorded = await RecordedMachine.of({ "/proc/x/a": "one\ntwo\n", "/proc/x/b": "" });
   const machine = new LinuxMachine(recorded.root);
   expect(await machine.text("/proc/x/a")).toBe("one\ntwo");
@@ -126,7 +126,7 @@ describe("memory", () => {
     expect(await readMemory(machine)).toEqual({ total, free });
   });
 
-  test("v1: limit, and the number that means none", async () => {
+  test("v1: applies the limit and ignores the value for unlimited", async () => {
     await using machine = await RecordedMachine.of({
       ...USUAL_FILES,
       "/proc/self/cgroup": "4:memory:/box\n0::/\n",
@@ -138,7 +138,7 @@ describe("memory", () => {
     expect(await readMemory(machine)).toEqual({ total: 400 * KIB, free: 350 * KIB });
   });
 
-  test("rejects without meminfo, so that the last good answer stays", async () => {
+  test("rejects without meminfo, so that the last good value is kept", async () => {
     await using machine = await RecordedMachine.of({});
     await expect(readMemory(machine)).rejects.toThrow("meminfo");
   });
@@ -149,7 +149,7 @@ describe("addresses", () => {
   const texts = (found: Parameters<typeof hostAddresses>[0]): unknown[] =>
     hostAddresses(found, none).map(({ address, private: is }) => [address, is]);
 
-  test("second addresses stay; link-local and loopback go", () => {
+  test("keeps secondary addresses and drops link-local and loopback ones", () => {
     const found = {
       lo: [ip("127.0.0.1", "127.0.0.1/8"), ip("127.0.0.2", "127.0.0.2/8"), ip("::1", "::1/128")],
       eth0: [
@@ -165,7 +165,7 @@ describe("addresses", () => {
     ]);
   });
 
-  test("loopback when there is nothing else", () => {
+  test("falls back to loopback if there is no other address", () => {
     expect(texts({ lo: [ip("127.0.0.2", "127.0.0.2/8")], eth0: [ip("fe80::1", "fe80::1/64")] })).toEqual([
       ["127.0.0.2", false],
     ]);
@@ -186,7 +186,7 @@ describe("addresses", () => {
     expect(texts({ eth0: [ip(address, `${address}/32`)] })).toEqual([[address, expected]]);
   });
 
-  test("IPv6 is written as RFC 5952 says; aliases belong to their device", () => {
+  test("formats IPv6 per RFC 5952 and maps aliases to their device", () => {
     const found = { "eth0:1": [ip("2001:0DB8:0:0:0:0:0:00a1", "2001:db8::a1/56")] };
     expect(hostAddresses(found, none)).toMatchObject([
       { address: "2001:db8::a1", format: "ipv6", prefix_length: 56, if_name: "eth0" },
@@ -213,7 +213,7 @@ describe("addresses", () => {
       { if_name: "eth0", bridge: false, speed_mbps: 10_000, mac: "02:aa:00:00:00:07", prefix_length: 24 },
     ]);
 
-    // Its driver is not asked again and again; another interface has all of them read, and so has time.
+    // Link speeds are cached until a new interface appears or a minute has passed.
     const speed = async (): Promise<unknown> =>
       (await probe.read()).addresses.find(({ if_name: name }) => name === "eth0")?.speed_mbps;
     await machine.write({ "/sys/class/net/eth0/speed": "1000\n" });
@@ -228,7 +228,7 @@ describe("addresses", () => {
   });
 });
 
-test("os: the version as people write it; a rebuild of RHEL is of its family", async () => {
+test("os: reports the human-readable version and maps RHEL rebuilds to the rhel family", async () => {
   await using machine = await RecordedMachine.of(USUAL_FILES);
   expect(await readOs(machine)).toMatchObject({
     version: "Debian GNU/Linux 12 (bookworm)",
@@ -245,7 +245,7 @@ test("os: the version as people write it; a rebuild of RHEL is of its family", a
 });
 
 describe("clock", () => {
-  test("timesyncd's file is proof enough", async () => {
+  test("derives the sync status from the age of timesyncd's marker file", async () => {
     const file = "/run/systemd/timesync/synchronized";
     await using machine = await RecordedMachine.of({ [file]: "" });
     const time = new TimeSync(machine, () => 0);
@@ -259,7 +259,7 @@ describe("clock", () => {
     });
   });
 
-  test("else timedatectl is asked, more and more seldom; unknown without it", async () => {
+  test("falls back to timedatectl with backoff, and reports unknown if it is unavailable", async () => {
     let asked = 0;
     let nowMs = 0;
     let answer: string | null = "NTPSynchronized=no\n";
@@ -287,7 +287,7 @@ describe("clock", () => {
     await askedWithin(60);
     expect(await time.read()).toEqual({ synchronized: true, source: "chrony" });
     expect(await askedWithin(60)).toBe(1);
-    // Another daemon may find it otherwise.
+    // A change of time daemon may change the sync status, so it triggers a new query.
     await rm(`${machine.root}/run/chrony`, { recursive: true });
     expect(await askedWithin(1)).toBe(1);
   });

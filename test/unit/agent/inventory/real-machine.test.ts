@@ -11,14 +11,14 @@ import { HostFacts } from "#shared/model/hardware.ts";
 import { df } from "#test/support/df.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
-test("this machine, as the system's own tools see it", async () => {
+test("facts of the local host match nproc, uname and df", async () => {
   const dir = tmpdir();
   const paths = { persistent: dir, ephemeral: "/dev/shm/not-made-yet", bigstore: null };
   const inventory = new HostInventory(
     { log: new RecordingLog(), clock: new SystemClock() },
     { paths, probeDeadlineMs: 60_000 },
   );
-  // However busy this machine is, every probe answers in the end; late ones count too.
+  // Even on a busy host every probe eventually completes, and late results are accepted.
   const settled = Promise.withResolvers<HostFacts>();
   const look = (facts: HostFacts): void => {
     if (facts.stale.length === 0) settled.resolve(facts);
@@ -32,7 +32,7 @@ test("this machine, as the system's own tools see it", async () => {
   expect(Value.Errors(HostFacts, facts)).toEqual([]);
   expect(facts.stale).toEqual([]);
   const { cpu, os, memory_total: total } = facts.static;
-  // nproc knows affinity but no quota.
+  // `nproc` respects CPU affinity but not cgroup quotas.
   expect(cpu.cores).toBeLessThanOrEqual(Number(execFileSync("nproc", { encoding: "utf8" })));
   expect(cpu.logical_cores).toBeGreaterThanOrEqual(cpu.cores);
   const memTotal = Number(/^MemTotal:\s+(\d+)/.exec(readFileSync("/proc/meminfo", "utf8"))?.[1]) * 1024;
@@ -50,7 +50,7 @@ test("this machine, as the system's own tools see it", async () => {
     .split(/\s+/);
   const { size, available } = df(dir);
   const [storage] = facts.live.storage;
-  // Others write there, too; what is kept for root is some hundredths of it.
+  // Allow 1% for concurrent writers. Wrongly counting root's reserved blocks would add several percent.
   expect(Math.abs((storage?.free ?? 0) - available)).toBeLessThan(size / 100);
   expect(storage).toMatchObject({
     size,

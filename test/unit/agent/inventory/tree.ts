@@ -6,8 +6,8 @@ import { dirname, join } from "node:path";
 import { LinuxMachine, type Machine, type Space } from "#agent/inventory/machine.ts";
 
 /**
- * A recorded machine: its files lie in a temporary folder, the rest is what the test says. It reads them at once, so that
- * virtual time cannot outrun the disk.
+ * Fake host whose system files are in a temporary directory; the test stubs everything else. Files are read
+ * synchronously so that virtual time cannot outrun the disk.
  */
 export class RecordedMachine extends LinuxMachine implements AsyncDisposable {
   readonly root: string;
@@ -84,7 +84,7 @@ export class RecordedMachine extends LinuxMachine implements AsyncDisposable {
   }
 }
 
-/** Enough of a machine for every probe to succeed. */
+/** Minimal set of system files with which every inventory probe succeeds. */
 export const USUAL_FILES = {
   "/proc/cpuinfo": "processor\t: 0\nmodel name\t: Some CPU\nphysical id\t: 0\ncore id\t\t: 0\n",
   "/proc/meminfo": "MemTotal:       1000 kB\nMemFree:         100 kB\nMemAvailable:    600 kB\n",
@@ -97,7 +97,7 @@ export const USUAL_FILES = {
   "/etc/os-release": 'PRETTY_NAME="Debian GNU/Linux 12 (bookworm)"\nID=debian\nVERSION_ID="12"\n',
 } as const;
 
-/** A promise that nobody ever settles, as a call into a dead network mount. */
+/** Returns a promise that never settles, like a call into a dead network mount. */
 export function never<T>(): Promise<T> {
   return Promise.withResolvers<T>().promise;
 }

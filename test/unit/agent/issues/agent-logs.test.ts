@@ -11,7 +11,7 @@ import { LocalRegistry } from "#test/support/local-registry.ts";
 
 const NEVER = new AbortController().signal;
 
-/** `log` is that of the agent `far`; `read` and `asker` are at another one. */
+/** Creates two agents: "far" writes `log`, and "near" reads that log over the mesh. */
 async function twoAgents(format: "json" | "pretty" = "json") {
   const clock = new FakeClock();
   const mesh = new FakeMesh({ clock });
@@ -23,18 +23,21 @@ async function twoAgents(format: "json" | "pretty" = "json") {
   return { clock, mesh, log, asker, read };
 }
 
-test.each(["json", "pretty"] as const)("a log in %s is told for people, without secrets", async (format) => {
-  const { log, read } = await twoAgents(format);
-  log.debug({}, "too fine");
-  const fields = { password: "hunter2", why: `muster1.${"a".repeat(20)}\n\u009b2J`, host: "other", n: 1 };
-  log.child({ part: "api" }).warn(fields, "refused");
-  log.error({}, "bare");
-  expect((await read()).text.replaceAll(/^\S+Z /gm, "")).toBe(
-    'WARN api: refused host=other password="[secret]" why="[secret]\\n\\u009b2J" n=1\nERROR bare\n',
-  );
-});
+test.each(["json", "pretty"] as const)(
+  "returns a %s log in readable form with secrets redacted",
+  async (format) => {
+    const { log, read } = await twoAgents(format);
+    log.debug({}, "too fine");
+    const fields = { password: "hunter2", why: `muster1.${"a".repeat(20)}\n\u009b2J`, host: "other", n: 1 };
+    log.child({ part: "api" }).warn(fields, "refused");
+    log.error({}, "bare");
+    expect((await read()).text.replaceAll(/^\S+Z /gm, "")).toBe(
+      'WARN api: refused host=other password="[secret]" why="[secret]\\n\\u009b2J" n=1\nERROR bare\n',
+    );
+  },
+);
 
-test("a cursor misses no line and repeats none, while only the newest are kept", async () => {
+test("a cursor neither skips nor repeats lines while old lines are evicted", async () => {
   const { log, read } = await twoAgents();
   const numbersIn = (text: string) => [...text.matchAll(/ n=(\d+) /g)].map(([, n]) => Number(n));
   const followed: number[] = [];
@@ -49,7 +52,7 @@ test("a cursor misses no line and repeats none, while only the newest are kept",
   }
   expect(followed).toEqual(Array.from({ length: 3000 }, (_, n) => n));
   expect(numbersIn((await read("", 2)).text)).toEqual([2998, 2999]);
-  // Of what is gone, and of a process before this one.
+  // Stale cursors: one points at evicted lines, the other comes from a previous process.
   for (const old of [first, "0.12345678"]) {
     const { text } = await read(old);
     expect(numbersIn(text)).toEqual(followed.slice(-text.split("\n").length + 1));
@@ -60,7 +63,7 @@ test("a cursor misses no line and repeats none, while only the newest are kept",
   expect((await read(cursor)).text).toMatch(/^\{"level":"warn".{8000,8200}…\n$/);
 });
 
-test("who waits is woken by the next line, and after a quiet while", async () => {
+test("a waiting reader wakes on the next line or after an idle timeout", async () => {
   const { clock, log, asker, read } = await twoAgents();
   for (const wake of [async () => log.warn({}, "news"), () => clock.advance(20_000)]) {
     let isWoken = false;
@@ -73,7 +76,7 @@ test("who waits is woken by the next line, and after a quiet while", async () =>
   }
 });
 
-test("an older agent is said to be that", async () => {
+test("reports that an agent is too old to send its log", async () => {
   const { mesh, asker } = await twoAgents();
   mesh.join("old");
   await expect(asker.read("old", { lines: 1, cursor: "" })).rejects.toThrow("too old to send its log");

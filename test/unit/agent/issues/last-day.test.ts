@@ -20,7 +20,7 @@ function recordOf({ clock, registry, membership }: FakeApi, facts = seedFacts())
   return record;
 }
 
-test("curves hold the newest day, in order though the wall clock jumps", async () => {
+test("time series cover the last day and stay ordered when the wall clock jumps", async () => {
   await using api = new FakeApi();
   const facts = seedFacts();
   using record = recordOf(api, facts);
@@ -38,7 +38,7 @@ test("curves hold the newest day, in order though the wall clock jumps", async (
   ]);
 });
 
-test("what changes in another host is noted once, and a host that is away is not asked", async () => {
+test("records a change on another host once, and does not query a dead host", async () => {
   await using api = new FakeApi();
   await api.createCluster();
   const peer = await api.addMember();
@@ -57,7 +57,7 @@ test("what changes in another host is noted once, and a host that is away is not
   expect((await record.roundTrips(peer)).rtt_ms.flat()).toEqual([null, null, null, null]);
 });
 
-test("a point keeps its time while the two clocks only jitter", async () => {
+test("a sample's timestamp is stable under clock jitter", async () => {
   await using api = new FakeApi();
   using record = recordOf(api);
   const first = async () => (await record.curves(SELF_PEER)).at_ms[0];

@@ -20,7 +20,7 @@ afterEach(() => rm(folder, { recursive: true }));
 const read = (cursor = "", privileged: Privileged | null = null) =>
   readOutput({ folder, unit: "database-shop" }, { lines: 2, cursor }, privileged);
 
-test("the last lines, then what comes, also once the file was emptied or moved aside", async () => {
+test("returns the last lines, then follows the file across truncation and rotation", async () => {
   expect(await read()).toEqual({ text: "", cursor: "" });
   await writeFile(file, "1\n2\n3\n");
   let piece = await read();
@@ -38,7 +38,7 @@ test("the last lines, then what comes, also once the file was emptied or moved a
   expect(texts).toEqual(["2\n3\n", "", "4\n5\n6\n", "7\n", "8\n9\n"]);
 });
 
-test("much comes in pieces that cut no character", async () => {
+test("splits large output into chunks at character boundaries", async () => {
   await writeFile(file, "");
   const { cursor } = await read();
   const much = "ää\n".repeat(LOG_BYTES_MAX / 4);
@@ -48,13 +48,13 @@ test("much comes in pieces that cut no character", async () => {
   expect(first.text + (await read(first.cursor)).text === much).toBe(true);
 });
 
-test.each([symlink, link])("a link in its place is not followed", async (make) => {
+test.each([symlink, link])("rejects a link in place of the output file", async (make) => {
   await writeFile(join(folder, "key"), "secret");
   await make(join(folder, "key"), file);
   await expect(read()).rejects.toThrow("it is no plain file");
 });
 
-test("of a unit the journal is read, by orders that root's part takes", async () => {
+test("reads a systemd unit's journal through the root helper", async () => {
   await writeFile(file, "of its last end\n");
   const journal: Privileged = async (order) =>
     readOrder(JSON.stringify(order)).do === "tell" && "after" in order && order.after === ""

@@ -6,7 +6,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import { CLEAR_LOGINS } from "#test/support/clear-logins.ts";
 import { FakeApi, SELF_PEER } from "#test/support/fake-api.ts";
 
-test("others hear of what lasts, once, and soon after a job that it is over", async () => {
+test("publishes a persistent issue once, and clears it soon after a job resolves it", async () => {
   await using api = new FakeApi();
   const { registry, clock, log } = api;
   const order = (started: number): void =>

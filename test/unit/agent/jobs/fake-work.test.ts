@@ -3,7 +3,7 @@ import { describe } from "vitest";
 import { FakeWork } from "#test/support/fake-work.ts";
 import { hostWorkSuite } from "#test/suites/host-work.ts";
 
-describe("work on hosts that do not exist", () =>
+describe("fake host work", () =>
   hostWorkSuite(() => {
     const things = new Set<string>();
     return {

@@ -40,12 +40,12 @@ async function submit(...things: readonly string[]): Promise<void> {
 const named = (from: number, to: number) => Array.from({ length: to - from }, (_, i) => `thing ${from + i}`);
 const statuses = () => [...registry.state.jobs.values()].map(({ status }) => status);
 
-test("tasks that have to wait for others begin as these end", async () => {
+test("starts queued tasks as running tasks finish", async () => {
   await submit(...named(0, 20));
   await submit(...named(20, 40));
   await submit(...named(40, 41));
   await vi.waitFor(() => expect(work.held.size).toBe(32));
-  // One of them, and then the others as they come.
+  // Release one task first, then the remaining tasks as they start.
   const [first] = work.held;
   first?.();
   await vi.waitFor(() => expect(work.things.size).toBe(1));
@@ -56,7 +56,7 @@ test("tasks that have to wait for others begin as these end", async () => {
   expect(work.things).toEqual(new Set(named(0, 41)));
 });
 
-test("what a snapshot asks for begins, and what it asks for no more ends", async () => {
+test("starts and cancels tasks according to an installed snapshot", async () => {
   registry.leap(jobOf(["a"]));
   await vi.waitFor(() => expect(work.held.size).toBe(1));
   registry.leap({ type: "job.cancel", id: 1 });

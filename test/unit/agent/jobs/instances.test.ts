@@ -15,12 +15,13 @@ import { forAllKinds, offers, wantInstance } from "#test/support/instances.ts";
 import { WITHOUT_DISKS } from "#test/support/without-disks.ts";
 import { leaderOf, Replicas, type Host } from "#test/unit/agent/registry/replicas.ts";
 
-// Real replicas, keepers and tasks; what runs is noted down, and outlives the agent of its host. Time is virtual.
+// Runs real registry nodes, instance reconcilers and host tasks in virtual time. Running instances are simulated and
+// survive a restart of their host's agent.
 
 const UUID = "i-1";
 const SYSTEMS = [{ name: "web", kind: "fake" as const }];
 
-/** Starts count once, whoever looks for what runs afterwards. */
+/** Fake driver that records each instance start once, regardless of later status checks. */
 class CountedDriver extends FakeDriver {
   readonly #starts: string[];
   readonly #peer: string;
@@ -37,7 +38,7 @@ class CountedDriver extends FakeDriver {
   }
 }
 
-/** What an agent has beside its registry; it ends with it. */
+/** An agent's components other than the registry. They are disposed when the agent stops. */
 interface Life {
   readonly tasks: HostTasks;
   readonly keeper: InstanceKeeper;
@@ -67,7 +68,7 @@ class Farm {
     return farm;
   }
 
-  /** All at once, in the midst of whatever it does. */
+  /** Simulates an abrupt host crash by cutting off its network and disk. */
   cut(host: Host): void {
     host.up = false;
     this.replicas.mesh.leave(host.peer);
@@ -138,7 +139,10 @@ const ORDERS: readonly ((scene: Scene, instance: Instance) => InstanceWork)[] = 
   (scene, instance) => deleteInstance(scene, instance, { graceS: 0 }),
 ];
 
-/** Gives all orders, and kills the leader as soon as it has applied the nth change of a job. Answers whether there was one. */
+/**
+ * Runs all instance jobs and kills the leader once it has applied the nth job change. Returns whether that change
+ * occurred.
+ */
 async function killedAt(nth: number): Promise<boolean> {
   const farm = await Farm.form();
   const { replicas } = farm;
@@ -178,7 +182,7 @@ async function killedAt(nth: number): Promise<boolean> {
 }
 
 test(
-  "jobs on an instance end once, whichever change of them their leader dies after",
+  "instance jobs complete exactly once when the leader crashes after any job change",
   { timeout: 120_000 },
   async () => {
     let nth = 1;

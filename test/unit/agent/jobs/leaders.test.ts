@@ -8,7 +8,7 @@ import { leaderOf, Replicas, type Host } from "#test/unit/agent/registry/replica
 
 const ADMIN = { name: "admin@example.com" };
 
-/** Three agents that carry out tasks. What was made on a host outlives its agent. */
+/** Three agents that execute job tasks. Resources created on a host survive an agent restart. */
 class Workers {
   readonly replicas: Replicas;
   readonly things = new Map<string, Set<string>>();
@@ -56,7 +56,7 @@ class Workers {
     for (const work of this.#works.values()) work.release();
   }
 
-  /** All at once, in the midst of whatever it does. */
+  /** Simulates an abrupt host crash by cutting off its network and disk. */
   cut(host: Host): void {
     host.up = false;
     this.replicas.mesh.leave(host.peer);
@@ -67,7 +67,7 @@ class Workers {
     await this.replicas.wait(this.#tasks.get(host.peer)?.[Symbol.asyncDispose]() ?? Promise.resolve());
     await this.replicas.kill(host);
     await this.replicas.restart(host);
-    // It has all that was said before it begins: nothing will tell it of that again.
+    // Catch up before starting the task runner, so it must find its tasks without a change event.
     await this.replicas.settled();
     this.#employ(host);
   }
@@ -77,7 +77,7 @@ class Workers {
   }
 }
 
-/** Every kind of step, one after the other; the condition comes about by another job. */
+/** One job step of each kind, in sequence. A separate write satisfies the `until` condition. */
 const STEPS: readonly StepWish[] = [
   { do: "commands", commands: [{ type: "zone.create", name: "begun" }] },
   {
@@ -101,7 +101,7 @@ function hasEndedAt(host: Host): boolean {
   return job !== undefined && hasEnded(job);
 }
 
-/** Runs the job and kills the leader as soon as it has applied the nth change of it. Answers whether there was one. */
+/** Runs the job and kills the leader once it has applied the nth job change. Returns whether that change occurred. */
 async function killedAt(nth: number): Promise<boolean> {
   const workers = await Workers.form();
   const { replicas } = workers;
@@ -120,7 +120,7 @@ async function killedAt(nth: number): Promise<boolean> {
   }
   const other = replicas.anyUp(leader);
   const ops = [{ name: "TEST", params: {}, steps: STEPS }];
-  // Sent again by the agent itself when the leader dies with it.
+  // The agent resubmits the command automatically if the leader crashes while handling it.
   const submitted = replicas.write(other, jobCommand({ ops }, ADMIN), { timeoutMs: 60_000 });
   expect((await submitted).result).toEqual({ ok: true, value: { id: 1 } });
   const waits = (): boolean => jobAt(other)?.turn === 2;
@@ -150,7 +150,7 @@ async function killedAt(nth: number): Promise<boolean> {
 const ended = (workers: Workers): Promise<void> =>
   workers.replicas.clock.until(() => workers.replicas.up.every((host) => hasEndedAt(host)), 120_000);
 
-/** Submits one step for hosts and waits until they are at it. */
+/** Submits a job with one `hosts` step and waits until its tasks are running. */
 async function atWork(workers: Workers, params: object): Promise<void> {
   const { replicas } = workers;
   const tasks = ["peer-1", "peer-2"].map((peer) => ({ peer, params: { thing: "disk", ...params } }));
@@ -159,8 +159,8 @@ async function atWork(workers: Workers, params: object): Promise<void> {
   await replicas.clock.until(() => replicas.up.every((host) => (jobAt(host)?.log.length ?? 0) >= 2), 10_000);
 }
 
-describe("a step for hosts", () => {
-  test("fails for what one of them says", async () => {
+describe("a hosts step", () => {
+  test("fails with the error reported by one host", async () => {
     const workers = await Workers.form();
     const { replicas } = workers;
     const tasks = [
@@ -179,7 +179,7 @@ describe("a step for hosts", () => {
     await workers.stop();
   });
 
-  test("that asks for what no program there can do fails", async () => {
+  test("fails if the host does not support the task type", async () => {
     const workers = await Workers.form();
     const { replicas } = workers;
     const steps: StepWish[] = [
@@ -194,7 +194,7 @@ describe("a step for hosts", () => {
     await workers.stop();
   });
 
-  test("is ended by whoever leads when it takes too long, and the hosts stop", async () => {
+  test("is timed out by the new leader, and its tasks stop", async () => {
     const workers = await Workers.form();
     const { replicas } = workers;
     await atWork(workers, { holds: true });
@@ -208,7 +208,7 @@ describe("a step for hosts", () => {
     await workers.stop();
   });
 
-  test("that any host may do is done by another one when its own has failed", async () => {
+  test("moves a lenient task to another host when the assigned host fails", async () => {
     const workers = await Workers.form();
     const { replicas } = workers;
     const first = replicas.anyUp(leaderOf(replicas));
@@ -223,7 +223,7 @@ describe("a step for hosts", () => {
     await replicas.clock.until(() => held().length > 0, 10_000);
     expect(held()).toEqual([first.peer]);
     workers.cut(first);
-    // Long before it counts as failed.
+    // Another host takes over the task long before the assigned host is marked as failed.
     await replicas.clock.until(() => held().length > 0, 10_000);
     expect(held(), "one other").toHaveLength(1);
     workers.release();
@@ -237,7 +237,7 @@ describe("a step for hosts", () => {
     await workers.stop();
   });
 
-  test("is broken off when its job is canceled", async () => {
+  test("is aborted when its job is canceled", async () => {
     const workers = await Workers.form();
     const { replicas } = workers;
     await atWork(workers, { holds: true });
@@ -273,9 +273,13 @@ describe("a step for hosts", () => {
 });
 
 describe("a job whose leader is killed", () => {
-  test("after any change of it goes on under the next one, and ends once", { timeout: 120_000 }, async () => {
-    let nth = 1;
-    while (await killedAt(nth)) nth += 1;
-    expect(nth, "submitted, three hosts heard, the condition there, the end").toBeGreaterThan(6);
-  });
+  test(
+    "continues under the next leader after any job change and completes once",
+    { timeout: 120_000 },
+    async () => {
+      let nth = 1;
+      while (await killedAt(nth)) nth += 1;
+      expect(nth, "submitted, three hosts heard, the condition there, the end").toBeGreaterThan(6);
+    },
+  );
 });

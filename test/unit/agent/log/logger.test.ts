@@ -20,13 +20,13 @@ async function record(
   return {
     log,
     text: () => {
-      log.warn({}, "the end"); // What is urgent takes along what waits before it.
+      log.warn({}, "the end"); // A warning flushes the buffered log lines.
       return text.replaceAll(/^.*the end.*\n?/gmu, "");
     },
   };
 }
 
-test("one JSON object per line, with level, time, host and the fields of the part", async () => {
+test("writes one JSON object per line with level, time, host and child fields", async () => {
   const { log, text } = await record();
   log.child({ part: "mesh" }).info({ peers: 3 }, "connected");
   log.debug({}, "too light for this level");
@@ -42,7 +42,7 @@ test("one JSON object per line, with level, time, host and the fields of the par
   });
 });
 
-test("no secret gets into the log: in fields, deep in them, in lists, in a child or a grandchild", async () => {
+test("redacts secrets in fields, nested objects, arrays and child loggers", async () => {
   const { log, text } = await record();
   const secret = "correct horse";
   log.info({ password: secret, headers: { Authorization: secret, "set-cookie": [secret] } }, "a");
@@ -74,7 +74,7 @@ test.each([
   "client-key",
   "proof",
   "server-signature",
-])("a field is masked by its name, however that is spelled: %s", async (name) => {
+])("redacts a field by name in any spelling: %s", async (name) => {
   const { log, text } = await record();
   const camel = name.replaceAll(/-(.)/g, (_, letter: string) => letter.toUpperCase());
   const spellings = new Set([name, name.toUpperCase(), name.replaceAll("-", "_"), camel]);
@@ -89,7 +89,7 @@ test.each([
   }
 });
 
-test("a join token is masked wherever it stands, under whatever name", async () => {
+test("redacts a join token in any field", async () => {
   const { log, text } = await record();
   const token = `muster1.${"eyJpZCI6IngifQ-_".repeat(4)}`;
   log.info({ note: token, list: [`of ${token}, given`], deep: { error: { message: token } } }, "a");
@@ -98,7 +98,7 @@ test("a join token is masked wherever it stands, under whatever name", async () 
   expect(text()).toContain("of [secret], given");
 });
 
-test("an error keeps its kind, its stack and its cause", async () => {
+test("logs an error's type, stack and cause", async () => {
   const { log, text } = await record();
   log.fatal({ err: new TypeError("boom", { cause: new Error("inner") }) }, "dead");
   const { level, err } = JSON.parse(text()) as { level: string; err: { type: string; stack: string } };
@@ -106,13 +106,13 @@ test("an error keeps its kind, its stack and its cause", async () => {
   expect(err.stack).toContain("inner");
 });
 
-test("pretty lines are written before the call returns, too", async () => {
+test("writes warnings synchronously in pretty format too", async () => {
   const { log, text } = await record({ format: "pretty" });
   log.warn({ peer: "x" }, "slow");
   expect(text()).toMatch(/WARN: slow\n\s+peer: "x"/);
 });
 
-test("lines that are not urgent are written together, a moment later", async () => {
+test("batches non-urgent lines for a short delay", async () => {
   vi.useFakeTimers();
   try {
     const chunks: string[] = [];
@@ -124,14 +124,14 @@ test("lines that are not urgent are written together, a moment later", async () 
     expect(chunks).toEqual([]);
     vi.advanceTimersByTime(20);
     expect(chunks.map((chunk) => chunk.match(/"msg":"\w+"/g))).toEqual([['"msg":"one"', '"msg":"two"']]);
-    log.info({ text: "x".repeat(40_000) }, "three"); // Too much to wait for company.
+    log.info({ text: "x".repeat(40_000) }, "three"); // An oversized line is flushed immediately.
     expect(chunks).toHaveLength(2);
   } finally {
     vi.useRealTimers();
   }
 });
 
-test("lines that wait keep their order, their times and what their fields were", async () => {
+test("buffered lines keep their order, timestamps and original field values", async () => {
   vi.useFakeTimers({ now: Date.UTC(2026, 0, 1, 0, 0, 0, 7) });
   try {
     const { log, text } = await record();
@@ -155,7 +155,7 @@ test("lines that wait keep their order, their times and what their fields were",
   }
 });
 
-test("many short lines do not wait for each other without end", async () => {
+test("flushes when many short lines fill the buffer", async () => {
   vi.useFakeTimers();
   try {
     const chunks: string[] = [];
@@ -169,7 +169,7 @@ test("many short lines do not wait for each other without end", async () => {
   }
 });
 
-test("masking changes nothing for those who logged", async () => {
+test("redaction does not mutate the caller's objects", async () => {
   const { log, text } = await record();
   const fields = { password: "correct horse", inner: { token: "correct horse", list: [1] } };
   log.info(fields, "a");
@@ -177,7 +177,7 @@ test("masking changes nothing for those who logged", async () => {
   expect(fields).toEqual({ password: "correct horse", inner: { token: "correct horse", list: [1] } });
 });
 
-test("a process that ends has written all its lines", () => {
+test("flushes all lines on process exit", () => {
   const script = `
     import { createLog } from "#agent/log/logger.ts";
     const log = await createLog({ level: "info", format: "json", host: "h1" });
@@ -189,9 +189,9 @@ test("a process that ends has written all its lines", () => {
 
 test.each([
   ["json", false],
-  ["auto", false], // Its output is a pipe, as under systemd.
+  ["auto", false], // Stdout is a pipe, as under systemd.
   ["pretty", true],
-])("an agent that logs as %s loads what makes lines readable: %s", (format, readable) => {
+])("log format %s loads pino-pretty: %s", (format, readable) => {
   const script = `
     import { createRequire } from "node:module";
     import { createLog } from "#agent/log/logger.ts";
@@ -203,7 +203,7 @@ test.each([
   expect(out.trim()).toBe(readable ? "pino,pino-pretty" : "pino");
 });
 
-test("a readable log shows what a terminal would obey", async () => {
+test("pretty format escapes terminal control characters", async () => {
   const { log, text } = await record({ format: "pretty" });
   log.error({ err: new Error("no\u001b[2J\rsuch host\u202e"), name: "\u009b31m" }, "refused");
   expect(text()).toContain("no\\u001b[2J\\u000dsuch host\\u202e");
@@ -212,7 +212,7 @@ test("a readable log shows what a terminal would obey", async () => {
   expect(text()).not.toMatch(/[\u0000-\u0009\u000b-\u001f\u007f-\u009f\u202e]/);
 });
 
-test("a line that cannot be written ends nothing", () => {
+test("a failed log write does not crash the process", () => {
   const code = `
     const { createLog } = await import(${JSON.stringify(new URL("../../../../agent/log/logger.ts", import.meta.url).href)});
     const log = await createLog({ level: "info", format: "json", host: "h1" });

@@ -9,7 +9,7 @@ import { FakePasswords } from "#test/support/fake-passwords.ts";
 import { LocalRegistry } from "#test/support/local-registry.ts";
 import { makeCluster } from "#test/support/registry-log.ts";
 
-/** A registry that remembers how it was asked. */
+/** Registry that records the options of each `submit` call. */
 class AskedRegistry extends LocalRegistry {
   readonly asked: SubmitOptions[] = [];
 
@@ -25,7 +25,7 @@ const { signal } = new AbortController();
 
 let registry: AskedRegistry;
 let commands: Commands;
-/** What the other parts were asked to do. */
+/** Calls received by the stubbed dependencies. */
 let calls: unknown[][];
 
 beforeEach(async () => {
@@ -55,28 +55,28 @@ beforeEach(async () => {
   });
 });
 
-describe("a command for the registry", () => {
+describe("submitting a registry command", () => {
   const command = { type: "zone.create", name: "one" } as const;
 
-  test("is answered with its index and result", async () => {
+  test("returns the log index and result", async () => {
     const { index, result } = await commands.submit(command, { by: ALICE });
     expect(result).toMatchObject({ ok: true });
     expect(index).toBe(registry.state.index);
     expect(registry.asked).toStrictEqual([{ by: "alice" }]);
   });
 
-  test("goes there with all that its request says", async () => {
+  test("forwards all request options", async () => {
     const expectation = { topic: "zones", id: "", version: 0 } as const;
     await commands.submit(command, { by: ALICE, key: "k", expect: expectation, signal });
     expect(registry.asked).toStrictEqual([{ by: "alice", key: "k", expect: expectation, signal }]);
   });
 
-  test("goes there with the login that asked for it", async () => {
+  test("forwards the caller's login", async () => {
     await commands.submit(command, { by: { ...ALICE, login: LOGIN } });
     expect(registry.asked).toStrictEqual([{ by: "alice", login: LOGIN }]);
   });
 
-  test("throws what the registry refuses", async () => {
+  test("throws if the registry rejects the command", async () => {
     await commands.submit(command, { by: ALICE });
     await expect(commands.submit(command, { by: ALICE })).rejects.toMatchObject({
       name: "AppError",
@@ -86,7 +86,7 @@ describe("a command for the registry", () => {
   });
 });
 
-test("a join token is made in the name of who asks for it, and under the key of the request", async () => {
+test("creates a join token with the caller's name and idempotency key", async () => {
   const wish = { ttlMs: 60_000, note: "rack b" };
   const { id, token } = await commands.createToken(wish, { by: ALICE, key: "k" });
   expect(token).toMatch(/^muster1\./);
@@ -94,7 +94,7 @@ test("a join token is made in the name of who asks for it, and under the key of 
   expect(registry.asked).toStrictEqual([{ by: "alice", key: "k" }]);
 });
 
-test("ways out of the cluster are told who asks, and whether by force", async () => {
+test("passes the caller and force flag to leave and remove", async () => {
   await commands.leave({ by: ALICE, force: false, signal });
   await commands.removeMember("peer-2", { by: ALICE, key: "k", force: true });
   expect(await commands.giveWay()).toMatchObject({ to: 2 });
@@ -105,7 +105,7 @@ test("ways out of the cluster are told who asks, and whether by force", async ()
   ]);
 });
 
-test("bootstrap, leadership and passwords are left to the parts that know them", async () => {
+test("delegates bootstrap, leadership transfer and password hashing", async () => {
   const request = {} as Parameters<Commands["startBootstrap"]>[1];
   await commands.startBootstrap("create_cluster", request);
   expect(await commands.validateBootstrap("join_cluster", request, signal)).toEqual({ ok: true });

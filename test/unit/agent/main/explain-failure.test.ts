@@ -16,7 +16,7 @@ function listen(server: Server, port: number, address: string): Promise<Error | 
   });
 }
 
-test("an address in use, as the system reports it and wrapped by a library", async () => {
+test("explains an address in use, also when the error is wrapped", async () => {
   const [first, second] = [createServer(), createServer()];
   const port = (await listen(first, 0, "127.0.0.1")) as number;
   const error = (await listen(second, port, "127.0.0.1")) as Error;
@@ -27,12 +27,12 @@ test("an address in use, as the system reports it and wrapped by a library", asy
   expect(explainFailure(new AggregateError([new Error("other"), error]))).toBe(sentence);
 });
 
-test("an address of another host", async () => {
+test("explains a non-local listen address", async () => {
   const error = await listen(createServer(), 0, "192.0.2.1");
   expect(explainFailure(error)).toContain("192.0.2.1 is no address of this host");
 });
 
-test("what our own parts say is said as it is", () => {
+test("passes muster's own error messages through", () => {
   const locked = new AppError("path_error", {
     path: "/d",
     cause: "another agent runs on this data directory",
@@ -43,20 +43,20 @@ test("what our own parts say is said as it is", () => {
   );
 });
 
-test("a store that cannot be written", () => {
+test("explains a failed store write", () => {
   const cause = new Error("IO error: /d/store/000003.log: No space left on device");
   expect(explainFailure(new WriteFailed(cause, { full: true }))).toMatch(
     /^the store cannot be written \(IO error: .*No space left on device\); make room/,
   );
 });
 
-test("a folder that this user may not make", () => {
+test("explains a permission error on the data directory", () => {
   const cause = "EACCES: permission denied, mkdir '/var/lib/muster'";
   const sentence = explainFailure(new AppError("path_error", { path: "/var/lib/muster", cause }));
   expect(sentence).toMatch(/^\/var\/lib\/muster: permission denied; run as .* --data-dir/);
 });
 
-test("what a service may not do is no matter of another user", () => {
+test("suggests muster config check for permission errors of a service", () => {
   const asService = true;
   const hint = "; muster config check tells what the service has to be allowed";
   const cause = "EACCES: permission denied, mkdir '/srv/muster'";
@@ -73,7 +73,7 @@ test("what a service may not do is no matter of another user", () => {
   expect(explainFailure(damaged, { asService })).toBe(explainFailure(damaged));
 });
 
-test("a defect is not explained away", () => {
+test("returns null for unexpected errors", () => {
   expect(explainFailure(new TypeError("x is not a function"))).toBeNull();
   expect(explainFailure("a string")).toBeNull();
 });

@@ -18,7 +18,7 @@ const SCENE: Scene = {
   checkPassword: null,
 };
 
-/** A connection to a client that reads only when the test says so. */
+/** Fake client connection that consumes output only when the test calls `consume`. */
 class Lazy extends Duplex {
   got = "";
   #read: (() => void) | null = null;
@@ -43,7 +43,7 @@ const deps = (monotonicMs = () => 0) => ({
 });
 const turn = () => new Promise((resolve) => setImmediate(resolve));
 
-test("a client that does not read is answered no further, and gets the rest once it does", async () => {
+test("pauses responses while the client does not read, and resumes when it does", async () => {
   const client = new Lazy();
   const caller = new Caller(deps(), client as unknown as Socket, newSession(1));
   expect(caller).toBeDefined();
@@ -58,7 +58,7 @@ test("a client that does not read is answered no further, and gets the rest once
   expect(client.got.split(text)).toHaveLength(1001);
 });
 
-test("one that waits for news and does not read them is hung up on", async () => {
+test("disconnects a subscriber that does not read its messages", async () => {
   const client = new Lazy();
   const caller = new Caller(deps(), client as unknown as Socket, newSession(1));
   client.push("PSUBSCRIBE *\r\n");
@@ -72,7 +72,7 @@ test("one that waits for news and does not read them is hung up on", async () =>
   expect(client.destroyed).toBe(true);
 });
 
-test("queued commands are answered after the client has closed its side", async () => {
+test("responds to queued commands after the client half-closes", async () => {
   const client = new Lazy({ allowHalfOpen: false });
   let nowMs = 0;
   expect(

@@ -22,7 +22,7 @@ beforeEach(() => {
 });
 afterEach(() => stack.disposeAsync());
 
-/** The host of `a`. The databases of all hosts say what the test wants. */
+/** Starts the health check server on the host of node `a`. The test controls all database reports. */
 async function start() {
   const port = await freePort();
   const registry = new LocalRegistry();
@@ -80,7 +80,7 @@ const ask = (port: number, path: string, { method = "GET", tls = false } = {}) =
     call.end();
   });
 
-test("checks are answered from memory, which is renewed while somebody asks", async () => {
+test("serves checks from a cache that is refreshed only while requests arrive", async () => {
   const { port, clock, say, of } = await start();
   expect(await ask(port, "/primary")).toMatchObject({ status: 503 });
   expect(JSON.parse((await ask(port, "/replica")).text)).toEqual({
@@ -99,7 +99,7 @@ test("checks are answered from memory, which is renewed while somebody asks", as
   expect(of.mock.calls.length).toBeLessThan(200);
 });
 
-test("the lag is what the database lacks of its master's data", async () => {
+test("computes lag as the distance from the primary's position", async () => {
   const { port, clock } = await start();
   await ask(port, "/replica?lag=1MB");
   await clock.advance(500);
@@ -108,7 +108,7 @@ test("the lag is what the database lacks of its master's data", async () => {
   expect((await ask(port, "/replica")).text).toContain('"lag":250,"lag_unit":"bytes"');
 });
 
-test("any probe is understood: HEAD, OPTIONS, HTTP/1.0 without a host, TLS; and nothing else", async () => {
+test("accepts HEAD, OPTIONS, HTTP/1.0 without Host, and TLS, but rejects POST", async () => {
   const { port, health } = await start();
   for (const method of ["HEAD", "OPTIONS"])
     expect(await ask(port, "/replica", { method })).toEqual({ status: 200, text: "" });
@@ -126,7 +126,7 @@ test("any probe is understood: HEAD, OPTIONS, HTTP/1.0 without a host, TLS; and 
   await vi.waitFor(() => expect(text).toMatch(/^HTTP\/1\.1 503 /));
 });
 
-test("cartridge-java finds who takes writes", async () => {
+test("lists the writable node for cartridge-java discovery", async () => {
   const { port, registry } = await start();
   const found = async () => JSON.parse((await ask(port, `/${SET}/endpoints`)).text) as unknown;
   expect(await found()).toEqual({ b: { uuid: "b", uri: "b:3301", status: "healthy" } });

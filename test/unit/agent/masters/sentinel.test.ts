@@ -26,7 +26,7 @@ beforeEach(() => {
 });
 afterEach(() => stack.disposeAsync());
 
-/** An agent of a cluster in which `a` takes the writes of a set of Redis. */
+/** Creates a Sentinel server for a cluster with one Redis replica set whose primary is `a`. */
 async function start({ passwordFile = null as string | null, ports = 2 } = {}) {
   const port = await freePorts(HOST, ports);
   const registry = new LocalRegistry();
@@ -76,7 +76,7 @@ function replicaStatus(uuid: string): EngineStatus {
   return { uuid, applied: 1, error: null, report };
 }
 
-/** All that a client is sent. */
+/** Collects everything that a client socket receives. */
 function listen(socket: Socket): { readonly text: () => string } {
   let text = "";
   socket.on("data", (bytes) => {
@@ -85,7 +85,7 @@ function listen(socket: Socket): { readonly text: () => string } {
   return { text: () => text };
 }
 
-test("who has subscribed hears of a new master, in clear text or over TLS at the same port", async () => {
+test("notifies subscribers of a new primary over plaintext and TLS on the same port", async () => {
   const { port, sentinel, lead, isOpen } = await start();
   const tls = await issue({ name: "host-1.example" });
   sentinel.secure(tls);
@@ -104,7 +104,7 @@ test("who has subscribed hears of a new master, in clear text or over TLS at the
   await vi.waitFor(() => expect(heard.map(({ text }) => text())).toEqual([news, news]));
 });
 
-test("without a majority, nobody is answered until it is back", async () => {
+test("refuses clients until quorum is restored", async () => {
   const { port, registry, clock, sentinel, isOpen } = await start();
   await sentinel.start();
   await isOpen();
@@ -120,7 +120,7 @@ test("without a majority, nobody is answered until it is back", async () => {
   await isOpen();
 });
 
-test("while voters elect a leader, clients are answered, but not for long", async () => {
+test("serves clients for a limited time during a leader election", async () => {
   const { port, registry, clock, sentinel, isOpen } = await start();
   await sentinel.start();
   await isOpen();
@@ -133,7 +133,7 @@ test("while voters elect a leader, clients are answered, but not for long", asyn
   await expect(askSentinel(HOST, "PING", port)).rejects.toThrow("ECONNREFUSED");
 });
 
-test("where another program has a port, that is said once, and the other port serves", async () => {
+test("logs a port in use once and serves on the other port", async () => {
   const { port, clock, log, sentinel } = await start();
   const other = createServer().listen(port, HOST);
   await once(other, "listening");
@@ -147,7 +147,7 @@ test("where another program has a port, that is said once, and the other port se
   expect(sentinel.address).toBe(`${HOST}:${port + 1}`);
 });
 
-test("a password is wanted where there is one, and nothing opens when it cannot be read", async () => {
+test("requires the configured password, and does not listen if it is unreadable", async () => {
   const folder = await mkdtemp(join(tmpdir(), "muster-sentinel-"));
   stack.defer(() => rm(folder, { recursive: true }));
   const passwordFile = join(folder, "password");
@@ -164,7 +164,7 @@ test("a password is wanted where there is one, and nothing opens when it cannot 
   expect(await askSentinel(HOST, "AUTH secret", port)).toMatch(/^-ERR 10 or more wrong passwords/);
 });
 
-test("how replicas are is what their hosts say, and nobody waits for these", async () => {
+test("reports replica status from the hosts without blocking on them", async () => {
   const { port, sentinel, isOpen } = await start();
   await sentinel.start();
   await isOpen();

@@ -15,18 +15,18 @@ export interface Agent {
   readonly log: RecordingLog;
 }
 
-/** Agents on one mesh in memory and one virtual clock. */
+/** Test agents that share an in-memory mesh and a virtual clock. */
 export class Agents {
   readonly clock = new FakeClock();
   readonly mesh = new FakeMesh({ clock: this.clock });
   readonly all = new Map<string, Agent>();
   readonly #prng = new Prng(1);
-  /** By how much the wall clock of each is ahead. Milliseconds. */
+  /** How far each agent's wall clock is ahead. */
   readonly skewMs = new Map<string, number>();
-  /** By how much the monotonic clock of each has gone on while nothing of it ran. Milliseconds. */
+  /** How far each agent's monotonic clock has advanced while its process was stalled. */
   readonly lateMs = new Map<string, number>();
 
-  /** All of them are members of each other. */
+  /** Starts the given agents as members of one cluster. */
   static of(...ids: readonly string[]): Agents {
     const agents = new Agents();
     for (const id of ids) agents.start(id);
@@ -62,12 +62,12 @@ export class Agents {
     return agent;
   }
 
-  /** What all agents that run believe of one. */
+  /** Returns the liveness of a member as seen by each running agent. */
   liveness(of: string): string[] {
     return [...this.all.values()].map(({ driver }) => driver.view(of).liveness);
   }
 
-  /** Whether all agents that run hold that report of a host. */
+  /** Returns whether every running agent has the report of `host` with the given kernel version. */
   allHold(host: string, kernel: string): boolean {
     return [...this.all.values()].every(
       ({ driver }) => driver.view(host).report?.facts.static.os.kernel === kernel,
@@ -96,7 +96,7 @@ export class Agents {
   }
 }
 
-/** A report that is told apart by its kernel. */
+/** Builds a host report. Tests distinguish reports by their `kernel` value. */
 export function reportOf(peer: string, kernel: string, apiUrls: readonly string[] = []): HostReport {
   return {
     peer,

@@ -10,7 +10,7 @@ test.each([
   ["less than the limit beyond it", { offsetMs: -800, rttMs: 1102 }, false],
   ["beyond it by the limit", { offsetMs: -800, rttMs: 1100 }, true],
   ["far away and certain", { offsetMs: 250, rttMs: 0 }, true],
-])("an offset %s", (_what, measured, alarms) => {
+])("evaluates the clock alarm for an offset %s", (_what, measured, alarms) => {
   const log = new RecordingLog();
   const watch = new ClockWatch({ log });
   watch.look(WHO, { ...measured, samples: 8 });
@@ -18,7 +18,7 @@ test.each([
   expect(log.matching("far apart")).toHaveLength(alarms ? 1 : 0);
 });
 
-test("an alarm goes on while a long round trip hides whether the clocks agree again", () => {
+test("keeps the alarm while a long round trip makes the offset uncertain", () => {
   const watch = new ClockWatch({ log: new RecordingLog() });
   watch.look(WHO, { offsetMs: 400, rttMs: 2, samples: 8 });
   watch.look(WHO, { offsetMs: 400, rttMs: 2000, samples: 8 });

@@ -26,7 +26,7 @@ test("agents find each other alive, and measure round trip and clock offset", as
   expect(driver.view("stranger").liveness).toBe("unknown");
 });
 
-test("a member of which nobody ever hears anything is never taken for alive, not even while it is suspected", async () => {
+test("a member that was never seen is not reported alive, even while suspected", async () => {
   const agents = Agents.of("a", "b");
   agents.setMembers(["a", "b", "gone"]);
   const seen = new Set<string>();
@@ -40,7 +40,7 @@ test("a member of which nobody ever hears anything is never taken for alive, not
   expect([...seen].sort()).toEqual(["dead", "unknown"]);
 });
 
-test("a clock that is set while probes run changes the offset, not the round trip", async () => {
+test("a clock step changes the measured offset but not the round trip", async () => {
   const agents = Agents.of("a", "b");
   agents.mesh.latencyMs = 5;
   const { driver } = agents.get("a");
@@ -48,12 +48,12 @@ test("a clock that is set while probes run changes the offset, not the round tri
   agents.skewMs.set("b", -5000);
   await agents.clock.until(() => driver.view("b").clockOffsetMs === -5000, 30_000);
   expect(driver.view("b").rttMs).toBe(10);
-  // The own one: known at once, for nothing has to be measured anew.
+  // A step of the local clock affects the offset immediately, without a new measurement.
   agents.skewMs.set("a", 60_000);
   expect(driver.view("b").clockOffsetMs).toBe(-65_000);
 });
 
-test("a clock that is far off is told once, and once that it is right again; what wavers about the limit is not news", async () => {
+test("logs clock skew and its recovery once each, with hysteresis", async () => {
   const agents = Agents.of("a", "b", "c");
   const { driver, log } = agents.get("a");
   const alarm = (peer: string): boolean => driver.view(peer).clockAlarm;
@@ -80,7 +80,7 @@ test("a clock that is far off is told once, and once that it is right again; wha
   expect(log.matching("agree again").map(({ level }) => level)).toEqual(["info"]);
 });
 
-test("a single answer that waited raises no alarm", async () => {
+test("a single outlier sample raises no clock alarm", async () => {
   const agents = Agents.of("a", "b");
   agents.skewMs.set("b", 400);
   const { driver, log } = agents.get("a");
@@ -90,7 +90,7 @@ test("a single answer that waited raises no alarm", async () => {
   expect(log.matching("far apart")).toEqual([]);
 });
 
-test("one that is removed alarms no more", async () => {
+test("clears the clock alarm of a removed member", async () => {
   const agents = Agents.of("a", "b");
   agents.skewMs.set("b", 400);
   const { driver } = agents.get("a");
@@ -99,7 +99,7 @@ test("one that is removed alarms no more", async () => {
   expect(driver.view("b").clockAlarm).toBe(false);
 });
 
-test("a distance so long that probes are repeated before they are answered is measured all the same", async () => {
+test("measures a round trip longer than the probe retry interval", async () => {
   const agents = Agents.of("a", "b");
   agents.mesh.latencyMs = 170;
   agents.skewMs.set("b", 100);
@@ -111,7 +111,7 @@ test("a distance so long that probes are repeated before they are answered is me
   });
 });
 
-test("in an idle cluster nothing but probes and their answers is sent, each agent two a second at most, whatever their number", async () => {
+test("an idle agent sends only pings and acks, at most two per second, at any cluster size", async () => {
   for (const size of [3, 20]) {
     const ids = Array.from({ length: size }, (_, i) => `h${i}`);
     const agents = Agents.of(...ids);
@@ -126,20 +126,20 @@ test("in an idle cluster nothing but probes and their answers is sent, each agen
     };
     await agents.clock.advance(60_000);
     expect([...sent.keys()].toSorted()).toEqual(["ack", "ping"]);
-    // Whoever has just asked this agent need not be asked, which is often the case among three.
+    // An agent skips probing a peer that has just pinged it, which is common with three members.
     const each = (sent.get("ping") ?? 0) / size;
     expect(each).toBeGreaterThan(size === 3 ? 25 : 45);
     expect(each).toBeLessThan(62);
   }
 });
 
-test("an agent whose timers come late says so, and trusts itself less until it is well again", async () => {
+test("an agent with late timers reports the delay and a worse health score until it recovers", async () => {
   const agents = Agents.of("a", "b");
   const { driver } = agents.get("a");
   await agents.clock.advance(3000);
   expect(driver.self()).toEqual({ score: 0, loopDelayMs: 0 });
   agents.lateMs.set("a", 400);
-  // No answer comes in between, which would be a sign of health.
+  // Advance synchronously so that no ack arrives and improves the health score.
   for (let i = 0; i < 20 && driver.self().loopDelayMs === 0; i += 1) agents.clock.advanceSync(100);
   agents.lateMs.delete("a");
   expect(driver.self()).toEqual({ score: 1, loopDelayMs: 400 });
@@ -147,7 +147,7 @@ test("an agent whose timers come late says so, and trusts itself less until it i
   expect(driver.self()).toEqual({ score: 0, loopDelayMs: 0 });
 });
 
-test("one that is killed is dead within seconds, one that restarts is alive at once", async () => {
+test("marks a killed member dead within seconds and a restarted one alive immediately", async () => {
   const agents = Agents.of("a", "b", "c", "d");
   const told: string[] = [];
   agents.get("a").driver.onChange((peer) => told.push(peer));
@@ -172,7 +172,7 @@ test("one that is killed is dead within seconds, one that restarts is alive at o
   await agents.clock.until(() => agents.liveness("d").every((liveness) => liveness === "alive"), 1500);
 });
 
-test("one that comes is not taken for dead while links to it come up, nor are the others by it; one that never comes is", async () => {
+test("allows a new member time to connect, and marks it dead if it never does", async () => {
   const ids = ["a", "b", "c", "d"];
   const agents = Agents.of(...ids);
   await agents.clock.advance(3000);
@@ -192,7 +192,7 @@ test("one that comes is not taken for dead while links to it come up, nor are th
   expect(new Set(dead())).toEqual(new Set(["f"]));
 });
 
-test("a partition of any length heals by itself", async () => {
+test("recovers automatically after a long partition", async () => {
   const ids = ["a", "b", "c", "d", "e"];
   const agents = Agents.of(...ids);
   await agents.clock.advance(3000);
@@ -208,7 +208,7 @@ test("a partition of any length heals by itself", async () => {
   await agents.clock.until(() => agents.allHold("b", "newer"), 3000);
 });
 
-test("stopping is not leaving: one that stops is found dead, one that leaves has left", async () => {
+test("marks a stopped member as dead and a leaving member as left", async () => {
   const agents = Agents.of("a", "b", "c", "d");
   await agents.clock.advance(3000);
   agents.get("c").driver.leave();
@@ -221,7 +221,7 @@ test("stopping is not leaving: one that stops is found dead, one that leaves has
   expect(of("c")).toEqual(["left", "left"]);
 });
 
-test("a member that is removed is no longer listened to", async () => {
+test("ignores a removed member", async () => {
   const agents = Agents.of("a", "b", "c");
   agents.publish("c", "k");
   await agents.clock.until(() => agents.allHold("c", "k"));
@@ -248,7 +248,7 @@ test.each([
       },
     },
   ],
-])("bad input is dropped and told: %s", async (_, body) => {
+])("drops and logs a malformed message: %s", async (_, body) => {
   const agents = Agents.of("a", "b");
   await agents.clock.advance(1000);
   const before = agents.get("b").driver.view("a");
@@ -270,7 +270,7 @@ test("after stop nothing is sent and no timer runs", async () => {
 });
 
 test.each([0, 130, 500, 870])(
-  "one with nothing to do wakes up at whole seconds, with others, wherever in a second it began (at %i ms)",
+  "an idle agent aligns its wake-ups to whole seconds (started at %i ms)",
   (beganMs) => {
     using _real = { [Symbol.dispose]: () => vi.useRealTimers() };
     vi.useFakeTimers({ now: beganMs, toFake: ["setTimeout", "clearTimeout", "setImmediate", "Date"] });
@@ -280,7 +280,7 @@ test.each([0, 130, 500, 870])(
       monotonicMs: Date.now,
       every: (ms: number, callback: (lateMs: number) => void) =>
         metronome.every(ms, (lateMs) => {
-          wakeUps.add(Date.now() - 1); // A timer is set a millisecond later than it is due.
+          wakeUps.add(Date.now() - 1); // Timers are scheduled 1 ms after their due time.
           callback(lateMs);
         }),
     });

@@ -5,7 +5,7 @@ import { Agents, reportOf } from "./agents.ts";
 
 const names = (count: number): string[] => Array.from({ length: count }, (_, i) => `h${i}`);
 
-test("a report reaches everybody within about a second, by few messages", async () => {
+test("a report reaches all members in about a second without duplicate transfers", async () => {
   const agents = Agents.of(...names(40));
   await agents.clock.advance(2000);
   let bodies = 0;
@@ -15,12 +15,12 @@ test("a report reaches everybody within about a second, by few messages", async 
   };
   agents.publish("h0", "fresh");
   await agents.clock.until(() => agents.allHold("h0", "fresh"), 1500);
-  // Each of the others pulls it once; the network carries no second copy.
+  // Each of the other 39 members pulls the report exactly once.
   expect(bodies).toBe(39);
 });
 
 test.each([100, 300, 500, 700, 900])(
-  "nobody waits for its next probe to pass on what it has heard (%i ms after the last one)",
+  "forwards an update without waiting for the next probe (%i ms after the last)",
   async (ms) => {
     const agents = Agents.of(...names(40));
     await agents.clock.advance(2000 + ms);
@@ -41,14 +41,14 @@ test("a newer report replaces the older; versions are (starts, count)", async ()
   agents.start("a", 2);
   agents.setMembers(["a", "b", "c"]);
   await agents.clock.advance(10_000);
-  // What others remember of its last life does not come back as its own.
+  // A restarted agent does not adopt the report of its previous run from its peers.
   expect(agents.get("a").driver.view("a").report).toBeNull();
   agents.publish("a", "three");
   await agents.clock.until(() => agents.allHold("a", "three"), 5000);
   expect(agents.get("c").driver.view("a").version).toEqual({ incarnation: 2, count: 1 });
 });
 
-test("a host whose count of starts was lost still replaces its old report", async () => {
+test("a host that lost its start counter still replaces its old report", async () => {
   const agents = Agents.of("a", "b", "c");
   agents.kill("a");
   agents.start("a", 7);
@@ -62,7 +62,7 @@ test("a host whose count of starts was lost still replaces its old report", asyn
   await agents.clock.until(() => agents.allHold("a", "new"), 15_000);
 });
 
-test("what is lost on the way comes by the periodic exchange", async () => {
+test("the periodic exchange recovers a lost update", async () => {
   const agents = Agents.of("a", "b", "c");
   await agents.clock.advance(1000);
   agents.mesh.filter = ({ name }) => !name.startsWith("facts.");
@@ -73,7 +73,7 @@ test("what is lost on the way comes by the periodic exchange", async () => {
   await agents.clock.until(() => agents.allHold("a", "k"), 20_000);
 });
 
-test("of a large table only the part that differs is told", async () => {
+test("sends only the differing buckets of a large table", async () => {
   const ids = names(40);
   const agents = Agents.of(...ids);
   for (const id of ids) agents.publish(id, "k");
@@ -84,7 +84,7 @@ test("of a large table only the part that differs is told", async () => {
     if (name !== "facts.digest") return true;
     const { versions, buckets } = body as { versions: object; buckets: readonly number[] };
     if (buckets.length > 0) told.push(Object.keys(versions).length);
-    return buckets.length > 0 || told.length > 0; // The news itself is lost on the way to all.
+    return buckets.length > 0 || told.length > 0; // Drop the initial announcement to all peers.
   };
   agents.publish("h7", "later");
   await agents.clock.until(() => agents.allHold("h7", "later"), 20_000);
@@ -92,7 +92,7 @@ test("of a large table only the part that differs is told", async () => {
   expect(Math.max(...told)).toBeLessThan(10);
 });
 
-test("many large reports come in batches", async () => {
+test("transfers many large reports in batches", async () => {
   const ids = names(12);
   const agents = Agents.of(...ids);
   agents.mesh.cut(["h0"], ids.slice(1));
@@ -114,7 +114,7 @@ test("many large reports come in batches", async () => {
   expect(Math.max(...sizes)).toBeGreaterThan(512 * 1024);
 });
 
-test("a bad record costs only itself; strangers and own facts are not taken from others", async () => {
+test("skips malformed, non-member and own records but accepts the rest of the batch", async () => {
   const agents = Agents.of("a", "b", "good", "bad");
   await agents.clock.advance(1000);
   for (const id of ["b", "good", "bad"]) agents.kill(id);
@@ -135,11 +135,11 @@ test("a bad record costs only itself; strangers and own facts are not taken from
   expect(driver.view("bad").report).toBeNull();
   expect(driver.view("stranger").report).toBeNull();
   expect(driver.view("a").report).toBeNull();
-  // Asked again for the bad one, as it lacks it, until nothing more comes.
+  // The malformed record is still missing, so it is pulled again until a pull yields nothing new.
   expect(log.matching("malformed host facts").length).toBeGreaterThan(0);
 });
 
-test("what a newer host runs that is of no kind known here costs nothing else, and is passed on whole", async () => {
+test("ignores an unknown system kind locally but relays the report unchanged", async () => {
   const agents = Agents.of("a", "b", "new");
   await agents.clock.advance(1000);
   for (const id of ["b", "new"]) agents.kill(id);
@@ -157,12 +157,12 @@ test("what a newer host runs that is of no kind known here costs nothing else, a
   expect(await asked).toEqual({ records: [record] });
 });
 
-test("a report above the size limit is dropped, though every part of it is allowed", async () => {
+test("drops an oversized report even if each field is valid", async () => {
   const agents = Agents.of("a", "b", "small", "large");
   await agents.clock.advance(1000);
   for (const id of ["b", "small", "large"]) agents.kill(id);
   const teller = agents.mesh.join("b");
-  /** Two of these lists are just above the limit, one is far below. */
+  /** A report with two such lists just exceeds the size limit; with one it is well below. */
   const long = Array.from({ length: 256 }, () => "x".repeat(512));
   const records: Wire[] = [
     { version: [9, 9], report: { ...reportOf("large", "k", long), meshAddrs: long } },
@@ -176,7 +176,7 @@ test("a report above the size limit is dropped, though every part of it is allow
   expect(log.matching("malformed host facts").length).toBeGreaterThan(0);
 });
 
-test("malformed digests and pulls are dropped, and a stranger's too", async () => {
+test("drops malformed digests and pulls, and messages from non-members", async () => {
   const agents = Agents.of("a", "b");
   await agents.clock.advance(1000);
   const { transport } = agents.get("b");
@@ -198,7 +198,7 @@ test("malformed digests and pulls are dropped, and a stranger's too", async () =
   expect(agents.get("a").driver.view("b").report).toBeNull();
 });
 
-test("an own report that nobody would take is not published, and said so", async () => {
+test("logs an invalid local report and does not publish it", async () => {
   const agents = Agents.of("a", "b");
   const long = Array.from({ length: 256 }, () => "x".repeat(512));
   const { driver, log } = agents.get("a");

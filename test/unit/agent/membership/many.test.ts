@@ -2,7 +2,7 @@ import { beforeAll, describe, expect, test } from "vitest";
 
 import { Agents } from "./agents.ts";
 
-// Goal: among many, what holds in a small cluster holds too, though each agent has links to a few of them only.
+// Verifies that membership guarantees also hold in a large cluster, where each agent is linked to only a few peers.
 
 const IDS = Array.from({ length: 60 }, (_, i) => `peer-${i}`);
 const VOTERS = IDS.slice(0, 5);
@@ -20,14 +20,14 @@ function linksOf(id: string): readonly string[] {
   return agents.get(id).transport.connected();
 }
 
-test("each keeps links to its neighbours and the voters, a voter to everybody", () => {
+test("non-voters link to their neighbours and the voters; voters link to all members", () => {
   for (const id of IDS) {
     if (VOTERS.includes(id)) expect(linksOf(id)).toHaveLength(IDS.length - 1);
     else expect(linksOf(id).length).toBeLessThanOrEqual(15);
   }
 });
 
-test("all are known to be alive by all, and were seen a moment ago, whoever watches them", async () => {
+test("every agent sees every member as alive and recently seen", async () => {
   await agents.clock.advance(30_000);
   for (const { driver } of agents.all.values()) {
     for (const id of IDS) {
@@ -37,7 +37,7 @@ test("all are known to be alive by all, and were seen a moment ago, whoever watc
   }
 });
 
-test("what a host says of itself reaches all, and few are told of what they told of", async () => {
+test("a host report reaches all members with few redundant digests", async () => {
   let told = 0;
   agents.mesh.filter = ({ name }) => {
     if (name === "facts.digest") told += 1;
@@ -47,22 +47,22 @@ test("what a host says of itself reaches all, and few are told of what they told
   await agents.clock.advance(3000);
   agents.mesh.filter = null;
   expect(agents.allHold(MOVED, "6.1.0")).toBe(true);
-  // Each has ten neighbours; of two, one tells the other.
+  // Each agent has ten neighbours, and each pair of neighbours needs only one digest.
   expect(told).toBeLessThan(IDS.length * 7);
 });
 
-describe("one that is killed", () => {
+describe("a killed member", () => {
   beforeAll(async () => {
     agents.kill(KILLED);
     await agents.clock.advance(6000);
   });
 
-  test("is known to be dead by all, and nobody else is", () => {
+  test("is the only member marked dead by all agents", () => {
     expect(new Set(agents.liveness(KILLED))).toEqual(new Set(["dead"]));
     for (const id of IDS) if (id !== KILLED) expect(new Set(agents.liveness(id))).toEqual(new Set(["alive"]));
   });
 
-  test("is known to be back by all", async () => {
+  test("is marked alive by all agents after a restart", async () => {
     agents.start(KILLED, 2);
     agents.get(KILLED).driver.setMembers(
       IDS.map((peer) => ({ peer, name: peer })),
@@ -73,7 +73,7 @@ describe("one that is killed", () => {
   });
 });
 
-test("one that joins is not taken for dead while it is still to learn who the members are", async () => {
+test("a joining member is not marked dead before it has the member list", async () => {
   const id = "peer-60";
   const { driver } = agents.start(id);
   driver.setMembers([], VOTERS);
@@ -93,7 +93,7 @@ test("one that joins is not taken for dead while it is still to learn who the me
   agents.setMembers(IDS, VOTERS);
 });
 
-test("one that reaches nobody of those it ought to tries others, and everybody in the end", async () => {
+test("an agent that reaches none of its neighbours eventually tries all members", async () => {
   const [lone = ""] = IDS.slice(-3);
   const others = IDS.filter((id) => id !== lone);
   const { transport } = agents.get(lone);

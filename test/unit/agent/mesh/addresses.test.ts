@@ -5,12 +5,12 @@ import { dialMultiaddr, ipv4Places, listenMultiaddr, reachableAddrs } from "#age
 const PEER = "12D3KooWBqXTMWQSLFmnyiv1DWBpTGtXfVVmyULYD7eFNgVBDK5h";
 
 describe("mesh addresses", () => {
-  test("what is listened on is told as a multiaddr", () => {
+  test("formats a listen address as a multiaddr", () => {
     expect(listenMultiaddr({ address: "0.0.0.0", port: 9444 })).toBe("/ip4/0.0.0.0/tcp/9444");
     expect(listenMultiaddr({ address: "2001:db8::7", port: 1 })).toBe("/ip6/2001:db8::7/tcp/1");
   });
 
-  test("only addresses of TCP over IP are dialled, bound to the peer id", () => {
+  test("dials only TCP/IP addresses, bound to the peer ID", () => {
     expect(dialMultiaddr("/ip4/10.0.0.1/tcp/9444", PEER)?.toString()).toBe(
       `/ip4/10.0.0.1/tcp/9444/p2p/${PEER}`,
     );
@@ -26,7 +26,7 @@ describe("mesh addresses", () => {
     }
   });
 
-  test("a wildcard stands for everything but loopback, unless there is nothing else or it was asked for", () => {
+  test("omits loopback addresses unless they are explicit or the only ones", () => {
     const all = ["/ip4/127.0.0.1/tcp/1", "/ip4/10.0.0.1/tcp/1", "/ip4/192.168.1.1/tcp/1"];
     expect(reachableAddrs(["/ip4/0.0.0.0/tcp/1"], all)).toEqual(all.slice(1));
     expect(reachableAddrs(["/ip4/0.0.0.0/tcp/1"], all.slice(0, 1))).toEqual(all.slice(0, 1));
@@ -37,7 +37,7 @@ describe("mesh addresses", () => {
     expect(reachableAddrs(["/ip6/::1/tcp/1", "/ip4/10.0.0.1/tcp/1"], both)).toEqual(both);
   });
 
-  test("what a beacon tells of: IPv4, and not this host alone", () => {
+  test("beacons advertise only non-loopback IPv4 addresses", () => {
     const actual = [
       "/ip4/10.0.0.1/tcp/9444",
       "/ip4/192.168.7.1/tcp/9500",

@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { BackOff } from "#agent/mesh/back-off.ts";
 import { Prng } from "#shared/lib/prng.ts";
 
-test("waits double from 50 ms to 30 s with jitter, for ever, and start anew after a reset", () => {
+test("doubles the delay from 50 ms to 30 s with jitter, and starts over after a reset", () => {
   const backOff = new BackOff({ prng: new Prng(7) });
   for (let failures = 0; failures < 5000; failures += 1) {
     const full = Math.min(30_000, 50 * 2 ** failures);
@@ -18,7 +18,7 @@ test("waits double from 50 ms to 30 s with jitter, for ever, and start anew afte
   expect(backOff.next()).toBeLessThanOrEqual(50);
 });
 
-test("a peer that was there and did not answer in time is not asked again much sooner than that took", () => {
+test("after a timeout, waits at least half as long as the attempt took", () => {
   const backOff = new BackOff({ prng: new Prng(7) });
   for (let i = 0; i < 5; i += 1) {
     const wait = backOff.next(3000);

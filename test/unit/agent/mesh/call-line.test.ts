@@ -4,7 +4,7 @@ import { expect, test, vi } from "vitest";
 import { CallLine, callsFirst, type Turn } from "#agent/mesh/call-line.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 
-/** Calls that come at once, and the turns of those that were let in, in this order. */
+/** Queues several dials at once. Returns the admitted dials with their slots, in order of admission. */
 async function crowd(line: CallLine, calls: readonly boolean[]): Promise<{ inside: [number, Turn][] }> {
   const inside: [number, Turn][] = [];
   for (const [i, isFirst] of calls.entries()) void line.enter(isFirst).then((turn) => inside.push([i, turn]));
@@ -12,7 +12,7 @@ async function crowd(line: CallLine, calls: readonly boolean[]): Promise<{ insid
   return { inside };
 }
 
-test("of two agents one calls first, and each agent in about half of its pairs", () => {
+test("exactly one agent of a pair dials first, and each does so in about half of its pairs", () => {
   const ids = Array.from(
     { length: 58 * 4 },
     (_, i) => `12D3Koo${String(i * 7919).padStart(7, "0")}${i.toString(36).at(-1)}`,
@@ -26,20 +26,20 @@ test("of two agents one calls first, and each agent in about half of its pairs",
   }
 });
 
-test("four calls at once; whoever leaves lets in the next, and those that are ours to make come first", async () => {
+test("admits four dials at once and prioritizes peers that this agent dials first", async () => {
   const line = new CallLine({ clock: new FakeClock() });
   const { inside } = await crowd(line, [false, false, true, true, false, true, false, true]);
   expect(inside.map(([i]) => i)).toEqual([0, 1, 2, 3]);
   for (let left = 0; left < 4; left += 1) {
     const turn = inside[left]?.[1];
     turn?.[Symbol.dispose]();
-    turn?.[Symbol.dispose](); // Gives back one place only.
+    turn?.[Symbol.dispose](); // Disposing twice frees only one slot.
     await turnOfLoop();
   }
   expect(inside.map(([i]) => i)).toEqual([0, 1, 2, 3, 5, 7, 4, 6]);
 });
 
-test("a call that no machine answers keeps nobody waiting; a handshake does, however long it takes", async () => {
+test("a dial to an unresponsive host frees its slot, but a slow handshake does not", async () => {
   using _real = { [Symbol.dispose]: () => vi.useRealTimers() };
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
   const clock = new FakeClock();

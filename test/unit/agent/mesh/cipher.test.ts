@@ -12,7 +12,7 @@ describe.each([0, 1, 499, 500, 1199, 1200, 65_519])("a message of %i bytes", (si
   const text = randomBytes(size);
 
   test.each(["", "said with it"])(
-    "is sealed as by another implementation (additional data: '%s')",
+    "is encrypted as by the pure JS implementation (additional data: '%s')",
     (more) => {
       const ad = Buffer.from(more);
       const sealed = meshCrypto.chaCha20Poly1305Encrypt(text, NONCE, ad, KEY).subarray();
@@ -23,7 +23,7 @@ describe.each([0, 1, 499, 500, 1199, 1200, 65_519])("a message of %i bytes", (si
     },
   );
 
-  test("may come in pieces", () => {
+  test("can be encrypted and decrypted from chunks", () => {
     const pieces = new Uint8ArrayList(text.subarray(0, size >> 1), text.subarray(size >> 1));
     const sealed = meshCrypto.chaCha20Poly1305Encrypt(pieces, NONCE, new Uint8Array(), KEY).subarray();
     const cut = new Uint8ArrayList(sealed.subarray(0, 3), sealed.subarray(3));
@@ -31,7 +31,7 @@ describe.each([0, 1, 499, 500, 1199, 1200, 65_519])("a message of %i bytes", (si
     expect(Buffer.compare(opened, text)).toBe(0);
   });
 
-  test("is not opened when a bit was changed, with another key, nonce or additional data", () => {
+  test("fails to decrypt with a flipped bit or the wrong key, nonce or additional data", () => {
     const nothing = new Uint8Array();
     const sealed = meshCrypto.chaCha20Poly1305Encrypt(text, NONCE, nothing, KEY).subarray();
     const changed = Uint8Array.from(sealed);

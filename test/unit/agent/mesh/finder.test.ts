@@ -5,7 +5,7 @@ import { Prng } from "#shared/lib/prng.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
-/** A finder with one search that only notes when it looks and rests. */
+/** Creates a peer finder with one stub search that records when it runs and pauses. */
 function finderOver(look: () => Promise<void> = () => Promise.resolve()) {
   const clock = new FakeClock();
   const looks: number[] = [];
@@ -25,7 +25,7 @@ function finderOver(look: () => Promise<void> = () => Promise.resolve()) {
   return { clock, looks, state, finder };
 }
 
-test("looks soon at first, then ever more seldom, at least every 30 s", async () => {
+test("searches promptly at first, then backs off to at most 30 s", async () => {
   const { clock, looks, finder } = finderOver();
   await clock.advance(300_000);
   finder[Symbol.dispose]();
@@ -35,7 +35,7 @@ test("looks soon at first, then ever more seldom, at least every 30 s", async ()
   expect(Math.min(...gaps.slice(-5))).toBeGreaterThanOrEqual(15_000);
 });
 
-test("rests while nobody is missing, and looks at once when it is told that somebody is again, else soon", async () => {
+test("pauses while no peer is missing, and resumes when woken or on the next poll", async () => {
   const { clock, looks, state, finder } = finderOver();
   await clock.advance(120_000);
   state.missing = false;
@@ -59,7 +59,7 @@ test("rests while nobody is missing, and looks at once when it is told that some
   expect(looks.length).toBeGreaterThan(untold);
 });
 
-test("a look that fails is not the last; after the end there is none", async () => {
+test("keeps searching after a failure, and stops when disposed", async () => {
   const { clock, looks, state, finder } = finderOver(() => Promise.reject(new Error("no network")));
   await clock.advance(10_000);
   expect(looks.length).toBeGreaterThan(1);

@@ -15,7 +15,7 @@ function decoder(): { values: unknown[]; decoder: FrameDecoder } {
 }
 
 describe("frames", () => {
-  test("come out as they went in, however the bytes are cut", () => {
+  test("round-trip regardless of chunk boundaries", () => {
     const values = fc.array(fc.jsonValue({ maxDepth: 2 }), { maxLength: 8 });
     const cuts = fc.array(fc.nat({ max: 400 }), { maxLength: 30 });
     fc.assert(
@@ -33,7 +33,7 @@ describe("frames", () => {
     );
   });
 
-  test("may be exactly as large as the limit, header included, and not one byte more", () => {
+  test("are accepted up to exactly the size limit, including the header", () => {
     const text = (bytes: number): string => JSON.stringify("x".repeat(bytes - 4 - 2));
     const { values, decoder: reader } = decoder();
     reader.push(encodeFrame(text(LIMIT), LIMIT));
@@ -46,7 +46,7 @@ describe("frames", () => {
     }).toThrow(FrameViolation);
   });
 
-  test("that are no JSON are a violation", () => {
+  test("are rejected if they are not valid JSON", () => {
     expect(() => decoder().decoder.push(encodeFrame("{", LIMIT))).toThrow(FrameViolation);
   });
 });

@@ -18,7 +18,7 @@ describe("identity", () => {
     await rm(dir, { recursive: true });
   });
 
-  test("is made once, for this user's eyes only, and stays", async () => {
+  test("is created once with owner-only permissions and then reused", async () => {
     const first = await loadIdentity(dir);
     expect(first.peerId).toMatch(/^12D3KooW[1-9A-HJ-NP-Za-km-z]{44}$/);
     expect((await stat(file())).mode & 0o777).toBe(0o600);
@@ -26,7 +26,7 @@ describe("identity", () => {
     expect((await loadIdentity(dir)).peerId).toBe(first.peerId);
   });
 
-  test("is whole on the disk before it has its name, and has its name there before anybody uses it", async () => {
+  test("is synced before the rename, and its directory before first use", async () => {
     const synced = await syncsDuring(() => loadIdentity(dir));
     const { size } = await stat(file());
     expect(synced).toEqual([
@@ -36,20 +36,20 @@ describe("identity", () => {
     expect(await syncsDuring(() => loadIdentity(dir))).toEqual([]);
   });
 
-  test("is not hindered by what a crash left behind", async () => {
+  test("is created despite a temporary file left by a crash", async () => {
     await writeFile(`${file()}.new`, "half", { mode: 0o644 });
     await loadIdentity(dir);
     expect((await stat(file())).mode & 0o777).toBe(0o600);
     expect(await readdir(dir)).toEqual(["peer-key.json"]);
   });
 
-  test.each([0o640, 0o604, 0o660])("is refused when others may read it (%o)", async (mode) => {
+  test.each([0o640, 0o604, 0o660])("is rejected if readable by other users (%o)", async (mode) => {
     await loadIdentity(dir);
     await chmod(file(), mode);
     await expect(loadIdentity(dir)).rejects.toMatchObject({ kind: "path_error", facts: { path: file() } });
   });
 
-  test("is not made anew where another one is known to belong", async () => {
+  test("is not recreated if the data directory belongs to a known peer", async () => {
     const { peerId } = await loadIdentity(dir);
     expect((await loadIdentity(dir, { owner: peerId })).peerId).toBe(peerId);
     await rm(file());
@@ -63,13 +63,13 @@ describe("identity", () => {
     );
   });
 
-  test("is replaced once its peer id was removed for good, and the old one is kept, unread by others", async () => {
+  test("is replaced after its peer ID is retired, keeping the old key private", async () => {
     const { peerId: old } = await loadIdentity(dir);
     const fresh = await loadIdentity(dir, { owner: old, retired: old });
     expect(fresh.peerId).not.toBe(old);
     expect((await readdir(dir)).toSorted()).toEqual(["peer-key.json", "peer-key.retired.json"]);
     expect((await stat(join(dir, "peer-key.retired.json"))).mode & 0o777).toBe(0o600);
-    // Killed before the store was told, killed between the two files, and ever after.
+    // Cases: a crash before the store is updated, a crash between the two key files, and later starts.
     expect((await loadIdentity(dir, { owner: old, retired: old })).peerId).toBe(fresh.peerId);
     await rm(file());
     const { peerId } = await loadIdentity(dir, { owner: old, retired: old });
@@ -81,7 +81,7 @@ describe("identity", () => {
   });
 
   test.each(["", "{}", '{"version":1,"type":"Ed25519","private_key":"AAAA"}'])(
-    "is refused, not replaced, when it is damaged: %s",
+    "is rejected, not replaced, when damaged: %s",
     async (content) => {
       await writeFile(file(), content, { mode: 0o600 });
       await expect(loadIdentity(dir)).rejects.toMatchObject({

@@ -17,7 +17,7 @@ afterEach(() => {
 
 const [ONE, OTHER] = ["10.0.0.1", "10.0.0.2"];
 
-/** A connection as the lobby sees it; `aborted` has been called when it was shown out. */
+/** Creates a fake incoming connection. The `aborted` spy records whether it was closed. */
 function caller(address: string): {
   readonly connection: Connection;
   readonly aborted: ReturnType<typeof vi.fn>;
@@ -33,7 +33,7 @@ function enter(stranger: boolean, address = ONE): ReturnType<typeof caller> {
   return one;
 }
 
-test("strangers at one address get half of all places, and others go on; members need none, and who leaves makes room once", () => {
+test("limits non-members at one address to half the slots, exempts members, and frees a slot once", () => {
   const strangers = Array.from({ length: JOIN_STRANGERS_MAX / 2 }, () => {
     expect(lobby.hasRoom(ONE)).toBe(true);
     return enter(true);
@@ -41,7 +41,7 @@ test("strangers at one address get half of all places, and others go on; members
   expect(strangers.length).toBeGreaterThan(100);
   expect(lobby.hasRoom(ONE)).toBe(false);
   expect(enter(true).aborted).toHaveBeenCalledTimes(1);
-  // Another site, behind one address as well.
+  // Non-members from a second site, also behind a single address, are still admitted.
   const others = Array.from({ length: 100 }, () => enter(true, OTHER));
   for (const { aborted } of others) expect(aborted).not.toHaveBeenCalled();
   for (const { connection } of others) lobby.leave(connection);
@@ -54,14 +54,14 @@ test("strangers at one address get half of all places, and others go on; members
   const [first] = strangers;
   if (first === undefined) throw new Error("nobody came");
   lobby.leave(first.connection);
-  lobby.leave(first.connection); // When it becomes a link, and when that ends.
+  lobby.leave(first.connection); // `leave` runs twice: when the connection becomes a link, and when it closes.
   expect(enter(true).aborted).not.toHaveBeenCalled();
   expect(lobby.hasRoom(ONE)).toBe(false);
   for (const { connection } of strangers) lobby.leave(connection);
   expect(lobby.hasRoom(ONE)).toBe(true);
 });
 
-test("whoever asks for nothing is shown out; a conversation has its own time, a link has all", async () => {
+test("times out idle connections and join exchanges separately, but never links", async () => {
   const [silent, joiner, member] = [enter(true), enter(true), enter(false)];
   lobby.leave(member.connection);
   await vi.advanceTimersByTimeAsync(4999);

@@ -12,7 +12,7 @@ const REAL = twin("real", "10.0.0.1");
 const COPY = twin("copy", "10.0.0.9");
 
 let clock: FakeClock;
-/** Where a host with the key answers. */
+/** Addresses at which a host with the duplicated peer key responds. */
 let there: Set<string>;
 let twins: Twins;
 
@@ -27,7 +27,7 @@ beforeEach(() => {
   twins.add(COPY);
 });
 
-test("as long as both are there, neither is alone, however long they go on calling", async () => {
+test("reports a duplicate identity as long as both hosts are reachable and keep dialing", async () => {
   for (let calls = 0; calls < 10; calls += 1) {
     expect(await twins.hasOther(REAL)).toBe(true);
     expect(await twins.hasOther(COPY)).toBe(true);
@@ -36,19 +36,19 @@ test("as long as both are there, neither is alone, however long they go on calli
   expect(twins.areKnown).toBe(true);
 });
 
-test("once the copy is gone, the other one is alone with its next call, however often it was refused", async () => {
+test("clears the conflict on the next dial once the duplicate is gone", async () => {
   for (let calls = 0; calls < 10; calls += 1) expect(await twins.hasOther(REAL)).toBe(true);
   there.delete(COPY.meshAddrs[0]!);
   expect(await twins.hasOther(REAL)).toBe(false);
   expect(twins.areKnown).toBe(false);
 });
 
-test("an agent that starts anew is not its own twin", async () => {
+test("does not treat a restarted agent as its own duplicate", async () => {
   there.delete(COPY.meshAddrs[0]!);
   expect(await twins.hasOther(twin("real, again", "10.0.0.1"))).toBe(false);
 });
 
-test("hosts that name the same address count as two until one has long been silent", async () => {
+test("counts hosts advertising the same address as duplicates until one stops dialing", async () => {
   const [one, two] = [twin("one", "10.0.0.1", "172.17.0.2"), twin("two", "10.0.0.9", "172.17.0.2")];
   twins = new Twins({ clock, isAt: async () => false });
   twins.add(one);
@@ -59,7 +59,7 @@ test("hosts that name the same address count as two until one has long been sile
   expect(await twins.hasOther(one)).toBe(false);
 });
 
-test("a copy that is there but has not called for long takes no part any more", async () => {
+test("ignores a reachable duplicate that has not dialed for 35 s", async () => {
   await clock.advance(35_000);
   expect(await twins.hasOther(REAL)).toBe(false);
 });

@@ -36,7 +36,7 @@ async function made() {
   return { registry, membership, bootstrap, backups, databaseBackups, certificate, split, metrics, work };
 }
 
-/** Value of each sample, by its name and labels. */
+/** Returns the value of each metric sample, keyed by name and labels. */
 async function samples(metrics: AgentMetrics): Promise<ReadonlyMap<string, number>> {
   const lines = (await metrics.render()).split("\n").filter((line) => line !== "" && !line.startsWith("#"));
   return new Map(
@@ -47,8 +47,8 @@ async function samples(metrics: AgentMetrics): Promise<ReadonlyMap<string, numbe
   );
 }
 
-describe("numbers for a monitoring system", () => {
-  test("say how the registry on this agent is", async () => {
+describe("agent metrics", () => {
+  test("report the local registry status", async () => {
     const { registry, metrics } = await made();
     const now = await samples(metrics);
     expect(now.get("muster_registry_leader")).toBe(registry.status().role === "leader" ? 1 : 0);
@@ -60,28 +60,28 @@ describe("numbers for a monitoring system", () => {
     expect(now.get("process_resident_memory_bytes")).toBeGreaterThan(1e6);
   });
 
-  test("tell times in seconds", async () => {
+  test("report durations in seconds", async () => {
     const { registry, membership, metrics } = await made();
     membership.health = { score: 3, loopDelayMs: 250 };
     const well = registry.status();
     registry.status = () => ({ ...well, ageMs: 1500 });
     metrics.answered({ dialect: "native", method: "GET", status: 200, seconds: 0.25 });
     metrics.answered({ dialect: "native", method: "GET", status: 200, seconds: 4 });
-    await metrics.render(); // Nothing of it adds up from one to the next.
+    await metrics.render(); // An extra scrape must not inflate the values.
     const { user, system } = process.cpuUsage();
     const now = await samples(metrics);
     const later = process.cpuUsage();
     expect(now.get("muster_event_loop_delay_seconds")).toBe(0.25);
     expect(now.get("muster_registry_age_seconds")).toBe(1.5);
     expect(now.get('muster_http_request_duration_seconds_sum{dialect="native"}')).toBe(4.25);
-    // Right to some seconds, as long as nobody sets the clock by more.
+    // Accurate to a few seconds, unless the system clock is stepped during the test.
     const startedAt = Date.now() / 1000 - process.uptime();
     expect(now.get("process_start_time_seconds")).toBeCloseTo(startedAt, -1);
     expect(now.get("process_cpu_seconds_total")).toBeGreaterThanOrEqual((user + system) / 1e6);
     expect(now.get("process_cpu_seconds_total")).toBeLessThanOrEqual((later.user + later.system) / 1e6);
   });
 
-  test("leave out what is not known", async () => {
+  test("omit unknown values", async () => {
     const { registry, metrics } = await made();
     expect((await samples(metrics)).has("muster_registry_age_seconds")).toBe(true);
     registry.quorum = false;
@@ -91,7 +91,7 @@ describe("numbers for a monitoring system", () => {
     expect(now.has('muster_peer_rtt_seconds{host="tnt2.public.i"}')).toBe(false);
   });
 
-  test("tell of every other member, until it is removed", async () => {
+  test("report each peer until it is removed", async () => {
     const { registry, membership, metrics } = await made();
     const view = {
       ...membership.view("peer-2"),
@@ -112,7 +112,7 @@ describe("numbers for a monitoring system", () => {
     expect([...(await samples(metrics)).keys()].filter((name) => name.includes("tnt2"))).toEqual([]);
   });
 
-  test("tell when the newest backup was taken, and how many failed", async () => {
+  test("report the last backup time and the failure count", async () => {
     const { backups, metrics } = await made();
     const before = await samples(metrics);
     expect(before.has("muster_backup_last_success_timestamp_seconds")).toBe(false);
@@ -125,7 +125,7 @@ describe("numbers for a monitoring system", () => {
     expect((await samples(metrics)).get("muster_backup_failures_total")).toBe(2);
   });
 
-  test("tell when the api's certificate expires", async () => {
+  test("report the API certificate's expiry", async () => {
     const { certificate, metrics } = await made();
     const name = "muster_api_certificate_expiry_timestamp_seconds";
     expect((await samples(metrics)).has(name)).toBe(false);
@@ -133,7 +133,7 @@ describe("numbers for a monitoring system", () => {
     expect((await samples(metrics)).get(name)).toBe(1_900_000_000);
   });
 
-  test("tell of each replica set when it was backed up last, and when that failed", async () => {
+  test("report the last backup success and failure of each replica set", async () => {
     const { databaseBackups, metrics } = await made();
     const good = { newestMs: 1_700_000_000_000, ownMs: null, isLate: false, error: null };
     const failed = {
@@ -151,7 +151,7 @@ describe("numbers for a monitoring system", () => {
     expect(names.map((name) => of(name, "b"))).toEqual([undefined, 1_700_000_005, 1]);
   });
 
-  test("tell of a full disk, and that nothing can be written then", async () => {
+  test("report a full disk and the registry as not writable", async () => {
     const { registry, metrics } = await made();
     expect((await samples(metrics)).get("muster_registry_disk_full")).toBe(0);
     const well = registry.status();
@@ -161,7 +161,7 @@ describe("numbers for a monitoring system", () => {
     expect([now.get("muster_registry_disk_full"), now.get("muster_registry_writable")]).toEqual([1, 0]);
   });
 
-  test("count failed members and say where the bootstrap stands", async () => {
+  test("report failed members and the bootstrap state", async () => {
     const { registry, bootstrap, metrics } = await made();
     await registry.submit({ type: "member.activate", peer: "peer-2" }, { by: "agent" });
     await registry.submit({ type: "member.set_failed", peer: "peer-2", failed: true }, { by: "agent" });
@@ -170,14 +170,14 @@ describe("numbers for a monitoring system", () => {
     expect(now.get(`muster_bootstrap_state{state="${bootstrap.state.name}"}`)).toBe(1);
   });
 
-  test("say whether the cluster is split", async () => {
+  test("report whether the cluster is split", async () => {
     const { split, metrics } = await made();
     expect((await samples(metrics)).get("muster_cluster_split")).toBe(0);
     split.current = { incarnation: 2, peer: "peer-2", partedAt: null };
     expect((await samples(metrics)).get("muster_cluster_split")).toBe(1);
   });
 
-  test("count answered requests", async () => {
+  test("count completed HTTP requests", async () => {
     const { metrics } = await made();
     const request = { dialect: "native", method: "GET", status: 200 };
     metrics.answered({ ...request, seconds: 0.004 });
@@ -191,7 +191,7 @@ describe("numbers for a monitoring system", () => {
     expect(later.get('muster_http_requests_total{dialect="native",method="GET",status="200"}')).toBe(1236);
   });
 
-  test("tell which jobs there are, and what the time of ended ones went into", async () => {
+  test("report job counts and the durations of finished jobs and steps", async () => {
     const { registry, metrics, work } = await made();
     const program = { software_version: SOFTWARE_VERSION };
     for (const peer of ["peer-1", "peer-2"])
@@ -207,7 +207,7 @@ describe("numbers for a monitoring system", () => {
     expect(before.has('muster_job_duration_seconds_count{status="success"}')).toBe(false);
     await registry.submit({ type: "job.expire", id: 1, turn: 1 }, { by: "agent" });
     const leading = registry.status();
-    // That one counts it by whom this agent is led.
+    // Only the leader records job durations, so a follower must skip this job.
     registry.status = () => ({ ...leading, role: "follower" });
     await registry.submit({ type: "job.cancel", id: 2 }, { by: "agent" });
     const now = await samples(metrics);
@@ -217,7 +217,7 @@ describe("numbers for a monitoring system", () => {
     expect(now.get('muster_job_step_duration_seconds_count{kind="pause"}')).toBe(1);
   });
 
-  test("tell how long duties and drivers take", async () => {
+  test("report controller and driver call durations", async () => {
     const { metrics, work } = await made();
     work.ran("jobs", 0.002);
     work.changed("jobs", 0.25);

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 
 import { openAddresses } from "#agent/outbound/open-addresses.ts";
 
-// Only judged: nothing here is called.
+// These addresses are only classified; the test never connects to them.
 
 const CLOSED = [
   "127.0.0.1",
@@ -20,7 +20,7 @@ const CLOSED = [
   "fd00:ec2::254",
 ];
 
-test("a host's own addresses and those of its link and its cloud are closed, all others open", () => {
+test("blocks loopback, link-local and cloud metadata addresses and allows others", () => {
   const isOpen = openAddresses([]);
   expect(CLOSED.filter((address) => isOpen(address))).toEqual([]);
   const others = [
@@ -35,7 +35,7 @@ test("a host's own addresses and those of its link and its cloud are closed, all
   expect(others.filter((address) => !isOpen(address))).toEqual([]);
 });
 
-test("an operator opens some of them", () => {
+test("allows blocked addresses in networks configured by the operator", () => {
   const isOpen = openAddresses([
     { family: "ipv4", address: "127.0.0.0", prefixLength: 8 },
     { family: "ipv6", address: "::1", prefixLength: 128 },

@@ -26,7 +26,7 @@ test.each([
   ["10\n15", 15, ["small", "large"], null],
   ["5\n10\n", 10, [], null],
 ])(
-  "lists are read as editors save them, by the newest common version: %j",
+  "reads lists with BOM and CRLF, using the newest supported API version: %j",
   async (said, apiVersion, variants, parameters) => {
     const folder = await folderWith({ ...FILES, ganeti_api_version: said });
     expect(readDefinition(folder)).toEqual({ apiVersion, variants, parameters });
@@ -38,12 +38,12 @@ test.each([
   [{ ganeti_api_version: "10" }, "it has no create"],
   [{ ganeti_api_version: "20", create: "" }, "it has no verify"],
   [{ ganeti_api_version: "5", create: "" }, "none of the versions 20, 15, 10"],
-])("what is no definition: %j", async (files, reason) => {
+])("rejects an invalid OS definition: %j", async (files, reason) => {
   const folder = await folderWith(files);
   expect(() => readDefinition(folder)).toThrow(reason);
 });
 
-test("only a folder that is listed is allowed, and only by a list that is root's alone", async () => {
+test("allows only directories named in a root-owned allowlist", async () => {
   const list = join(await folderWith({ list: "/srv/os/\r\n" }), "list");
   for (const folder of ["/srv", "/srv/os/below"])
     expect(() => demandAllowed(folder, list)).toThrow(`echo ${folder} >>${list}`);
@@ -61,11 +61,11 @@ test.each([
   ["INSTANCE_HV_kernel_path", "/etc/shadow", false],
   ["DISK_0_PATH", "sda", false],
   ["BASH_ENV", "a", false],
-])("whether the agent may say %s=%j", (name, value, may) => {
+])("validates the agent-supplied variable %s=%j", (name, value, may) => {
   expect(isFact(name, value)).toBe(may);
 });
 
-test("a definition stands for its variants, or for the one that its name has", () => {
+test("expands a definition to all its variants, or to the one in its name", () => {
   const names = (name: string, variants: string[]) =>
     systemsOfDefinition(name, variants).map((one) => one.name);
   expect(names("os", [])).toEqual(["os"]);
@@ -74,7 +74,7 @@ test("a definition stands for its variants, or for the one that its name has", (
   expect(names("os+c", ["a", "b"])).toEqual([]);
 });
 
-test("it gets its own parameters, and not those of every machine", () => {
+test("passes only the definition's own parameters, not the generic VM ones", () => {
   expect(parametersFor({ word: "a", ssh_key: "b" }, ["word"])).toEqual({ word: "a" });
   expect(parametersFor({ wort: "a" }, ["word"])).toBe("it has no parameter 'wort'; did you mean word?");
   expect(parametersFor({ word: "a" }, null)).toEqual({});

@@ -41,8 +41,8 @@ const at = (name: string): string => {
   return `${uid}:${gid} ${(mode & 0o7777).toString(8)}`;
 };
 
-// Only root can give files away; tests of the package show the same on a whole host.
-test.skipIf(!isRoot)("a program gets its files, and the agent keeps its own and the folder", () => {
+// Changing file ownership requires root. The package tests cover the same behaviour on a full host.
+test.skipIf(!isRoot)("gives the program its files while the agent keeps the directory and PID file", () => {
   give({ path: folder }, AGENT, PROGRAM);
   expect(at(".")).toBe("12001:12003 1770");
   expect([at("data"), at("inner"), at("inner/more")]).toEqual([
@@ -56,12 +56,12 @@ test.skipIf(!isRoot)("a program gets its files, and the agent keeps its own and 
   expect([at("data"), at("inner/more")]).toEqual(["12001:12002 666", "12001:12002 666"]);
 });
 
-test.skipIf(!isRoot)("only what is named is given where names are told", () => {
+test.skipIf(!isRoot)("changes only the listed entries if names are given", () => {
   give({ path: folder, names: ["data"] }, AGENT, PROGRAM);
   expect([at("data"), at("inner")]).toEqual(["12003:12003 666", "12001:12002 700"]);
 });
 
-test.skipIf(!isRoot)("nobody else's files change, whatever leads to them", () => {
+test.skipIf(!isRoot)("leaves other users' files unchanged, even through links", () => {
   writeFileSync(join(folder, "roots"), "x", { mode: 0o600 });
   linkSync(join(elsewhere, "secret"), join(folder, "second-name"));
   chmodSync(join(elsewhere, "secret"), 0o600);
@@ -69,19 +69,19 @@ test.skipIf(!isRoot)("nobody else's files change, whatever leads to them", () =>
   for (const name of ["roots", "second-name", "../elsewhere/secret"]) expect(at(name)).toBe("0:0 600");
 });
 
-test.skipIf(!isRoot)("a folder of somebody else's is refused, and so is a link", () => {
+test.skipIf(!isRoot)("rejects another user's directory and a symlink", () => {
   expect(() => give({ path: elsewhere }, AGENT, PROGRAM)).toThrow("does not belong to the agent's user");
   symlinkSync(folder, join(elsewhere, "data"));
   expect(() => give({ path: join(elsewhere, "data") }, AGENT, PROGRAM)).toThrow("ENOTDIR");
 });
 
-test.skipIf(!isRoot)("a link of the agent's changes its owner, and its target does not", () => {
+test.skipIf(!isRoot)("changes the owner of the agent's symlink but not of its target", () => {
   lchownSync(join(folder, "link"), AGENT.uid, AGENT.gid);
   give({ path: folder }, AGENT, PROGRAM);
   expect([at("link"), at("../elsewhere/secret")]).toEqual(["12003:12003 777", "0:0 600"]);
 });
 
-test.skipIf(!isRoot)("a name that is not UTF-8 does not keep the agent from getting its files back", () => {
+test.skipIf(!isRoot)("returns files with non-UTF-8 names to the agent", () => {
   const path = Buffer.concat([Buffer.from(`${folder}/`), Buffer.of(0xff)]);
   writeFileSync(path, "");
   chownSync(path, PROGRAM.uid, PROGRAM.gid);

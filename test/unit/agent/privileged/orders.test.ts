@@ -24,7 +24,7 @@ const START: StartOrder = {
 
 const stage = "/run/stage";
 
-test("an order is taken as it is", () => {
+test("accepts a valid request unchanged", () => {
   expect(readOrder(JSON.stringify(START))).toEqual(START);
 });
 
@@ -50,7 +50,7 @@ test.each([
   ["room that is no size", { room: "1 0 0 /" }],
   ["a place in the journal that is none", { do: "tell", after: "s=1 --merge" }],
   ["another signal", { do: "signal", signal: "SIGSTOP" }],
-])("what is refused: %s", (_what, change) => {
+])("rejects a request with %s", (_what, change) => {
   expect(() => readOrder(JSON.stringify({ ...START, ...change }))).toThrow("not understood");
 });
 
@@ -58,7 +58,7 @@ test.each([
   ["a folder above", { folder: "/srv/../tmp" }],
   ["a variable for a disk", { disks: [{ path: "$OSP_A", size: 1 }] }],
   ["a disk that is none", { disks: [null] }],
-])("what is refused of an installation: %s", (_what, change) => {
+])("rejects an install request with %s", (_what, change) => {
   const order = { do: "install", folder: "/srv/os", disks: [{ path: "/srv/a disk", size: 1 }] };
   expect(readOrder(JSON.stringify(order))).toEqual(order);
   expect(() => readOrder(JSON.stringify({ ...order, ...change }))).toThrow("not understood");
@@ -78,7 +78,7 @@ test.each(["/srv/cache2", "/srv/cach", "/srv", "/mnt/srv/cache", "/srv/cache/../
   },
 );
 
-test("systemd changes the user, and binds directories from the stage", () => {
+test("sets the unit's user and bind-mounts directories from the staging directory", () => {
   expect(startArguments(START, { stage })).toEqual(
     expect.arrayContaining([
       `--property=User=${userOf("database-cache")}`,
@@ -89,7 +89,7 @@ test("systemd changes the user, and binds directories from the stage", () => {
   );
 });
 
-test("no unit has variables expanded in its arguments", () => {
+test("escapes dollar signs in the arguments of every unit", () => {
   const word = "$A ${B} $$";
   for (const args of [
     startArguments({ ...START, command: ["echo", word] }, { stage }),
@@ -100,20 +100,20 @@ test("no unit has variables expanded in its arguments", () => {
     expect(args.at(-1)).toBe("$$A $${B} $$$$");
 });
 
-test("a sandbox works on a directory with any name, which stays out of its settings", () => {
+test("a sandbox accepts any directory name and keeps it out of the unit properties", () => {
   const path = '/srv/a:"b" 100%';
   const order = { ...START, unit: "sandbox-1", command: ["true"], workDir: path, folders: [{ path }] };
   expect(readOrder(JSON.stringify(order))).toEqual(order);
   expect(startArguments(order, { stage, closed: ["/srv"] }).join(" ")).not.toContain("/srv");
 });
 
-test("what it is told is no argument, which everybody sees", () => {
+test("passes environment variables in a file, not in world-readable arguments", () => {
   const order = { ...START, variables: { SECRET: 'a "b" \\ $c `d`\ne' } };
   expect(startArguments(order, { stage }).join(" ")).not.toContain("d`");
   expect(variablesText(order.variables)).toBe('SECRET="a \\"b\\" \\\\ \\$c \\`d\\`\ne"\n');
 });
 
-test("each unit has a user whom nobody else has", () => {
+test("assigns each unit a unique UID", () => {
   const users = Array.from({ length: 1000 }, (_, i) => userOf(`database-${i}`));
   expect(new Set(users).size).toBe(1000);
   for (const user of users) expect(user >= 0x70_00_00_00 && user <= 0x7f_ff_ff_ff).toBe(true);
@@ -125,7 +125,7 @@ test.each([
   `vgs ${LIST}`,
   "pvchange --allocatable n -- /dev/mapper/a-1",
   "vgreduce --removemissing -- xenvg",
-])("LVM is asked: %s", (line) => {
+])("allows the LVM command %s", (line) => {
   const order = { do: "lvm", command: line.split(" ") } as const;
   expect(readOrder(JSON.stringify(order))).toEqual(order);
   expect(toolArguments(order.command).join(" ")).toMatch(new RegExp(`-- ${line}$`));
@@ -141,20 +141,20 @@ test.each([
   "vgreduce --removemissing -- --force",
   "vgreduce --removemissing --force -- xenvg",
   "sh -c id",
-])("LVM is not asked: %s", (line) => {
+])("rejects the LVM command %s", (line) => {
   expect(() => readOrder(JSON.stringify({ do: "lvm", command: line.split(" ") }))).toThrow("not understood");
 });
 
-test("an argument with a blank in it is not taken for two", () => {
+test("does not treat an argument containing a space as two arguments", () => {
   const command = ["vgreduce", "--removemissing -- xenvg"];
   expect(() => readOrder(JSON.stringify({ do: "lvm", command }))).toThrow("not understood");
 });
 
-test("a user is held to what the program may keep, in KiB, whoever's folder it is in", () => {
+test("sets a per-user disk quota in KiB", () => {
   expect(quotaArguments(7, 10, "/srv").join(" ")).toBe("setquota -u 7 0 10240 0 0 /srv");
 });
 
-test("only a virtual machine gets devices, and the group that may open KVM", () => {
+test("grants devices and the KVM group only to VMs", () => {
   const rights = (order: StartOrder) =>
     startArguments(order, { stage, host: { kvmGroup: 104, resolver: "" } }).filter((one) =>
       /Device|SupplementaryGroups/.test(one),
@@ -168,7 +168,7 @@ test("only a virtual machine gets devices, and the group that may open KVM", () 
   ]);
 });
 
-test("a guest reaches nothing that is for its host alone, but name servers", () => {
+test("denies a guest access to host-local addresses except name servers", () => {
   const resolver =
     "# nameserver 127.0.0.1\nnameserver 127.0.0.53\r\nnameserver\tfe80::1%eth0\nnameserver any\n";
   const given = startArguments({ ...START, isMachine: true }, { stage, host: { kvmGroup: null, resolver } });
@@ -187,7 +187,7 @@ test.each([
   ["an option in place of a bridge", { to: { bridge: "-force", vlan: null } }],
   ["a VLAN that is none", { to: { bridge: "br0", vlan: "1 self" } }],
   ["nothing to connect it to", { to: undefined }],
-])("no tap device is made or removed of %s", (_what, change) => {
+])("rejects a tap request with %s", (_what, change) => {
   expect(readOrder(JSON.stringify(TAP))).toEqual(TAP);
   expect(() => readOrder(JSON.stringify({ ...TAP, ...change }))).toThrow("not understood");
 });
@@ -221,14 +221,14 @@ test.each([
   ["a card that is the host's", { cards: [{ ...CARD, name: "eth0" }] }],
   ["more words for ip", { cards: [{ ...CARD, address: "10.0.0.2/24 dev lo" }] }],
   ["more words after its gateway", { cards: [{ ...CARD, gateway: "fe80::1%a b" }] }],
-])("no container is started with %s", (_what, change) => {
+])("rejects a container with %s", (_what, change) => {
   const order = { ...START, container: CONTAINER };
   expect(readOrder(JSON.stringify(order))).toEqual(order);
   const other = { ...order, container: { ...CONTAINER, ...change } };
   expect(() => readOrder(JSON.stringify(other))).toThrow("not understood");
 });
 
-test("what makes a container is root, and gets neither the agent's command nor its variables", () => {
+test("keeps the agent's command and variables out of the root container launcher", () => {
   const order = { ...START, variables: { BASH_ENV: "/srv/cache/mine" }, container: CONTAINER };
   const said = startArguments(order, { stage, closed: ["/srv"] });
   expect(said.join(" ")).not.toContain("/srv");

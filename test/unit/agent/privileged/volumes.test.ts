@@ -16,7 +16,7 @@ const FILL = {
 } as const;
 const USERS = { agent: { uid: 7, gid: 8 } };
 
-test("a file is copied with the rights of the agent's user", () => {
+test("copies a file with the permissions of the agent's user", () => {
   expect(volumeCommand(FILL, USERS).slice(3)).toEqual([
     "guests",
     "fill",
@@ -41,11 +41,11 @@ test.each([
   { from: "010" },
   { to: "make", size: 0 },
   { to: "make", size: "100%FREE" },
-])("no volume is touched for %j", (change) => {
+])("rejects a volume request with %j", (change) => {
   expect(() => volumeCommand({ ...FILL, ...change } as VolumeOrder, USERS)).toThrow("not understood");
 });
 
-test("root has to name the group", () => {
+test("requires the volume group to be in root's allowlist", () => {
   expect(() => demandAllowedGroup("guests", "/nowhere/list")).toThrow("echo guests >>/nowhere/list");
 });
 
@@ -61,7 +61,7 @@ const start = (...volumes: string[]) => {
   } as const;
 };
 
-test("a machine may open its own volumes", () => {
+test("allows a VM to open its own volumes", () => {
   const order = start("/dev/muster-volumes/guests/i-1.d-1");
   expect(readOrder(JSON.stringify(order))).toEqual(order);
   expect(startArguments(order, { stage: "/run/stage" })).toContain(
@@ -80,7 +80,7 @@ test.each([
   "/dev/muster-volumes/../i-1.d-1",
   "/dev/muster-volumes/guests/i-1.d-1/../../../sda",
   "/dev/others-volumes/guests/i-1.d-1",
-])("and not %s", (path) => {
+])("denies a VM access to %s", (path) => {
   expect(() => readOrder(JSON.stringify(start(path)))).toThrow("no volumes of its own");
 });
 

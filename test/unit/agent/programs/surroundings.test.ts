@@ -3,7 +3,7 @@ import { afterEach, expect, test, vi } from "vitest";
 import { OUTPUT_BYTES_MAX, variablesFor } from "#agent/programs/surroundings.ts";
 import { runTool } from "#agent/programs/tool.ts";
 
-/** As the agent itself may be started. */
+/** Example environment of the agent process, including secrets that child processes must not inherit. */
 const OWN = {
   PATH: process.env["PATH"] ?? "",
   LANG: "de_DE.UTF-8",
@@ -23,20 +23,20 @@ function startedWith(variables: Readonly<Record<string, string>>): void {
 
 afterEach(() => vi.unstubAllEnvs());
 
-test("programs of others know where they are and their own, and nothing else of the agent", () => {
+test("hosted programs get only PATH, locale, time zone and their own variables", () => {
   startedWith(OWN);
   expect(variablesFor("hosted", { HOME: "/srv" })).toEqual({ PATH, LANG, LC_ALL, TZ, HOME: "/srv" });
   startedWith({ PATH });
   expect(variablesFor("hosted")).toEqual({ PATH });
 });
 
-test("a tool speaks English, and is told even less", async () => {
+test("tools get only PATH, the C locale and their own variables", async () => {
   startedWith(OWN);
   const { stdout } = await runTool(["env"], { env: { ONLY: "its own" } });
   expect(stdout.trim().split("\n").toSorted()).toEqual(["LC_ALL=C", "ONLY=its own", `PATH=${PATH}`]);
 });
 
-test("a tool that prints without end is ended", async () => {
+test("kills a tool that exceeds the output limit", async () => {
   const error: unknown = await runTool(["yes"]).catch((reason: unknown) => reason);
   expect(error).toMatchObject({ code: "ERR_CHILD_PROCESS_STDIO_MAXBUFFER" });
   expect((error as { readonly stdout: string }).stdout.length).toBeLessThanOrEqual(OUTPUT_BYTES_MAX.tool);

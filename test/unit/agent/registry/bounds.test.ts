@@ -17,25 +17,26 @@ import { FakeMesh } from "#test/support/fake-mesh.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 
-// A day of writes on one agent and a real disk: whatever they leave behind stays within bounds. The day passes in the log's own
-// time, by which keys are forgotten. `BOUNDS_COMMANDS=2000000` makes it a day at 23 writes a second.
+// Verifies that registry state and storage stay bounded over a day of writes on one agent with a real disk. The day
+// elapses in log time, which expires idempotency keys. `BOUNDS_COMMANDS=2000000` simulates 23 writes per second.
 
 const COMMANDS = Number(process.env["BOUNDS_COMMANDS"] ?? 40_000);
 const WAVE = 1000;
 const DAY_MS = 24 * 60 * 60 * 1000;
-/** Members that come and go in that day. Each leaves a tombstone for good: so many removals, so many tombstones. */
+/** Number of members added and removed during the test. Each removal leaves a permanent tombstone. */
 const GUESTS = 20;
 
 /**
- * The tail behind a snapshot, and what makes the next one due: so many entries, or a quarter of the last one when that is more.
- * A wave may come on top, and while a snapshot is being written so may those that are quicker than the disk.
+ * Returns the expected maximum log length: the tail retained after a snapshot, plus the next snapshot's threshold (a
+ * fixed entry count, or a quarter of the last snapshot's size if larger). Allows for one more batch and for entries
+ * appended while a snapshot is being written.
  */
 function entriesMax(stateChars: number, entryChars: number): number {
   return LOG_TAIL_ENTRIES + Math.max(SNAPSHOT_ENTRIES, stateChars / 4 / entryChars) + WAVE + 2 * GUESTS;
 }
-/** Level keeps removed records until it merges its tables: some times what is there. */
+/** Size limit of the store directory. Until compaction, LevelDB can hold several times the live data. */
 const FOLDER_BYTES_MAX = 48 * 1024 * 1024;
-/** The registry itself, with a full table of keys. */
+/** Size limit of the encoded registry state with a full idempotency key table. */
 const STATE_CHARS_MAX = 4 * 1024 * 1024;
 
 async function folderBytes(dir: string): Promise<number> {
@@ -45,7 +46,7 @@ async function folderBytes(dir: string): Promise<number> {
   return (await Promise.all(sizes)).reduce<number>((sum, size) => sum + (size ?? 0), 0);
 }
 
-test("a day of writes leaves no more behind than an hour", { timeout: 900_000 }, async () => {
+test("state, log and disk usage stay bounded over a day of writes", { timeout: 900_000 }, async () => {
   const root = await mkdtemp(join(tmpdir(), "muster-bounds-"));
   await using stack = new AsyncDisposableStack();
   stack.defer(() => rm(root, { recursive: true, force: true }));
@@ -101,7 +102,7 @@ test("a day of writes leaves no more behind than an hour", { timeout: 900_000 },
     await expect
       .poll(
         async () => {
-          await clock.advance(200); // A quiet turn, in which a snapshot that became due meanwhile is begun.
+          await clock.advance(200); // An idle iteration starts any snapshot that has become due.
           const { entries } = await stores.log.load();
           const chars = entries.reduce((sum, { data }) => sum + data.length, 0) / entries.length;
           most.entries = Math.max(most.entries, entries.length);
@@ -114,7 +115,7 @@ test("a day of writes leaves no more behind than an hour", { timeout: 900_000 },
 
   const { state } = replica;
   expect(state.zones.get(1)?.name).toBe(`name ${COMMANDS - 1}`);
-  expect(most.entries).toBeGreaterThan(SNAPSHOT_ENTRIES); // It was forgotten, not left out.
+  expect(most.entries).toBeGreaterThan(SNAPSHOT_ENTRIES); // Proves that entries were stored before being compacted.
   expect(most.folder).toBeLessThanOrEqual(FOLDER_BYTES_MAX);
   expect(most.state).toBeLessThanOrEqual(STATE_CHARS_MAX);
   expect(most.results).toBeLessThanOrEqual(SESSION_WINDOW_MAX);

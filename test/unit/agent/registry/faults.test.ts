@@ -5,7 +5,10 @@ import { Prng } from "#shared/lib/prng.ts";
 
 import { Replicas } from "./replicas.ts";
 
-/** Everything that may happen between two writes. Whoever is killed comes back later; every cut is healed at the end. */
+/**
+ * Applies a random event between writes: a kill, restart, partition, heal or delay. The test restarts all hosts and
+ * heals all partitions at the end.
+ */
 async function disturb(replicas: Replicas, random: Prng): Promise<void> {
   const peers = replicas.hosts.map(({ peer }) => peer);
   const down = replicas.hosts.filter(({ up }) => !up);
@@ -37,7 +40,7 @@ async function disturb(replicas: Replicas, random: Prng): Promise<void> {
 
 describe("under random faults", () => {
   test.each(Array.from({ length: 12 }, (_, i) => i + 1))(
-    "seed %d: every acknowledged write is there once, and all agree in the end",
+    "seed %d: acknowledged writes apply exactly once and all nodes converge",
     async (seed) => {
       const random = new Prng(seed);
       const options = { snapshotEntries: 15, logTailEntries: 4, deadVoterMs: 5000 };
@@ -53,7 +56,7 @@ describe("under random faults", () => {
             { by: "admin", timeoutMs: 8000 },
           );
           if (result.ok) acknowledged.add(name);
-          // Each name is asked for once: if it exists already, the same command took effect twice.
+          // Each zone name is submitted once, so a conflict means that the command was applied twice.
           else doubled.push(name);
         } catch (error) {
           const known = ["quorum_lost", "outcome_unknown", "not_in_cluster"] as const;

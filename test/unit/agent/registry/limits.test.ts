@@ -19,9 +19,9 @@ import { RecordingLog } from "#test/support/recording-log.ts";
 
 import { Replicas, type Host } from "./replicas.ts";
 
-// Goal: each limit is there, and whoever is done makes room.
+// Verifies that each registry limit is enforced and that completed work frees its capacity.
 
-test("commands under way at one agent, half of them for one user", async () => {
+test("limits one user to half of an agent's pending commands", async () => {
   const replicas = await Replicas.form(2);
   const follower = replicas.anyUp(replicas.leader ?? undefined);
   const submit = (n: number, by = "admin"): Promise<unknown> =>
@@ -38,7 +38,7 @@ test("commands under way at one agent, half of them for one user", async () => {
   expect((await replicas.zone(follower, "afterwards")).result.ok).toBe(true);
 });
 
-test("the size of a command", async () => {
+test("rejects an oversized command", async () => {
   const replicas = new Replicas();
   const founder = await replicas.found();
   const cfg = { filler: "x".repeat(COMMAND_BYTES_MAX) };
@@ -49,7 +49,7 @@ test("the size of a command", async () => {
   });
 });
 
-test("the size of the whole registry: nothing large is taken any more until there is room again", async () => {
+test("rejects large commands while the registry is at its size limit", async () => {
   const replicas = await Replicas.form(1, { fullBytes: 40_000 });
   const [founder] = replicas.hosts as [Host];
   const uuid = founder.replica.state.members.get(founder.peer)?.uuid ?? "";
@@ -58,7 +58,7 @@ test("the size of the whole registry: nothing large is taken any more until ther
     (await replicas.write(founder, command)).result.ok;
   await replicas.zone(founder, "zone");
   expect(await write({ type: "node.register", zone_id: 1, ...node })).toBe(true);
-  // The same again takes no more room, which a snapshot tells.
+  // Rewriting the same record does not grow the registry, whose size is measured by snapshots.
   for (let i = 0; i < 4; i += 1) {
     expect(await write({ type: "node.update", ...node })).toBe(true);
     await replicas.clock.advance(1000);
@@ -75,7 +75,7 @@ test("the size of the whole registry: nothing large is taken any more until ther
   expect(await write({ type: "node.register", zone_id: 1, ...node })).toBe(true);
 });
 
-test("agents that wait for something new in the log", async () => {
+test("limits the number of waiting log pulls", async () => {
   const replicas = new Replicas();
   const founder = await replicas.found();
   const puller = replicas.mesh.join("peer-2");
@@ -90,7 +90,7 @@ test("agents that wait for something new in the log", async () => {
   expect(await replicas.wait(pull(100))).toMatchObject({ entries: [] });
 });
 
-test("messages of consensus that wait for their turn", async () => {
+test("limits the number of queued consensus messages", async () => {
   const taken: Message[] = [];
   const core: Pick<Consensus, "step" | "hasReady" | "status" | "restTicks"> = {
     step: (message) => void taken.push(message),

@@ -6,8 +6,8 @@ import { VERIFIER } from "#test/support/registry-log.ts";
 
 import { Replicas, followerOf, leaderOf } from "./replicas.ts";
 
-describe("what must be on disk before it is said", () => {
-  test("a follower acknowledges an append, and a voter its vote, only once it is saved", async () => {
+describe("durability before acknowledgement", () => {
+  test("a follower acknowledges an append or grants a vote only after saving it", async () => {
     const replicas = await Replicas.form(3);
     const follower = followerOf(replicas);
     const lastKnown = follower.replica.status().applied;
@@ -44,7 +44,7 @@ describe("what must be on disk before it is said", () => {
   });
 
   test.each(["the leader", "a follower"])(
-    "the end of a user's rights, told by %s, is known to both after a power cut, even alone",
+    "a user deletion via %s survives a power cut on that node and the leader, without quorum",
     async (teller) => {
       const replicas = await Replicas.form(3);
       const [leader, follower] = [leaderOf(replicas), followerOf(replicas)];
@@ -63,7 +63,7 @@ describe("what must be on disk before it is said", () => {
     },
   );
 
-  test("a founder's answer survives a power cut", async () => {
+  test("a write acknowledged by a single-node cluster survives a power cut", async () => {
     const replicas = await Replicas.form(1);
     const host = replicas.host(1);
     await replicas.zone(host, "kept");
@@ -74,8 +74,8 @@ describe("what must be on disk before it is said", () => {
   });
 });
 
-describe("news of a commit", () => {
-  /** Whether it comes about without any time passing. */
+describe("commit notices", () => {
+  /** Returns whether the promise resolves without advancing the virtual clock. */
   async function atOnce(promise: Promise<unknown>): Promise<boolean> {
     const turns = async (): Promise<false> => {
       for (let turn = 0; turn < 200; turn += 1) await new Promise((resolve) => setImmediate(resolve));
@@ -84,7 +84,7 @@ describe("news of a commit", () => {
     return Promise.race([promise.then(() => true), turns()]);
   }
 
-  test("a follower whose client waits for its write, or its reader for a barrier, is not kept waiting", async () => {
+  test("are not delayed for a follower with a pending write or read barrier", async () => {
     const replicas = await Replicas.form(3);
     const { replica } = followerOf(replicas);
     const command = { type: "zone.create", name: "through a follower" } as const;
@@ -93,14 +93,14 @@ describe("news of a commit", () => {
       replicas.leader?.replica.submit({ ...command, name: "at the leader" }, { by: "admin" }) ??
         Promise.reject(),
     );
-    expect(replica.state.zones.size).toBe(1); // It has not heard of it yet.
+    expect(replica.state.zones.size).toBe(1); // The follower has not received the second commit yet.
     expect(await atOnce(replica.readBarrier({ timeoutMs: 1000 }))).toBe(true);
     expect(replica.state.zones.size).toBe(2);
   });
 });
 
-describe("peers that lie", () => {
-  test("nobody submits in another agent's name", async () => {
+describe("misbehaving peers", () => {
+  test("rejects a command submitted in another agent's name", async () => {
     const replicas = await Replicas.form(1);
     const liar = replicas.mesh.join("peer-9");
     const item = {
@@ -123,7 +123,7 @@ describe("peers that lie", () => {
     expect(replicas.host(1).replica.state.zones.size).toBe(0);
   });
 
-  test("nobody speaks for another member, and garbage is dropped; it is told once", async () => {
+  test("drops forged and malformed Raft messages and logs once", async () => {
     const replicas = await Replicas.form(3);
     const victim = followerOf(replicas);
     const before = replicas.leader?.replica.status().term ?? 0;
@@ -143,7 +143,7 @@ describe("peers that lie", () => {
     }
     await replicas.clock.advance(500);
     expect(victim.replica.status().term).toBe(before);
-    expect(victim.log.matching("dropped what a peer sent")).toHaveLength(1);
+    expect(victim.log.matching("dropped a malformed peer message")).toHaveLength(1);
   });
 
   test.each([
@@ -153,7 +153,7 @@ describe("peers that lie", () => {
     ["registry.pull", { from: 1, waitMs: 1e9 }],
     ["registry.read_index", {}],
     ["registry.snapshot", { index: -1, offset: 0 }],
-  ] as const)("%s refuses what it cannot read", async (method, body) => {
+  ] as const)("%s rejects a malformed request", async (method, body) => {
     const replicas = await Replicas.form(1);
     const peer = replicas.mesh.join("peer-9");
     const asking = peer.request("peer-1", "control", method, body, { timeoutMs: 1000 });
@@ -161,12 +161,12 @@ describe("peers that lie", () => {
   });
 });
 
-describe("an entry that this version does not know", () => {
-  test("stops applying, says so, and leaves reads and the rest of the cluster alone", async () => {
+describe("an entry with an unknown command", () => {
+  test("halts the node with a reason and keeps its state readable", async () => {
     const replicas = await Replicas.form(1);
     const host = replicas.host(1);
     await replicas.zone(host, "kept");
-    // What a newer leader would have written.
+    // Propose a command that only a newer version would write.
     const peer = replicas.mesh.join("peer-9");
     const command = { type: "moon.launch" };
     const item = { v: 1, origin: "peer-9", session: 1, seq: 1, ack: 1, by: "admin", command };

@@ -7,7 +7,7 @@ import { Replicas, type Host } from "./replicas.ts";
 
 const names = (host: Host): string[] => [...host.replica.state.zones.values()].map(({ name }) => name);
 
-/** Three voters with a zone, of which only the third is left. */
+/** Creates a three-voter cluster with one zone, then kills the first two voters. */
 async function lastOfThree(): Promise<{ replicas: Replicas; last: Host }> {
   const replicas = await Replicas.form(3);
   await replicas.zone(replicas.host(1), "before");
@@ -18,8 +18,8 @@ async function lastOfThree(): Promise<{ replicas: Replicas; last: Host }> {
 }
 
 /**
- * From this synced write on, writes of the host fail until the returned function is called; that one reaches the disk all the
- * same, or does not.
+ * Fails the host's disk writes from synced write number `write` until the returned function is called. If `persists` is
+ * set, the first failing write still reaches the disk.
  */
 function breakAt(host: Host, write: number, reaches = false): () => void {
   const { disk } = host;
@@ -36,8 +36,8 @@ function breakAt(host: Host, write: number, reaches = false): () => void {
   };
 }
 
-describe("what a host holds", () => {
-  test("is nothing before it is in a cluster", async () => {
+describe("a host's registry copy", () => {
+  test("is null outside a cluster", async () => {
     const replicas = await Replicas.form(1);
     const [host] = replicas.hosts;
     if (host === undefined) throw new Error("no host");
@@ -45,7 +45,7 @@ describe("what a host holds", () => {
     expect(await host.replica.copy()).toBeNull();
   });
 
-  test("is what it applied, and the copy is its own", async () => {
+  test("equals the applied state and is independent of it", async () => {
     const replicas = await Replicas.form(3, { snapshotEntries: 5, logTailEntries: 2 });
     for (let i = 0; i < 20; i += 1) await replicas.zone(replicas.host(1), `zone ${i}`);
     await replicas.settled();
@@ -58,8 +58,8 @@ describe("what a host holds", () => {
     }
   });
 
-  // Dissertation §3.6.2: this host's answer made the majority, and the leader had no time to say so.
-  test("includes what was acknowledged to a client and is not known here to be committed", async () => {
+  // Raft dissertation §3.6.2: this host's ack completed the quorum, but the leader died before announcing the commit.
+  test("includes acknowledged entries not yet known locally to be committed", async () => {
     const replicas = await Replicas.form(3);
     const leader = replicas.leader as Host;
     const [left, away] = replicas.hosts.filter((host) => host !== leader) as [Host, Host];
@@ -68,7 +68,7 @@ describe("what a host holds", () => {
     replicas.mesh.filter = ({ from, to, body }) => {
       if (from !== leader.peer || to !== left.peer) return true;
       const text = JSON.stringify(body);
-      if (carried) return false; // Whatever would tell of the commit.
+      if (carried) return false; // Drop later messages, which would announce the commit.
       carried = text.includes("acknowledged");
       return true;
     };
@@ -84,13 +84,13 @@ describe("what a host holds", () => {
     expect(names(left)).toEqual(["acknowledged"]);
   });
 
-  test("is not given out when entries that were committed are missing", async () => {
+  test("is refused if committed entries are missing", async () => {
     const { last } = await lastOfThree();
     last.disk.seen.entries = last.disk.seen.entries.slice(0, -3);
     await expect(last.replica.copy()).rejects.toBeInstanceOf(StoreDamaged);
   });
 
-  test("is not given out when this version does not know one of its commands", async () => {
+  test("is refused if the log has an unknown command", async () => {
     const { last } = await lastOfThree();
     const { entries } = last.disk.seen;
     const at = entries.findLastIndex(({ data }) => data.includes("zone.create"));
@@ -102,7 +102,7 @@ describe("what a host holds", () => {
 });
 
 describe("a recovery", () => {
-  test("makes one of three voters a cluster that can be written, with all that it held", async () => {
+  test("turns the last of three voters into a writable cluster with all its data", async () => {
     const { replicas, last } = await lastOfThree();
     const { index: before } = last.replica.state;
     await expect(replicas.zone(last, "in vain", { timeoutMs: 2000 })).rejects.toThrow();
@@ -115,7 +115,7 @@ describe("a recovery", () => {
     expect(index).toBeGreaterThan(before + 1_000_000);
     expect(names(last)).toEqual(["before", "after"]);
     expect(last.replica.state.cluster).toMatchObject({ incarnation: 2 });
-    // Nothing but itself and what came since is on the disk, and that in a later term than all before.
+    // The disk holds only the recovery snapshot and later entries, which have a higher term.
     const { snapshot, entries, hardState } = last.disk.durable;
     const { meta } = snapshot ?? { meta: { index: 0, term: Infinity, config: { voters: [] } } };
     expect(meta.config.voters).toEqual([last.peer]);
@@ -124,7 +124,7 @@ describe("a recovery", () => {
     expect(hardState.term).toBeGreaterThan(meta.term);
   });
 
-  test("is there after a power cut, and its commands take effect once and are answered", async () => {
+  test("survives a power cut and keeps commands idempotent", async () => {
     const { replicas, last } = await lastOfThree();
     const identity = await replicas.recover(last);
     await replicas.zone(last, "one", { key: "k" });
@@ -137,7 +137,7 @@ describe("a recovery", () => {
     expect(names(last)).toEqual(["before", "one", "two"]);
   });
 
-  test("may be needed again: each one is another incarnation, beyond every index there was", async () => {
+  test("can be repeated, each time with a new incarnation and a higher index", async () => {
     const { replicas, last } = await lastOfThree();
     await replicas.recover(last);
     const first = (await replicas.zone(last, "one")).index;
@@ -148,7 +148,7 @@ describe("a recovery", () => {
     expect(names(last)).toEqual(["before", "one", "two"]);
   });
 
-  test("takes in others, who catch up over the gap and vote", async () => {
+  test("lets new members catch up across the index gap and vote", async () => {
     const { replicas, last } = await lastOfThree();
     await replicas.recover(last);
     for (const n of [1, 2]) {
@@ -166,7 +166,7 @@ describe("a recovery", () => {
     expect((await replicas.zone(fourth, "without it")).result.ok).toBe(true);
   });
 
-  test("carries on where the host has a copy of somebody else", async () => {
+  test("works from another host's copy", async () => {
     const { replicas, last } = await lastOfThree();
     await replicas.restart(replicas.host(1)).catch(() => undefined);
     const copy = await last.replica.copy();
@@ -187,7 +187,7 @@ describe("a recovery", () => {
 
 describe("a recovery whose write fails", () => {
   test.each([1, 2])(
-    "(the write %i of two) leaves the former participation, which goes on once the disk is well",
+    "at write %i of 2 resumes the old incarnation once the disk is healthy",
     async (write) => {
       const { replicas, last } = await lastOfThree();
       const former = encodeState(last.replica.state);
@@ -207,7 +207,7 @@ describe("a recovery whose write fails", () => {
     },
   );
 
-  test("and is on the disk all the same is gone on with only by a new start", async () => {
+  test("but reaches the disk takes effect only after a restart", async () => {
     const { replicas, last } = await lastOfThree();
     const mend = breakAt(last, 2, true);
     await expect(replicas.recover(last)).rejects.toThrow("EIO");
@@ -223,7 +223,7 @@ describe("a recovery whose write fails", () => {
     expect((await replicas.zone(last, "after")).result.ok).toBe(true);
   });
 
-  test("is over for good: nothing of it happens later", async () => {
+  test("does not take effect later", async () => {
     const { replicas, last } = await lastOfThree();
     const mend = breakAt(last, 1);
     await expect(replicas.recover(last)).rejects.toThrow("EIO");
@@ -234,7 +234,7 @@ describe("a recovery whose write fails", () => {
     expect((await replicas.recover(last)).incarnation).toBe(2);
   });
 
-  test("is not begun on a disk that was found to lie", async () => {
+  test("does not start on a disk known to be damaged", async () => {
     const { replicas, last } = await lastOfThree();
     const copy = await last.replica.copy();
     if (copy === null) throw new Error("nothing is held");
@@ -248,7 +248,7 @@ describe("a recovery whose write fails", () => {
     expect(last.disk.durable.cluster?.incarnation).toBe(1);
   });
 
-  test("waits for nobody while the stores are being opened anew", async () => {
+  test("rejects a retry immediately while the stores are being reopened", async () => {
     const { replicas, last } = await lastOfThree();
     const former = breakAt(last, 1);
     await expect(replicas.recover(last)).rejects.toThrow("EIO");
@@ -258,7 +258,7 @@ describe("a recovery whose write fails", () => {
       new Promise((resolve) => {
         release = resolve;
       });
-    await replicas.clock.advance(2000); // The watch is at it.
+    await replicas.clock.advance(2000); // The disk monitor is now reopening the stores.
     await expect(replicas.recover(last)).rejects.toMatchObject({ kind: "quorum_lost" });
     last.disk.beforeWrite = () => Promise.resolve();
     release();

@@ -5,10 +5,10 @@ import { FakeClock } from "#test/support/fake-clock.ts";
 import { LocalRegistry } from "#test/support/local-registry.ts";
 import { makeCluster, RegistryLog } from "#test/support/registry-log.ts";
 
-/** Few enough entries that a member which was away for thirty of them needs a snapshot. */
+/** Thresholds low enough that a member that misses 30 entries needs a snapshot. */
 const EAGER = { snapshotEntries: 10, logTailEntries: 2 };
 
-/** The real thing, on one of `count` members. */
+/** Creates a harness for a real registry node with the given role in a cluster of `count` members. */
 async function replicaOf(
   count: number,
   role: ReturnType<Registry["status"]>["role"],

@@ -9,8 +9,8 @@ const zoneNames = (replicas: Replicas, n: number): string[] =>
 
 const agree = (replicas: Replicas): boolean => new Set(replicas.registries()).size === 1;
 
-describe("forming", () => {
-  test("one agent founds a cluster, and it can be written when founding is over", async () => {
+describe("cluster formation", () => {
+  test("a new single-node cluster accepts writes immediately", async () => {
     const replicas = new Replicas();
     const host = await replicas.found();
     expect(host.replica.status()).toMatchObject({ role: "leader", quorum: true, missing: [], ageMs: 0 });
@@ -18,7 +18,7 @@ describe("forming", () => {
     expect(result).toEqual({ ok: true, value: expect.objectContaining({ id: 1 }) });
   });
 
-  test("outside a cluster there is an empty registry, and everything else says so", async () => {
+  test("outside a cluster the registry is empty and operations fail with not_in_cluster", async () => {
     const replicas = await Replicas.form(1);
     const { replica } = replicas.host(1);
     await replicas.wait(replica.forget());
@@ -50,7 +50,7 @@ describe("forming", () => {
 });
 
 describe("writing", () => {
-  test("through leader, follower and learner: applied where it was written when it is answered", async () => {
+  test("a write via leader, follower or learner is applied locally before it returns", async () => {
     const replicas = await Replicas.form(4);
     for (const host of replicas.hosts) {
       const { index, result } = await replicas.zone(host, `by-${host.n}`);
@@ -62,14 +62,14 @@ describe("writing", () => {
     expect(agree(replicas)).toBe(true);
   });
 
-  test("a refusal is a result", async () => {
+  test("a rejected command returns a result instead of throwing", async () => {
     const replicas = await Replicas.form(1);
     await replicas.zone(replicas.host(1), "a");
     const { result } = await replicas.zone(replicas.host(1), "a");
     expect(result).toMatchObject({ ok: false, refusal: { kind: "zone_exists" } });
   });
 
-  test("many at once share writes to the disk", async () => {
+  test("concurrent writes share disk syncs", async () => {
     const replicas = await Replicas.form(1);
     const { disk, replica } = replicas.host(1);
     const before = disk.syncs;
@@ -81,7 +81,7 @@ describe("writing", () => {
     expect(disk.syncs - before).toBeLessThan(5);
   });
 
-  test("a key that was used for another command is refused; for the same one it answers the same", async () => {
+  test("an idempotency key replays the same command's result and rejects a different command", async () => {
     const replicas = await Replicas.form(3);
     const first = await replicas.zone(replicas.host(2), "a", { key: "k" });
     const again = await replicas.zone(replicas.host(3), "a", { key: "k" });
@@ -91,7 +91,7 @@ describe("writing", () => {
     });
   });
 
-  test("changes are told once, with their index, on every agent", async () => {
+  test("every agent emits each change once, with its index", async () => {
     const replicas = await Replicas.form(4);
     const seen = replicas.hosts.map(({ replica }) => {
       const ids: string[] = [];
@@ -106,8 +106,8 @@ describe("writing", () => {
   });
 });
 
-describe("losing agents", () => {
-  test("the leader dies: another leads, writes go on, and the dead one catches up when it is back", async () => {
+describe("agent failures", () => {
+  test("writes continue after the leader dies, and it catches up on restart", async () => {
     const replicas = await Replicas.form(3);
     const old = replicas.leader;
     if (old === null) throw new Error("no leader");
@@ -121,12 +121,12 @@ describe("losing agents", () => {
     expect(agree(replicas)).toBe(true);
   });
 
-  test("a write under way when the leader dies takes effect once", async () => {
+  test("a write in flight when the leader dies is applied once", async () => {
     const replicas = await Replicas.form(3);
     const old = replicas.leader;
     if (old === null) throw new Error("no leader");
     const writer = replicas.anyUp(old);
-    // The leader commits, but what it would say about it is lost: neither answer nor commit index reaches the writer.
+    // The leader commits, but neither its response nor the commit index reaches the writer.
     let lost = 0;
     replicas.mesh.filter = ({ from, to, name }) => {
       const mute = from === old.peer && to === writer.peer && (name === "answer" || name === "raft");
@@ -144,7 +144,7 @@ describe("losing agents", () => {
     expect(zoneNames(replicas, writer.n)).toEqual(["once"]);
   });
 
-  test("a write that its leader took and never spread is sent again to the next one", async () => {
+  test("a write that the leader accepted but never replicated is resent to the next leader", async () => {
     const replicas = await Replicas.form(3);
     const old = replicas.leader;
     if (old === null) throw new Error("no leader");
@@ -165,7 +165,7 @@ describe("losing agents", () => {
     expect(zoneNames(replicas, old.n)).toEqual(["again"]);
   });
 
-  test("without a majority: reads go on and age, writes are refused and name who is missing", async () => {
+  test("without quorum, stale reads continue and writes fail listing the missing voters", async () => {
     const replicas = await Replicas.form(3);
     const [one, ...others] = [replicas.host(2), replicas.host(1), replicas.host(3)];
     await replicas.zone(one, "kept");
@@ -190,7 +190,7 @@ describe("losing agents", () => {
     expect((await replicas.zone(one, "again")).result.ok).toBe(true);
   });
 
-  test("a write whose caller gives up while nobody leads is over at once, and never made", async () => {
+  test("a write aborted while there is no leader fails immediately and is never applied", async () => {
     const replicas = await Replicas.form(3);
     const [one, ...others] = [replicas.host(2), replicas.host(1), replicas.host(3)];
     for (const host of others) await replicas.kill(host);
@@ -207,7 +207,7 @@ describe("losing agents", () => {
     expect(zoneNames(replicas, 2)).toEqual(["made"]);
   });
 
-  test("a write whose caller gives up before it is proposed is never made", async () => {
+  test("a write aborted before it is proposed is never applied", async () => {
     const replicas = await Replicas.form(1);
     const { replica } = replicas.host(1);
     const caller = new AbortController();
@@ -222,23 +222,20 @@ describe("losing agents", () => {
   test.each([
     ["the key that makes a repetition harmless", { key: "mine" }, "repeat it with Idempotency-Key mine"],
     ["what to do without one", {}, "look whether it took effect before you repeat it"],
-  ])(
-    "a write that was sent and never answered is told as unknown, with %s",
-    async (_what, options, advice) => {
-      const replicas = await Replicas.form(3);
-      const { leader } = replicas;
-      if (leader === null) throw new Error("no leader");
-      const writer = replicas.anyUp(leader);
-      replicas.mesh.filter = ({ name }) => name !== "answer" && name !== "raft";
-      await expect(replicas.zone(writer, "maybe", { ...options, timeoutMs: 800 })).rejects.toMatchObject({
-        kind: "outcome_unknown",
-        facts: { key: null, ...options },
-        message: expect.stringContaining(advice) as string,
-      });
-    },
-  );
+  ])("an unacknowledged write fails with outcome_unknown, stating %s", async (_what, options, advice) => {
+    const replicas = await Replicas.form(3);
+    const { leader } = replicas;
+    if (leader === null) throw new Error("no leader");
+    const writer = replicas.anyUp(leader);
+    replicas.mesh.filter = ({ name }) => name !== "answer" && name !== "raft";
+    await expect(replicas.zone(writer, "maybe", { ...options, timeoutMs: 800 })).rejects.toMatchObject({
+      kind: "outcome_unknown",
+      facts: { key: null, ...options },
+      message: expect.stringContaining(advice) as string,
+    });
+  });
 
-  test("all at once lose power and come back by themselves", async () => {
+  test("the cluster recovers automatically after all nodes lose power", async () => {
     const replicas = await Replicas.form(3);
     await replicas.zone(replicas.host(3), "kept");
     for (const host of replicas.hosts) await replicas.kill(host);
@@ -249,7 +246,7 @@ describe("losing agents", () => {
     expect(zoneNames(replicas, 2)).toEqual(["kept", "next"]);
   });
 
-  test("who does not vote pulls from voters that do not lead, and from the leader when nobody else is there", async () => {
+  test("non-voters pull from followers, and from the leader only as a last resort", async () => {
     const replicas = await Replicas.form(16);
     const pulls = new Map<string, number>();
     replicas.mesh.filter = ({ to, name }) => {
@@ -258,7 +255,7 @@ describe("losing agents", () => {
     };
     const leader = replicas.leader?.peer ?? "";
     const followers = replicas.votersOf(replicas.host(1)).filter((peer) => peer !== leader);
-    await replicas.clock.advance(3000); // What was under way when it was not known yet who leads.
+    await replicas.clock.advance(3000); // Drain the pulls that started before the leader was known.
     pulls.clear();
     for (let n = 1; n <= 20; n += 1) await replicas.zone(replicas.host(1), `z${n}`);
     expect(pulls.get(leader) ?? 0).toBe(0);
@@ -275,7 +272,7 @@ describe("losing agents", () => {
     await replicas.clock.until(() => learner.replica.status().applied >= index);
   });
 
-  test("who does not vote knows the leader as soon as it is back", async () => {
+  test("a non-voter finds the leader right after a restart", async () => {
     const replicas = await Replicas.form(4);
     await replicas.settled();
     const learner = replicas.host(4);
@@ -285,7 +282,7 @@ describe("losing agents", () => {
     expect(learner.replica.status().leader).toBe(replicas.leader?.peer);
   });
 
-  test("a dead voter gives way to a living member after its grace, and pulls when it is back", async () => {
+  test("a dead voter is replaced after the grace period and returns as a learner", async () => {
     const replicas = await Replicas.form(4, { deadVoterMs: 3000 });
     const voters = replicas.votersOf(replicas.host(1));
     const dead = replicas.hosts.find(({ peer }) => voters.includes(peer) && peer !== replicas.leader?.peer);
@@ -302,7 +299,7 @@ describe("losing agents", () => {
     expect(agree(replicas)).toBe(true);
   });
 
-  test("a leader voted out while it was away gives up what it never committed", async () => {
+  test("a leader demoted while offline discards its uncommitted entries", async () => {
     const replicas = await Replicas.form(4, { deadVoterMs: 3000 });
     const old = replicas.leader;
     if (old === null) throw new Error("no leader");
@@ -326,7 +323,7 @@ describe("losing agents", () => {
     expect(agree(replicas)).toBe(true);
   });
 
-  test("a broken disk stops consensus on its agent only; stale reads go on there", async () => {
+  test("a disk failure halts only its own agent, which still serves stale reads", async () => {
     const replicas = await Replicas.form(3);
     const follower = replicas.hosts.find(({ peer }) => peer !== replicas.leader?.peer);
     if (follower === undefined) throw new Error("no follower");
@@ -352,7 +349,7 @@ describe("losing agents", () => {
   });
 });
 
-describe("handing over", () => {
+describe("leadership handover", () => {
   test("the leader hands over before it stops", async () => {
     const replicas = await Replicas.form(3);
     const { leader } = replicas;
@@ -361,13 +358,13 @@ describe("handing over", () => {
     await replicas.clock.until(() => replicas.leader !== null && replicas.leader !== leader, 500);
   });
 
-  test("a sole voter has nobody to hand over to and does not wait", async () => {
+  test("a sole voter returns without waiting", async () => {
     const replicas = await Replicas.form(1);
     await replicas.wait(replicas.host(1).replica.handOver(5000), 100);
   });
 });
 
-test("who takes no part any more shows what it knew, not an empty registry, until it forgets the cluster", async () => {
+test("a stopped node keeps its last state until forget is called", async () => {
   const replicas = await Replicas.form(1);
   const { replica } = replicas.host(1);
   await replicas.zone(replicas.host(1), "kept");

@@ -21,7 +21,7 @@ import { MemoryDisk, openMemoryStores } from "#test/support/memory-store.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 
-/** One agent's registry, its disk and its log. The disk outlives the replica. */
+/** One agent's registry node, disk and logger. The disk survives restarts of the node. */
 export interface Host {
   readonly peer: string;
   readonly n: number;
@@ -30,17 +30,17 @@ export interface Host {
   replica: Replica;
   watch: AsyncDisposable;
   up: boolean;
-  /** How far this agent distrusts itself: 0 to 8. */
+  /** The agent's local health score, from 0 (healthy) to 8. */
   score: number;
-  /** What its clock is ahead of the right time. */
+  /** How far the host's wall clock is ahead of the true time. */
   clockAheadMs: number;
-  /** Ticks that its cores were given. */
+  /** Total number of ticks delivered to the host's Raft core, across restarts. */
   ticks: number;
 }
 
 const identity = (uid: number): ClusterIdentity => ({ clusterId: "c1", incarnation: 1, uid, contacts: [] });
 
-/** The real core, which tells each tick that it is given. */
+/** A real `RaftCore` that invokes a callback on every tick. */
 export class CountedCore extends RaftCore {
   readonly #onTick: () => void;
 
@@ -55,10 +55,13 @@ export class CountedCore extends RaftCore {
   }
 }
 
-/** Of the replicas, and of the leader's duties. */
+/** Options for the registry nodes and the leader's controllers. */
 type Options = Partial<ReplicaOptions> & { readonly joiningMs?: number };
 
-/** Real replicas with the real core, over a mesh, disks and a clock in memory. Hosts are numbered from 1; 1 founds. */
+/**
+ * Test cluster of real registry nodes with an in-memory mesh, disks and clock. Hosts are numbered from 1, and host 1
+ * creates the cluster.
+ */
 export class Replicas {
   readonly clock = new FakeClock();
   readonly mesh = new FakeMesh({ clock: this.clock });
@@ -71,7 +74,7 @@ export class Replicas {
     this.#random = new Prng(seed);
   }
 
-  /** A cluster of this many active members; resolves when `voters` of them vote. */
+  /** Creates a cluster of `count` active members and waits until the voter set is stable. */
   static async form(count: number, options: Options = {}): Promise<Replicas> {
     const replicas = new Replicas(options);
     await replicas.found();
@@ -89,8 +92,8 @@ export class Replicas {
   }
 
   /**
-   * Adds the next host: registered by the first one that is up, following, active. `wantUid`: in that member's place;
-   * `activates`: false leaves it joining.
+   * Adds a host through the first running member, starts its replication and activates it. `wantUid` replaces the
+   * member with that UID; `activates: false` leaves the host in the joining state.
    */
   async join({ wantUid, activates = true }: { wantUid?: number; activates?: boolean } = {}): Promise<Host> {
     const host = await this.#make(this.hosts.length + 1);
@@ -163,11 +166,11 @@ export class Replicas {
     host.up = true;
   }
 
-  /** As by kill -9 with a power cut: what was not synced is lost. */
+  /** Simulates `kill -9` plus a power cut: unsynced writes are lost. */
   async kill(host: Host): Promise<void> {
     host.up = false;
     this.mesh.leave(host.peer);
-    // The dead process writes and says nothing any more; its callers are gone with it.
+    // Fail all disk writes so that the killed node cannot persist anything while it stops.
     host.disk.broken = new Error("killed");
     const dead = host.replica;
     await this.wait(Promise.all([host.watch[Symbol.asyncDispose](), dead.stop()]));
@@ -180,7 +183,7 @@ export class Replicas {
     await this.wait(host.replica.resume(host.disk.seen.cluster ?? identity(host.n)));
   }
 
-  /** Carries the cluster on from what this host holds, as a recovery does. */
+  /** Recovers the cluster as a new incarnation from this host's copy of the registry. */
   async recover(host: Host): Promise<ClusterIdentity> {
     const { identity: former, state } = await this.#copy(host);
     const incarnation = former.incarnation + 1;
@@ -197,7 +200,7 @@ export class Replicas {
     return copy;
   }
 
-  /** Lets virtual time pass until the promise settles. */
+  /** Advances virtual time until the promise settles. */
   async wait<T>(promise: Promise<T>, limitMs = 60_000): Promise<T> {
     let open = true;
     const seen = promise.finally(() => {
@@ -245,7 +248,7 @@ export class Replicas {
     return host.replica.status().config.voters;
   }
 
-  /** Waits until there is one leader, no change of voters is under way, and all that are up hold the same registry. */
+  /** Waits until there is one leader, no voter change is in progress, and all running hosts have caught up. */
   async settled(limitMs = 60_000): Promise<void> {
     await this.clock.until(() => this.#isSettled(), limitMs, 50);
   }
@@ -264,13 +267,13 @@ export class Replicas {
     });
   }
 
-  /** The registries of all that are up, as text; equal when they agree. */
+  /** Returns the encoded registry state of each running host, for equality checks. */
   registries(): string[] {
     return this.up.map(({ replica }) => encodeState(replica.state));
   }
 }
 
-/** The host's own: set wrong at will, but as fast as all. */
+/** Returns the host's clock: the shared clock with wall time offset by `clockAheadMs`. */
 function clockOf(clock: FakeClock, host: Host): Clock {
   return {
     now: () => epochMs(clock.now() + host.clockAheadMs),
@@ -286,7 +289,7 @@ export function leaderOf(replicas: Replicas): Host {
   return leader;
 }
 
-/** A voter that does not lead. */
+/** Returns a running voter that is not the leader. */
 export function followerOf(replicas: Replicas): Host {
   const host = replicas.up.find(
     (one) => one !== replicas.leader && replicas.votersOf(one).includes(one.peer),

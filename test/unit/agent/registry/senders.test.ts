@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { CONSENSUS, METHOD } from "#agent/registry/protocol/wire.ts";
 import { Replicas } from "#test/unit/agent/registry/replicas.ts";
 
-test("a member that does not vote cannot make a voter fetch its snapshot, nor follow it", async () => {
+test("a voter ignores a snapshot message from a non-voter", async () => {
   const replicas = await Replicas.form(3);
   const [host] = replicas.hosts;
   const { replica, peer } = host!;

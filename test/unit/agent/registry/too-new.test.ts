@@ -11,11 +11,11 @@ import { LEVEL_KNOWN } from "#shared/registry/level.ts";
 import { encodeState, TooNew } from "#shared/registry/snapshot.ts";
 import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
 
-// What a program does that is older than the level of its cluster: it says so, and touches nothing.
+// An agent too old for the cluster's rules level must report that and leave the data untouched.
 
 const SAID = `the cluster is at level 9, this version knows ${LEVEL_KNOWN}; upgrade this agent`;
 
-/** The snapshot of a cluster at level 9. */
+/** Returns a snapshot of a cluster at the unsupported rules level 9. */
 function later(): { readonly meta: { index: number; term: number; config: never }; readonly body: Buffer } {
   const log = new RegistryLog();
   log.must(makeCluster(makeMember(1, { software_version: "9.0.0" })));
@@ -25,7 +25,7 @@ function later(): { readonly meta: { index: number; term: number; config: never 
   return { meta: { index: log.state.index, term: log.state.term, config }, body: Buffer.from(text) };
 }
 
-test("it does not start from a snapshot of a later level, and does not advise to give the data up", () => {
+test("refuses to start from a newer-level snapshot without advising to discard data", () => {
   const { meta, body } = later();
   const hardState = { term: meta.term, vote: null, commit: meta.index };
   const begin = () => beginningOf({ hardState, entries: [], snapshot: { meta, body } });
@@ -33,7 +33,7 @@ test("it does not start from a snapshot of a later level, and does not advise to
   expect(begin).not.toThrow("move");
 });
 
-test("one that is fetched from a member is no damaged one", async () => {
+test("reports a fetched newer-level snapshot as too new, not as damaged", async () => {
   const { meta, body } = later();
   const packed = zstdCompressSync(body);
   const sha256 = createHash("sha256").update(body).digest("hex");

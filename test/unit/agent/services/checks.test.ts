@@ -20,7 +20,7 @@ import { FakeClock } from "#test/support/fake-clock.ts";
 
 const turn = (): Turn => ({ signal: new AbortController().signal, begin: () => undefined });
 
-/** A look at a unit, so many seconds after the one before. */
+/** One poll of a systemd unit, `afterS` seconds after the previous poll. */
 type Look = readonly [afterS: number, state: string, restarts: number, expected: string];
 
 test.each<readonly [string, readonly Look[]]>([
@@ -62,7 +62,7 @@ test.each<readonly [string, readonly Look[]]>([
       [10, "active running", 0, "pass"],
     ],
   ],
-])("a unit %s", async (_what, looks) => {
+])("systemd check: a unit %s", async (_what, looks) => {
   const clock = new FakeClock();
   let output = "";
   const commands = { run: async () => ({ code: 0, signal: null, output }) };
@@ -77,7 +77,7 @@ test.each<readonly [string, readonly Look[]]>([
   expect(found).toEqual(looks.map(([, , , expected]) => expected));
 });
 
-test("a program is found by its name, and by that of its script, whatever its threads are called", async () => {
+test("the process check matches the program or script name, regardless of thread names", async () => {
   const folder = mkdtempSync(join(tmpdir(), "muster-checks-"));
   const [program, script] = [`shop-${process.pid}`, `till-${process.pid}.js`];
   symlinkSync(process.execPath, join(folder, program));
@@ -103,7 +103,7 @@ test.each<readonly [Partial<HttpCheckSetting>, string]>([
   [{ headers: { host: "shop.example.com" }, method: "POST", body: "ping" }, "pass HTTP 201 Created"],
   [{ expected: [404] }, "pass HTTP 404 Not Found"],
   [{ headers: { Host: "shop.example.com" }, expected: [204, 404] }, "fail HTTP 200 OK, expected 204 or 404"],
-])("a web server of many names is asked with %j", async (setting, expected) => {
+])("the HTTP check queries a virtual host with %j", async (setting, expected) => {
   const answer = async (request: IncomingMessage): Promise<number> => {
     if (request.headers.host !== "shop.example.com") return 404;
     return request.method === "POST" && (await text(request)) === "ping" ? 201 : 200;

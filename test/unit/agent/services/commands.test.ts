@@ -9,7 +9,7 @@ import { Commands } from "#agent/services/commands/commands.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
-// Real programs: what a check runs gets what it needs and no more, and nothing of it is left.
+// Verifies with real processes that check commands get only the resources they need and leave no process behind.
 
 const dir = mkdtempSync(join(tmpdir(), "muster-commands-"));
 afterAll(() => rmSync(dir, { recursive: true }));
@@ -37,7 +37,7 @@ async function until(condition: () => boolean): Promise<void> {
   while (!condition()) await new Promise((resolve) => setTimeout(resolve, 10));
 }
 
-/** The process id that a program has written there. */
+/** Waits for a PID to be written to the file and returns it. */
 async function pidIn(path: string): Promise<number> {
   const read = (): number => {
     try {
@@ -50,7 +50,7 @@ async function pidIn(path: string): Promise<number> {
   return read();
 }
 
-test("tells how it ended and the beginning of what it printed", async () => {
+test("returns the exit status and the start of the output", async () => {
   expect(await commands.run(shell("echo well; exit 1"), turn())).toEqual({
     code: 1,
     signal: null,
@@ -61,7 +61,7 @@ test("tells how it ended and the beginning of what it printed", async () => {
   await expect(commands.run(["/nowhere/check"], turn())).resolves.toMatchObject({ code: 127 });
 });
 
-test("gets none of the agent's variables", async () => {
+test("does not leak the agent's environment", async () => {
   process.env["MUSTER_TEST_SECRET"] = "hush";
   const { output } = await commands.run(["/usr/bin/env"], turn(), { env: { MUSTER_SERVICE: "web" } });
   delete process.env["MUSTER_TEST_SECRET"];
@@ -83,14 +83,14 @@ test("gets none of the agent's variables", async () => {
   expect(output).toContain("MUSTER_SERVICE=web");
 });
 
-test("may take so much memory and no more", async () => {
+test("enforces the memory limit", async () => {
   const eat = ["dd", "if=/dev/zero", "of=/dev/null", "bs=200M", "count=1"] as const;
   expect(await commands.run(eat, turn(), { memoryBytes: 400 * 1024 * 1024 })).toMatchObject({ code: 0 });
   const refused = await commands.run(eat, turn(), { memoryBytes: 100 * 1024 * 1024 });
   expect(refused).toMatchObject({ code: 1, output: expect.stringContaining("memory exhausted") });
 });
 
-test("is ended with all that it has started when its time is over", async () => {
+test("kills the command and its children on timeout", async () => {
   const late = new AbortController();
   const path = join(dir, "late");
   const running = commands.run(shell(`sleep 1000 & echo $! > ${path}; wait`), turn(late.signal));
@@ -100,7 +100,7 @@ test("is ended with all that it has started when its time is over", async () => 
   await until(() => !isAlive(child));
 });
 
-test("leaves no process behind, not even one that made a session of its own", async () => {
+test("leaves no process behind, even one in its own session", async () => {
   const path = join(dir, "stray");
   await commands.run(shell(`sleep 1000 & echo $! > ${path}`), turn());
   const child = await pidIn(path);
@@ -116,9 +116,9 @@ test("leaves no process behind, not even one that made a session of its own", as
   await until(() => !isAlive(stray));
 });
 
-test("what a killed agent has left behind is ended, and what other agents run goes on", async () => {
+test("kills orphans of a previous run but not other agents' processes", async () => {
   const owner = `test-${process.pid}`;
-  // They are looked through in the order in which they were started.
+  // Processes are scanned in start order, so the other agent's process is examined first.
   const [others, own] = [`other-${owner}/1/1`, `${owner}/1/1`].map((MUSTER_CHECK) =>
     spawn("sleep", ["1000"], { env: { PATH: process.env["PATH"], MUSTER_CHECK }, stdio: "ignore" }),
   );
@@ -139,7 +139,7 @@ test("a hook may leave a daemon", async () => {
   process.kill(daemon, "SIGKILL");
 });
 
-test("few run at once; the time of the others counts from their turn", async () => {
+test("runs eight commands at once and starts a timeout only when its command runs", async () => {
   let begun = 0;
   const all = Array.from({ length: 20 }, () => {
     const late = new AbortController();
@@ -156,7 +156,7 @@ test("few run at once; the time of the others counts from their turn", async () 
   await Promise.all(all.map(({ end }) => end));
 });
 
-test("programs that cannot be ended, as on a disk that hangs, keep no others waiting", async () => {
+test("unkillable processes do not block other commands", async () => {
   const path = join(dir, "stuck");
   const begun = (): readonly string[] => (existsSync(path) ? readFileSync(path, "utf8").split("\n") : []);
   const kill = vi.spyOn(process, "kill").mockReturnValue(true);
@@ -171,7 +171,7 @@ test("programs that cannot be ended, as on a disk that hangs, keep no others wai
       .run(shell(`echo $$ >> ${path}; exec sleep 1000`), turn(late.signal))
       .catch((error: unknown) => error),
   );
-  // With the end of the last line.
+  // Eight PIDs plus the empty string after the last newline.
   await until(() => begun().length === 9);
   const next = commands.run(["echo", "well"], turn());
   late.abort(new Error("too late"));
@@ -180,7 +180,7 @@ test("programs that cannot be ended, as on a disk that hangs, keep no others wai
   expect(await Promise.all(stuck)).toEqual(stuck.map(() => new Error("too late")));
 });
 
-test("runs as the user that it is to run as, if the agent may", async () => {
+test("runs as the configured user only if the agent is root", async () => {
   const asNobody = commands.run(["id", "-un"], turn(), { user: "nobody" });
   if (userInfo().uid !== 0) return expect(asNobody).rejects.toThrow("only an agent that runs as root");
   expect((await asNobody).output).toBe("nobody\n");

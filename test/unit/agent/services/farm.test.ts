@@ -17,8 +17,8 @@ import { LocalRegistry } from "#test/support/local-registry.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 
-// Goal: a thousand services cost the cluster nothing while they stay as they are, and others hear at once when they do not.
-// Method: twenty agents' own membership and services over a mesh in memory; the registry of the one that leads. All messages are counted.
+// Verifies that 1,000 stable services cause no log writes or gossip, and that a state change propagates promptly. Runs
+// membership and services of 20 agents on an in-memory mesh with the leader's registry, and counts messages.
 
 const HOSTS = 20;
 const SERVICES_EACH = 50;
@@ -95,7 +95,7 @@ async function farm() {
     if (name.startsWith("facts.")) pulls.push(name);
     return true;
   };
-  /** All services say that they are well, every twenty seconds, for so many minutes. */
+  /** Sends a passing heartbeat for every service every 20 s for the given number of minutes. */
   const live = async (minutes: number): Promise<void> => {
     for (let turn = 0; turn < minutes * 3; turn += 1) {
       for (const { services } of hosts)
@@ -104,12 +104,12 @@ async function farm() {
       await clock.advance(20_000);
     }
   };
-  /** As the last host sees them. */
+  /** Returns the service clusters as seen by the last host. */
   const clusters = () => serviceClusters(registry.state, (hosts.at(-1) ?? leader).membership, clock.now());
   return { clock, registry, hosts, live, pulls, clusters };
 }
 
-test("a thousand services that stay as they are cost neither log nor messages; one that fails is heard of at once", async () => {
+test("1,000 stable services cause no log writes or gossip, and a failure propagates within 2 s", async () => {
   const { clock, registry, hosts, live, pulls, clusters } = await farm();
   await live(1);
   const own = (name: string) => clusters().find((cluster) => cluster.binary === name);

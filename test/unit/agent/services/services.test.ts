@@ -49,7 +49,7 @@ async function until(condition: () => boolean): Promise<void> {
   while (!condition()) await new Promise((resolve) => setTimeout(resolve, 10));
 }
 
-/** Empty while there is no such file. */
+/** Returns the file's text, or an empty string if it does not exist. */
 function textOf(path: string): string {
   return existsSync(path) ? readFileSync(path, "utf8") : "";
 }
@@ -60,8 +60,8 @@ async function listening(server: Server, port = 0): Promise<string> {
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}/`;
 }
 
-describe("a service that is asked", () => {
-  test("fails when it answers no more, and is well again when it does", async () => {
+describe("a polled service", () => {
+  test("fails when it stops responding and passes when it recovers", async () => {
     const server = createServer((_, response) => response.end("hello"));
     const http = await listening(server);
     const services = await start(new SystemClock(), [{ binary: "web", check: { http }, interval_s: 1 }]);
@@ -75,7 +75,7 @@ describe("a service that is asked", () => {
     server.close();
   });
 
-  test("that takes connections and says nothing has failed, and is asked by one at a time", async () => {
+  test("times out if it accepts connections but never responds, without overlapping checks", async () => {
     let open = 0;
     let most = 0;
     const server = createServer(() => undefined).on("connection", (socket) => {
@@ -92,10 +92,10 @@ describe("a service that is asked", () => {
   });
 });
 
-describe("a service that reports itself", () => {
+describe("a heartbeat service", () => {
   const BEATS = { check: { heartbeat: true, timeout_s: 30 }, cluster: "batch" };
 
-  test("is what it says, until it is silent for too long", async () => {
+  test("has its reported state until the heartbeat times out", async () => {
     const clock = new FakeClock();
     const services = await start(clock);
     await services.register("worker", BEATS);
@@ -116,7 +116,7 @@ describe("a service that reports itself", () => {
     });
   });
 
-  test("survives a restart of the agent, and is forgotten when it has long been gone", async () => {
+  test("survives an agent restart and is removed after forget_after_s", async () => {
     const clock = new FakeClock();
     const first = await start(clock);
     await first.register("worker", { ...BEATS, forget_after_s: 3600 });
@@ -132,7 +132,7 @@ describe("a service that reports itself", () => {
     await until(() => !textOf(join(dir, "services.json")).includes("worker"));
   });
 
-  test("is taken back by name; what the configuration has stays", async () => {
+  test("can be deregistered by name, unlike a configured service", async () => {
     const services = await start(new FakeClock(), [{ binary: "cron", check: { process: "cron" } }]);
     await services.register("worker", BEATS);
     await services.deregister("worker");
@@ -142,7 +142,7 @@ describe("a service that reports itself", () => {
     await expect(services.register("cron", BEATS)).rejects.toMatchObject({ kind: "change_refused" });
   });
 
-  test("may not bring programs that the agent is to run", async () => {
+  test("cannot register commands for the agent to run", async () => {
     const services = await start(new FakeClock());
     const script = { check: { script: ["/bin/true"] } };
     for (const described of [script, { ...BEATS, on_disable: ["/bin/true"] }, { ...BEATS, user: "root" }])
@@ -151,7 +151,7 @@ describe("a service that reports itself", () => {
   });
 });
 
-test("a service that stays as it is is not told again", async () => {
+test("an unchanged service emits no change event", async () => {
   const clock = new FakeClock();
   const services = await start(clock);
   await services.register("worker", { check: { heartbeat: true } });
@@ -169,23 +169,20 @@ test("a service that stays as it is is not told again", async () => {
 test.each<[string, () => unknown]>([
   ["a change", () => registry.submit(makeCluster(), { by: "agent" })],
   ["a snapshot", () => registry.leap(makeCluster())],
-])(
-  "the agent is a service of the cluster that its host is in: it hears of that by %s",
-  async (_how, found) => {
-    const clock = new FakeClock();
-    const services = await start(clock);
-    expect(called(services, "muster-agent")).toMatchObject({ cluster: null });
-    let told = 0;
-    await clock.advance(1000);
-    services.onChange(() => void (told += 1));
-    await found();
-    await clock.advance(1000);
-    expect(told).toBe(1);
-    expect(called(services, "muster-agent")).toMatchObject({ cluster: "test", state: "pass" });
-  },
-);
+])("the agent's own service gets the cluster name from %s", async (_how, found) => {
+  const clock = new FakeClock();
+  const services = await start(clock);
+  expect(called(services, "muster-agent")).toMatchObject({ cluster: null });
+  let told = 0;
+  await clock.advance(1000);
+  services.onChange(() => void (told += 1));
+  await found();
+  await clock.advance(1000);
+  expect(told).toBe(1);
+  expect(called(services, "muster-agent")).toMatchObject({ cluster: "test", state: "pass" });
+});
 
-test("what a snapshot says of services counts at once", async () => {
+test("service changes in a snapshot take effect immediately", async () => {
   const path = join(dir, "told");
   const say = (word: string) => ["/bin/sh", "-c", `echo ${word} >> ${path}`];
   const web = { binary: "web", cluster: "shop", check: { heartbeat: true }, on_disable: say("off") };
@@ -201,7 +198,7 @@ test("what a snapshot says of services counts at once", async () => {
   await until(() => textOf(path) === "off\n");
 });
 
-test("a service's host is told when its cluster is taken out of use and back, once, also after a restart", async () => {
+test("runs disable and enable hooks once per change, also across restarts", async () => {
   const path = join(dir, "told");
   const say = (word: string) => ["/bin/sh", "-c", `echo "${word} $MUSTER_SERVICE $MUSTER_REASON" >> ${path}`];
   const web = {
@@ -211,7 +208,7 @@ test("a service's host is told when its cluster is taken out of use and back, on
     on_disable: say("off"),
     on_enable: say("on"),
   };
-  /** Once its end has been noted; a hook that was under way when the agent ended is run again. */
+  /** Returns the hook output once completion is persisted. A hook interrupted by an agent stop runs again. */
   const told = (disabled: boolean): string =>
     textOf(join(dir, "services.json")).includes(`"disabled":{"web":${disabled}}`) ? textOf(path) : "";
   const submit = (command: Parameters<LocalRegistry["submit"]>[0]) =>
@@ -233,7 +230,7 @@ test("a service's host is told when its cluster is taken out of use and back, on
   await until(() => told(true) === "off web repair; echo\non web \noff web \n");
 });
 
-test("a host whose agent ended in the midst of a hook is told how the service is to be by now", async () => {
+test("runs the hook for the current state after a crash during a hook", async () => {
   const path = join(dir, "told");
   const web = {
     binary: "web",
@@ -250,7 +247,7 @@ test("a host whose agent ended in the midst of a hook is told how the service is
   const first = await start(new SystemClock(), [web]);
   await submit({ type: "servicecluster.disable", id: 1, reason: null });
   await until(() => textOf(path) === "off\n");
-  // One that is killed writes nothing more.
+  // Restore the state file after shutdown, since a killed agent would not have updated it.
   const memory = join(dir, "services.json");
   const written = textOf(memory);
   await first[Symbol.asyncDispose]();

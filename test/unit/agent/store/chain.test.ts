@@ -8,7 +8,7 @@ import { entries, entry } from "#test/suites/store.ts";
 
 import { StoreFolder, type RawDatabase } from "./store-folder.ts";
 
-// Records whose own checksum is right, and which are not what was written there.
+// Tests detection of log records that have a valid checksum but were replaced, moved or removed.
 
 let folder: StoreFolder;
 
@@ -43,7 +43,7 @@ async function damage(): Promise<StoreDamaged> {
   return error as StoreDamaged;
 }
 
-describe("a record that is whole and out of its place", () => {
+describe("detection of valid but misplaced records", () => {
   test.each<[string, (db: RawDatabase) => Promise<void>, string]>([
     [
       "one replaced by another of the same index",
@@ -87,8 +87,8 @@ describe("a record that is whole and out of its place", () => {
   });
 });
 
-describe("the chain goes on", () => {
-  test("over restarts, a truncation, a truncation to nothing, and a reset", async () => {
+describe("the hash chain continues", () => {
+  test("across restarts, partial and full truncation, and a reset", async () => {
     await append(1, 5);
     await append(6, 8);
     await append(4, 9, { truncateFrom: 4, term: 2 });
@@ -102,7 +102,7 @@ describe("the chain goes on", () => {
     expect(await load()).toEqual(entries(41, 43, 3));
   });
 
-  test("behind what was forgotten: the first entry that is kept cannot be replaced or missed", async () => {
+  test("after compaction, protecting the first retained entry", async () => {
     await append(1, 10);
     await folder.use((stores) => stores.log.compact(4));
     const load = () => folder.use(async (stores) => (await stores.log.load()).entries);
@@ -113,7 +113,7 @@ describe("the chain goes on", () => {
     expect((await damage()).message).toContain("log entries 5 to 5 are missing");
   });
 
-  test("after a compaction that broke off: what it had left is forgotten", async () => {
+  test("after an interrupted compaction, whose leftovers are deleted", async () => {
     await append(1, 10);
     let kept: [string, Uint8Array][] = [];
     await folder.tamper(async (db) => {
@@ -126,7 +126,7 @@ describe("the chain goes on", () => {
     await folder.tamper(async (db) => {
       for (const [name, record] of kept) await db.put(name, record);
     });
-    await append(11, 11); // Before anything was loaded.
+    await append(11, 11); // Append without loading the log first.
     expect(await folder.use(async (stores) => (await stores.log.load()).entries)).toEqual(entries(5, 11));
     await folder.tamper(async (db) => {
       expect(await db.keys({ lt: key(5), gte: KEYS.entry }).all()).toEqual([]);

@@ -10,9 +10,9 @@ import { beginCount, CountedWrites } from "#agent/store/counted-writes.ts";
 import type { Database } from "#agent/store/database.ts";
 import { Journal } from "#agent/store/journal.ts";
 
-// The order of writes, on a real database and a real journal whose writes are held up.
+// Tests write ordering on a real database and journal with artificially delayed writes.
 
-/** The one form of `batch` that is used here; Level has others. */
+/** The only overload of Level's `batch` that these tests use. */
 interface Batches {
   batch(steps: readonly unknown[], options?: object): Promise<void>;
 }
@@ -36,7 +36,7 @@ afterEach(async () => {
 
 const put = (key: string) => [{ type: "put", key, value: Buffer.from(key) }] as const;
 
-test("a write begins at once when none is under way, and else after the one before it", async () => {
+test("starts a write immediately if idle, otherwise after the previous one", async () => {
   const ends: (() => void)[] = [];
   const append = vi
     .spyOn(Journal.prototype, "append")
@@ -56,7 +56,7 @@ test("a write begins at once when none is under way, and else after the one befo
   ends[2]?.();
 });
 
-test("what waits behind a write that fails is not tried, and the database is not told of it", async () => {
+test("rejects writes queued behind a failed write without touching the database", async () => {
   const append = vi.spyOn(Journal.prototype, "append").mockRejectedValueOnce(new Error("I/O error"));
   const results = await Promise.allSettled([writes.write(put("a")), writes.write(put("b"))]);
   expect(results.map(({ status }) => status)).toEqual(["rejected", "rejected"]);
@@ -66,7 +66,7 @@ test("what waits behind a write that fails is not tried, and the database is not
   expect(await db.get("a")).toBeUndefined();
 });
 
-test("the database is told by the handful, in order, and before anybody reads", async () => {
+test("applies writes to the database in ordered batches and before any read", async () => {
   const batch = vi.spyOn(db as Batches, "batch");
   for (const value of ["1", "2", "3"]) {
     await writes.ahead([{ type: "put", key: "a", value: Buffer.from(value) }]);
@@ -77,10 +77,10 @@ test("the database is told by the handful, in order, and before anybody reads", 
   expect(batch).toHaveBeenCalledTimes(1);
   expect([await db.get("a"), Buffer.from((await db.get("b")) ?? []).toString()]).toEqual([undefined, "b"]);
   for (let n = 0; n < 64; n += 1) await writes.ahead(put("c"));
-  expect(batch).toHaveBeenCalledTimes(2); // So many are enough by themselves.
+  expect(batch).toHaveBeenCalledTimes(2); // 64 pending writes trigger a batch automatically.
 });
 
-test("a failure of the database is the next writer's, though the journal would take more", async () => {
+test("a database failure fails the next write even if the journal works", async () => {
   vi.spyOn(db as Batches, "batch").mockRejectedValue(new Error("No space left on device"));
   await writes.ahead(put("a"));
   await expect(writes.settled()).rejects.toMatchObject({ name: "WriteFailed", full: true });
@@ -88,11 +88,11 @@ test("a failure of the database is the next writer's, though the journal would t
 });
 
 test(
-  "what only the journal has is not written over: writers wait for the database",
-  // Each of its writes is synced, on a disk that others keep busy.
+  "writers wait for the database instead of overwriting unapplied journal records",
+  // Long timeout: every write is synced, and the disk may be busy with other tests.
   { timeout: 300_000 },
   async () => {
-    // One sector each: 4,096 in a half, the first of which tells of the opening.
+    // Each record takes one sector. Each journal half has 4,096, and the first record marks the opening.
     const room = 2 * 4096 - 1;
     const stall = Promise.withResolvers<void>();
     const batch = db.batch.bind(db) as Batches["batch"];
@@ -108,7 +108,7 @@ test(
       }
     })();
     await vi.waitFor(() => expect(written).toBe(room), { timeout: 290_000 });
-    // Long enough for more of them, if they did not wait.
+    // Wait long enough for more journal writes to complete if they were not blocked.
     for (let n = 0; n < 10; n += 1) await writeFile(join(dir, "other"), "x", { flush: true });
     expect(written).toBe(room);
     stall.resolve();

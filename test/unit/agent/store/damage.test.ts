@@ -43,7 +43,7 @@ const tenEntries = (commit: number): Promise<void> =>
 const entryKey = (index: number): string => numbered(KEYS.entry, index);
 
 describe("the log", () => {
-  test("a torn end is cut, and told", async () => {
+  test("truncates and logs a torn tail", async () => {
     await tenEntries(5);
     await tamper(async (db) => {
       await flipBit(db, entryKey(9));
@@ -62,7 +62,7 @@ describe("the log", () => {
   test.each([
     ["too short to hold a checksum", Buffer.from("abc")],
     ["empty", Buffer.alloc(0)],
-  ])("a last record that is %s is torn", async (_what, record) => {
+  ])("treats a last record that is %s as torn", async (_what, record) => {
     await tenEntries(5);
     await tamper((db) => db.put(entryKey(10), record));
     const loaded = await withStores((stores) => stores.log.load());
@@ -75,7 +75,7 @@ describe("the log", () => {
     ["a gap", 5, (db: RawDatabase) => db.del(entryKey(4)), "log entries 4 to 4 are missing"],
     ["no hard state", 5, (db: RawDatabase) => db.del(KEYS.hardState), "no record of term and vote"],
     ["a bad hard state", 5, (db: RawDatabase) => flipBit(db, KEYS.hardState), "term and vote"],
-  ])("%s is damage, with advice", async (_what, commit, change, words) => {
+  ])("reports %s as damage, with repair advice", async (_what, commit, change, words) => {
     await tenEntries(commit);
     await tamper(change);
     const error = await withStores((stores) => stores.log.load()).catch((reason: unknown) => reason);
@@ -84,7 +84,7 @@ describe("the log", () => {
     expect((error as StoreDamaged).advice).toContain("join it to the cluster again");
   });
 
-  test("after a failed write there is no second try", async () => {
+  test("rejects all writes after a failed write", async () => {
     await using stores = await openStores(folder.dir, { log: folder.log });
     await stores.log.load();
     await stores[Symbol.asyncDispose](); // A closed database fails every write.
@@ -112,7 +112,7 @@ describe("snapshots", () => {
       return snapshot === null ? null : Buffer.from(snapshot.body).toString();
     });
 
-  test("parts without a head are leftovers of a crash: swept, and nobody's snapshot", async () => {
+  test("deletes parts without a header left by a crash", async () => {
     await save(1);
     await tamper((db) => db.put(`${numbered(KEYS.snapshotPart, 2)}/0000000000000000`, Buffer.from("half")));
     expect(await load()).toBe("state 1");
@@ -121,7 +121,7 @@ describe("snapshots", () => {
     });
   });
 
-  test("two are kept", async () => {
+  test("retains two snapshots", async () => {
     for (let index = 1; index <= 4; index += 1) await save(index);
     await tamper(async (db) => {
       expect(await db.keys(under(KEYS.snapshotHead)).all()).toHaveLength(2);
@@ -133,7 +133,7 @@ describe("snapshots", () => {
     ["a bad head", (db: RawDatabase) => flipBit(db, numbered(KEYS.snapshotHead, 2))],
     ["a bad part", (db: RawDatabase) => flipBit(db, `${numbered(KEYS.snapshotPart, 2)}/0000000000000000`)],
     ["a missing part", (db: RawDatabase) => db.del(`${numbered(KEYS.snapshotPart, 2)}/0000000000000000`)],
-  ])("with %s the one before is taken; without one it is damage", async (_what, change) => {
+  ])("with %s, falls back to the previous snapshot or reports damage", async (_what, change) => {
     await save(1);
     await save(2);
     await tamper(change);
@@ -144,7 +144,7 @@ describe("snapshots", () => {
 });
 
 describe("a crash at any write of a snapshot", () => {
-  /** From the write with this number on nothing reaches the disk. Answers how many writes there were. */
+  /** Saves a snapshot, failing database writes from number `crashAt` on. Returns the number attempted. */
   const saveUntil = async (crashAt: number, index: number, body: Buffer): Promise<number> => {
     let writes = 0;
     await tamper(async (db) => {
@@ -163,14 +163,14 @@ describe("a crash at any write of a snapshot", () => {
     return writes;
   };
 
-  test("leaves the one before it, whole and alone", async () => {
-    const body = randomBytes(2_500_000); // Does not compress: three parts.
+  test("leaves the previous snapshot intact until the new one is complete", async () => {
+    const body = randomBytes(2_500_000); // Incompressible, so the snapshot has three parts.
     const writes = await saveUntil(Infinity, 1, body);
     expect(writes).toBe(4);
     for (let crashAt = 1; crashAt <= writes; crashAt += 1) {
       await saveUntil(crashAt, 2, body);
       const loaded = await withStores((stores) => stores.snapshots.load());
-      // The last one says that there is a snapshot, and the journal had it already.
+      // The last write commits the snapshot, and it is already in the journal when the crash occurs.
       expect(loaded?.meta.index).toBe(crashAt === writes ? 2 : 1);
     }
     expect(folder.log.matching("damaged")).toEqual([]);
@@ -180,19 +180,19 @@ describe("a crash at any write of a snapshot", () => {
 });
 
 describe("opening", () => {
-  test("makes a directory that nobody else may read", async () => {
+  test("creates the directory with owner-only permissions", async () => {
     folder.dir = join(folder.root, "deep", "store");
     await withStores(() => Promise.resolve());
     expect((await stat(folder.dir)).mode & 0o777).toBe(0o700);
   });
 
-  test("closes one that others could read", async () => {
+  test("tightens the permissions of an existing directory", async () => {
     await mkdir(folder.dir, { mode: 0o755 });
     await withStores(() => Promise.resolve());
     expect((await stat(folder.dir)).mode & 0o777).toBe(0o700);
   });
 
-  test("a second agent on the same directory is told so", async () => {
+  test("rejects a second agent on the same directory", async () => {
     await using _first = await openStores(folder.dir, { log: folder.log });
     await expect(openStores(folder.dir, { log: folder.log })).rejects.toMatchObject({
       kind: "path_error",
@@ -200,7 +200,7 @@ describe("opening", () => {
     });
   });
 
-  test("what a newer version wrote is refused in one sentence", async () => {
+  test("rejects a newer data format with a clear message", async () => {
     await withStores(() => Promise.resolve());
     await tamper((db) => db.put(KEYS.format, sealRecord('{"format":4}')));
     await expect(openStores(folder.dir, { log: folder.log })).rejects.toThrow(
@@ -208,7 +208,7 @@ describe("opening", () => {
     );
   });
 
-  test("a host record of an earlier version names no peer, and gets one", async () => {
+  test("adds a peer ID to a host record from an older version", async () => {
     const { uuid } = await withStores((stores) => stores.identity.host());
     await tamper((db) => db.put(KEYS.host, sealRecord(JSON.stringify({ uuid, starts: 3 }))));
     await withStores(async (stores) => {
@@ -222,13 +222,13 @@ describe("opening", () => {
     });
   });
 
-  test("a path that is a file is a path error", async () => {
+  test("reports path_error if the path is a file", async () => {
     await expect(openStores("/etc/hostname", { log: folder.log })).rejects.toMatchObject({
       kind: "path_error",
     });
   });
 
-  test("a bootstrap state or identity of an unknown form is damage", async () => {
+  test("reports a malformed bootstrap state or identity as damage", async () => {
     await withStores(() => Promise.resolve());
     await tamper(async (db) => {
       await db.put(KEYS.bootstrap, sealRecord('{"name":"flying"}'));
@@ -242,7 +242,7 @@ describe("opening", () => {
 });
 
 describe("kill -9", () => {
-  test("whatever was acknowledged is there, whole and in order", { timeout: 60_000 }, async () => {
+  test("preserves all acknowledged writes, intact and in order", { timeout: 60_000 }, async () => {
     const random = new Prng(7);
     for (let life = 1; life <= 5; life += 1) {
       const told = await runUntilKilled(random.between(5, 30));
@@ -251,7 +251,7 @@ describe("kill -9", () => {
         const last = loaded.at(-1)?.index ?? 0;
         expect(cut).toBe(0);
         expect(last).toBeGreaterThanOrEqual(told.log);
-        expect(last % 4).toBe(0); // Batches of four, each whole or not at all.
+        expect(last % 4).toBe(0); // Entries are written in atomic batches of four.
         expect(hardState.commit).toBe(last);
         const snapshot = await stores.snapshots.load();
         expect(snapshot?.meta.index ?? 0).toBeGreaterThanOrEqual(told.snapshot);
@@ -262,7 +262,10 @@ describe("kill -9", () => {
   });
 });
 
-/** Starts the writer and kills it when it has said so many lines; answers what it last called durable. */
+/**
+ * Starts the writer process and kills it after `lines` lines of output. Returns the last log and snapshot indexes it
+ * reported as durable.
+ */
 async function runUntilKilled(lines: number): Promise<{ log: number; snapshot: number }> {
   const script = new URL("store-writer.ts", import.meta.url).pathname;
   const child = spawn(process.execPath, [script, folder.dir], { stdio: ["ignore", "pipe", "inherit"] });
@@ -279,8 +282,8 @@ async function runUntilKilled(lines: number): Promise<{ log: number; snapshot: n
   return told;
 }
 
-describe("a table that is not what LevelDB wrote", () => {
-  /** The largest one: that of the log. */
+describe("a corrupt LevelDB table", () => {
+  /** Returns the path of the largest LevelDB table, which holds the Raft log. */
   const table = async (): Promise<string> => {
     const names = (await readdir(folder.dir)).filter((name) => name.endsWith(".ldb"));
     const sizes = await Promise.all(names.map(async (name) => (await stat(join(folder.dir, name))).size));
@@ -297,7 +300,7 @@ describe("a table that is not what LevelDB wrote", () => {
     await stores.snapshots.save({ index: from, term: 1, config: CONFIG }, Buffer.from("state"));
   };
 
-  test("is damage to whoever reads it, and to the write after LevelDB met it by itself", async () => {
+  test("fails reads, and fails writes once compaction has hit it", async () => {
     await withStores((stores) => fill(stores, 1));
     await using stores = await openStores(folder.dir, { log: folder.log });
     const path = await table();
@@ -307,14 +310,14 @@ describe("a table that is not what LevelDB wrote", () => {
     await expect(stores.log.load()).rejects.toThrow(StoreDamaged);
 
     await fill(stores, 1001);
-    await stores.clearRemains(); // Merges the tables.
+    await stores.clearRemains(); // Triggers a LevelDB compaction.
     await expect(fill(stores, 2001)).rejects.toThrow(StoreDamaged);
-    // It is no write that may succeed later, so the store is not opened anew for it.
+    // Corruption is not a retryable write failure, so it must not cause the store to be reopened.
     expect(stores.disk.failure).toBeNull();
     expect(await stores.disk.scrub()).toBeInstanceOf(StoreDamaged);
   });
 
-  test.each([4096, 0])("is damage when a start finds only %s bytes of it", async (bytes) => {
+  test.each([4096, 0])("is reported as damage at startup if truncated to %s bytes", async (bytes) => {
     await withStores((stores) => fill(stores, 1));
     await withStores(() => Promise.resolve());
     await truncate(await table(), bytes);
@@ -324,9 +327,9 @@ describe("a table that is not what LevelDB wrote", () => {
   });
 });
 
-test("a table that the disk cannot read is damage before it is mapped into memory", async () => {
+test("reports an unreadable table as damage before it is memory-mapped", async () => {
   await tenEntries(5);
-  await mkdir(join(folder.dir, "999999.ldb")); // Reading it fails, as from a bad block.
+  await mkdir(join(folder.dir, "999999.ldb")); // Reading a directory fails, which simulates a bad block.
   await expect(withStores((stores) => stores.log.load())).rejects.toThrow(StoreDamaged);
   await expect(withStores((stores) => stores.log.load())).rejects.toThrow(
     "999999.ldb cannot be read (EISDIR)",

@@ -11,17 +11,17 @@ beforeEach(async () => {
 });
 afterEach(() => folder[Symbol.asyncDispose]());
 
-test("its room is what df says: without what is kept for root", async () => {
+test("free space matches df and excludes blocks reserved for root", async () => {
   await folder.use(async ({ disk }) => {
     const { freeBytes, totalBytes } = await disk.space();
     const { size, available } = df(folder.dir);
     expect(totalBytes).toBe(size);
-    // Others write there, too; what is kept for root is some hundredths of it.
+    // Allow 1% for concurrent writers. Wrongly counting root's reserved blocks would add several percent.
     expect(Math.abs(freeBytes - available)).toBeLessThan(size / 100);
   });
 });
 
-test("the journal is there in its full size, and under its name, before it is used", async () => {
+test("the journal is preallocated, renamed and synced before use", async () => {
   const synced = await syncsDuring(() => folder.use(() => Promise.resolve()));
   expect(synced).toEqual([
     { path: `${folder.dir}.journal.new`, holds: 4 * 1024 * 1024 },
@@ -29,7 +29,7 @@ test("the journal is there in its full size, and under its name, before it is us
   ]);
 });
 
-test("a probe, and what proves that there is room again, wait for the disk", async () => {
+test("the disk probe and the free-space check on reopen sync their writes", async () => {
   await folder.use(async ({ disk }) => {
     const canary = { path: `${folder.dir}.canary`, holds: 4096 };
     expect(await syncsDuring(() => disk.probe())).toEqual([canary]);

@@ -21,7 +21,7 @@ afterEach(() => folder[Symbol.asyncDispose]());
 
 const load = (): ReturnType<Stores["log"]["load"]> => folder.use((stores) => stores.log.load());
 
-/** Entries as format 1 had them, of about 300 bytes each: more than two batches of a migration. */
+/** Number of format 1 entries, about 300 bytes each: enough for more than two migration batches. */
 const MANY = 2500;
 
 async function writeFormat1(count = MANY): Promise<void> {
@@ -35,7 +35,7 @@ async function writeFormat1(count = MANY): Promise<void> {
   });
 }
 
-/** Lets the migration write so many times, then fails. Answers how often it wrote. */
+/** Runs the migration, failing from write number `crashAt` on. Returns the number of writes attempted. */
 async function migrateUntil(crashAt: number): Promise<number> {
   let writes = 0;
   await folder.tamper(async (db) => {
@@ -56,7 +56,7 @@ async function migrateUntil(crashAt: number): Promise<number> {
 }
 
 describe("a store of format 1", () => {
-  test("that the release before wrote opens with all it held, and goes on", async () => {
+  test("written by the previous release opens with all data and accepts writes", async () => {
     await cp(new URL("format-1", import.meta.url).pathname, folder.root, { recursive: true });
     await folder.use(async (stores) => {
       expect(await stores.log.load()).toEqual({
@@ -81,19 +81,19 @@ describe("a store of format 1", () => {
     expect(folder.log.matching("newer data format")).toHaveLength(2);
   });
 
-  test("is migrated in bounded batches; a crash at any of them is made good by the next start", async () => {
+  test("is migrated in bounded batches and resumes after a crash in any of them", async () => {
     await writeFormat1();
     const writes = await migrateUntil(Infinity);
-    expect(writes).toBe(5); // Three batches of entries and two versions.
+    expect(writes).toBe(5); // Three entry batches and two format version updates.
     for (let crashAt = 1; crashAt <= writes; crashAt += 1) {
       await writeFormat1();
       expect(await migrateUntil(crashAt)).toBe(crashAt);
-      await migrateUntil(2); // Once more, a step further.
+      await migrateUntil(2); // Crash again, one write further into the migration.
       expect((await load()).entries).toEqual(entries(11, 10 + MANY));
     }
   });
 
-  test("leaves nothing of it in LevelDB's own log, whose damage is not told", async () => {
+  test("leaves no migrated data in LevelDB's write-ahead log, where corruption goes unreported", async () => {
     await writeFormat1();
     await load();
     const names = (await readdir(folder.dir)).filter((name) => name.endsWith(".log"));
@@ -101,7 +101,7 @@ describe("a store of format 1", () => {
     expect(Math.max(...sizes)).toBeLessThan(MANY);
   });
 
-  test("a torn end is cut as before, damage in the middle stays damage", async () => {
+  test("has a torn tail truncated and mid-log corruption reported", async () => {
     const bad = (index: number) =>
       folder.tamper((db: RawDatabase) => flipBit(db, numbered(KEYS.entry, index)));
     await writeFormat1(20);
@@ -113,7 +113,7 @@ describe("a store of format 1", () => {
     await expect(load()).rejects.toThrow("the log entry 25 fails its checksum");
   });
 
-  test("a gap is not closed by the migration", async () => {
+  test("still reports a log gap after migration", async () => {
     await writeFormat1(20);
     await folder.tamper((db) => db.del(numbered(KEYS.entry, 20)));
     await expect(load()).rejects.toThrow("log entries 20 to 20 are missing");
@@ -134,11 +134,11 @@ describe("a store of format 2", () => {
     await rm(`${folder.dir}.journal`);
   }
 
-  test("is asked for all that its mark tells of, once", async () => {
+  test("is verified against its write-count marker, which is then deleted", async () => {
     await writeFormat2(7);
     await writeFile(mark(), sealRecord("8".padStart(16, "0")));
     await expect(load()).rejects.toThrow("(7 of 8 are there without a gap)");
-    await expect(load()).rejects.toThrow("(7 of 8 are there without a gap)"); // A second start is no way around.
+    await expect(load()).rejects.toThrow("(7 of 8 are there without a gap)"); // A second start must not bypass the check.
     await writeFile(mark(), sealRecord("7".padStart(16, "0")));
     await load();
     await expect(stat(mark())).rejects.toThrow("ENOENT");
@@ -147,7 +147,7 @@ describe("a store of format 2", () => {
   test.each([
     ["torn", Buffer.from("0000")],
     ["missing", null],
-  ])("opens with a mark that is %s, which knows nothing", async (_what, bytes) => {
+  ])("opens if its write-count marker is %s", async (_what, bytes) => {
     await writeFormat2(7);
     if (bytes !== null) await writeFile(mark(), bytes);
     expect((await load()).entries).toEqual([]);

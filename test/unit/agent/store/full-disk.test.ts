@@ -13,10 +13,10 @@ import type { Entry } from "#shared/consensus/messages.ts";
 import { entry } from "#test/suites/store.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
-// A store on a small tmpfs that is filled for real.
+// Tests the store on a small tmpfs that is actually filled up.
 
 const root = mkdtempSync(join(tmpdir(), "muster-full-"));
-/** Only root may mount, and not everywhere. */
+/** Mounting a tmpfs requires root, and some environments forbid it even then. */
 const mounts = process.getuid?.() === 0 && mountTmpfs();
 
 function mountTmpfs(): boolean {
@@ -51,7 +51,7 @@ async function fill(): Promise<void> {
   }
 }
 
-/** Appends until it fails; answers the failure and the last entry that was acknowledged. */
+/** Appends entries until a write fails. Returns the error and the last acknowledged index. */
 async function appendUntilFailed(
   stores: DiskStores,
   from: number,
@@ -68,7 +68,7 @@ async function appendUntilFailed(
 }
 
 describe.skipIf(!mounts)(`a disk that fills up${mounts ? "" : " (needs root, to mount a tmpfs)"}`, () => {
-  test("is no place to begin; told in one sentence, and begun once there is room", async () => {
+  test("fails startup with a clear message until space is freed", async () => {
     await fill();
     const error: unknown = await openHere().catch((reason: unknown) => reason);
     expect(explainFailure(error)).toContain("No space left on device");
@@ -77,7 +77,7 @@ describe.skipIf(!mounts)(`a disk that fills up${mounts ? "" : " (needs root, to 
     expect((await stores.identity.host()).starts).toBe(1);
   });
 
-  test("takes nothing more until the stores are opened anew, and then all that was acknowledged is there", async () => {
+  test("rejects writes until the store is reopened, and keeps all acknowledged writes", async () => {
     await using stores = await openHere();
     let last = 0;
     for (let round = 1; round <= 3; round += 1) {
@@ -90,13 +90,13 @@ describe.skipIf(!mounts)(`a disk that fills up${mounts ? "" : " (needs root, to 
       await expect(stores.disk.reopen()).rejects.toMatchObject({ name: "WriteFailed", full: true });
 
       await rm(ballast);
-      // There is room, and what LevelDB would make of its half-written log is not tried out.
+      // Space is free again, but writes must still fail rather than use LevelDB's half-written log.
       await expect(stores.identity.saveCluster({} as never)).rejects.toBe(failed.error);
       await expect(stores.snapshots.save({} as never, Buffer.alloc(9))).rejects.toBe(failed.error);
       await stores.disk.reopen();
       expect(stores.disk.failure).toBeNull();
       const loaded = await stores.log.load();
-      // The one that failed may be there as well: nobody was told what became of it.
+      // The failed write may also be present, since its outcome was unknown.
       expect(loaded.entries.length - failed.last).toBeOneOf([0, 1]);
       expect(loaded.cut).toBe(0);
       last = loaded.entries.length;

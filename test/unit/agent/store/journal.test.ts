@@ -11,8 +11,8 @@ import { beginCount, CountedWrites } from "#agent/store/counted-writes.ts";
 import type { Database, Step } from "#agent/store/database.ts";
 import { Prng } from "#shared/lib/prng.ts";
 
-// What a power cut leaves: the journal up to the last write, and of the database what was synced. Here that is a copy of its folder
-// from the end of the last synced batch.
+// A power cut preserves the whole journal but only the synced part of the database. These tests simulate that by
+// copying the database directory after each synced batch.
 
 let root: string;
 beforeEach(async () => {
@@ -24,7 +24,7 @@ const path = (name: string): string => join(root, name);
 const level = (name: string): Database =>
   new Level<string, Uint8Array>(path(name), { valueEncoding: "view" });
 
-/** Copies the database as `synced` after each synced batch. */
+/** Copies the database to the `synced` directory after each synced batch. */
 function watchSyncs(db: Database): void {
   const batch = db.batch.bind(db) as (steps: unknown, options: { sync: boolean }) => Promise<void>;
   const watched = async (steps: unknown, options: { sync: boolean }): Promise<void> => {
@@ -34,7 +34,7 @@ function watchSyncs(db: Database): void {
   Object.assign(db, { batch: watched });
 }
 
-/** False when LevelDB was merging its tables meanwhile: no moment in its life looked like that copy. */
+/** Copies the database directory. Returns false if a concurrent compaction made the copy inconsistent. */
 async function copied(): Promise<boolean> {
   const files = async (): Promise<string> => {
     const names = (await readdir(path("db"))).toSorted();
@@ -65,7 +65,7 @@ async function living(use: (writes: CountedWrites) => Promise<void>): Promise<vo
   await use(writes);
 }
 
-/** The number that was written last, as the database tells it after the power came back. */
+/** Returns the test keys and values in the database after recovery from a simulated power cut. */
 async function afterPowerCut(synced = "synced"): Promise<Map<string, string>> {
   await rm(path("cut"), { recursive: true, force: true });
   await cp(path(synced), path("cut"), { recursive: true });
@@ -76,7 +76,7 @@ async function afterPowerCut(synced = "synced"): Promise<Map<string, string>> {
   return new Map(found.map(([key, value]) => [key, Buffer.from(value).toString("latin1")]));
 }
 
-/** Random batches, and what the database must hold after each of them. */
+/** Yields random batches, each with the expected database contents after it. */
 function* batches(seed: number, count: number, bytesMax: number): Generator<[Step[], Map<string, string>]> {
   const prng = new Prng(seed);
   const held = new Map<string, string>();
@@ -102,7 +102,7 @@ test.each([
   [2, "such that fill the journal several times", 400, 60_000],
   [3, "of which some are too large for it", 60, 600_000],
 ])(
-  "a power cut takes no batch along that was promised (seed %i: batches %s)",
+  "a power cut loses no acknowledged batch (seed %i: batches %s)",
   { timeout: 60_000 },
   async (seed, _what, count, bytesMax) => {
     const prng = new Prng(seed);
@@ -111,7 +111,7 @@ test.each([
       for (const [steps, held] of batches(seed, count, bytesMax)) {
         await writes.ahead(steps);
         if (!prng.chance(20 / count)) continue;
-        await writes.idle(); // Or the copy is being made.
+        await writes.idle(); // The database copy may otherwise still be in progress.
         expect(await afterPowerCut()).toEqual(held);
         cuts += 1;
       }
@@ -122,7 +122,9 @@ test.each([
 
 const put = (value: string): Step[] => [{ type: "put", key: "k", value: Buffer.from(value) }];
 
-/** Writes "1" to "9", then lets the database forget them all. */
+/**
+ * Writes "1" to "9", drops them from the database, applies `change` to the journal, and returns the recovered value.
+ */
 async function nine(change: (journal: Buffer) => void): Promise<string | undefined> {
   await living(async (writes) => {
     for (let n = 1; n <= 9; n += 1) await writes.ahead(put(String(n)));
@@ -130,17 +132,17 @@ async function nine(change: (journal: Buffer) => void): Promise<string | undefin
     change(journal);
     await writeFile(path("journal.changed"), journal);
     await rm(path("before"), { recursive: true, force: true });
-    await cp(path("synced"), path("before"), { recursive: true }); // Whoever closes it in order tells the database.
+    await cp(path("synced"), path("before"), { recursive: true }); // Copy now: a clean close flushes the writes to the database.
   });
   await rm(path("journal"));
   await cp(path("journal.changed"), path("journal"));
   return (await afterPowerCut("before")).get("k");
 }
 
-/** Each of these records takes one sector; the first one tells of the opening. */
+/** Returns the offset of journal record `n`. Each takes one sector; record 0 marks the opening. */
 const sector = (n: number): number => n * 512;
 
-test("a torn end was promised to nobody; damage before it is damage", async () => {
+test("drops a torn last record and reports earlier corruption as damage", async () => {
   expect(await nine(() => undefined)).toBe("9");
   expect(await nine((journal) => journal.fill(0, sector(9) + 20, sector(10)))).toBe("8");
   await expect(nine((journal) => journal.fill(0, sector(5) + 20, sector(5) + 30))).rejects.toThrow(
@@ -148,7 +150,7 @@ test("a torn end was promised to nobody; damage before it is damage", async () =
   );
 });
 
-test("a whole record of another life is none, though its number would be the next", async () => {
+test("ignores a valid record from another run even if it has the next sequence number", async () => {
   await nine(() => undefined);
   for (const name of ["db", "journal"]) await cp(path(name), path(`${name}.kept`), { recursive: true });
   let foreign = Buffer.alloc(0);
@@ -156,7 +158,7 @@ test("a whole record of another life is none, though its number would be the nex
     for (let n = 1; n <= 10; n += 1) await writes.ahead(put("of another life"));
     foreign = (await readFile(path("journal"))).subarray(sector(10), sector(11));
   });
-  // The same database goes on in another way from there.
+  // Restore the saved database and journal so that the next run diverges from the same point.
   for (const name of ["db", "journal"]) {
     await rm(path(name), { recursive: true });
     await cp(path(`${name}.kept`), path(name), { recursive: true });
@@ -164,7 +166,7 @@ test("a whole record of another life is none, though its number would be the nex
   expect(await nine((journal) => foreign.copy(journal, sector(10)))).toBe("9");
 });
 
-test("the kernel is told to wait for the disk at each write", async () => {
+test("opens the journal with O_DSYNC", async () => {
   await living(async () => {
     for (const fd of await readdir("/proc/self/fd")) {
       if ((await readlink(`/proc/self/fd/${fd}`).catch(() => "")) !== path("journal")) continue;
@@ -176,7 +178,7 @@ test("the kernel is told to wait for the disk at each write", async () => {
   });
 });
 
-test("a journal that is gone is damage; so is one that knows of a later opening", async () => {
+test("reports damage if the journal is missing or from a later run than the database", async () => {
   await nine(() => undefined);
   await cp(path("journal"), path("kept"));
   await unlink(path("journal"));
@@ -189,7 +191,7 @@ test("a journal that is gone is damage; so is one that knows of a later opening"
   await expect(living(() => Promise.resolve())).rejects.toBeInstanceOf(StoreDamaged);
 });
 
-test("it is for this user's eyes only, and never grows", async () => {
+test("the journal has owner-only permissions and a fixed size", async () => {
   const sizes: number[] = [];
   await living(async (writes) => {
     for (let n = 0; n < 100; n += 1) {

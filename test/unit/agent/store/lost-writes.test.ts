@@ -20,7 +20,7 @@ import { openStores } from "#agent/store/open.ts";
 import { entry } from "#test/suites/store.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
-// Real files of a closed database, with something done to them that LevelDB itself takes without a word.
+// Tests corruption of a closed database's files that LevelDB itself silently accepts.
 
 let root: string;
 let dir: string;
@@ -46,7 +46,7 @@ async function damage(): Promise<string> {
   return (error as StoreDamaged).message;
 }
 
-/** Entries and votes in turn, each synced by itself, as a voter has them. */
+/** Writes a mix of entries and votes, each synced separately, as a voter would. */
 async function append(stores: Stores, from: number, to: number): Promise<void> {
   for (let index = from; index <= to; index += 1) {
     const hardState = { term: index, vote: index % 2 === 0 ? "a" : null, commit: index - 1 };
@@ -71,11 +71,11 @@ async function flip(file: string, at: number): Promise<void> {
   await writeFile(file, bytes);
 }
 
-describe("a byte flipped in LevelDB's own log", () => {
+describe("a flipped byte in LevelDB's write-ahead log", () => {
   const APPENDS = 600;
 
   test(
-    "takes no vote and no entry along: it is made good from the journal, or noticed",
+    "is repaired from the journal or detected, never silently losing data",
     { timeout: 30_000 },
     async () => {
       await withStores((stores) => append(stores, 1, APPENDS));
@@ -86,7 +86,7 @@ describe("a byte flipped in LevelDB's own log", () => {
       const all = await load();
       expect(all.hardState.term).toBe(APPENDS);
       const { size } = await stat(join(whole, file));
-      expect(size).toBeGreaterThan(2 * 32_768); // Blocks: from the first one only the middle is lost.
+      expect(size).toBeGreaterThan(2 * 32_768); // With several 32 KiB blocks, corrupting the first loses writes from the middle of the log.
       const seen = { noticed: 0, whole: 0 };
       for (let at = 5; at < size; at += 1499) {
         await rm(dir, { recursive: true });
@@ -106,7 +106,7 @@ describe("a byte flipped in LevelDB's own log", () => {
     },
   );
 
-  test("is made good in the last batch, which held nothing but a vote", async () => {
+  test("is repaired in a last batch that holds only a vote", async () => {
     const vote = { term: 9, vote: "b", commit: 0 };
     await withStores((stores) => append(stores, 1, 8));
     await load();
@@ -119,7 +119,7 @@ describe("a byte flipped in LevelDB's own log", () => {
   });
 });
 
-describe("the count of writes", () => {
+describe("the write counter", () => {
   const unsynced = (stores: Stores): Promise<void> =>
     stores.log.append({
       truncateFrom: null,
@@ -128,7 +128,7 @@ describe("the count of writes", () => {
       sync: false,
     });
 
-  test("does not count what was never promised: an unsynced batch may be gone after a power cut", async () => {
+  test("tolerates the loss of an unsynced batch in a power cut", async () => {
     await withStores((stores) => append(stores, 1, 8));
     await load();
     let durable = 0;
@@ -142,7 +142,7 @@ describe("the count of writes", () => {
     expect((await load()).hardState.commit).toBe(9);
   });
 
-  test("goes on over leaving a cluster and over a reset", async () => {
+  test("continues across leaving a cluster and a log reset", async () => {
     await withStores(async (stores) => {
       await append(stores, 1, 5);
       await stores.forgetCluster();
@@ -152,7 +152,7 @@ describe("the count of writes", () => {
     expect(await load()).toEqual({ hardState: { term: 9, vote: null, commit: 7 }, entries: [], cut: 0 });
   });
 
-  test("notices a database that was replaced by an empty one, or by an older copy", async () => {
+  test("detects a database replaced by an empty or older copy", async () => {
     await withStores((stores) => append(stores, 1, 5));
     await cp(dir, join(root, "older"), { recursive: true });
     await withStores((stores) => append(stores, 6, 7));
@@ -169,9 +169,9 @@ describe("without CURRENT", () => {
     ["the log of writes", /\.log$/],
     ["a manifest", /^MANIFEST/],
     ["tables", /\.ldb$/],
-  ])("a database of which %s is left is damaged, and not made anew", async (_what, kept) => {
+  ])("a database with only %s left is reported as damaged, not recreated", async (_what, kept) => {
     await withStores((stores) => append(stores, 1, 5));
-    await load(); // The next life moves the log of writes into a table.
+    await load(); // Reopening moves the write-ahead log into a table.
     await unlink(`${dir}.journal`);
     for (const name of await readdir(dir)) if (!kept.test(name)) await unlink(join(dir, name));
     expect(await readdir(dir)).not.toEqual([]);
@@ -179,7 +179,7 @@ describe("without CURRENT", () => {
     expect(await readdir(dir)).not.toContain("CURRENT");
   });
 
-  test("what a first start leaves that was cut short is made anew", async () => {
+  test("recreates the database after an interrupted first start", async () => {
     await mkdir(dir);
     for (const name of ["LOCK", "MANIFEST-000001", "000001.dbtmp"]) await writeFile(join(dir, name), "");
     expect((await load()).entries).toEqual([]);

@@ -22,8 +22,8 @@ beforeEach(async () => {
 });
 afterEach(() => folder[Symbol.asyncDispose]());
 
-test("of a compaction: the log begins at the old place or at the new one, without a gap, and goes on", async () => {
-  const upTo = 1200; // Removed in three batches.
+test("a power cut during compaction leaves a gapless, writable log from the old or new start", async () => {
+  const upTo = 1200; // Compacting this many entries takes three batches.
   const begins: number[] = [];
   const disks = await cutPowerDuring(
     folder,
@@ -42,9 +42,9 @@ test("of a compaction: the log begins at the old place or at the new one, withou
   expect(new Set(begins)).toEqual(new Set([1, upTo + 1]));
 });
 
-test("of a snapshot that is saved: it is the old one or the new one, whole", async () => {
+test("a power cut while saving a snapshot leaves the old or new one intact", async () => {
   const prng = new Prng(7);
-  const body = Buffer.from(Uint8Array.from({ length: 1_200_000 }, () => prng.below(256))); // Two parts.
+  const body = Buffer.from(Uint8Array.from({ length: 1_200_000 }, () => prng.below(256))); // Large enough for two snapshot parts.
   const seen = new Set<number>();
   await cutPowerDuring(
     folder,
@@ -63,7 +63,7 @@ test("of a snapshot that is saved: it is the old one or the new one, whole", asy
   expect(folder.log.matching("damaged")).toEqual([]);
 });
 
-test("of leaving a cluster: all of it is there, or nothing", async () => {
+test("a power cut while leaving a cluster keeps all of its data or none", async () => {
   const before = await folder.use((stores) => stores.held());
   const seen: (HeldStores | null)[] = [];
   await cutPowerDuring(

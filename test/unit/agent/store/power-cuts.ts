@@ -15,21 +15,21 @@ interface Batch {
   readonly sync: boolean;
 }
 
-/** One moment of the work: how many batches the database had been given, and the journal as it was. */
+/** A possible crash point: the number of database batches written so far and the journal's contents. */
 interface Moment {
   readonly given: number;
   readonly journal: Buffer;
 }
 
-/** The one form of `batch` that the stores use; Level has others. */
+/** The only overload of Level's `batch` that the stores use. */
 type GiveBatch = (this: RawDatabase, steps: Step[], options: { readonly sync: boolean }) => Promise<void>;
 
 /**
- * Does `work` on a store that was closed in order, then calls `look` for every disk that a power cut could have left meanwhile: the first is of
- * before the work, the last ones are of when it was done. Answers how many there were.
+ * Runs `work` on a cleanly closed store, then calls `verify` for every disk state that a power cut could have left,
+ * from before the work to after it. Returns the number of states.
  *
- * The disk has the whole journal, which is synced write by write, and all synced batches. Of the others it has all, none, or the last one
- * alone: LevelDB may have begun a new file for its own log in between, and the old one is what was lost.
+ * Each state has the whole journal (synced on every write) and all synced batches. It has all, none or only the last of
+ * the unsynced batches: LevelDB may have rotated its write-ahead log and lost the old file.
  */
 export async function cutPowerDuring(
   folder: StoreFolder,
@@ -83,11 +83,11 @@ async function watched(folder: StoreFolder, work: (stores: DiskStores) => Promis
   });
   try {
     await folder.use(async (stores) => {
-      moments.length = 0; // The opening is not what is looked at.
+      moments.length = 0; // Discard the crash points recorded while opening the store.
       await note();
       await work(stores);
       await note();
-      // What it does to close in order no power cut leaves.
+      // Stop recording: the writes of a clean shutdown do not happen in a power cut.
       batch.mockRestore();
       append.mockRestore();
     });

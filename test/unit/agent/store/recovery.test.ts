@@ -23,7 +23,7 @@ afterEach(() => folder[Symbol.asyncDispose]());
 const CONFIG = { voters: ["a"], outgoing: [], learners: [] };
 const FORMER = { clusterId: "c", incarnation: 1, uid: 1, contacts: [] };
 
-/** More than one part, and no compression shortens it. */
+/** Returns incompressible bytes, used to make a snapshot span several parts. */
 function noise(bytes: number): Buffer {
   const prng = new Prng(7);
   return Buffer.from(Uint8Array.from({ length: bytes }, () => prng.below(256)));
@@ -54,16 +54,17 @@ async function writeAheadLog(): Promise<string> {
   return join(folder.dir, file ?? "");
 }
 
-// A power cut leaves some beginning of LevelDB's own log, with all that was synced, and the journal as it was at that time.
+// A power cut leaves a prefix of LevelDB's write-ahead log that includes all synced writes, plus the journal as of that
+// moment.
 test(
-  "a power cut at any moment of a recovery leaves the former cluster or the new one, whole",
+  "a power cut during recovery leaves the old or the new cluster intact",
   { timeout: 60_000 },
   async () => {
     await folder.use(writeFormer);
-    const former = await held(); // What was written moves from the log into tables.
+    const former = await held(); // Reopening moves the write-ahead log into tables.
     await held();
     const journal = `${folder.dir}.journal`;
-    /** The journal as it was until the log had so many bytes. */
+    /** Journal versions, each current until the write-ahead log reached `until` bytes. */
     const journals: { readonly until: number; readonly bytes: Buffer }[] = [];
     // oxlint-disable-next-line typescript/unbound-method -- called with the right `this` below
     const write = Journal.prototype.append;
@@ -100,35 +101,35 @@ test(
           expect(Buffer.compare(RECOVERED.body, Buffer.from(now?.snapshot?.body ?? []))).toBe(0);
           seen.push("new");
         }
-        expect(await stores.snapshots.load()).toEqual(now?.snapshot); // Sweeps what is nobody's.
+        expect(await stores.snapshots.load()).toEqual(now?.snapshot); // Loading deletes orphaned snapshot parts.
         expect(await stores.log.load()).toMatchObject({ entries: now?.entries, cut: 0 });
       });
       await folder.tamper(async (db) => {
         const parts = await db.keys(under(KEYS.snapshotPart)).all();
-        expect(parts).toHaveLength(2); // Of two small snapshots, or of the one large.
+        expect(parts).toHaveLength(2); // Two one-part snapshots, or one two-part snapshot.
       });
     }
-    expect(seen).toEqual(seen.toSorted()); // Once it is there it stays.
+    expect(seen).toEqual(seen.toSorted()); // Once a cut yields the new cluster, all later cuts do.
     expect(new Set(seen).size).toBe(2);
   },
 );
 
-test("nothing of what was held before is left behind", async () => {
+test("recovery deletes the previous log and snapshots", async () => {
   await folder.use(writeFormer);
   await folder.use((stores) => stores.recover({ ...RECOVERED, body: Buffer.from("small") }));
   await folder.tamper(async (db) => {
     expect(await db.keys(under("log/")).all()).toEqual([KEYS.hardState]);
-    expect(await db.keys(under("snapshot/")).all()).toHaveLength(2); // One head, one part.
+    expect(await db.keys(under("snapshot/")).all()).toHaveLength(2); // One snapshot header and one part.
   });
 });
 
-test("what is held is of one moment, however long it takes to read it", async () => {
+test("reading the stored state gives a consistent view despite concurrent writes", async () => {
   await folder.use(async (stores) => {
     await writeFormer(stores);
     const before = await stores.held();
     const begun = Promise.withResolvers<void>();
     const changed = Promise.withResolvers<void>();
-    // The first thing that is read is the identity; all else is read when the disk holds something else.
+    // Block the first read (the identity), so that the rest is read after the store has changed.
     const slow = vi.spyOn(Level.prototype, "get");
     slow.mockImplementationOnce(async function (this: RawDatabase, key: unknown, options: object) {
       begun.resolve();
@@ -150,7 +151,7 @@ test("what is held is of one moment, however long it takes to read it", async ()
   });
 });
 
-test("a torn end is left out of what is held, and left where it is", async () => {
+test("reading the stored state skips a torn tail without truncating it", async () => {
   await folder.use(writeFormer);
   await folder.tamper((db) => flipBit(db, numbered(KEYS.entry, 40)));
   expect((await held())?.entries).toEqual(entries(16, 39));
@@ -159,7 +160,7 @@ test("a torn end is left out of what is held, and left where it is", async () =>
   await expect(held()).rejects.toThrow("the log entry 38 fails its checksum");
 });
 
-test("of two snapshots the older one is held when the newest is damaged", async () => {
+test("reading the stored state uses the older snapshot if the newest is damaged", async () => {
   await folder.use(writeFormer);
   await folder.tamper(async (db) => {
     const keys = await db.keys(under(KEYS.snapshotHead)).all();

@@ -7,10 +7,10 @@ import { expect, test } from "vitest";
 import type { DiskStores } from "#agent/store/open.ts";
 import { StoreFolder } from "#test/unit/agent/store/store-folder.ts";
 
-/** Nothing that a compressed table could shorten. */
+/** Random marker, so that table compression cannot hide it from a byte search. */
 const secret = randomBytes(32).toString("hex");
 
-/** Entries with the secret in each. */
+/** Appends `count` log entries that each contain the secret. */
 async function fill({ log }: DiskStores, from: number, count: number, bytes: number): Promise<void> {
   for (let index = from; index < from + count; index += 1) {
     const entry = {
@@ -24,7 +24,7 @@ async function fill({ log }: DiskStores, from: number, count: number, bytes: num
   }
 }
 
-/** Level may put files together meanwhile: then it is looked again. */
+/** Returns the files that contain `text`. Retries if a LevelDB compaction deletes a file mid-scan. */
 async function filesWith(text: string, root: string): Promise<string[]> {
   const found: string[] = [];
   try {
@@ -43,7 +43,7 @@ test.each([
   ["a few entries, just written", [5], 500],
   ["entries of several lives", [5, 5, 5], 500],
   ["more than memory takes, so that there are many tables", [60, 60, 60], 50_000],
-])("no file holds anything of a cluster that was left: %s", async (_what, lives, bytes) => {
+])("leaving a cluster erases its data from all files: %s", async (_what, lives, bytes) => {
   await using folder = await StoreFolder.create();
   let next = 1;
   for (const [i, count] of lives.entries()) {
@@ -62,7 +62,7 @@ test.each([
   });
 });
 
-test("nor when the store is read meanwhile", async () => {
+test("leaving a cluster erases its data despite concurrent reads", async () => {
   await using folder = await StoreFolder.create();
   await folder.use(async (stores) => {
     await fill(stores, 1, 40, 50_000);

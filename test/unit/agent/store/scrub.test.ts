@@ -10,10 +10,10 @@ import { entries } from "#test/suites/store.ts";
 
 import { flipBit, StoreFolder } from "./store-folder.ts";
 
-// Damage that comes while the agent runs.
+// Tests detection of store corruption that occurs while the agent is running.
 
 const CONFIG = { voters: ["a"], outgoing: [], learners: [] };
-/** Calls in which everything has been read twice: a minute's worth. */
+/** Number of scrub calls in one minute, enough to read the whole store twice. */
 const CALLS = 12;
 
 let folder: StoreFolder;
@@ -31,7 +31,7 @@ async function fill(stores: DiskStores, from: number): Promise<void> {
   await stores.snapshots.save({ index: from, term: 1, config: CONFIG }, body);
 }
 
-/** A store with tables as well as a log of writes, read once through. */
+/** Opens a store that has both tables and a write-ahead log, and scrubs it completely. */
 async function running(): Promise<DiskStores> {
   await folder.use(async (stores) => fill(stores, 1));
   const stores = await openStores(folder.dir, { log: folder.log });
@@ -40,7 +40,7 @@ async function running(): Promise<DiskStores> {
   return stores;
 }
 
-/** To the end of the round under way, and one whole round. */
+/** Finishes the current scrub pass and runs one full pass. Returns the damage found, or null. */
 async function scrubbed(stores: DiskStores): Promise<StoreDamaged | null> {
   let ends = 0;
   for (let i = 0; i < 2 * CALLS && ends < 2; i += 1) {
@@ -60,7 +60,7 @@ async function flipByte(path: string, at: number): Promise<void> {
   await file.write(byte, 0, 1, at);
 }
 
-describe("a bit flipped under a running agent is found within a minute's readings", () => {
+describe("scrubbing detects a bit flip in an open store within a minute", () => {
   test.each([
     ["the log of writes", /\.log$/],
     ["a table", /\.ldb$/],
@@ -83,7 +83,7 @@ describe("a bit flipped under a running agent is found within a minute's reading
     }
   });
 
-  test("a file that was cut short is found, too", async () => {
+  test("also detects a truncated file", async () => {
     await using stores = await running();
     const name = (await readdir(folder.dir)).find((file) => file.endsWith(".log")) ?? "";
     await truncate(join(folder.dir, name), 100);
@@ -91,7 +91,7 @@ describe("a bit flipped under a running agent is found within a minute's reading
   });
 });
 
-describe("records that are not what was written are found though the files are as they were", () => {
+describe("scrubbing detects corrupt records in unchanged files", () => {
   test.each<[string, string, string]>([
     ["an entry", numbered(KEYS.entry, 1500), "the log entry 1500 fails its checksum"],
     ["term and vote", KEYS.hardState, "the record log/hard-state fails its checksum"],
@@ -121,8 +121,8 @@ describe("records that are not what was written are found though the files are a
   });
 });
 
-describe("what is no damage", () => {
-  test("appends, truncations, compactions, snapshots, merged tables and a reopening between the readings", async () => {
+describe("scrubbing reports no damage for", () => {
+  test("appends, truncations, compactions, snapshots, table merges and reopening between scrubs", async () => {
     await using stores = await running();
     let next = 2001;
     for (let round = 0; round < 30; round += 1) {

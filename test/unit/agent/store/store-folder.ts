@@ -9,7 +9,7 @@ import { RecordingLog } from "#test/support/recording-log.ts";
 
 export type RawDatabase = Level<string, Uint8Array>;
 
-/** A store on the real disk, for tests that put their hands on it between two lives of an agent. */
+/** An on-disk store for tests that tamper with its data between two agent runs. */
 export class StoreFolder implements AsyncDisposable {
   readonly root: string;
   dir: string;
@@ -24,13 +24,13 @@ export class StoreFolder implements AsyncDisposable {
     return new StoreFolder(await mkdtemp(join(tmpdir(), "muster-store-")));
   }
 
-  /** One life: the stores are open while `use` runs. */
+  /** Simulates one agent run: opens the stores, calls `use`, and closes them. */
   async use<T>(use: (stores: DiskStores) => Promise<T>): Promise<T> {
     await using stores = await openStores(this.dir, { log: this.log });
     return await use(stores);
   }
 
-  /** The records themselves, while no agent runs. */
+  /** Gives `change` direct access to the LevelDB records. The stores must be closed. */
   async tamper(change: (db: RawDatabase) => Promise<void>): Promise<void> {
     await using db = new Level<string, Uint8Array>(this.dir, { keyEncoding: "utf8", valueEncoding: "view" });
     await change(db);
@@ -41,7 +41,7 @@ export class StoreFolder implements AsyncDisposable {
   }
 }
 
-/** In the last digit or letter but one: what is left still has the right form, and only the checksum can tell. */
+/** Flips a bit in a record's second-to-last byte. The record stays well-formed but fails its checksum. */
 export async function flipBit(db: RawDatabase, key: string): Promise<void> {
   const record = Buffer.from((await db.get(key)) ?? []);
   const at = record.length - 2;

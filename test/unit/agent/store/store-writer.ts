@@ -1,8 +1,8 @@
 import { openStores } from "#agent/store/open.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
-// A process that appends to the log and takes snapshots until it is killed, and says on stdout what it was told is
-// durable. The parent kills it at any moment and looks what is there.
+// Child process for crash tests. Appends log entries and saves snapshots until killed, printing each acknowledged write
+// to stdout so that the parent can verify that it survived.
 
 const dir = process.argv[2];
 if (dir === undefined) throw new Error("usage: store-writer.ts DIRECTORY");
@@ -22,7 +22,7 @@ for (;;) {
   }));
   next += batch.length;
   const last = next - 1;
-  // Every batch writes the hard state as well: both or neither must be there afterwards.
+  // Each batch also writes the hard state. After a crash, entries and hard state must match.
   const hardState = { term: 1, vote: "me", commit: last };
   await stores.log.append({ truncateFrom: null, entries: batch, hardState, sync: true });
   process.stdout.write(`log ${last}\n`);

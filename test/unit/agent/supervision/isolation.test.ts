@@ -26,7 +26,7 @@ function setUp() {
   return { create, outcomeOf, socket: options.endpoint.path };
 }
 
-test("a command that fails in a unit falls back for one start", async () => {
+test("a command that fails in a systemd unit runs without isolation for one start", async () => {
   const trial = setUp().create();
   expect(await trial.obstacle()).toBeNull();
   trial.ended("exit code 1", { wasIsolated: true });
@@ -35,7 +35,7 @@ test("a command that fails in a unit falls back for one start", async () => {
   expect(await trial.obstacle()).toBeNull();
 });
 
-test("a command that cannot be reached in a unit is not tried again", async () => {
+test("isolation is not retried for a command that is unreachable in a systemd unit", async () => {
   const { create, outcomeOf } = setUp();
   const trial = create();
   expect(await outcomeOf(trial)).toBe(false);

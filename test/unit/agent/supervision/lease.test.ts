@@ -8,7 +8,7 @@ import { LocalRegistry } from "#test/support/local-registry.ts";
 
 let clock: FakeClock;
 let registry: LocalRegistry;
-/** How long the registry takes to answer, and how often it was asked. */
+/** Simulated latency of the registry's read barrier. */
 let takesMs: number;
 let questions: number;
 let quarantined: boolean;
@@ -36,7 +36,7 @@ beforeEach(() => {
   });
 });
 
-test("a lease counts from when the majority was asked, not from its answer", async () => {
+test("a lease runs from the quorum request, not from the response", async () => {
   takesMs = 2000;
   await clock.advance(500);
   const asked = office.renew();
@@ -46,7 +46,7 @@ test("a lease counts from when the majority was asked, not from its answer", asy
   expect(untilMs).toBeLessThan(500 + ENGINE_LEASE_MS);
 });
 
-test("who comes at the same moment gets the same answer, though it may be there already", async () => {
+test("near-simultaneous renewals share one read barrier, even a completed one", async () => {
   takesMs = 10;
   const first = office.renew();
   await clock.advance(5);
@@ -58,7 +58,7 @@ test("who comes at the same moment gets the same answer, though it may be there 
   expect(questions).toBe(1);
 });
 
-test("a question whose answer is late holds up nobody who comes after it", async () => {
+test("a slow read barrier does not delay later renewals", async () => {
   takesMs = 2000;
   const late = office.renew();
   await clock.advance(100);
@@ -69,27 +69,27 @@ test("a question whose answer is late holds up nobody who comes after it", async
   expect(await late).toBe(next - 100);
 });
 
-test("what was answered before a snapshot came says nothing about it", async () => {
+test("does not reuse a read barrier from before a snapshot install", async () => {
   await office.renew();
   registry = new LocalRegistry();
   await office.renew();
   expect(questions).toBe(2);
 });
 
-test("there is none without a majority, and the next one asks anew", async () => {
+test("renewal fails without quorum, and the next one retries", async () => {
   registry.quorum = false;
   await expect(office.renew()).rejects.toThrow("majority");
   registry.quorum = true;
   await expect(office.renew()).resolves.toBeGreaterThan(0);
 });
 
-test("there is none from a copy in quarantine, though a majority has answered before", async () => {
+test("renewal fails in quarantine despite a recent read barrier", async () => {
   await office.renew();
   quarantined = true;
   await expect(office.renew()).rejects.toThrow("damaged");
 });
 
-test("however many have leases, and whenever they began: one question serves all of them", async () => {
+test("all lease holders share one read barrier per interval, whenever they started", async () => {
   takesMs = 3;
   await using stack = new AsyncDisposableStack();
   for (let i = 0; i < 10; i += 1) {
@@ -97,7 +97,7 @@ test("however many have leases, and whenever they began: one question serves all
     const round = async (): Promise<number> => {
       const fromMs = clock.monotonicMs();
       await office.renew();
-      await clock.sleep(i); // What it does with its lease takes each another time.
+      await clock.sleep(i); // Each lease holder takes a different time to do its work.
       return office.restMs(fromMs, everyMs);
     };
     stack.use(new Rounds({ clock }, round)).start();
@@ -117,7 +117,7 @@ test.each([
   ["between two, as it was woken", 1300, 1500],
   ["a little too early", 990, 1500],
   ["so long ago that it has missed one", 400, 1000],
-])("who has begun %s renews next at a beat", async (_when, fromMs, nextMs) => {
+])("aligns the next renewal to the interval when the last one started %s", async (_when, fromMs, nextMs) => {
   await clock.advance(1000);
   expect(1000 + office.restMs(fromMs)).toBe(nextMs);
 });

@@ -14,7 +14,7 @@ async function folder(): Promise<AsyncDisposable & { readonly path: string }> {
   return { path, [Symbol.asyncDispose]: () => rm(path, { recursive: true }) };
 }
 
-test("of an output that is too long the end moves aside, and no more than may be kept", async () => {
+test("rotates oversized output and keeps only its tail up to the limit", async () => {
   await using own = await folder();
   const path = join(own.path, "output.log");
   await writeFile(path, "0123456789");
@@ -24,7 +24,7 @@ test("of an output that is too long the end moves aside, and no more than may be
   expect([await readFile(path, "utf8"), await readFile(`${path}.1`, "utf8")]).toEqual(["", "6789"]);
 });
 
-test("a process that never runs when it is looked at has its output bounded, too", async () => {
+test("bounds the output of a short-lived process when it starts", async () => {
   await using own = await folder();
   const path = join(own.path, "output.log");
   await writeFile(path, "");

@@ -20,7 +20,7 @@ function helper(onConnection: (connection: Socket) => void) {
   return { send: privilegedClient(socket), listen: () => server.listen(socket) };
 }
 
-test("orders for 512 instances run a few at a time, and delay neither signals nor databases", async () => {
+test("throttles requests for 512 instances without delaying signals or database requests", async () => {
   const release = Promise.withResolvers<void>();
   let received = 0;
   const { send, listen } = helper((connection) => {
@@ -40,7 +40,7 @@ test("orders for 512 instances run a few at a time, and delay neither signals no
   expect(received).toBe(512);
 });
 
-test("an order is sent again while the socket is missing or drops it unread", async () => {
+test("retries a request while the socket is missing or closes without reading", async () => {
   let connections = 0;
   const { send, listen } = helper((connection) => {
     connections += 1;
@@ -52,7 +52,7 @@ test("an order is sent again while the socket is missing or drops it unread", as
   expect(await answer).toEqual({ pid: 7 });
 });
 
-test("an order that the helper has read is not sent again", async () => {
+test("does not retry a request that the root helper has read", async () => {
   const { send, listen } = helper((connection) =>
     connection.resume().once("data", () => connection.destroy()),
   );

@@ -6,16 +6,16 @@ import { endsInRow, restartDelayMs } from "#agent/supervision/restart-delay.ts";
 const stat = (name: string, state: string): string =>
   `4242 (${name}) ${state} 1 4242 4242 0 -1 4194304 1 2 3 4 5 6 7 8 20 0 1 0 98765 1000 200 18446744073709551615`;
 
-test("the start of a process is read whatever its name is", () => {
+test("parses the start time regardless of the process name", () => {
   expect(startTicksIn(stat("redis-server", "S"))).toBe("98765");
   expect(startTicksIn(stat("a) Z 1 (b", "R"))).toBe("98765");
 });
 
-test("a process that only waits for its parent has ended", () => {
+test("treats a zombie process as exited", () => {
   expect(startTicksIn(stat("redis-server", "Z"))).toBeNull();
 });
 
-test("a process is known by its id, its start and the boot", () => {
+test("identifies a process by PID, start time and boot ID", () => {
   const self = identify(process.pid);
   if (self === null) throw new Error("this process was not found");
   expect(isAlive(self)).toBe(true);
@@ -24,7 +24,7 @@ test("a process is known by its id, its start and the boot", () => {
   expect(isAlive({ ...self, pid: 2 ** 30 })).toBe(false);
 });
 
-test("starts come at ever longer intervals, up to a minute, and at once again after a minute of life", () => {
+test("the restart delay doubles up to a minute and resets after a minute of uptime", () => {
   let ends = 0;
   const delays = Array.from({ length: 9 }, () => {
     ends = endsInRow(ends, 100);

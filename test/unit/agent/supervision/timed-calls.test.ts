@@ -21,7 +21,7 @@ class Counter {
   }
 }
 
-test("calls do what they did, and it is told when each is over", async () => {
+test("wrapped calls keep their behaviour and are reported on completion", async () => {
   let nowMs = 1000;
   const told: TimedCall[] = [];
   const counter = timedCalls(new Counter(), { monotonicMs: () => nowMs }, (call) => told.push(call));

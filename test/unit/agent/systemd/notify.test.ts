@@ -5,7 +5,7 @@ import { summaryOf } from "#agent/systemd/summary.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
-test("a manager that is gone is logged and harms nothing", async () => {
+test("logs a warning and continues if systemd is unreachable", async () => {
   const log = new RecordingLog();
   const notifier = new Notifier({ log, clock: new FakeClock() }, { socket: "/nowhere", watchdogMs: null });
   await notifier.ready(
@@ -14,8 +14,8 @@ test("a manager that is gone is logged and harms nothing", async () => {
   );
   await notifier.stopping();
   expect(log.lines).toMatchObject([
-    { level: "warn", text: "systemd could not be notified", fields: { variables: ["READY=1", "STATUS=up"] } },
-    { level: "warn", text: "systemd could not be notified", fields: { variables: ["STOPPING=1"] } },
+    { level: "warn", text: "failed to notify systemd", fields: { variables: ["READY=1", "STATUS=up"] } },
+    { level: "warn", text: "failed to notify systemd", fields: { variables: ["STOPPING=1"] } },
   ]);
 });
 
@@ -34,7 +34,7 @@ test.each([
     { quorum: false, halted: "the disk is full" },
     "my.cluster: the disk is full; https://10.0.0.1:9443",
   ],
-] as const)("an agent in one line: %s %j", (cluster, changes, line) => {
+] as const)("formats the status line: %s %j", (cluster, changes, line) => {
   const status = { role: "follower", quorum: true, halted: null, ...changes } as const;
   expect(summaryOf(["https://10.0.0.1:9443"], cluster, status)).toBe(line);
 });

@@ -8,7 +8,7 @@ test.each([
   ["0::/system.slice/muster.service/agent\n", "muster.service"],
   ["0::/user.slice/user-1000.slice/session-1.scope\n", null],
   ["", null],
-])("the service of %j", (cgroups, unit) => expect(unitIn(cgroups)).toBe(unit));
+])("finds the service unit in the cgroups %j", (cgroups, unit) => expect(unitIn(cgroups)).toBe(unit));
 
 test.each([
   ["1234 muster.service restart running\n", true],
@@ -16,4 +16,6 @@ test.each([
   ["1234 muster.service stop running\n", false],
   ["1234 other.service restart running\n", false],
   ["", false],
-])("restarted according to %j", (jobs, is) => expect(isRestartedIn(jobs, "muster.service")).toBe(is));
+])("determines whether a restart is pending from the job list %j", (jobs, is) =>
+  expect(isRestartedIn(jobs, "muster.service")).toBe(is),
+);

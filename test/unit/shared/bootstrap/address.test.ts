@@ -16,7 +16,7 @@ const outer6 = candidate("2001:db8::5");
 const loop = candidate("127.0.0.2", { loopback: true });
 const asMeshSees = (one: Candidate): Candidate => ({ ...one, bridge: false });
 
-describe("without a wish", () => {
+describe("without a requested address", () => {
   test.each<[string, readonly Candidate[], readonly Candidate[], string]>([
     ["the only one", [inner], [inner], "10.0.0.5"],
     ["private before public", [outer, inner], [outer, inner], "10.0.0.5"],
@@ -31,18 +31,18 @@ describe("without a wish", () => {
     expect(chooseAddress({ requested: null, host, mesh })).toEqual({ ok: true, address });
   });
 
-  test("a host without any address has none to choose", () => {
+  test("fails on a host with no address", () => {
     expect(chooseAddress({ requested: null, host: [], mesh: [] })).toEqual({ ok: false, allowed: [] });
   });
 });
 
-describe("with a wish", () => {
-  test("one of the host's is taken, even on a bridge", () => {
+describe("with a requested address", () => {
+  test("accepts an address of the host, even on a bridge", () => {
     const choice = { requested: "172.17.0.1", host: [inner, docker], mesh: [inner] };
     expect(chooseAddress(choice)).toEqual({ ok: true, address: "172.17.0.1" });
   });
 
-  test("a loopback address is taken when the mesh listens on it", () => {
+  test("accepts a loopback address only if the mesh listens on it", () => {
     expect(chooseAddress({ requested: "127.0.0.2", host: [inner], mesh: [loop] })).toMatchObject({
       ok: true,
     });
@@ -51,13 +51,13 @@ describe("with a wish", () => {
     });
   });
 
-  test("another host's is refused with what would be right", () => {
+  test("rejects another host's address and lists the allowed ones", () => {
     const choice = { requested: "10.9.9.9", host: [inner, outer], mesh: [inner] };
     expect(chooseAddress(choice)).toEqual({ ok: false, allowed: ["10.0.0.5", "203.0.113.5"] });
   });
 });
 
-describe("when only IPv6 will do", () => {
+describe("when IPv6 is required", () => {
   test.each<[string, readonly Candidate[], readonly Candidate[], string]>([
     ["IPv6 though IPv4 is better", [inner, outer6], [inner, outer6], "2001:db8::5"],
     ["private before public", [outer6, inner6], [outer6, inner6], "fd00::5"],
@@ -66,7 +66,7 @@ describe("when only IPv6 will do", () => {
     expect(chooseAddress({ requested: null, family: "ipv6", host, mesh })).toEqual({ ok: true, address });
   });
 
-  test("a host without one has none to choose, and an IPv4 address is refused", () => {
+  test("fails without an IPv6 address and rejects a requested IPv4 address", () => {
     const choice = { family: "ipv6", host: [inner], mesh: [inner] } as const;
     expect(chooseAddress({ ...choice, requested: null })).toEqual({ ok: false, allowed: [] });
     expect(chooseAddress({ ...choice, host: [inner, inner6], requested: "10.0.0.5" })).toEqual({

@@ -86,7 +86,7 @@ test.each<[string, string | undefined, string | undefined, string | null]>([
   ["another folder", "/run/muster", "/run/other", "/run/other"],
   ["a first one", undefined, "/run/muster", "/run/muster"],
   ["none any more", "/run/muster", undefined, ""],
-])("tells where its socket is: %s", (_what, recorded, now, told) => {
+])("announces a changed socket directory: %s", (_what, recorded, now, told) => {
   const record = recorded === undefined ? RECORD : { ...RECORD, socket_directory: recorded };
   const own = now === undefined ? OWN : { ...OWN, socketDirectory: now };
   expect(announcement(record, own, 2)).toEqual(told === null ? null : { ...UPDATE, socket_directory: told });
@@ -107,12 +107,12 @@ test.each<[string, Partial<Member>, Partial<OwnFacts>, number, object | null]>([
   ],
   ["none any more", { engines: [DB] }, {}, 2, { engines: [] }],
   ["nothing to a cluster whose rules do not know them", {}, { engines: [DB] }, 1, null],
-])("tells which engines it declares: %s", (_what, recorded, own, level, told) => {
+])("announces changes to the declared engines: %s", (_what, recorded, own, level, told) => {
   const command = announcement({ ...RECORD, ...recorded }, { ...OWN, ...own }, level);
   expect(command).toEqual(told === null ? null : { ...UPDATE, ...told });
 });
 
-test("a host's sizes are those of its facts, in whole bytes", () => {
+test("sizesOf derives whole-byte sizes from the host's facts", () => {
   const folder = { path: "/x", free: 1, filesystem: null, device: null, mount_point: null, rotational: null };
   const facts = makeFacts({
     static: { memory_total: 1000.5 },

@@ -50,7 +50,7 @@ function badFieldOf(action: BootstrapAction, request: BootstrapRequest, member =
   return error.facts;
 }
 
-describe("what real clients send is accepted", () => {
+describe("accepts requests that real clients send", () => {
   test.each<[string, BootstrapAction, BootstrapRequest]>([
     ["the reference's create", "create_cluster", CREATE],
     ["the reference's join", "join_cluster", JOIN],
@@ -106,14 +106,14 @@ describe("what real clients send is accepted", () => {
     expect(errorOf(action, request)).toBeNull();
   });
 
-  test("a member may recover from what it holds itself", () => {
+  test("only a member may recover without naming a source", () => {
     const bare = { ...NAMELESS, credentials: NOBODY };
     expect(errorOf("recover_cluster", bare, true)).toBeNull();
     expect(badFieldOf("recover_cluster", bare, false).field).toBe("recovery_filename");
   });
 });
 
-describe("what contradicts itself is refused, naming the field", () => {
+describe("rejects an invalid request and names the field", () => {
   const zone = { name: "a.example" };
   test.each<[string, BootstrapAction, BootstrapRequest]>([
     ["cluster.name", "create_cluster", NAMELESS],
@@ -176,7 +176,7 @@ describe("what contradicts itself is refused, naming the field", () => {
   });
 });
 
-describe("credentials: one way to prove oneself, and a whole one", () => {
+describe("requires exactly one complete set of credentials", () => {
   test.each<[string, BootstrapAction, Partial<JoinCredentials>]>([
     ["username", "create_cluster", {}],
     ["username", "create_cluster", { password: "p" }],
@@ -207,17 +207,17 @@ describe("credentials: one way to prove oneself, and a whole one", () => {
     ["client_key", "join_cluster", { clientCert: CERTIFICATE, clientKey: CERTIFICATE }],
     ["client_key", "join_cluster", { ...ADMIN, clientKey: KEY }],
     ["trusted_ca", "join_cluster", { ...ADMIN, trustedCa: "my CA" }],
-  ])("%s of %s", (field, action, credentials) => {
+  ])("rejects an invalid %s in %s", (field, action, credentials) => {
     const request = { ...(action === "create_cluster" ? CREATE : JOIN), ...proof(credentials) };
     expect(badFieldOf(action, request).field).toBe(`credentials.${field}`);
   });
 
-  test("no secret is in what is told", () => {
+  test("error messages contain no secrets", () => {
     const credentials = { username: "a<b", password: "geheim", clientKey: "geheim", token: "geheim" };
     expect(errorOf("join_cluster", { ...JOIN, credentials })?.message).not.toContain("geheim");
   });
 
-  test("a recovery names an administrator when other agents are asked, and then a whole one", () => {
+  test("recovery from other agents needs credentials, and a username needs a password", () => {
     const asked = { ...JOIN, ...proof({}) };
     expect(badFieldOf("recover_cluster", asked, true).field).toBe("credentials.username");
     expect(badFieldOf("recover_cluster", { ...RECOVER, ...proof({ username: "admin" }) }).field).toBe(
@@ -226,13 +226,13 @@ describe("credentials: one way to prove oneself, and a whole one", () => {
   });
 });
 
-test("a bad license is told as such, with what is wrong with it, once all else is right", () => {
+test("reports invalid_license with the violation only if all other fields are valid", () => {
   const error = errorOf("create_cluster", { ...CREATE, license: "none" });
   expect(error).toMatchObject({ kind: "invalid_license", facts: { violation: "bad_format" } });
   expect(badFieldOf("create_cluster", { ...NAMELESS, license: "none" }).field).toBe("cluster.name");
 });
 
-test("an attempt may take as long as the tries and waits that were asked for", () => {
+test("the attempt timeout covers the requested retries and delays", () => {
   expect(attemptMsMax(JOIN)).toBe(ATTEMPT_MS_MAX);
   expect(attemptMsMax({ ...JOIN, maxRetries: 2, retryTimeS: 30 })).toBe(3 * ATTEMPT_MS_MAX + 60_000);
 });

@@ -2,7 +2,10 @@ import { expect, test } from "vitest";
 
 import { clockOffsetMs } from "#shared/bootstrap/clock-offset.ts";
 
-/** Readings of a joiner whose clock is ahead by `ahead`, with these one-way delays and `thinking` at the sponsor. */
+/**
+ * Returns the clock-sync timestamps for a joining host whose clock is `ahead` ms fast, given both one-way delays and
+ * the remote processing time.
+ */
 function readings(ahead: number, there: number, thinking: number, back: number) {
   const heardAt = 50_000 + there;
   const askedAt = heardAt + thinking;

@@ -18,6 +18,6 @@ test.each<[string, BootstrapAction, JoinCredentials, boolean]>([
   ["a password", "join_cluster", { username: "admin", password: "secret" }, false],
   ["a token", "join_cluster", { ...NOBODY, token: "muster1.x" }, false],
   ["a cluster of one's own", "create_cluster", { username: "admin", password: "secret" }, false],
-])("%s, %s: whether the cluster is in doubt", (_what, action, credentials, open) => {
+])("determines whether the cluster's identity is unverified: %s, %s", (_what, action, credentials, open) => {
   expect(doubtOf(action, credentials) !== null).toBe(open);
 });

@@ -8,7 +8,7 @@ import { errorExamples } from "#test/support/error-examples.ts";
 
 type Told = Pick<ErrorFacts, BootstrapErrorCode>;
 
-/** For each code of the bootstrap requests: facts, and what its sentence tells somebody to do. */
+/** Example details for each bootstrap error code, and the advice its message must contain. */
 const CODES: { readonly [K in BootstrapErrorCode]: readonly [facts: Told[K], advice: RegExp] } = {
   config_error: [{ field: "cluster.name", rule: "is required" }, /^cluster\.name: is required$/],
   connect_error: [
@@ -35,7 +35,7 @@ const CODES: { readonly [K in BootstrapErrorCode]: readonly [facts: Told[K], adv
 };
 
 describe.each(BOOTSTRAP_ERROR_CODES)("%s", (code) => {
-  test("is told under its own code, with its facts and a sentence that says what to do", () => {
+  test("keeps its code and details and has an actionable message", () => {
     const [facts, advice] = CODES[code];
     const failure = toFailure(new AppError(code, facts));
     expect(failure).toMatchObject({ code, details: facts });
@@ -43,7 +43,7 @@ describe.each(BOOTSTRAP_ERROR_CODES)("%s", (code) => {
   });
 });
 
-test("whatever else goes wrong has a code, and its facts", () => {
+test("every error maps to a bootstrap error code and keeps its details", () => {
   for (const error of errorExamples()) {
     const { code, details } = toFailure(error);
     expect(BOOTSTRAP_ERROR_CODES).toContain(code);
@@ -52,7 +52,7 @@ test("whatever else goes wrong has a code, and its facts", () => {
   }
 });
 
-test("a name that is taken is told by the field of the request, with what to do", () => {
+test("a duplicate member name becomes a config_error on node.identity.name", () => {
   const { code, details } = toFailure(new AppError("member_name_exists", { name: "host-2" }));
   const rule = "another member is already called host-2; give this host another name";
   expect({ code, details }).toEqual({
@@ -61,13 +61,13 @@ test("a name that is taken is told by the field of the request, with what to do"
   });
 });
 
-test("no address at all is a connect_error, too", () => {
+test("connect_error explains an empty address list", () => {
   expect(new AppError("connect_error", { tried: [] }).message).toMatch(
     /^no address of the cluster is known; /,
   );
 });
 
-test("only what may pass by itself is tried again", () => {
+test("only connect_error is retryable", () => {
   const passes = BOOTSTRAP_ERROR_CODES.filter((code) => mayPass({ code, details: { message: "" } }));
   expect(passes).toEqual(["connect_error"]);
 });

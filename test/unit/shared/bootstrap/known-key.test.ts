@@ -33,7 +33,7 @@ test.each<[string, KnownKey, string | RegExp]>([
   ],
   ["a voter that is joining anew", { owner: joining, answers: false, votes: true }, /the key of h4/],
   ["a voter without a record", { owner: null, answers: false, votes: true }, /the key of a voter/],
-])("%s is told what to do", (_what, key, message) => {
+])("%s is rejected with instructions", (_what, key, message) => {
   const refusal = knownKeyRefusal(key);
   expect(refusal?.message).toMatch(message);
   expect(refusal?.message).toContain("stop the agent here, move its data folder away");

@@ -7,7 +7,7 @@ const START = "----- LICENSE START -----";
 const END = "----- LICENSE END -----";
 const LINES = ["SGVsbG8sIHRoaXMgaXMgYSBsaWNlbnNlIHRoYXQgbm9ib2R5IGNoZWNrcy4uLi4u", "MTIzNDU2Nzg5MA=="];
 
-describe("has the form of a license, or says that there is none", () => {
+describe("accepts a well-formed or empty license", () => {
   test.each([
     ["none", ""],
     ["blanks", " \n"],
@@ -24,7 +24,7 @@ describe("has the form of a license, or says that there is none", () => {
   });
 });
 
-describe("is told what is wrong with it", () => {
+describe("reports the violation in a malformed license", () => {
   test.each([
     ["bad_format", "AAAA"],
     ["bad_format", `${START}\nAAAA`],

@@ -17,15 +17,18 @@ const STEPS = 200;
 const AT = epochMs(1);
 const FAILURE: BootstrapFailure = { code: "internal_error", details: { message: "no" } };
 
-/** The machine with a disk that holds an incarnation or nothing, driven at random as the driver and its actions may drive it. */
+/**
+ * Drives the bootstrap state machine with random events that the real driver could produce. The simulated disk holds
+ * one incarnation or nothing.
+ */
 class Walk {
   readonly random: Prng;
   state: BootstrapState = { name: "idle" };
-  /** The incarnation whose record is on the disk. */
+  /** The cluster incarnation stored on the simulated disk. */
   disk: number | null = null;
-  /** Whether the attempt under way has written what it is about. */
+  /** Whether the current bootstrap attempt has written its record to disk. */
   written = false;
-  /** What happened, for a failed seed. */
+  /** Event trace, printed when a seed fails. */
   readonly trace: string[] = [];
   readonly reached = new Set<string>();
 
@@ -44,7 +47,7 @@ class Walk {
     else if (what < 6) this.#send({ type: "begun", attempt: attempt - 1 });
     else if (what < 7) this.#send({ type: "ended", attempt: attempt + 1, failure: FAILURE, at: AT });
     else if (state.name === "initiated") {
-      // What lies there from an earlier attempt goes first; the process may die in between.
+      // Data from an earlier attempt is deleted first; the process may crash before the new attempt starts.
       if (!isMember(state)) this.disk = null;
       this.written = false;
       if (random.chance(0.8)) this.#send({ type: "begun", attempt });
@@ -57,7 +60,7 @@ class Walk {
     this.#send({ type: "requested", action, at: AT, lost: random.chance(0.7) ? disk : null });
   }
 
-  /** The action of a running attempt goes on: it writes, succeeds, or fails. */
+  /** Advances the running attempt by one step: write to disk, succeed or fail. */
   #work(): void {
     const { random, state } = this;
     if (state.name !== "running") return;
@@ -71,7 +74,7 @@ class Walk {
       return;
     }
     const succeeds = written && (recovers || random.chance(0.6));
-    // Whoever creates or joins takes back what it wrote, mostly.
+    // A failed create or join usually rolls back what it wrote.
     if (!succeeds && !recovers && random.chance(0.7)) this.disk = null;
     this.#send({ type: "ended", attempt, failure: succeeds ? null : FAILURE, at: AT });
   }
@@ -112,14 +115,13 @@ class Walk {
   }
 }
 
-/** The newest attempt that the state knows of. */
 function numberOf(state: BootstrapState): number {
   if (state.name === "idle") return 0;
   if (state.name === "completed") return Math.max(state.attempt, state.recovery?.attempt ?? 0);
   return state.attempt;
 }
 
-test("whatever happens in whatever order, no member and no recovery on the disk is lost, and attempts count up", () => {
+test("random event sequences never lose membership or a persisted recovery, and attempt numbers increase", () => {
   const reached = new Set<string>();
   for (let seed = 1; seed <= SEEDS; seed += 1) {
     const walk = new Walk(seed);
@@ -130,7 +132,7 @@ test("whatever happens in whatever order, no member and no recovery on the disk 
     }
     for (const one of walk.reached) reached.add(one);
   }
-  // What is judged has really happened.
+  // Confirm that the random walks reached the transitions that the invariants cover.
   for (const one of [
     "ended running completed",
     "ended running error",

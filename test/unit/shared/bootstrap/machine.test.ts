@@ -55,7 +55,7 @@ interface Expected {
   readonly effects?: readonly object[];
 }
 
-/** What each event does in each state; an absent one changes nothing and has no effect. */
+/** Expected result of each event in each state. Unlisted events must be no-ops. */
 const TABLE: Record<keyof typeof STATES, Partial<Record<keyof typeof EVENTS, Expected>>> = {
   idle: {
     requested: { state: began(1), effects: [run(1)] },
@@ -113,7 +113,7 @@ describe("every event in every state", () => {
   });
 });
 
-describe("an answer of another attempt changes nothing", () => {
+describe("ignores events from another attempt", () => {
   const others: BootstrapEvent[] = [
     { type: "begun", attempt: 2 },
     { type: "ended", attempt: 2, failure: null, at: T1 },
@@ -126,12 +126,12 @@ describe("an answer of another attempt changes nothing", () => {
   });
 });
 
-test("what changes nothing gives the same state object, so that nothing is saved", () => {
+test("a no-op returns the same state object, so nothing is saved", () => {
   const step = stepBootstrap(running, early);
   expect("state" in step && step.state).toBe(running);
 });
 
-test("after a restart in the middle the reason says so", () => {
+test("an attempt interrupted by a restart fails with that reason", () => {
   const step = stepBootstrap(running, fresh);
   expect("state" in step && step.state).toMatchObject({
     failure: {
@@ -143,7 +143,7 @@ test("after a restart in the middle the reason says so", () => {
 test.each([
   ["join_cluster", "connect_error"],
   ["create_cluster", "internal_error"],
-] as const)("%s that takes too long ends with %s", (slow, code) => {
+] as const)("%s times out with %s", (slow, code) => {
   const step = stepBootstrap({ ...running, action: slow }, { ...late, elapsedMs: 120_000, limitMs: 120_000 });
   expect("effects" in step && step.effects).toEqual([
     {
@@ -187,14 +187,14 @@ describe("a member whose cluster has no leader", () => {
     at: T1,
   });
 
-  /** The state and the effects after one event; throws when it is refused. */
+  /** Applies one event and returns the state and effects. Throws if the event is rejected. */
   function after(state: BootstrapState, event: BootstrapEvent) {
     const step = stepBootstrap(state, event);
     if ("refused" in step) throw new Error(step.refused);
     return step;
   }
 
-  test("may recover it, and remembers what it was", () => {
+  test("may start a recovery and retains its membership record", () => {
     const effects = [{ type: "run", action: "recover_cluster", attempt: 4 }];
     expect(after(completed, wish(2))).toEqual({ state: recovers, effects });
   });
@@ -203,22 +203,22 @@ describe("a member whose cluster has no leader", () => {
     ["recover_cluster", null],
     ["create_cluster", 2],
     ["join_cluster", 2],
-  ] as const)("may not do anything else: %s, lost: %s", (wished, lost) => {
+  ] as const)("rejects other requests: %s, lost: %s", (wished, lost) => {
     expect(stepBootstrap(completed, wish(lost, wished))).toEqual({ refused: "already_in_cluster" });
   });
 
-  test.each([recovers, recovering])("is refused a second recovery while one is $name", (state) => {
+  test.each([recovers, recovering])("rejects a second recovery while one is $name", (state) => {
     expect(stepBootstrap(state, wish(2))).toEqual({ refused: "bootstrap_in_progress" });
   });
 
-  test.each([recovers, recovering])("is the member it was when the recovery fails, $name", (state) => {
+  test.each([recovers, recovering])("keeps its membership when the recovery fails while $name", (state) => {
     expect(after(state, over(FAILURE))).toEqual({
       state: { ...remains, recovery: { ...undone, steps } },
       effects: [],
     });
   });
 
-  test("is one by the recovery when that succeeds", () => {
+  test("completes with recover_cluster when the recovery succeeds", () => {
     expect(after(recovering, over(null))).toEqual({
       state: {
         name: "completed",
@@ -232,20 +232,26 @@ describe("a member whose cluster has no leader", () => {
     });
   });
 
-  test.each([recovers, recovering])("is told to stop when it takes too long, $name", (state) => {
+  test.each([recovers, recovering])("aborts a recovery that times out while $name", (state) => {
     expect(after(state, { ...late, attempt: 4 }).effects).toMatchObject([{ type: "abort", attempt: 4 }]);
   });
 
-  test.each([recovers, recovering])("loses nothing by a restart before the disk has it, $name", (state) => {
-    const { state: next, effects } = after(state, restarted(2));
-    expect(effects).toEqual([]);
-    expect(next).toMatchObject({ ...remains, recovery: { failure: { code: "internal_error" }, attempt: 4 } });
-    expect(next).toMatchObject({
-      recovery: {
-        failure: { details: { message: expect.stringContaining("the member that it was") as string } },
-      },
-    });
-  });
+  test.each([recovers, recovering])(
+    "keeps its membership on a restart before the recovery is persisted, while $name",
+    (state) => {
+      const { state: next, effects } = after(state, restarted(2));
+      expect(effects).toEqual([]);
+      expect(next).toMatchObject({
+        ...remains,
+        recovery: { failure: { code: "internal_error" }, attempt: 4 },
+      });
+      expect(next).toMatchObject({
+        recovery: {
+          failure: { details: { message: expect.stringContaining("the member that it was") as string } },
+        },
+      });
+    },
+  );
 
   test("has recovered when the next incarnation is on the disk after a restart", () => {
     const { state: next, effects } = after(recovering, restarted(3));
@@ -260,7 +266,7 @@ describe("a member whose cluster has no leader", () => {
   });
 
   test.each([recovers, recovering])(
-    "whose record is gone is none, and forgets nothing more, $name",
+    "enters the error state without deleting data if its record is missing, while $name",
     (state) => {
       const { state: next, effects } = after(state, restarted(null));
       expect(effects).toEqual([]);
@@ -269,7 +275,7 @@ describe("a member whose cluster has no leader", () => {
     },
   );
 
-  test("counts its attempts up, whatever becomes of them", () => {
+  test("increments the attempt number regardless of the outcome", () => {
     const again = after(remains, wish(2)).state;
     expect(again).toEqual({ ...recovers, attempt: 5, member: { ...how, incarnation: 2 } });
     const failedTwice = after(again, { ...over(FAILURE), attempt: 5 } as BootstrapEvent).state;
@@ -279,7 +285,7 @@ describe("a member whose cluster has no leader", () => {
     expect(after(gone, wish(null)).state).toMatchObject({ attempt: 6 });
   });
 
-  test("is out of it when the cluster takes it out, whatever it tried before", () => {
+  test("returns to idle when removed after a failed recovery", () => {
     expect(after(remains, removed)).toEqual({ state: gone, effects: [forget] });
   });
 
@@ -289,24 +295,24 @@ describe("a member whose cluster has no leader", () => {
     [over(null)],
     [restarted(2)],
     [{ ...late, attempt: 4 }],
-  ])("is never made to forget by %o", (event) => {
+  ])("never deletes its data on %o", (event) => {
     for (const state of [completed, remains, recovers, recovering]) {
       const step = stepBootstrap(state, event);
       if ("effects" in step) expect(step.effects).not.toContainEqual(forget);
     }
   });
 
-  test("is a member all the while", () => {
+  test("remains a member throughout the recovery", () => {
     expect([completed, remains, recovers, recovering].map(isMember)).toEqual([true, true, true, true]);
     expect([idle, initiated, running, error].map(isMember)).toEqual([false, false, false, false]);
   });
 });
 
-describe("a recovery on a host that is no member", () => {
+describe("a recovery on a non-member host", () => {
   const begins: BootstrapState = { ...initiated, action: "recover_cluster" };
   const runs: BootstrapState = { ...running, action: "recover_cluster" };
 
-  test("that has reached the disk is never taken back: others may have given up what they held for it", () => {
+  test("is never rolled back once persisted, since other hosts may have discarded their data", () => {
     expect(stepBootstrap(runs, withIdentity)).toEqual({
       state: { ...completed, action: "recover_cluster", endedAt: T1 },
       effects: [],
@@ -316,11 +322,11 @@ describe("a recovery on a host that is no member", () => {
   test.each([
     ["before it began, whatever lies there", begins, withIdentity],
     ["before it reached the disk", runs, fresh],
-  ])("is taken back %s", (_what, state, event) => {
+  ])("is rolled back %s", (_what, state, event) => {
     expect(stepBootstrap(state, event)).toMatchObject({ state: { name: "error" }, effects: [forget] });
   });
 
-  test("only a recovery that runs can have recovered", () => {
+  test("hasRecovered is true only for a running recovery with a persisted incarnation", () => {
     expect(hasRecovered(runs, 1)).toBe(true);
     expect([hasRecovered(begins, 1), hasRecovered(runs, null), hasRecovered(running, 1)]).toEqual([
       false,
@@ -330,7 +336,7 @@ describe("a recovery on a host that is no member", () => {
   });
 });
 
-test("what an attempt did is kept with its outcome", () => {
+test("an attempt's steps are stored with its outcome", () => {
   const steps = [{ name: "preflight", state: "done", start: T0, end: T0 }] as const;
   for (const failure of [null, FAILURE]) {
     const step = stepBootstrap(running, { type: "ended", attempt: 3, failure, at: T1, steps });

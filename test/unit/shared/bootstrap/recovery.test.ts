@@ -56,7 +56,7 @@ function survey(copies: readonly CopyInfo[], more: Partial<Survey> = {}): Survey
 const choose = (seen: Survey, request: { clusterName?: string; nodes?: readonly string[] } = {}) =>
   chooseCopy(seen, { nodes: [], ...request });
 
-/** What is thrown for it, as `field: rule`. */
+/** Returns the error that `chooseCopy` throws, formatted as `field: rule`. */
 function refusal(seen: Survey, request: { clusterName?: string; nodes?: readonly string[] } = {}): string {
   try {
     choose(seen, request);
@@ -68,7 +68,7 @@ function refusal(seen: Survey, request: { clusterName?: string; nodes?: readonly
   throw new Error("it was not refused");
 }
 
-describe("the newest copy (Raft dissertation §3.6.1)", () => {
+describe("chooses the newest registry copy (Raft dissertation §3.6.1)", () => {
   test.each([
     ["a later incarnation", { incarnation: 2, term: 1, index: 1 }],
     ["a greater term, though it is shorter", { term: 4, index: 1 }],
@@ -81,77 +81,77 @@ describe("the newest copy (Raft dissertation §3.6.1)", () => {
     expect(candidates.map(({ where }) => where)).toEqual(["10.0.0.9", "this-host", "10.0.0.2"]);
   });
 
-  test("of equal ones this host's own: nothing has to be fetched", () => {
+  test("prefers the local copy on a tie", () => {
     expect(choose(survey([STORE, copy("10.0.0.2")])).chosen).toBe(STORE);
   });
 
-  test("a file that was given is used, though others are newer", () => {
+  test("uses a specified file even if other copies are newer", () => {
     const newer = copy("10.0.0.2", { index: 200 });
     expect(choose(survey([STORE, newer, FILE])).chosen).toBe(FILE);
   });
 });
 
 describe("the next incarnation", () => {
-  test("follows that of the copy", () => {
+  test("is one greater than the chosen copy's", () => {
     expect(choose(survey([copy("10.0.0.2", { incarnation: 4 })])).incarnation).toBe(5);
   });
 
-  test("is later than this host's own, though the file is older", () => {
+  test("exceeds the local incarnation even if the file's is older", () => {
     const store = { ...STORE, incarnation: 3 };
     expect(choose(survey([store, FILE]))).toMatchObject({ chosen: FILE, incarnation: 4 });
   });
 });
 
-describe("refused while the cluster is not lost", () => {
-  test("somebody knows a leader", () => {
+describe("rejects recovery of a cluster that is not lost", () => {
+  test("another agent reports a leader", () => {
     const seen = survey([STORE], { witnesses: [witness("10.0.0.2"), witness("10.0.0.3", { leader: true })] });
     expect(refusal(seen)).toMatch(/^action: 10\.0\.0\.3 knows a leader/);
   });
 
-  test("somebody knows a leader, and gave no copy for that reason", () => {
+  test("another agent reports a leader and therefore offers no copy", () => {
     const seen = survey([], { witnesses: [witness("10.0.0.3", { leader: true })] });
     expect(refusal(seen, { nodes: ["10.0.0.3"] })).toMatch(/^action: 10\.0\.0\.3 knows a leader/);
   });
 
-  test("this host knows one", () => {
+  test("the local agent has a leader", () => {
     const own = { clusterId: "c1", incarnation: 1, leader: true };
     expect(refusal(survey([STORE], { own }))).toMatch(/^action: .*has a leader/);
   });
 
-  test("somebody recovers it at this moment", () => {
+  test("another agent is already recovering the cluster", () => {
     const seen = survey([STORE], { witnesses: [witness("10.0.0.2", { recovering: true })] });
     expect(refusal(seen)).toMatch(/^action: 10\.0\.0\.2 is recovering/);
   });
 
-  test.each([STORE, FILE, copy("10.0.0.4")])("it was recovered already: $source", (chosen) => {
+  test.each([STORE, FILE, copy("10.0.0.4")])("the cluster was already recovered: $source", (chosen) => {
     const seen = survey([chosen], { witnesses: [witness("10.0.0.2", { incarnation: 2 })] });
     expect(refusal(seen)).toMatch(
       /^action: .*10\.0\.0\.2 of its incarnation 2.*join it with node\.identity\.uid/,
     );
   });
 
-  test("a later incarnation that is lost as well is carried on, if its copy is to be had", () => {
+  test("allows recovery from the copy of a later incarnation that is also lost", () => {
     const later = copy("10.0.0.2", { incarnation: 2, lineage: "a" });
     expect(choose(survey([STORE, later]))).toMatchObject({ chosen: later, incarnation: 3 });
   });
 
-  test("what another cluster says of itself is of no account, and it is named", () => {
+  test("ignores an agent of another cluster and lists it as excluded", () => {
     const foreign = witness("10.0.0.7", { clusterId: "c7", incarnation: 9, leader: true });
     const { leftOut } = choose(survey([STORE], { witnesses: [foreign] }));
     expect(leftOut).toEqual(["10.0.0.7 belongs to another cluster, c7"]);
   });
 });
 
-describe("copies of one cluster only", () => {
+describe("copies from different clusters", () => {
   const foreign = copy("10.0.0.7", { clusterId: "c7", clusterName: "other", index: 999 });
 
-  test("another cluster's copy is left out, however new", () => {
+  test("excludes another cluster's copy even if it is newer", () => {
     const { chosen, candidates } = choose(survey([STORE, foreign]));
     expect(chosen).toBe(STORE);
     expect(candidates).toEqual([STORE]);
   });
 
-  test("named agents of two clusters: somebody has to say which", () => {
+  test("rejects a list of agents from two clusters", () => {
     expect(refusal(survey([copy("10.0.0.2"), foreign]), { nodes: ["10.0.0.2", "10.0.0.7"] })).toMatch(
       /^cluster\.nodes: .*10\.0\.0\.7.*10\.0\.0\.2/,
     );
@@ -159,25 +159,25 @@ describe("copies of one cluster only", () => {
 
   test("a member is not overwritten by a backup of another cluster", () => {
     expect(refusal(survey([STORE, { ...FILE, clusterId: "c7" }]))).toMatch(/^recovery_filename: .*c7.*c1/);
-    const own = { clusterId: "c1", incarnation: 1, leader: false }; // Its own copy cannot be read.
+    const own = { clusterId: "c1", incarnation: 1, leader: false }; // The member's local registry copy is unreadable.
     expect(refusal(survey([{ ...FILE, clusterId: "c7" }], { own }))).toMatch(/^recovery_filename: /);
   });
 
-  test("a cluster that was named is the one, or nothing is done", () => {
+  test("requires the requested cluster name to match the copy", () => {
     expect(refusal(survey([STORE]), { clusterName: "other" })).toMatch(/^cluster\.name: .*my\.cluster/);
     expect(choose(survey([STORE]), { clusterName: "My.Cluster." }).chosen).toBe(STORE);
   });
 });
 
-describe("two recoveries that were made apart", () => {
+describe("two independent recoveries", () => {
   const a = copy("10.0.0.2", { incarnation: 2, lineage: "a", index: 500 });
   const b = copy("10.0.0.3", { incarnation: 2, lineage: "b", index: 900 });
 
-  test("agents of both: somebody has to say which, for index and term compare nothing", () => {
+  test("rejects agents from both lineages, whose indexes and terms are not comparable", () => {
     expect(refusal(survey([a, b]))).toMatch(/^cluster\.nodes: .*made apart/);
   });
 
-  test("this host's own history is the one to go on with; the other is told as lost", () => {
+  test("continues the local lineage and reports the other as lost", () => {
     const own = { ...STORE, incarnation: 2, lineage: "a" };
     const { chosen, candidates, leftOut } = choose(survey([own, a, b]));
     expect(chosen).toBe(a);
@@ -187,19 +187,19 @@ describe("two recoveries that were made apart", () => {
 });
 
 describe("nothing to recover from", () => {
-  test("on a fresh host: all three ways are told", () => {
+  test("lists all three recovery sources on a fresh host", () => {
     const text = refusal(survey([]));
     expect(text).toMatch(/^recovery_filename: this host has no copy/);
     for (const way of ["was a member", "recovery_filename", "cluster.nodes"]) expect(text).toContain(way);
   });
 
-  test("nobody answers at the named addresses: each with its cause", () => {
+  test("lists each unreachable address with its cause", () => {
     expect(refusal(survey([], { unseen: [unseen("10.0.0.2")] }), { nodes: ["10.0.0.2"] })).toMatch(
       /^cluster\.nodes: .*10\.0\.0\.2: the connection was refused/,
     );
   });
 
-  test("nobody accepts the credentials", () => {
+  test("reports access_denied when no agent accepts the credentials", () => {
     const denied = unseen("10.0.0.2", { denied: true, cause: "no" });
     expect(refusal(survey([], { unseen: [denied, unseen("10.0.0.3")] }), { nodes: ["10.0.0.2"] })).toMatch(
       /^access_denied: .*10\.0\.0\.2/,
@@ -207,14 +207,14 @@ describe("nothing to recover from", () => {
   });
 });
 
-describe("the plan", () => {
+describe("the recovery plan", () => {
   const log = new RegistryLog();
   log.must(makeCluster());
   for (const n of [2, 3]) log.must({ type: "member.add", member: makeMember(n) });
 
   const plan = (seen: Survey) => planOf(choose(seen), log.state, { self: "peer-2", unseen: seen.unseen });
 
-  test("says who this host will be, and who must join again", () => {
+  test("states this host's uid and the members that must rejoin", () => {
     expect(plan(survey([STORE]))).toMatchObject({
       chosen: STORE,
       incarnation: 2,
@@ -228,20 +228,20 @@ describe("the plan", () => {
     });
   });
 
-  test("tells whose copies were not seen: what only they had is lost", () => {
+  test("reports unreachable hosts as possible data loss", () => {
     const { losses, unreachable } = plan(survey([STORE], { unseen: [unseen("10.0.0.3")] }));
     expect(unreachable).toEqual([{ address: "10.0.0.3", cause: "the connection was refused" }]);
     expect(losses).toEqual([expect.stringContaining("10.0.0.3")]);
   });
 
-  test("names no more than a few of many", () => {
+  test("truncates a long list of unreachable hosts in the warning", () => {
     const many = Array.from({ length: 100 }, (_, i) => unseen(`host-${i}`));
     const { losses, unreachable } = plan(survey([STORE], { unseen: many }));
     expect(unreachable).toHaveLength(100);
     expect(losses.join()).toContain("and 68 more");
   });
 
-  test("a file: how far it goes, and that a newer copy exists", () => {
+  test("reports a backup file's cutoff time and any newer copy", () => {
     const newer = copy("10.0.0.2", { index: 200, at: epochMs(Date.UTC(2026, 0, 2)) });
     const { losses } = plan(survey([STORE, newer, FILE]));
     expect(losses).toEqual([

@@ -35,7 +35,7 @@ test.each<[string, string, MembershipAnswer[], boolean]>([
   ["members of another incarnation", "ab", [say("a"), say("b", { incarnation: 3 })], false],
   ["a removal from before what it has seen of itself", "ab", [say("a"), say("b", { removedAt: 100 })], false],
   ["in a cluster of one nobody can", "", [say("a")], false],
-])("%s", (_what, others, answers, expected) => {
+])("isRemoved: %s", (_what, others, answers, expected) => {
   expect(isRemoved(own(others), answers)).toBe(expected);
 });
 
@@ -62,7 +62,7 @@ test.each<[string, string, MembershipAnswer[], string | null]>([
   ["an earlier one", "ab", [say("a", { incarnation: 1 })], null],
   ["a stranger", "ab", [say("x", { incarnation: 3 })], null],
   ["another cluster", "ab", [say("a", { clusterId: "other", incarnation: 3 })], null],
-])("outlived: %s", (_what, others, answers, expected) => {
+])("detects a later incarnation: %s", (_what, others, answers, expected) => {
   const by = outlivedBy(own(others), answers);
   expect(by === null ? null : `${by.peer} ${by.incarnation}`).toBe(expected);
 });

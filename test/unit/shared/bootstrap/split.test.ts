@@ -27,11 +27,11 @@ test.each<[string, Partial<Leadership>, Partial<LaterIncarnation>, Stance]>([
   ["one that had a leader after the recovery", { ledMsAgo: 599_999 }, {}, "stands"],
   ["one that lost it in the moment of the recovery", { ledMsAgo: 600_000 }, {}, "gives_way"],
   ["one that cannot reach its own, which others have met", {}, { knowsSplit: true }, "stands"],
-])("%s", (_who, own, later, expected) => {
+])("reaction to a later incarnation: %s", (_who, own, later, expected) => {
   expect(stanceOf({ ...DEAD, ...own }, { ...LATER, ...later })).toBe(expected);
 });
 
-test("two incarnations parted at the first recovery after the earlier one", () => {
+test("two incarnations diverge at the first recovery after the earlier one", () => {
   const at = epochMs(0);
   const second = { incarnation: 1, index: 10, at };
   const fourth = { incarnation: 3, index: 30, at };

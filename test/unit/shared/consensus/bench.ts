@@ -2,7 +2,7 @@ import { RaftCore } from "#shared/consensus/core.ts";
 import type { Entry, Message, VoterConfig } from "#shared/consensus/messages.ts";
 import type { Consensus, Ready, ReadState } from "#shared/consensus/ready.ts";
 
-// A bench to put one core on: start it with any log, hand it messages, look at what it sends.
+// Test harness for a single Raft core: start it with any log, deliver messages, inspect its output.
 
 export const ELECTION_TICKS = 10;
 
@@ -17,7 +17,7 @@ export interface Setup {
   readonly vote?: string | null;
   readonly commit?: number;
   readonly appendBytesMax?: number;
-  /** Draws election timeouts; without it each one is exactly `ELECTION_TICKS`. */
+  /** Randomizes election timeouts. If omitted, each is exactly `ELECTION_TICKS`. */
   readonly random?: () => number;
 }
 
@@ -30,7 +30,7 @@ export function configEntry(index: number, term: number, config: Partial<VoterCo
   return { index, term, kind: "config", data };
 }
 
-/** Member `a` of `a`, `b` and `c` unless told otherwise. */
+/** Creates a Raft core, by default member `a` among voters `a`, `b` and `c`. */
 export function makeCore(setup: Setup = {}): Consensus {
   const { voters = ["a", "b", "c"], outgoing = [], learners = [], log = [], vote = null } = setup;
   const config = { voters: [...voters], outgoing: [...outgoing], learners: [...learners] };
@@ -60,7 +60,7 @@ export interface Drained {
   readonly readies: readonly Ready[];
 }
 
-/** Saves and applies everything the core asks for. */
+/** Processes every pending `Ready` of the Raft core and collects the output. */
 export function drain(core: Consensus): Drained {
   const readies: Ready[] = [];
   while (core.hasReady()) {
@@ -76,7 +76,7 @@ export function drain(core: Consensus): Drained {
   };
 }
 
-/** The messages of one type among those sent. */
+/** Returns the sent messages of the given type. */
 export function sentOf<T extends Message["type"]>(
   drained: Drained,
   type: T,
@@ -88,7 +88,7 @@ export function ticks(core: Consensus, count: number): void {
   for (let i = 0; i < count; i += 1) core.tick();
 }
 
-/** Makes the member win an election with the votes of the given others. Everything it sends is thrown away. */
+/** Makes the core win an election with votes from `voters`. Discards the messages it sends. */
 export function elect(core: Consensus, voters: readonly string[] = ["b"]): void {
   const { id, term } = core.status();
   ticks(core, ELECTION_TICKS);
@@ -101,7 +101,7 @@ export function elect(core: Consensus, voters: readonly string[] = ["b"]): void 
   drain(core);
 }
 
-/** A follower says that its log agrees up to an index. */
+/** Delivers a follower's acknowledgement that its log matches up to `index`. */
 export function acknowledge(core: Consensus, from: string, index: number): void {
   const { id, term } = core.status();
   core.step({ type: "append_answer", from, to: id, term, ok: true, index, hintTerm: 0 });

@@ -7,7 +7,7 @@ const from = "b";
 const to = "a";
 
 describe("§3.4 leader election", () => {
-  test("a follower that hears nobody asks for pre-votes and keeps its term (§9.6)", () => {
+  test("a follower that times out requests pre-votes and keeps its term (§9.6)", () => {
     const core = makeCore({ term: 4 });
     ticks(core, ELECTION_TICKS);
     const asked = sentOf(drain(core), "pre_vote");
@@ -18,7 +18,7 @@ describe("§3.4 leader election", () => {
     expect(core.status()).toMatchObject({ role: "pre_candidate", term: 4, vote: null });
   });
 
-  test("a majority of pre-votes begins a term; its requests leave after term and vote are saved", () => {
+  test("a pre-vote quorum starts a term; vote requests are sent after term and vote are saved", () => {
     const core = makeCore({ term: 4 });
     ticks(core, ELECTION_TICKS);
     drain(core);
@@ -41,7 +41,7 @@ describe("§3.4 leader election", () => {
     expect(core.status().role).toBe("leader");
   });
 
-  test("answers of those who do not vote, and repeated answers, do not count", () => {
+  test("ignores duplicate responses and responses from non-voters", () => {
     const core = makeCore({ voters: ["a", "b", "c", "d", "e"] });
     ticks(core, ELECTION_TICKS);
     drain(core);
@@ -85,7 +85,7 @@ describe("§3.4 leader election", () => {
   });
 });
 
-describe("§3.6.1 whom to vote for", () => {
+describe("§3.6.1 granting votes", () => {
   const own = { log: [1, 2, 2], term: 2 };
   test.each([
     { lastTerm: 2, lastIndex: 4, granted: true, why: "the same log" },
@@ -102,7 +102,7 @@ describe("§3.6.1 whom to vote for", () => {
     expect(sentOf(drained, "vote_answer")).toMatchObject([{ granted, term: 3 }]);
   });
 
-  test("one vote in a term, also after a restart; the same candidate may ask again", () => {
+  test("votes for only one candidate per term, even after a restart", () => {
     const request = { type: "vote", to, term: 3, lastIndex: 9, lastTerm: 2, transfer: false } as const;
     const core = makeCore({ term: 2 });
     core.step({ ...request, from: "b" });
@@ -114,7 +114,7 @@ describe("§3.6.1 whom to vote for", () => {
     expect(sentOf(drain(restarted), "vote_answer")).toMatchObject([{ granted: false }]);
   });
 
-  test("a vote leaves after it is saved (figure 3.1)", () => {
+  test("sends a vote only after saving it (figure 3.1)", () => {
     const core = makeCore();
     core.step({ type: "vote", from, to, term: 2, lastIndex: 1, lastTerm: 1, transfer: false });
     const ready = core.ready();
@@ -123,7 +123,7 @@ describe("§3.6.1 whom to vote for", () => {
   });
 });
 
-describe("§9.6 and §4.2.3: nobody deposes a leader that is heard", () => {
+describe("§9.6 and §4.2.3: a reachable leader is not deposed", () => {
   function following(): ReturnType<typeof makeCore> {
     const core = makeCore({ term: 2 });
     core.step({ type: "heartbeat", from: "b", to, term: 2, commit: 0, round: 0 });
@@ -131,26 +131,26 @@ describe("§9.6 and §4.2.3: nobody deposes a leader that is heard", () => {
     return core;
   }
 
-  test("a vote within an election timeout of a live leader is ignored, term and all", () => {
+  test("ignores a vote request and its term within an election timeout of leader contact", () => {
     const core = following();
     core.step({ type: "vote", from: "c", to, term: 9, lastIndex: 9, lastTerm: 9, transfer: false });
     expect(core.status()).toMatchObject({ term: 2, leader: "b" });
     expect(core.hasReady()).toBe(false);
   });
 
-  test("a pre-vote meanwhile is refused with this voter's term", () => {
+  test("rejects a pre-vote with the voter's own term while the leader is alive", () => {
     const core = following();
     core.step({ type: "pre_vote", from: "c", to, term: 9, lastIndex: 9, lastTerm: 9 });
     expect(sentOf(drain(core), "pre_vote_answer")).toMatchObject([{ granted: false, term: 2 }]);
   });
 
-  test("an election that the leader asked for goes through (§3.10)", () => {
+  test("grants a vote for a leadership transfer (§3.10)", () => {
     const core = following();
     core.step({ type: "vote", from: "c", to, term: 3, lastIndex: 9, lastTerm: 2, transfer: true });
     expect(sentOf(drain(core), "vote_answer")).toMatchObject([{ granted: true, term: 3 }]);
   });
 
-  test("after an election timeout without the leader the vote is given", () => {
+  test("grants a pre-vote after an election timeout without the leader", () => {
     const core = following();
     ticks(core, ELECTION_TICKS - 1);
     core.step({ type: "pre_vote", from: "c", to, term: 3, lastIndex: 9, lastTerm: 2 });
@@ -160,7 +160,7 @@ describe("§9.6 and §4.2.3: nobody deposes a leader that is heard", () => {
     expect(sentOf(drain(core), "pre_vote_answer")).toMatchObject([{ granted: true }]);
   });
 
-  test("a leader that hears no majority for an election timeout steps down (§6.2)", () => {
+  test("a leader without quorum contact for an election timeout steps down (§6.2)", () => {
     const core = makeCore();
     elect(core);
     ticks(core, ELECTION_TICKS - 1);
@@ -171,7 +171,7 @@ describe("§9.6 and §4.2.3: nobody deposes a leader that is heard", () => {
     expect(drain(core).reads).toEqual([{ context: "r", index: null }]);
   });
 
-  test("a leader that hears a majority stays", () => {
+  test("a leader with quorum contact remains leader", () => {
     const core = makeCore();
     elect(core);
     for (let i = 0; i < 5 * ELECTION_TICKS; i += 1) {
@@ -202,7 +202,7 @@ describe("pre-vote never locks up (the trace of openraft#1796)", () => {
     expect(shorter.status()).toMatchObject({ leader: "a", commit: 4 });
   });
 
-  test("a sender with an older term is answered, so that it learns the newer one", () => {
+  test("responds to a stale-term message with the current term", () => {
     const core = makeCore({ term: 5 });
     const old = { from, to, term: 4 } as const;
     core.step({ type: "append", ...old, prevIndex: 1, prevTerm: 1, entries: [], commit: 1 });
@@ -219,7 +219,7 @@ describe("pre-vote never locks up (the trace of openraft#1796)", () => {
 });
 
 describe("§3.10 leadership transfer", () => {
-  test("the heir is told to campaign once it has the whole log; writes wait meanwhile", () => {
+  test("sends timeout_now once the target has caught up and rejects proposals meanwhile", () => {
     const core = makeCore();
     elect(core);
     expect(core.transferTo("c")).toBe(true);
@@ -229,7 +229,7 @@ describe("§3.10 leadership transfer", () => {
     expect(sentOf(drain(core), "timeout_now")).toMatchObject([{ to: "c", term: 2 }]);
   });
 
-  test("a transfer that does not happen within an election timeout is given up", () => {
+  test("aborts a transfer after an election timeout", () => {
     const core = makeCore();
     elect(core);
     core.transferTo("c");
@@ -241,13 +241,13 @@ describe("§3.10 leadership transfer", () => {
     expect(core.propose(["x"]).ok).toBe(true);
   });
 
-  test.each(["a", "l", "x"])("leadership is not handed to %s: itself, a learner, a stranger", (member) => {
+  test.each(["a", "l", "x"])("rejects a transfer to itself, a learner or a non-member: %s", (member) => {
     const core = makeCore({ learners: ["l"] });
     elect(core);
     expect(core.transferTo(member)).toBe(false);
   });
 
-  test("whoever is told to campaigns at once, without pre-vote, and says why", () => {
+  test("timeout_now starts an election immediately, without pre-vote and with the transfer flag", () => {
     const core = makeCore({ term: 2 });
     core.step({ type: "heartbeat", from, to, term: 2, commit: 0, round: 0 });
     core.step({ type: "timeout_now", from, to, term: 2 });
@@ -258,8 +258,8 @@ describe("§3.10 leadership transfer", () => {
   });
 });
 
-describe("a leader whose connection is gone", () => {
-  /** `a` leads, as the first whose time runs out. */
+describe("disconnection from the leader", () => {
+  /** Returns a five-voter network with `a` as leader. */
   function led(): Network {
     const voters = ["a", "b", "c", "d", "e"];
     const network = new Network({ a: {}, b: {}, c: {}, d: {}, e: {} }, { common: { voters } });
@@ -269,7 +269,7 @@ describe("a leader whose connection is gone", () => {
     return network;
   }
 
-  test("is replaced with the next tick: its followers take turns by their place among the voters", () => {
+  test("the first follower in voter order takes over on the next tick", () => {
     const network = led();
     network.isolate("a");
     for (const id of ["b", "c", "d", "e"]) network.core(id).disconnected("a");
@@ -281,7 +281,7 @@ describe("a leader whose connection is gone", () => {
     ).toEqual([]);
   });
 
-  test("the next one in turn follows at once where the first is gone, too", () => {
+  test("the second follower takes over promptly if the first is also down", () => {
     const network = led();
     network.split(["a"], ["b"], ["c", "d", "e"]);
     for (const id of ["c", "d", "e"]) network.core(id).disconnected("a");
@@ -290,7 +290,7 @@ describe("a leader whose connection is gone", () => {
     expect(network.status("c").role).toBe("leader");
   });
 
-  test("keeps leading where only one follower has lost it, and is followed by that one as soon as it is heard again", () => {
+  test("a single disconnected follower does not depose the leader and follows it again", () => {
     const network = led();
     network.core("b").disconnected("a");
     network.core("b").tick();
@@ -302,7 +302,7 @@ describe("a leader whose connection is gone", () => {
     expect(network.status("b").leader).toBe("a");
   });
 
-  test("is nothing to those who follow another one, or lead", () => {
+  test("disconnection from a non-leader has no effect", () => {
     const network = led();
     network.core("a").disconnected("b");
     network.core("c").disconnected("b");

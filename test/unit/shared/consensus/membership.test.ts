@@ -7,7 +7,7 @@ import { acknowledge, configEntry, drain, elect, entry, makeCore, sentOf } from 
 
 const settled = { voters: ["a", "b", "c"], outgoing: [], learners: ["l"] };
 
-describe("§4.1, §4.3 which configuration comes next", () => {
+describe("§4.1, §4.3 planning the next configuration", () => {
   test.each([
     { what: "one voter more", voters: ["a", "b", "c", "d"], learners: ["l"], outgoing: [] },
     { what: "one voter fewer", voters: ["a", "b"], learners: ["l"], outgoing: [] },
@@ -18,7 +18,7 @@ describe("§4.1, §4.3 which configuration comes next", () => {
     expect(planChange(settled, { voters, learners })).toEqual({ voters, learners, outgoing });
   });
 
-  test("nobody would vote, or nothing would change", () => {
+  test("rejects an empty voter set or an unchanged configuration", () => {
     expect(planChange(settled, { voters: [], learners: ["a"] })).toBe("no_voters");
     expect(planChange(settled, { voters: ["c", "b", "a", "a"], learners: ["l", "a"] })).toBe("unchanged");
   });
@@ -48,8 +48,8 @@ describe("§4.3 both majorities of a joint configuration", () => {
   });
 });
 
-describe("a change of members", () => {
-  test("holds as soon as it is appended, and goes through a joint configuration that the leader leaves by itself", () => {
+describe("a membership change", () => {
+  test("takes effect when appended, via a joint configuration that the leader exits automatically", () => {
     const core = makeCore({ voters: ["a"] });
     core.tick();
     drain(core);
@@ -92,7 +92,7 @@ describe("a change of members", () => {
     expect(core.changeConfig(target).ok).toBe(true);
   });
 
-  test("one at a time", () => {
+  test("is rejected while another is in progress", () => {
     const core = makeCore();
     elect(core);
     acknowledge(core, "b", 2);
@@ -110,7 +110,7 @@ describe("a change of members", () => {
     expect(core.status()).toMatchObject({ configIndex: 1, config: { voters: ["a", "b", "c"] } });
   });
 
-  test("a leader that is removed steps down once that is committed, and asks the furthest voter to take over", () => {
+  test("a removed leader steps down after the commit and transfers leadership", () => {
     const core = makeCore();
     elect(core);
     acknowledge(core, "b", 2);

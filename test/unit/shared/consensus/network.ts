@@ -7,13 +7,13 @@ import { assert } from "#shared/lib/assert.ts";
 
 import { ELECTION_TICKS, type Setup, makeCore } from "./bench.ts";
 
-// Several cores on one bench, with a wire between them that a test cuts as it likes. Nothing is left to chance: messages
-// arrive in the order in which they left, and who times out first is written down.
+// Connects several Raft cores through a deterministic network that tests can partition. Messages arrive in send order,
+// and the test controls which core times out first.
 
-/** Rounds of delivery after which a cluster that still talks is taken to talk for ever. */
+/** Limit on message delivery rounds; a cluster that exceeds it is assumed never to settle. */
 const ROUNDS_MAX = 1000;
 
-/** The core of an agent that has just joined: it holds nothing. */
+/** Creates the empty Raft core of a newly joined agent. */
 function makeJoiner(id: string, random: () => number): Consensus {
   const options = { id, electionTicks: ELECTION_TICKS, heartbeatTicks: 1, random };
   const hardState = { term: 0, vote: null, commit: 0 };
@@ -21,16 +21,16 @@ function makeJoiner(id: string, random: () => number): Consensus {
 }
 
 export class Network {
-  /** Every message that was sent, those that got lost included. */
+  /** All sent messages, including dropped ones. */
   sent: Message[] = [];
   readonly #cores = new Map<string, Consensus>();
   readonly #applied = new Map<string, Entry[]>();
-  /** What was applied at each index by whoever was first: all others must apply the same. */
+  /** The first entry applied at each index. Every other member must apply an identical entry. */
   readonly #history = new Map<number, Entry>();
   #wire: Message[] = [];
   #loses: (message: Message) => boolean = () => false;
 
-  /** `joiners` hold nothing yet; all others start from `common` and what is special about each of them. */
+  /** `joiners` start empty. Other members start from `common` plus their own overrides. */
   constructor(
     members: Readonly<Record<string, Setup>>,
     { common = {}, joiners = [] }: { readonly common?: Setup; readonly joiners?: readonly string[] } = {},
@@ -58,7 +58,7 @@ export class Network {
     return this.core(id).status();
   }
 
-  /** Members that believe they lead. */
+  /** IDs of the members in the leader role. */
   get leaders(): readonly string[] {
     return this.ids.filter((id) => this.status(id).role === "leader");
   }
@@ -69,17 +69,17 @@ export class Network {
     return applied.filter(({ kind }) => kind === "command").map(({ data }) => data);
   }
 
-  /** From now on these messages get lost, and no others. */
+  /** Drops future messages that match the predicate, replacing any earlier rule. */
   lose(loses: (message: Message) => boolean): void {
     this.#loses = loses;
   }
 
-  /** From now on a message gets lost between members that do not share a group. */
+  /** Partitions the network: drops messages between members that share no group. */
   split(...groups: readonly (readonly string[])[]): void {
     this.lose(({ from, to }) => !groups.some((group) => group.includes(from) && group.includes(to)));
   }
 
-  /** From now on nothing reaches or leaves this member. */
+  /** Drops all future messages to and from the member. */
   isolate(id: string): void {
     this.split(
       [id],
@@ -91,7 +91,7 @@ export class Network {
     this.lose(() => false);
   }
 
-  /** Saves, applies and delivers until nobody has anything to say. */
+  /** Saves, applies and delivers until no core has pending output. */
   settle(): void {
     for (let round = 0; this.#turn(); round += 1)
       expect(round, "rounds of delivery").toBeLessThan(ROUNDS_MAX);
@@ -141,7 +141,7 @@ export class Network {
     );
   }
 
-  /** One member's time passes, and everybody handles what comes of it. */
+  /** Ticks one member's clock, delivering all resulting messages after each tick. */
   tick(id: string, count = 1): void {
     for (let i = 0; i < count; i += 1) {
       this.core(id).tick();
@@ -149,15 +149,11 @@ export class Network {
     }
   }
 
-  /** Everybody's time passes. */
   tickAll(count = 1): void {
     for (let i = 0; i < count; i += 1) for (const id of this.ids) this.tick(id);
   }
 
-  /**
-   * Makes a member win an election, and everybody else follow it. Time passes for it alone, so this works only while the
-   * others know no leader.
-   */
+  /** Makes a member win an election. Only its clock advances, so the other members must have no leader. */
   elect(id: string): void {
     this.tick(id, ELECTION_TICKS);
     expect(this.leaders).toEqual([id]);
@@ -169,7 +165,7 @@ export class Network {
     this.settle();
   }
 
-  /** The member snapshots what it has applied and forgets the log up to there. */
+  /** Snapshots a member's applied state and discards its log up to that index. */
   compact(id: string): void {
     const core = this.core(id);
     const { applied } = core.status();
@@ -178,7 +174,7 @@ export class Network {
     core.compact({ index: applied, term, config: core.appliedConfig() }, applied);
   }
 
-  /** Messages of one type that were sent so far, those that got lost included. */
+  /** Returns the sent messages of the given type, including dropped ones. */
   sentOf<T extends Message["type"]>(type: T): Extract<Message, { type: T }>[] {
     return this.sent.filter((message): message is Extract<Message, { type: T }> => message.type === type);
   }

@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 
 import { canElect, quorumReached, tally } from "#shared/consensus/quorum.ts";
 
-// Majorities against their plain definition, for every configuration of up to seven voters that chance finds.
+// Checks the quorum functions against naive definitions, on random configurations of up to seven voters.
 
 const member = fc.constantFrom("a", "b", "c", "d", "e", "f", "g");
 const members = fc.uniqueArray(member, { minLength: 1 });
@@ -15,7 +15,7 @@ const config = fc.record({
 const isMajority = (set: readonly string[], of: (id: string) => boolean): boolean =>
   2 * set.filter(of).length > set.length;
 
-test("what is reached is the largest number that a majority of each set of voters has reached", () => {
+test("quorumReached returns the highest index reached by a majority of each voter set", () => {
   fc.assert(
     fc.property(config, fc.dictionary(member, fc.nat(9)), (voting, at) => {
       const sets = [voting.voters, ...(voting.outgoing.length > 0 ? [voting.outgoing] : [])];
@@ -28,7 +28,7 @@ test("what is reached is the largest number that a majority of each set of voter
   );
 });
 
-test("an election is won with a majority of each set, lost when no answers to come can bring one, and open otherwise", () => {
+test("an election is won with a majority of each set, lost when that is impossible, and otherwise open", () => {
   fc.assert(
     fc.property(config, fc.dictionary(member, fc.boolean()), (voting, votes) => {
       const sets = [voting.voters, ...(voting.outgoing.length > 0 ? [voting.outgoing] : [])];
@@ -40,7 +40,7 @@ test("an election is won with a majority of each set, lost when no answers to co
   );
 });
 
-test("who is not missing can elect a leader while that is a majority of each set", () => {
+test("canElect is true when the remaining voters are a majority of each set", () => {
   fc.assert(
     fc.property(config, members, (voting, missing) => {
       const sets = [voting.voters, ...(voting.outgoing.length > 0 ? [voting.outgoing] : [])];

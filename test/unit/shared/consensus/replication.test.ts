@@ -8,7 +8,7 @@ import { acknowledge, drain, elect, entry, makeCore, sentOf, ticks } from "./ben
 const from = "b";
 const to = "a";
 
-describe("§3.5 a follower takes over the leader's log", () => {
+describe("§3.5 log replication at a follower", () => {
   interface Case {
     readonly what: string;
     readonly log: readonly number[];
@@ -23,7 +23,7 @@ describe("§3.5 a follower takes over the leader's log", () => {
       readonly commit: number;
     };
   }
-  // Figure 3.6 in parts: the leader is in term 6; the follower's log begins after index 1 of term 1.
+  // Cases from Raft figure 3.6. The leader is in term 6; the follower's log starts after index 1, term 1.
   const cases: readonly Case[] = [
     {
       what: "new entries at the end",
@@ -84,7 +84,7 @@ describe("§3.5 a follower takes over the leader's log", () => {
     );
   });
 
-  test("what it acknowledges leaves after it is saved", () => {
+  test("acknowledges entries only after saving them", () => {
     const core = makeCore();
     const append = { type: "append", from, to, term: 2, prevIndex: 1, prevTerm: 1, commit: 1 } as const;
     core.step({ ...append, entries: [entry(2, 2)] });
@@ -107,7 +107,7 @@ describe("§3.5 a follower takes over the leader's log", () => {
     expect(drain(core).committed.map(({ index, term }) => [index, term])).toEqual([[2, 3]]);
   });
 
-  test("nothing committed is replaced: a leftover leader gets no answer", () => {
+  test("ignores an append that conflicts with committed entries", () => {
     const core = makeCore({ log: [3], term: 5, commit: 2 });
     const append = { type: "append", from, to, term: 5, commit: 1 } as const;
     core.step({ ...append, prevIndex: 1, prevTerm: 1, entries: [entry(2, 5)] });
@@ -129,8 +129,8 @@ describe("§3.5 a follower takes over the leader's log", () => {
   });
 });
 
-describe("§3.6.2 what a leader may commit", () => {
-  test("entries of older terms only together with one of its own (figure 3.7)", () => {
+describe("§3.6.2 commit rules at the leader", () => {
+  test("commits older-term entries only with one from the current term (figure 3.7)", () => {
     const core = makeCore({ log: [2, 2], term: 3, appendBytesMax: 1 });
     elect(core);
     expect(core.status()).toMatchObject({ role: "leader", term: 4, lastIndex: 4 });
@@ -140,7 +140,7 @@ describe("§3.6.2 what a leader may commit", () => {
     expect(core.status().commit).toBe(4);
   });
 
-  test("its own copy counts once it is on its disk; the followers' may be first (§10.2.1)", () => {
+  test("replicates while saving, and counts itself only after the save (§10.2.1)", () => {
     const core = makeCore();
     elect(core);
     acknowledge(core, "b", 2);
@@ -156,7 +156,7 @@ describe("§3.6.2 what a leader may commit", () => {
     expect(core.status().commit).toBe(3);
   });
 
-  test("learners get the log and do not count", () => {
+  test("learners receive the log but do not count toward the quorum", () => {
     const core = makeCore({ learners: ["l"] });
     elect(core);
     acknowledge(core, "l", 2);
@@ -164,19 +164,19 @@ describe("§3.6.2 what a leader may commit", () => {
     expect(core.status().progress.get("l")?.match).toBe(2);
   });
 
-  test("a status tells of its own moment, whatever comes after: a leader that stops looks for its heir there", () => {
+  test("a returned status is unaffected by later ticks", () => {
     const core = makeCore();
     elect(core);
     acknowledge(core, "b", 2);
     const status = core.status();
-    ticks(core, 10); // Who answers is counted anew.
+    ticks(core, 10); // An election timeout resets the followers' `active` flags.
     expect(status.progress.get("b")).toMatchObject({ match: 2, active: true });
     expect(status.progress.get("c")).toMatchObject({ match: 0, active: false });
   });
 });
 
 describe("flow control", () => {
-  test("one append probes at a time; after an answer many may be under way, up to a window", () => {
+  test("probes with one append, then pipelines up to the window size", () => {
     const core = makeCore({ appendBytesMax: 1 });
     elect(core);
     const appends = (): number[] =>
@@ -191,7 +191,7 @@ describe("flow control", () => {
     expect(appends()).toHaveLength(10);
   });
 
-  test("no more bytes are under way to one follower than its stream may hold", () => {
+  test("limits in-flight bytes per follower", () => {
     const core = makeCore({ voters: ["a", "b"] });
     elect(core);
     acknowledge(core, "b", 2);
@@ -214,7 +214,7 @@ describe("flow control", () => {
     expect(sendNow).toMatchObject([{ type: "append", entries: { length: 64 } }]);
   });
 
-  test("what got lost is sent again when a heartbeat is answered", () => {
+  test("resends lost entries after a heartbeat response", () => {
     const core = makeCore({ voters: ["a", "b"] });
     elect(core);
     acknowledge(core, "b", 2);
@@ -226,7 +226,7 @@ describe("flow control", () => {
     expect(sentOf(drain(core), "append")).toMatchObject([{ prevIndex: 2, entries: [{ data: "lost" }] }]);
   });
 
-  test("what got lost with a connection is sent again over the next one, without waiting for a heartbeat", () => {
+  test("resends lost entries on reconnect without waiting for a heartbeat", () => {
     const core = makeCore({ voters: ["a", "b"] });
     elect(core);
     acknowledge(core, "b", 2);
@@ -240,7 +240,7 @@ describe("flow control", () => {
     expect(sentOf(drain(core), "append")).toMatchObject([{ prevIndex: 2, entries: [{ data: "lost" }] }]);
   });
 
-  test("a follower that comes back without what it had acknowledged gets it again", () => {
+  test("resends acknowledged entries that a reconnected follower has lost", () => {
     const core = makeCore({ voters: ["a", "b"] });
     elect(core);
     core.propose(["x", "y"]);
@@ -259,7 +259,7 @@ describe("flow control", () => {
     ]);
   });
 
-  test("a refusal leads to where the logs agree in one step per term", () => {
+  test("backtracks a whole term per rejected append", () => {
     const core = makeCore({ log: [2, 2, 3, 3, 3], term: 4 });
     elect(core);
     core.step({ type: "append_answer", from, to, term: 5, ok: false, index: 6, hintTerm: 2 });
@@ -279,7 +279,7 @@ describe("flow control", () => {
     ]);
   });
 
-  test("what is committed is told at once, once, and only to those who hold it; nobody answers", () => {
+  test("sends a new commit index once, only to followers with the entry, which do not respond", () => {
     const core = makeCore();
     elect(core);
     acknowledge(core, "b", 2);
@@ -297,7 +297,7 @@ describe("flow control", () => {
     expect(follower.status()).toMatchObject({ leader: "b", commit: 2 });
   });
 
-  test("a commit index that a later append carries is not told a second time", () => {
+  test("sends no commit message if an append already carries the index", () => {
     const core = makeCore();
     elect(core);
     acknowledge(core, "b", 2);
@@ -307,7 +307,7 @@ describe("flow control", () => {
     expect(sentOf(drained, "commit")).toEqual([]);
   });
 
-  test("a leader without a majority takes only so much (etcd: MaxUncommittedEntriesSize)", () => {
+  test("limits uncommitted bytes without a quorum (etcd: MaxUncommittedEntriesSize)", () => {
     const core = makeCore();
     elect(core);
     const big = "x".repeat(1024 * 1024);
@@ -319,7 +319,7 @@ describe("flow control", () => {
     expect(core.propose([big]).ok).toBe(true);
   });
 
-  test("a follower does not take proposals and names the leader", () => {
+  test("a follower rejects proposals and names the leader", () => {
     const core = makeCore();
     core.step({ type: "heartbeat", from, to, term: 2, commit: 0, round: 0 });
     expect(core.propose(["x"])).toEqual({ ok: false, reason: "not_leader", leader: "b" });
@@ -347,7 +347,7 @@ describe("§6.4 ReadIndex", () => {
     ]);
   });
 
-  test("a new leader answers no read before an entry of its own term is committed", () => {
+  test("a new leader serves no read until an entry of its term is committed", () => {
     const core = makeCore({ log: [1], commit: 2 });
     elect(core);
     core.readIndex("r");
@@ -360,7 +360,7 @@ describe("§6.4 ReadIndex", () => {
     expect(drain(core).reads).toEqual([{ context: "r", index: 3 }]);
   });
 
-  test("an answer to a round that was never sent proves nothing", () => {
+  test("ignores a response to a heartbeat round that was never sent", () => {
     const core = makeCore();
     elect(core);
     acknowledge(core, "b", 2);
@@ -369,7 +369,7 @@ describe("§6.4 ReadIndex", () => {
     expect(drain(core).reads).toEqual([]);
   });
 
-  test("a leader that comes to vote alone answers those who asked before", () => {
+  test("a leader that becomes the sole voter serves pending reads", () => {
     const core = makeCore();
     elect(core);
     acknowledge(core, "b", 2);
@@ -383,7 +383,7 @@ describe("§6.4 ReadIndex", () => {
     expect(drain(core).reads).toEqual([{ context: "r", index: 2 }]);
   });
 
-  test("a sole voter answers at once", () => {
+  test("a sole voter serves reads immediately", () => {
     const core = makeCore({ voters: ["a"] });
     ticks(core, 1);
     drain(core);

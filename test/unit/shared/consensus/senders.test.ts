@@ -7,7 +7,7 @@ import { configEntry, drain, ELECTION_TICKS, elect, entry, makeCore, sentOf, tic
 const to = "a";
 const AGREED = { prevIndex: 1, prevTerm: 1, commit: 1 };
 
-/** What each kind of message could do in a later term. */
+/** Returns one Raft message of each type, all with a higher term than the receiver's. */
 const messages = (from: string): Message[] => [
   { type: "append", from, to, term: 7, ...AGREED, entries: [entry(2, 7)], commit: 2 },
   { type: "commit", from, to, term: 7, commit: 1 },
@@ -28,8 +28,8 @@ const messages = (from: string): Message[] => [
   { type: "timeout_now", from, to, term: 7 },
 ];
 
-describe("a member that neither votes nor is about to", () => {
-  test.each(messages("x"))("moves nobody: $type", (message) => {
+describe("filtering by sender", () => {
+  test.each(messages("x"))("ignores $type from a sender outside the configuration", (message) => {
     const [follower, leader] = [makeCore({ log: [1] }), makeCore({ log: [1] })];
     elect(leader);
     for (const core of [follower, leader]) {
@@ -41,19 +41,19 @@ describe("a member that neither votes nor is about to", () => {
     }
   });
 
-  test("while a voter and a learner are heard", () => {
+  test("accepts messages from voters and learners", () => {
     for (const from of ["b", "l"]) {
       for (const message of messages(from)) expect(makeCore({ learners: ["l"] }).hears(message)).toBe(true);
     }
   });
 });
 
-test("a member without a configuration hears whoever sends it one", () => {
+test("a member without a configuration accepts messages from any sender", () => {
   const core = makeCore({ voters: [] });
   expect(messages("x").every((message) => core.hears(message))).toBe(true);
 });
 
-test("a new voter that this member has not heard of is heard once the log, pulled from anybody, names it", () => {
+test("accepts messages from an unknown voter once a pulled log entry adds it", () => {
   const core = makeCore();
   const asks: Message = { type: "vote", from: "d", to, term: 3, lastIndex: 2, lastTerm: 1, transfer: false };
   ticks(core, ELECTION_TICKS);
@@ -65,11 +65,11 @@ test("a new voter that this member has not heard of is heard once the log, pulle
   expect(sentOf(drain(core), "vote_answer")).toMatchObject([{ to: "d", granted: true }]);
 });
 
-describe("a leader that is voted out", () => {
+describe("a leader removed from the voters", () => {
   const left = configEntry(2, 2, { voters: ["a", "b"] });
   const appends: Message = { type: "append", from: "c", to, term: 2, ...AGREED, entries: [left] };
 
-  test("goes on until the change is committed, and hands over after it", () => {
+  test("leads until the change is committed, then transfers leadership", () => {
     const core = makeCore();
     core.step(appends);
     expect(core.status().config.voters).toEqual(["a", "b"]);
@@ -80,7 +80,7 @@ describe("a leader that is voted out", () => {
     expect(core.status()).toMatchObject({ role: "candidate", term: 3 });
   });
 
-  test("may stand for election while the change may still be lost, and not after it", () => {
+  test("may campaign only until the change is committed", () => {
     const core = makeCore();
     core.step(appends);
     const campaigns: Message = {

@@ -26,7 +26,7 @@ describe("§5 snapshots at the leader", () => {
     return core;
   }
 
-  test("the tail behind a snapshot still serves a follower that is a little behind", () => {
+  test("entries retained after compaction still serve a slightly lagging follower", () => {
     const core = compacted();
     expect(core.status()).toMatchObject({ firstIndex: 4, lastIndex: 5 });
     expect(core.committedFrom(4, 1e6)?.map(({ index }) => index)).toEqual([4, 5]);
@@ -35,7 +35,7 @@ describe("§5 snapshots at the leader", () => {
     expect([core.termAt(2), core.termAt(3), core.termAt(6)]).toEqual([null, 2, null]);
   });
 
-  test("a follower that needs what is forgotten is offered the snapshot, and nothing else until it has it", () => {
+  test("a follower that needs compacted entries is sent only the snapshot until it acknowledges it", () => {
     const core = compacted();
     core.changeConfig({ voters: ["a", "b"], learners: ["l"] });
     drain(core);
@@ -56,17 +56,17 @@ describe("§5 snapshots at the leader", () => {
     expect(sentOf(drain(core), "append")).toMatchObject([{ to: "l", prevIndex: 5, entries: [{ index: 6 }] }]);
   });
 
-  test("so is one whose log differs at the last place that can be compared here: asking again there helps nobody", () => {
+  test("offers the snapshot to a follower whose log conflicts at the compaction boundary", () => {
     const core = compacted();
     core.changeConfig({ voters: ["a", "b"], learners: ["l"] });
     drain(core);
-    // It has entries of term 1 up to 5; here 3, the last of which the term is known, is of term 2.
+    // The follower has term 1 up to index 5; the leader's oldest known term is 2, at index 3.
     core.step({ type: "append_answer", from: "l", to: "a", term: 2, ok: false, index: 5, hintTerm: 1 });
     const { sent } = drain(core);
     expect(sent).toMatchObject([{ type: "snapshot", to: "l", meta: { index: 5, term: 2 } }]);
   });
 
-  test("an offer that got lost is repeated; a failed one waits until the follower is heard", () => {
+  test("repeats a lost offer, and retries a failed one once the follower responds", () => {
     const core = compacted();
     core.changeConfig({ voters: ["a", "b"], learners: ["l"] });
     drain(core);
@@ -116,20 +116,20 @@ describe("§5 snapshots at a follower", () => {
     expect(sentOf(drain(unasked), "append_answer")).toEqual([]);
   });
 
-  test("one that is not newer is refused; one whose end is in the log only commits it", () => {
+  test("rejects a stale snapshot, and only advances the commit index if the log covers it", () => {
     const core = makeCore({ log: [2, 2, 2], commit: 2 });
     expect(core.installSnapshot(meta(2, 2))).toBe(false);
     expect(core.installSnapshot(meta(3, 2))).toBe(false);
     expect(core.status()).toMatchObject({ commit: 3, lastIndex: 4 });
   });
 
-  test("an offer of what is here already is answered at once", () => {
+  test("immediately acknowledges an offer that is already committed locally", () => {
     const core = makeCore({ log: [2, 2], commit: 3 });
     core.step({ ...offer, meta: meta(2, 2) });
     expect(sentOf(drain(core), "append_answer")).toMatchObject([{ ok: true, index: 2 }]);
   });
 
-  test("nobody campaigns on a snapshot that is not installed yet", () => {
+  test("does not campaign while a snapshot is being installed", () => {
     const core = makeCore();
     core.installSnapshot(meta(9, 3));
     ticks(core, 3 * ELECTION_TICKS);
@@ -137,8 +137,8 @@ describe("§5 snapshots at a follower", () => {
   });
 });
 
-describe("where a core starts", () => {
-  test("a crash between saving a snapshot and clearing the log: what does not belong to it is dropped, here and on disk", () => {
+describe("core startup", () => {
+  test("drops entries inconsistent with the snapshot after a crash before the log was cleared", () => {
     for (const entries of [
       [entry(2, 1), entry(3, 1)],
       [entry(8, 2), entry(9, 2), entry(10, 2)],
@@ -158,7 +158,7 @@ describe("where a core starts", () => {
     }
   });
 
-  test("a tail older than the snapshot is kept; entries after it are applied once they are known to be committed", () => {
+  test("keeps entries older than the snapshot and applies later committed ones", () => {
     const entries = [entry(8, 2), entry(9, 3), entry(10, 3), entry(11, 3)];
     const core = start({
       hardState: { term: 3, vote: "a", commit: 10 },
@@ -170,7 +170,7 @@ describe("where a core starts", () => {
     expect(drain(core).committed.map(({ index }) => index)).toEqual([10]);
   });
 
-  test("a configuration in the log after the snapshot holds", () => {
+  test("a configuration entry after the snapshot takes effect", () => {
     const data = JSON.stringify({ voters: ["z"], outgoing: [], learners: [] });
     const entries = [{ index: 10, term: 3, kind: "config" as const, data }];
     const core = start({
@@ -183,7 +183,7 @@ describe("where a core starts", () => {
     expect(core.appliedConfig()).toEqual(config);
   });
 
-  test("a member that holds nothing waits", () => {
+  test("an empty member stays idle", () => {
     const core = start({});
     ticks(core, 3 * ELECTION_TICKS);
     expect(core.hasReady()).toBe(false);
@@ -191,7 +191,7 @@ describe("where a core starts", () => {
 });
 
 describe("a feed of committed entries", () => {
-  test("reaches a member that holds nothing, and its hard state is saved with the entries", () => {
+  test("fills an empty member, saving the hard state with the entries", () => {
     const core = start({});
     expect(core.feed([entry(1, 1), entry(2, 3)], 5)).toBe("taken");
     const ready = core.ready();
@@ -204,7 +204,7 @@ describe("a feed of committed entries", () => {
     expect(drain(core).committed.map(({ index }) => index)).toEqual([1, 2]);
   });
 
-  test("overrules an uncommitted tail, and ends a campaign that was judged by it", () => {
+  test("replaces an uncommitted tail and ends a campaign based on it", () => {
     const core = makeCore({ log: [2, 2, 2], commit: 2, term: 4 });
     ticks(core, ELECTION_TICKS);
     expect(core.status().role).toBe("pre_candidate");
@@ -217,19 +217,19 @@ describe("a feed of committed entries", () => {
     ["of the same term, not yet committed here", 1, 2],
     ["of the same term, committed here", 3, 2],
     ["of another term, committed here", 3, 3],
-  ])("another entry at the same place is a contradiction: %s", (_what, commit, term) => {
+  ])("reports a contradiction for a different entry at the same index: %s", (_what, commit, term) => {
     const core = makeCore({ log: [2, 2], commit, term: 2 });
     expect(core.feed([entry(2, 2), entry(3, term, "other"), entry(4, 4)], 4)).toBe("contradiction");
     expect(core.status()).toMatchObject({ lastIndex: 3, lastTerm: 2 });
   });
 
-  test("nothing proves that an uncommitted tail agrees with what comes after it", () => {
+  test("reports a gap when it starts after an uncommitted tail", () => {
     const core = makeCore({ log: [2, 2], commit: 2, term: 2 });
     expect(core.feed([entry(4, 3)], 4)).toBe("gap");
     expect(core.status()).toMatchObject({ commit: 2, lastIndex: 3 });
   });
 
-  test("never lowers the commit index, and believes only what its sender says is committed", () => {
+  test("never lowers the commit index and accepts entries only up to the sender's", () => {
     const core = makeCore({ log: [2, 2, 2], commit: 4, term: 2 });
     expect(core.feed([entry(2, 2), entry(3, 2)], 3)).toBe("nothing_new");
     expect(core.feed([entry(5, 2), entry(6, 2)], 5)).toBe("taken");
@@ -239,7 +239,7 @@ describe("a feed of committed entries", () => {
     expect(core.status()).toMatchObject({ commit: 5, lastIndex: 5 });
   });
 
-  test("a leader of an older term gives up when it is fed a newer one", () => {
+  test("makes a leader of an older term step down", () => {
     const core = makeCore();
     elect(core);
     core.feed([entry(2, 7)], 2);

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 
 import { chooseTransferee } from "#shared/consensus/transferee.ts";
 
-// Dissertation, section 3.10: the prior leader picks a server whose log is up to date with its own.
+// Raft dissertation §3.10: a leader transfers leadership to a server whose log is up to date.
 
 const config = { voters: ["a", "b", "c", "d"] };
 

@@ -2,10 +2,10 @@ import { describe, expect, test } from "vitest";
 
 import { acknowledge, drain, elect, entry, makeCore, sentOf } from "./bench.ts";
 
-// Traps between memory and disk: what changes while it is being saved, and what a disk forgets.
+// Raft persistence edge cases: state that changes during a save, and disks that lose data.
 
-describe("what a disk does late", () => {
-  test("a leader applies what the others committed only when its own disk has it", () => {
+describe("slow or lossy disks", () => {
+  test("a leader applies a committed entry only after saving it locally", () => {
     const core = makeCore();
     elect(core);
     acknowledge(core, "b", 2);
@@ -20,7 +20,7 @@ describe("what a disk does late", () => {
     expect(drain(core).committed).toMatchObject([{ data: "x" }]);
   });
 
-  test("an entry replaced twice while its first form is being saved: only the last one is saved, promised and applied", () => {
+  test("saves and applies the last version of an entry replaced twice during a save", () => {
     const core = makeCore();
     const append = { type: "append", to: "a", prevIndex: 1, prevTerm: 1, commit: 1 } as const;
     core.step({ ...append, from: "b", term: 2, entries: [entry(2, 2)] });
@@ -37,7 +37,7 @@ describe("what a disk does late", () => {
     expect(drain(core).committed).toMatchObject([{ index: 2, term: 4 }]);
   });
 
-  test("a leader that is deposed while its entry is being saved does not count it as its own afterwards", () => {
+  test("a leader deposed during a save applies the replacement entry instead of its own", () => {
     const core = makeCore();
     elect(core);
     acknowledge(core, "b", 2);
@@ -52,7 +52,7 @@ describe("what a disk does late", () => {
     expect(committed.map(({ data }) => data)).toEqual(["y"]);
   });
 
-  test("a follower whose disk lost what it had promised neither stops nor invents; committed entries fed to it repair it", () => {
+  test("a follower that lost acknowledged entries keeps running and is repaired by the feed", () => {
     const leader = makeCore({ voters: ["a", "b"] });
     elect(leader);
     leader.propose(["x", "y"]);

@@ -5,11 +5,11 @@ import type { Consensus, Role } from "#shared/consensus/ready.ts";
 import { ELECTION_TICKS, drain, elect, entry, makeCore, sentOf, ticks } from "./bench.ts";
 import { Network } from "./network.ts";
 
-// Traps around elections that others have met, replayed as traces; etcd-scenarios.md maps them to those of etcd's raft.
+// Known Raft election edge cases. etcd-scenarios.md maps them to the tests of etcd's raft library.
 
 const three = (): Network => new Network({ a: {}, b: {}, c: {} });
 
-/** A core in each of the four roles, in term 5, and in the term before it campaigned if it does not campaign. */
+/** Returns a Raft core in the given role at term 5. */
 function inRole(role: Role): Consensus {
   if (role === "follower") return makeCore({ term: 5 });
   if (role === "pre_candidate") {
@@ -32,7 +32,7 @@ function inRole(role: Role): Consensus {
 const ROLES: readonly Role[] = ["follower", "pre_candidate", "candidate", "leader"];
 
 describe("a first election", () => {
-  test("one term more, one leader, its no-op on every disk and committed", () => {
+  test("raises the term by one, elects one leader and commits its no-op everywhere", () => {
     const network = three();
     network.elect("a");
     for (const id of network.ids) {
@@ -40,7 +40,7 @@ describe("a first election", () => {
     }
   });
 
-  test("leadership goes round: each member can take it over from the one before", () => {
+  test("each member in turn can take over leadership", () => {
     const network = new Network({ a: {}, b: {}, c: {} }, { common: { random: () => 0.5 } });
     let term = 1;
     for (const next of ["a", "b", "c", "a"]) {
@@ -57,7 +57,7 @@ describe("a first election", () => {
     }
   });
 
-  test("an election timeout is drawn anew each time, from one to one and a half times the shortest", () => {
+  test("each election timeout is randomized between 1 and 1.5 times the minimum", () => {
     const draws = [0, 0.999, 0.5, 0];
     const core = makeCore({ random: () => draws.shift() ?? 0 });
     const waited = [0, 1, 2].map(() => {
@@ -72,7 +72,7 @@ describe("a first election", () => {
   });
 });
 
-describe("a log that is behind", () => {
+describe("a member with a lagging log", () => {
   function lagging(): Network {
     const network = three();
     network.elect("a");
@@ -83,7 +83,7 @@ describe("a log that is behind", () => {
     return network;
   }
 
-  test("loses each time it asks, and no term is spent on it", () => {
+  test("loses every pre-vote without raising the term", () => {
     const network = lagging();
     for (let i = 0; i < 5; i += 1) {
       network.tick("b", ELECTION_TICKS);
@@ -101,7 +101,7 @@ describe("a log that is behind", () => {
     expect(network.commands("b")).toEqual(["foo"]);
   });
 
-  test("two that campaign: the shorter log comes back from its side of a split and follows, its term unchanged", () => {
+  test("follows the leader with an unchanged term after campaigning in a partition", () => {
     const network = three();
     network.elect("a");
     network.isolate("c");
@@ -117,7 +117,7 @@ describe("a log that is behind", () => {
 });
 
 describe("pre-vote and check-quorum together", () => {
-  test("a member that nobody could hear for a long time disturbs nobody when it is back", () => {
+  test("a long-isolated member does not disrupt the cluster on rejoining", () => {
     const network = three();
     network.elect("a");
     network.isolate("c");
@@ -128,7 +128,7 @@ describe("pre-vote and check-quorum together", () => {
     for (const id of network.ids) expect(network.status(id)).toMatchObject({ term: 2, leader: "a" });
   });
 
-  test("one that can send but not hear asks for ever and gets nothing", () => {
+  test("a member that can send but not receive does not depose the leader", () => {
     const network = three();
     network.elect("a");
     network.lose(({ to }) => to === "c");
@@ -138,7 +138,7 @@ describe("pre-vote and check-quorum together", () => {
     expect(network.status("b")).toMatchObject({ term: 2, leader: "a" });
   });
 
-  test("a leader that can send but not hear gives up, so that its heartbeats do not hold the others for ever", () => {
+  test("a leader that can send but not receive steps down and is replaced", () => {
     const network = three();
     network.elect("a");
     network.lose(({ to }) => to === "a");
@@ -152,7 +152,7 @@ describe("pre-vote and check-quorum together", () => {
     expect(network.status(next).term).toBe(term);
   });
 
-  test("a leader that is cut off gives up, the others elect, and it follows when it is back", () => {
+  test("an isolated leader steps down and follows the new leader after rejoining", () => {
     const network = three();
     network.elect("a");
     network.isolate("a");
@@ -168,7 +168,7 @@ describe("pre-vote and check-quorum together", () => {
     for (const id of network.ids) expect(network.commands(id)).toEqual(["kept"]);
   });
 
-  test("voters that lost the leader elect one of them, though the leader still hears them", () => {
+  test("a leader that can receive but not send is replaced", () => {
     const network = three();
     network.elect("a");
     network.lose(({ from }) => from === "a");
@@ -182,7 +182,7 @@ describe("pre-vote and check-quorum together", () => {
     expect(network.leaders).toEqual(["c"]);
   });
 
-  test("a split vote is not repeated: timeouts differ, and the next round has a winner", () => {
+  test("randomized timeouts resolve a split vote", () => {
     const draws: Record<string, number[]> = { b: [0, 0.1], c: [0, 0.9] };
     const drawing = (id: string): { random: () => number } => ({ random: () => draws[id]?.shift() ?? 0.5 });
     const network = new Network({ a: {}, b: drawing("b"), c: drawing("c") });
@@ -211,7 +211,7 @@ describe("pre-vote and check-quorum together", () => {
     }
   });
 
-  test("a candidate that is ahead in terms but has no votes is freed: the leader learns its term, and one election ends it", () => {
+  test("a stuck candidate with a higher term rejoins through a new election", () => {
     const network = three();
     network.elect("a");
     network.lose(({ from, type }) => from === "c" && type === "vote");
@@ -228,19 +228,16 @@ describe("pre-vote and check-quorum together", () => {
   });
 });
 
-describe("what each role does with a higher term", () => {
-  test.each(ROLES)(
-    "a %s votes when an election was asked for by the leader, and follows the term",
-    (role) => {
-      const core = inRole(role);
-      expect(core.status()).toMatchObject({ role, term: 5 });
-      core.step({ type: "vote", from: "c", to: "a", term: 9, lastIndex: 9, lastTerm: 8, transfer: true });
-      expect(sentOf(drain(core), "vote_answer")).toMatchObject([{ to: "c", term: 9, granted: true }]);
-      expect(core.status()).toMatchObject({ role: "follower", term: 9, vote: "c" });
-    },
-  );
+describe("handling of a higher term in each role", () => {
+  test.each(ROLES)("a %s grants a transfer vote and adopts its term", (role) => {
+    const core = inRole(role);
+    expect(core.status()).toMatchObject({ role, term: 5 });
+    core.step({ type: "vote", from: "c", to: "a", term: 9, lastIndex: 9, lastTerm: 8, transfer: true });
+    expect(sentOf(drain(core), "vote_answer")).toMatchObject([{ to: "c", term: 9, granted: true }]);
+    expect(core.status()).toMatchObject({ role: "follower", term: 9, vote: "c" });
+  });
 
-  test.each(ROLES)("a %s is asked for a vote that nobody ordered: only a leader does not listen", (role) => {
+  test.each(ROLES)("only a leader ignores an ordinary vote request: %s", (role) => {
     const core = inRole(role);
     core.step({ type: "vote", from: "c", to: "a", term: 9, lastIndex: 9, lastTerm: 8, transfer: false });
     const granted = sentOf(drain(core), "vote_answer").some((answer) => answer.granted);
@@ -248,14 +245,14 @@ describe("what each role does with a higher term", () => {
     expect(core.status().term).toBe(role === "leader" ? 5 : 9);
   });
 
-  test.each(ROLES)("a %s answers a pre-vote and stays what it is; only a leader refuses", (role) => {
+  test.each(ROLES)("a pre-vote changes no role or term, and only a leader rejects it: %s", (role) => {
     const core = inRole(role);
     core.step({ type: "pre_vote", from: "c", to: "a", term: 9, lastIndex: 9, lastTerm: 8 });
     expect(sentOf(drain(core), "pre_vote_answer")).toMatchObject([{ granted: role !== "leader", term: 5 }]);
     expect(core.status()).toMatchObject({ role, term: 5 });
   });
 
-  test.each(ROLES)("a %s gives way to a leader of a later term, by append and by heartbeat", (role) => {
+  test.each(ROLES)("a %s follows a higher-term leader on an append or heartbeat", (role) => {
     for (const kind of ["append", "heartbeat"] as const) {
       const core = inRole(role);
       const head = { from: "c", to: "a", term: 6, commit: 0 } as const;
@@ -268,14 +265,14 @@ describe("what each role does with a higher term", () => {
     }
   });
 
-  test.each(["pre_candidate", "candidate"] as const)("a %s gives way to a leader of its own term", (role) => {
+  test.each(["pre_candidate", "candidate"] as const)("a %s follows a leader of its own term", (role) => {
     const core = inRole(role);
     core.step({ type: "heartbeat", from: "c", to: "a", term: 5, commit: 0, round: 0 });
     expect(core.status()).toMatchObject({ role: "follower", term: 5, leader: "c" });
   });
 });
 
-describe("votes and the disk", () => {
+describe("vote persistence", () => {
   test("a candidate that lost while its own vote was being saved does not count it afterwards", () => {
     const core = makeCore({ term: 4 });
     ticks(core, ELECTION_TICKS);
@@ -288,7 +285,7 @@ describe("votes and the disk", () => {
     expect(core.status()).toMatchObject({ role: "follower", term: 5, leader: "c" });
   });
 
-  test("a vote of an earlier term that reaches the disk late is no vote in the next one", () => {
+  test("a late save of an earlier term's vote does not count in the next term", () => {
     const core = makeCore({ term: 4 });
     core.step({ type: "timeout_now", from: "b", to: "a", term: 4 });
     const saving = core.ready();
@@ -300,7 +297,7 @@ describe("votes and the disk", () => {
     expect(core.status()).toMatchObject({ role: "leader", term: 6 });
   });
 
-  test("its own pre-vote is no vote", () => {
+  test("pre-votes do not count as votes", () => {
     const core = makeCore({ voters: ["a", "b", "c", "d", "e"], term: 4 });
     ticks(core, ELECTION_TICKS);
     drain(core);

@@ -6,9 +6,9 @@ import type { VoterConfig } from "#shared/consensus/messages.ts";
 import { ELECTION_TICKS, acknowledge, configEntry, drain, elect, makeCore, sentOf, ticks } from "./bench.ts";
 import { Network } from "./network.ts";
 
-// Traps around changes of members. Here a configuration holds as soon as it is in the log (§4.1), not when it is applied.
+// Edge cases of Raft membership changes. A configuration takes effect when appended (§4.1), not when applied.
 
-/** Asks for a change at a member that leads, and lets everybody handle it. */
+/** Proposes a membership change at the leader and delivers all resulting messages. */
 function change(
   network: Network,
   leader: string,
@@ -23,8 +23,8 @@ function expectSettled(network: Network, ids: readonly string[], voters: readonl
   for (const id of ids) expect(network.status(id).config, id).toMatchObject({ voters, outgoing: [] });
 }
 
-describe("growing", () => {
-  test("one by one: an agent that holds nothing becomes a learner by snapshot, then a voter, then can lead", () => {
+describe("adding voters", () => {
+  test("an empty agent becomes a learner by snapshot, then a voter, then leader", () => {
     const network = new Network({ a: { voters: ["a"] } }, { joiners: ["b"] });
     network.tick("a");
     network.propose("a", "x");
@@ -42,7 +42,7 @@ describe("growing", () => {
     expect(network.commands("b")).toEqual(["x", "y"]);
   });
 
-  test("by two at once: through a joint configuration that ends by itself, without one more request", () => {
+  test("adding two voters uses a joint configuration that ends automatically", () => {
     const network = new Network({ a: { voters: ["a"] } }, { joiners: ["b", "c"] });
     network.tick("a");
     change(network, "a", ["a", "b", "c"]);
@@ -51,7 +51,7 @@ describe("growing", () => {
     expect(network.status("c").commit).toBe(network.status("a").lastIndex);
   });
 
-  test("two new voters cannot elect one of themselves while the old one has not agreed", () => {
+  test("two new voters cannot elect a leader without the old voter", () => {
     const network = new Network({ a: {}, b: {}, c: {} }, { common: { voters: ["a"], learners: ["b", "c"] } });
     network.tick("a");
     network.lose(({ type }) => type === "append_answer");
@@ -64,7 +64,7 @@ describe("growing", () => {
     }
   });
 
-  test("a voter that is new counts as heard: the leader does not step down before it could answer", () => {
+  test("a new voter gets an election timeout to respond before the leader steps down", () => {
     const core = makeCore({ voters: ["a"] });
     ticks(core, 1);
     drain(core);
@@ -77,7 +77,7 @@ describe("growing", () => {
     expect(core.status().role).toBe("follower");
   });
 
-  test("a voter that does not know of its promotion votes nevertheless, or nobody could win", () => {
+  test("a learner that has not received its promotion still votes", () => {
     const network = new Network({ a: {}, b: {}, l: {} }, { common: { voters: ["a", "b"], learners: ["l"] } });
     network.elect("a");
     network.lose(({ to, type }) => to === "l" && type === "append");
@@ -92,8 +92,8 @@ describe("growing", () => {
   });
 });
 
-describe("shrinking", () => {
-  test("what a dead voter held up is committed by its removal", () => {
+describe("removing voters", () => {
+  test("removing a dead voter commits the entries it blocked", () => {
     const network = new Network({ a: {}, b: {} }, { common: { voters: ["a", "b"] } });
     network.elect("a");
     network.isolate("b");
@@ -106,7 +106,7 @@ describe("shrinking", () => {
     expect(network.leaders).toEqual(["a"]);
   });
 
-  test("a removed member that is back, and knows nothing of it, disturbs nobody", () => {
+  test("a member that missed its removal does not disrupt the cluster", () => {
     const network = new Network({ a: {}, b: {}, c: {} });
     network.elect("a");
     network.isolate("c");
@@ -119,7 +119,7 @@ describe("shrinking", () => {
     expect(network.status("c")).toMatchObject({ term: 2, leader: null });
   });
 
-  test("voters that become learners in one change vote until it is over, and keep their place in the log", () => {
+  test("demoted voters vote until the change completes and then keep replicating", () => {
     const network = new Network({ a: {}, b: {}, c: {} });
     network.elect("a");
     network.isolate("a");
@@ -139,7 +139,7 @@ describe("shrinking", () => {
     expect(network.sentOf("pre_vote")).toEqual([]);
   });
 
-  test("a voter that a snapshot makes a learner campaigns no more", () => {
+  test("a voter demoted by a snapshot stops campaigning", () => {
     const core = makeCore();
     const config: VoterConfig = { voters: ["b", "c"], outgoing: [], learners: ["a"] };
     expect(core.installSnapshot({ index: 9, term: 3, config })).toBe(true);
@@ -149,37 +149,34 @@ describe("shrinking", () => {
   });
 });
 
-describe("a leader that leaves", () => {
+describe("removing the leader", () => {
   test.each([
     { what: "removed", learners: [] },
     { what: "made a learner", learners: ["a"] },
-  ])(
-    "$what: its own disk counts no more, it steps down, another leads at once, nothing is lost",
-    ({ learners }) => {
-      const network = new Network({ a: {}, b: {}, c: {} });
-      network.elect("a");
-      network.isolate("c");
-      network.core("a").changeConfig({ voters: ["b", "c"], learners });
-      network.core("a").propose(["foo"]);
-      network.settle();
-      expect(network.status("a")).toMatchObject({ role: "leader", commit: 2 });
-      network.core("a").propose(["bar"]);
-      network.heal();
-      network.tick("a", 2);
-      expect(network.status("a").role).toBe("follower");
-      const [heir = "none"] = network.leaders;
-      expect(["b", "c"]).toContain(heir);
-      for (const id of ["b", "c"]) expect(network.commands(id)).toEqual(["foo", "bar"]);
-      expect(network.core("a").propose(["baz"])).toMatchObject({ ok: false, reason: "not_leader" });
-      network.core("a").step({ type: "timeout_now", from: heir, to: "a", term: network.status("a").term });
-      ticks(network.core("a"), 3 * ELECTION_TICKS);
-      expect(network.status("a").role).toBe("follower");
-      network.tick(heir, 2);
-      expect(network.status("a").leader).toBe(learners.length > 0 ? heir : null);
-    },
-  );
+  ])("$what: it stops counting toward the quorum and hands over without losing entries", ({ learners }) => {
+    const network = new Network({ a: {}, b: {}, c: {} });
+    network.elect("a");
+    network.isolate("c");
+    network.core("a").changeConfig({ voters: ["b", "c"], learners });
+    network.core("a").propose(["foo"]);
+    network.settle();
+    expect(network.status("a")).toMatchObject({ role: "leader", commit: 2 });
+    network.core("a").propose(["bar"]);
+    network.heal();
+    network.tick("a", 2);
+    expect(network.status("a").role).toBe("follower");
+    const [heir = "none"] = network.leaders;
+    expect(["b", "c"]).toContain(heir);
+    for (const id of ["b", "c"]) expect(network.commands(id)).toEqual(["foo", "bar"]);
+    expect(network.core("a").propose(["baz"])).toMatchObject({ ok: false, reason: "not_leader" });
+    network.core("a").step({ type: "timeout_now", from: heir, to: "a", term: network.status("a").term });
+    ticks(network.core("a"), 3 * ELECTION_TICKS);
+    expect(network.status("a").role).toBe("follower");
+    network.tick(heir, 2);
+    expect(network.status("a").leader).toBe(learners.length > 0 ? heir : null);
+  });
 
-  test("of two: the other one alone decides, and leads alone", () => {
+  test("with two voters, the remaining one commits the change and leads alone", () => {
     const network = new Network({ a: {}, b: {} }, { common: { voters: ["a", "b"] } });
     network.elect("a");
     network.isolate("b");
@@ -192,7 +189,7 @@ describe("a leader that leaves", () => {
     expect(network.status("b")).toMatchObject({ config: { voters: ["b"] } });
   });
 
-  test("replaced in one change: the others lead on, the newcomer votes, the old leader is out", () => {
+  test("replacing the leader in one change yields a stable leader among the new voters", () => {
     const network = new Network({ a: {}, b: {}, c: {} }, { joiners: ["d"] });
     network.elect("a");
     network.propose("a", "x");
@@ -210,7 +207,10 @@ describe("a leader that leaves", () => {
 });
 
 describe("a change that its leader cannot finish", () => {
-  /** `a` has appended the joint configuration from a, b, c to b, c, d; everybody holds it, and `a` does not know. */
+  /**
+   * Returns a network changing voters from a, b, c to b, c, d. All members hold the joint configuration, but leader `a`
+   * has received no acknowledgements.
+   */
   function joint(): Network {
     const network = new Network({ a: {}, b: {}, c: {}, d: {} });
     network.elect("a");
@@ -222,7 +222,7 @@ describe("a change that its leader cannot finish", () => {
     return network;
   }
 
-  test("the next leader leaves the joint configuration that it found", () => {
+  test("the next leader exits the inherited joint configuration", () => {
     const network = joint();
     network.isolate("a");
     ticks(network.core("c"), ELECTION_TICKS - 1);
@@ -238,7 +238,7 @@ describe("a change that its leader cannot finish", () => {
     expect(network.leaders).toEqual([leader]);
   });
 
-  test("no further change begins before it is over", () => {
+  test("blocks further changes", () => {
     const network = joint();
     expect(network.core("a").changeConfig({ voters: ["a"], learners: [] })).toEqual({
       ok: false,
@@ -246,7 +246,7 @@ describe("a change that its leader cannot finish", () => {
     });
   });
 
-  test("leadership may go to a newcomer in the middle of it, and it finishes the change", () => {
+  test("a new voter can take over leadership and finish the change", () => {
     const network = joint();
     expect(network.core("a").transferTo("d")).toBe(true);
     network.lose(({ type, from, to }) => type === "append_answer" && to === "a" && from !== "d");
@@ -258,7 +258,7 @@ describe("a change that its leader cannot finish", () => {
     expectSettled(network, ["b", "c", "d"], ["b", "c", "d"]);
   });
 
-  test("a new leader that found an uncommitted change takes no other before both it and its own no-op are committed", () => {
+  test("a new leader rejects changes until the inherited change and its no-op are committed", () => {
     const core = makeCore({ term: 2 });
     const entries = [configEntry(2, 2, { voters: ["a", "b"] })];
     core.step({ type: "append", from: "b", to: "a", term: 2, prevIndex: 1, prevTerm: 1, entries, commit: 1 });
@@ -273,7 +273,7 @@ describe("a change that its leader cannot finish", () => {
     expect(core.changeConfig(target)).toMatchObject({ ok: true });
   });
 
-  test("a joint configuration from a snapshot counts in full, and its next leader leaves it", () => {
+  test("a joint configuration from a snapshot needs both majorities until the next leader exits it", () => {
     const config: VoterConfig = { voters: ["a", "b", "c"], outgoing: ["a", "d", "e"], learners: [] };
     const core = new RaftCore(
       { id: "a", electionTicks: ELECTION_TICKS, heartbeatTicks: 1, random: () => 0 },

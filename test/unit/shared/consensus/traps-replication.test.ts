@@ -6,15 +6,15 @@ import { APPENDS_IN_FLIGHT_MAX, INDEX_WAITERS_MAX, UNCOMMITTED_BYTES_MAX } from 
 import { ELECTION_TICKS, acknowledge, drain, elect, entry, makeCore, sentOf, ticks } from "./bench.ts";
 import { Network } from "./network.ts";
 
-// Traps around the log: where logs differ, what gets lost on the way or comes late, how much may wait.
+// Raft replication edge cases: divergent logs, lost or delayed messages, and backlog limits.
 
-/** Terms of the entries after the common first one. */
+/** Returns the terms of a member's log entries from index 2 on. */
 function terms(network: Network, id: string): (number | null)[] {
   const { lastIndex } = network.status(id);
   return Array.from({ length: lastIndex - 1 }, (_, i) => network.core(id).termAt(i + 2));
 }
 
-describe("logs that differ (figure 3.6 of the dissertation)", () => {
+describe("divergent logs (figure 3.6 of the dissertation)", () => {
   const leader = [1, 1, 4, 4, 5, 5, 6, 6, 6];
   const followers: Record<string, { readonly log: readonly number[]; readonly refusals: number }> = {
     a: { log: leader.slice(0, -1), refusals: 1 },
@@ -25,7 +25,7 @@ describe("logs that differ (figure 3.6 of the dissertation)", () => {
     f: { log: [1, 1, 2, 2, 2, 3, 3, 3, 3, 3], refusals: 2 },
   };
 
-  test("every follower ends with the leader's log, after at most one refusal for each term that it has too much", () => {
+  test("every follower converges on the leader's log with at most one rejection per extra term", () => {
     const voters = ["l", ...Object.keys(followers)];
     const logs = Object.entries(followers).map(([id, { log }]) => [id, { log }] as const);
     const network = new Network(
@@ -42,13 +42,13 @@ describe("logs that differ (figure 3.6 of the dissertation)", () => {
     }
   });
 
-  // Terms from index 2 on. `probe`: where the leader asks next, after one refusal.
+  // Logs are given as terms from index 2 on. `probe` is the index the leader tries after one rejection.
   test.each([
     { what: "the follower's tail is older", ours: [1, 3, 3, 3], theirs: [1, 2, 2, 2, 2], probe: 2 },
     { what: "the follower's tail is newer", ours: [1, 1, 1, 1], theirs: [1, 4, 4], probe: 2 },
     { what: "the follower's tail is newer and longer", ours: [1, 1], theirs: [4, 4, 4, 4, 5], probe: 1 },
     { what: "the follower is short", ours: [1, 1, 1, 4, 5], theirs: [1, 1], probe: 3 },
-  ])("$what: one refusal is enough to find where the logs agree", ({ ours, theirs, probe }) => {
+  ])("$what: one rejection is enough to find the matching index", ({ ours, theirs, probe }) => {
     const common = { voters: ["f", "l", "v"], term: 6 };
     const network = new Network({ l: { log: ours }, v: { log: ours }, f: { log: theirs } }, { common });
     network.tick("l", ELECTION_TICKS);
@@ -58,7 +58,7 @@ describe("logs that differ (figure 3.6 of the dissertation)", () => {
     expect(terms(network, "f")).toEqual([...ours, 7]);
   });
 
-  test("newer entries that no majority holds are replaced by older ones that one does", () => {
+  test("a new leader's older-term entries replace newer uncommitted ones", () => {
     const network = new Network(
       {
         a: { log: [2], term: 2 },
@@ -76,7 +76,7 @@ describe("logs that differ (figure 3.6 of the dissertation)", () => {
     for (const id of network.ids) expect(terms(network, id), id).toEqual([2, term]);
   });
 
-  test("messages of an earlier leadership that come late change nothing", () => {
+  test("ignores delayed messages from an earlier term", () => {
     const network = new Network({ a: {}, b: {}, c: {} });
     network.elect("a");
     network.propose("a", "x");
@@ -97,7 +97,7 @@ describe("logs that differ (figure 3.6 of the dissertation)", () => {
   });
 });
 
-describe("what gets lost between leader and follower", () => {
+describe("message loss between leader and follower", () => {
   const led = (appendBytesMax?: number): Network => {
     const common = appendBytesMax === undefined ? {} : { appendBytesMax };
     const network = new Network({ a: {}, b: {}, c: {} }, { common });
@@ -105,7 +105,7 @@ describe("what gets lost between leader and follower", () => {
     return network;
   };
 
-  test("acknowledgements and the notice of the commit: one heartbeat and its answer make up for both", () => {
+  test("one heartbeat exchange recovers from lost acknowledgements", () => {
     const network = led();
     network.lose(({ from, to }) => from === "c" || (to === "c" && from === "b"));
     network.core("a").propose(["x"]);
@@ -117,7 +117,7 @@ describe("what gets lost between leader and follower", () => {
     expect(network.commands("c")).toEqual(["x"]);
   });
 
-  test("the notice of the commit alone: the next heartbeat says the same", () => {
+  test("the next heartbeat makes up for a lost commit message", () => {
     const network = led();
     network.lose(({ type }) => type === "commit");
     network.propose("a", "x");
@@ -127,7 +127,7 @@ describe("what gets lost between leader and follower", () => {
     expect(network.commands("c")).toEqual(["x"]);
   });
 
-  test("a whole window of appends: nothing more is sent, until a heartbeat is answered; then all arrives", () => {
+  test("after a whole window is lost, appends pause until a heartbeat response", () => {
     const network = led(1);
     network.isolate("c");
     const texts = Array.from({ length: APPENDS_IN_FLIGHT_MAX + 20 }, (_, i) => `x${i}`);
@@ -142,7 +142,7 @@ describe("what gets lost between leader and follower", () => {
     expect(network.commands("c")).toEqual(texts);
   });
 
-  test("a full window gives way by one append for each heartbeat that is answered", () => {
+  test("each heartbeat response frees one slot in a full window", () => {
     const core = makeCore({ voters: ["a", "b"], appendBytesMax: 1 });
     elect(core);
     acknowledge(core, "b", 2);
@@ -154,7 +154,7 @@ describe("what gets lost between leader and follower", () => {
     }
   });
 
-  test("a follower that was reported unreachable and lacks nothing is trusted again after one heartbeat", () => {
+  test("pipelining to an up-to-date follower reported unreachable resumes after one heartbeat", () => {
     const network = led();
     network.core("a").reportUnreachable("c");
     network.settle();
@@ -166,7 +166,7 @@ describe("what gets lost between leader and follower", () => {
     expect(network.sentOf("append").filter(({ to }) => to === "c")).toHaveLength(2);
   });
 
-  test("an unreachable follower is not talked into: one append at a time, after it is heard", () => {
+  test("sends no appends to an unreachable follower until it responds", () => {
     const network = led();
     network.core("a").reportUnreachable("c");
     network.isolate("c");
@@ -179,7 +179,7 @@ describe("what gets lost between leader and follower", () => {
     expect(network.commands("c")).toEqual(["x", "y"]);
   });
 
-  test("an old refusal that comes again does not take back what is acknowledged", () => {
+  test("a duplicated stale rejection does not reset acknowledged progress", () => {
     const core = makeCore({ voters: ["a", "b"] });
     elect(core);
     const refusal = {
@@ -201,8 +201,8 @@ describe("what gets lost between leader and follower", () => {
   });
 });
 
-describe("what comes in another order or late", () => {
-  test("two appends that overtake each other: the refusal that comes late does not lead back behind what is known", () => {
+describe("reordered and delayed messages", () => {
+  test("a late rejection of a reordered append does not rewind past the match index", () => {
     const leader = makeCore({ voters: ["a", "b"] });
     elect(leader);
     const follower = makeCore({ id: "b", voters: ["a", "b"], log: [2], term: 2 });
@@ -227,7 +227,7 @@ describe("what comes in another order or late", () => {
     expect(sentOf(drain(leader), "append")).toMatchObject([{ prevIndex: 3, entries: [{ data: "y" }] }]);
   });
 
-  test("an append from before the follower's snapshot: what it repeats is there, and only that is promised", () => {
+  test("acknowledges an append from before the follower's snapshot only up to its last entry", () => {
     const core = makeCore({ log: [2, 2, 2], term: 2, commit: 4 });
     drain(core);
     core.compact({ index: 4, term: 2, config: core.appliedConfig() }, 4);
@@ -248,13 +248,13 @@ describe("what comes in another order or late", () => {
   });
 });
 
-describe("how much may wait to be committed", () => {
+describe("the limit on uncommitted bytes", () => {
   const big = "x".repeat(1024 * 1024);
   const most = UNCOMMITTED_BYTES_MAX / big.length - 1;
   const entries = Array.from({ length: most }, (_, i) => entry(i + 2, 3, big));
   const append = { type: "append", to: "a", prevIndex: 1, prevTerm: 1, commit: 1 } as const;
 
-  test("what a new leader is fed as committed does not count any more", () => {
+  test("excludes entries that the feed commits at a new leader", () => {
     const core = makeCore();
     core.step({ ...append, from: "b", term: 3, entries });
     drain(core);
@@ -265,7 +265,7 @@ describe("how much may wait to be committed", () => {
     expect(core.propose([big]).ok).toBe(true);
   });
 
-  test("what was replaced does not count in a later leadership", () => {
+  test("excludes entries that were overwritten before the election", () => {
     const core = makeCore();
     core.step({ ...append, from: "b", term: 3, entries });
     core.step({ ...append, from: "c", term: 4, entries: [entry(2, 4)] });
@@ -274,7 +274,7 @@ describe("how much may wait to be committed", () => {
     expect(core.propose([big, big]).ok).toBe(true);
   });
 
-  test("an entry of any size goes through when nothing else waits", () => {
+  test("allows an oversized proposal when nothing is uncommitted", () => {
     const core = makeCore({ voters: ["a"] });
     ticks(core, 1);
     drain(core);
@@ -286,8 +286,8 @@ describe("how much may wait to be committed", () => {
   });
 });
 
-describe("readers that wait", () => {
-  test("are bounded in number, and make room when they are answered or sent away", () => {
+describe("pending reads", () => {
+  test("are bounded, and are released when served or when leadership is lost", () => {
     const core = makeCore();
     elect(core);
     acknowledge(core, "b", 2);

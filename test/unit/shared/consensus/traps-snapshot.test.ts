@@ -7,13 +7,13 @@ import { APPENDS_IN_FLIGHT_MAX } from "#shared/lib/limits.ts";
 import { ELECTION_TICKS, acknowledge, drain, elect, entry, makeCore, sentOf, ticks } from "./bench.ts";
 import { Network } from "./network.ts";
 
-// Traps around snapshots: overtaken, older than expected, asked for in vain, of a leader that is gone.
+// Raft snapshot edge cases: superseded, older than offered, unneeded, or offered by a deposed leader.
 
 const config = { voters: ["a", "b", "c"], outgoing: [], learners: [] };
 const meta = (index: number, term: number): SnapshotMeta => ({ index, term, config });
 
-describe("a follower behind what its leader remembers", () => {
-  test("full window, all of it lost, and the log compacted meanwhile: it gets the snapshot and what came after", () => {
+describe("a follower behind the leader's compacted log", () => {
+  test("receives the snapshot and later entries after losing a full window", () => {
     const network = new Network({ a: {}, b: {}, c: {} }, { common: { appendBytesMax: 1 } });
     network.elect("a");
     network.propose("a", "before");
@@ -29,7 +29,7 @@ describe("a follower behind what its leader remembers", () => {
     expect(network.status("a").progress.get("c")).toMatchObject({ match: network.status("a").lastIndex });
   });
 
-  test("a new leader finds one that lacks everything: refusal, snapshot, log", () => {
+  test("receives one snapshot and then the log from a new leader", () => {
     const network = new Network({ a: {}, b: {}, c: {} });
     network.elect("a");
     network.isolate("c");
@@ -47,8 +47,8 @@ describe("a follower behind what its leader remembers", () => {
   });
 });
 
-describe("a leader that waits for a snapshot to arrive", () => {
-  /** `a` leads and remembers indexes 4 to 6 of a log whose snapshot ends at 5; it has told `c` to fetch that. */
+describe("a leader waiting for a follower to install a snapshot", () => {
+  /** Returns a leader that retains indexes 4 to 6 and has offered follower `c` its snapshot at index 5. */
   function waiting(): Consensus {
     const core = makeCore();
     elect(core);
@@ -62,7 +62,7 @@ describe("a leader that waits for a snapshot to arrive", () => {
     return core;
   }
 
-  test("goes on as soon as the follower holds what the log can continue, though it is older than what was offered", () => {
+  test("resumes appends once the follower reaches the retained log, even below the offered index", () => {
     const core = waiting();
     acknowledge(core, "c", 3);
     expect(sentOf(drain(core), "append")).toMatchObject([
@@ -70,7 +70,7 @@ describe("a leader that waits for a snapshot to arrive", () => {
     ]);
   });
 
-  test("goes on waiting when what the follower holds is too old for that", () => {
+  test("keeps waiting while the follower is behind the retained log", () => {
     const core = waiting();
     acknowledge(core, "c", 2);
     core.propose(["v"]);
@@ -78,7 +78,7 @@ describe("a leader that waits for a snapshot to arrive", () => {
     expect(core.status().progress.get("c")).toMatchObject({ match: 2 });
   });
 
-  test("is not led astray by refusals that come meanwhile", () => {
+  test("ignores rejections", () => {
     const core = waiting();
     core.step({ type: "append_answer", from: "c", to: "a", term: 2, ok: false, index: 6, hintTerm: 2 });
     expect(drain(core).sent).toEqual([]);
@@ -98,7 +98,7 @@ describe("a leader that waits for a snapshot to arrive", () => {
 describe("a follower that fetches a snapshot", () => {
   const offer = { type: "snapshot", from: "b", to: "a", term: 4, meta: meta(9, 3) } as const;
 
-  test("for a leader that is deposed meanwhile: installs it, and promises nothing to the new one", () => {
+  test("installs it after a leader change without acknowledging it to the new leader", () => {
     const core = makeCore();
     core.step(offer);
     core.step({ type: "heartbeat", from: "c", to: "a", term: 5, commit: 0, round: 0 });
@@ -109,7 +109,7 @@ describe("a follower that fetches a snapshot", () => {
     expect(sentOf(drained, "append_answer")).toEqual([]);
   });
 
-  test("takes appends that continue it at once, and answers when both are on disk", () => {
+  test("accepts subsequent appends and acknowledges once both are saved", () => {
     const core = makeCore();
     core.step(offer);
     core.installSnapshot(meta(9, 3));
@@ -127,7 +127,7 @@ describe("a follower that fetches a snapshot", () => {
     expect(drain(core).committed.map(({ index }) => index)).toEqual([10]);
   });
 
-  test("which the log overtakes: the body is thrown away when it comes", () => {
+  test("discards it if the log has caught up meanwhile", () => {
     const core = makeCore();
     core.step({ ...offer, meta: meta(3, 2) });
     const append = { type: "append", from: "b", to: "a", term: 4, prevIndex: 1, prevTerm: 1 } as const;
@@ -137,14 +137,14 @@ describe("a follower that fetches a snapshot", () => {
     expect(core.status()).toMatchObject({ commit: 4, lastIndex: 4 });
   });
 
-  test("from a leader of an earlier term: is told the later one, and nothing is noted", () => {
+  test("rejects an offer from an earlier term with the current term", () => {
     const core = makeCore({ term: 6 });
     core.step(offer);
     expect(drain(core).sent).toMatchObject([{ type: "append_answer", term: 6, ok: false }]);
     expect(core.status()).toMatchObject({ leader: null, term: 6 });
   });
 
-  test("while it campaigns: the offer of its term's leader ends that", () => {
+  test("stops campaigning on an offer from the current term's leader", () => {
     const core = makeCore({ term: 4 });
     ticks(core, ELECTION_TICKS);
     core.step(offer);

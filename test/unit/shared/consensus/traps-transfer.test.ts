@@ -3,23 +3,23 @@ import { describe, expect, test } from "vitest";
 import { ELECTION_TICKS, acknowledge, configEntry, drain, elect, makeCore, sentOf, ticks } from "./bench.ts";
 import { Network } from "./network.ts";
 
-// Leadership on demand (§3.10): what may go wrong between the request and the new leader.
+// Edge cases of Raft leadership transfer (§3.10).
 
-/** Member `a` leads `b` and `c`, and a learner `l` follows. */
+/** Returns a network with leader `a`, voters `b` and `c`, and learner `l`. */
 function led(): Network {
   const network = new Network({ a: {}, b: {}, c: {}, l: {} }, { common: { learners: ["l"] } });
   network.elect("a");
   return network;
 }
 
-/** Starts a transfer from `a`, and lets everybody handle it. */
+/** Starts a leadership transfer from `a` and delivers all resulting messages. */
 function transfer(network: Network, to: string): void {
   expect(network.core("a").transferTo(to)).toBe(true);
   network.settle();
 }
 
 describe("a transfer that succeeds", () => {
-  test("takes no tick when the heir has everything, and can be turned back", () => {
+  test("is immediate if the target is up to date, and can be reversed", () => {
     const network = led();
     transfer(network, "c");
     expect(network.leaders).toEqual(["c"]);
@@ -30,7 +30,7 @@ describe("a transfer that succeeds", () => {
     for (const id of network.ids) expect(network.status(id)).toMatchObject({ leader: "a", term: 4 });
   });
 
-  test("brings a heir that is behind up to date first", () => {
+  test("catches up a lagging target first", () => {
     const network = led();
     network.isolate("c");
     network.propose("a", "x", "y", "z");
@@ -49,7 +49,7 @@ describe("a transfer that succeeds", () => {
     expect(network.commands("c")).toEqual(["x", "y", "z"]);
   });
 
-  test("waits for the snapshot that the heir turns out to need", () => {
+  test("waits for the target to install a snapshot", () => {
     const network = led();
     network.isolate("c");
     network.propose("a", "x", "y", "z");
@@ -62,7 +62,7 @@ describe("a transfer that succeeds", () => {
     expect(network.commands("c")).toEqual(["x", "y", "z"]);
   });
 
-  test("loses nothing that waits to be committed", () => {
+  test("loses no uncommitted entries", () => {
     const network = led();
     network.lose(({ type }) => type === "append_answer");
     network.propose("a", "pending");
@@ -73,7 +73,7 @@ describe("a transfer that succeeds", () => {
     for (const id of network.ids) expect(network.commands(id)).toEqual(["pending"]);
   });
 
-  test("asks again with the next heartbeat when the request to campaign was lost", () => {
+  test("resends a lost timeout_now with the next heartbeat", () => {
     const network = led();
     network.lose(({ type }) => type === "timeout_now");
     transfer(network, "c");
@@ -83,7 +83,7 @@ describe("a transfer that succeeds", () => {
     expect(network.leaders).toEqual(["c"]);
   });
 
-  test("ends reads that the old leader could not prove any more", () => {
+  test("fails the old leader's unconfirmed reads", () => {
     const core = makeCore();
     elect(core);
     acknowledge(core, "b", 2);
@@ -97,7 +97,7 @@ describe("a transfer that succeeds", () => {
 });
 
 describe("a transfer that cannot succeed", () => {
-  test("to a dead heir: writes and changes of members are refused meanwhile, and taken after an election timeout", () => {
+  test("blocks writes and membership changes for one election timeout if the target is dead", () => {
     const network = led();
     network.isolate("c");
     network.propose("a", "before");
@@ -114,7 +114,7 @@ describe("a transfer that cannot succeed", () => {
     expect(network.commands("b")).toEqual(["before", "after"]);
   });
 
-  test("asking for the same heir once more does not prolong it", () => {
+  test("is not extended by repeating the request", () => {
     const network = led();
     network.isolate("c");
     network.propose("a", "x");
@@ -125,7 +125,7 @@ describe("a transfer that cannot succeed", () => {
     expect(network.status("a").transferee).toBe(null);
   });
 
-  test("asking for another heir gives up the first, which is not told to campaign any more", () => {
+  test("is abandoned when another target is requested", () => {
     const network = led();
     network.isolate("c");
     network.propose("a", "x");
@@ -141,17 +141,14 @@ describe("a transfer that cannot succeed", () => {
     expect(network.sentOf("timeout_now").filter(({ to }) => to === "c")).toEqual([]);
   });
 
-  test.each(["l", "x", "a"])(
-    "is refused at once for %s: a learner, a stranger, the leader itself",
-    (member) => {
-      const network = led();
-      expect(network.core("a").transferTo(member)).toBe(false);
-      network.propose("a", "taken");
-      expect(network.commands("b")).toEqual(["taken"]);
-    },
-  );
+  test.each(["l", "x", "a"])("is rejected for a learner, a non-member or the leader itself: %s", (member) => {
+    const network = led();
+    expect(network.core("a").transferTo(member)).toBe(false);
+    network.propose("a", "taken");
+    expect(network.commands("b")).toEqual(["taken"]);
+  });
 
-  test("is refused at once to a member that is fetching a snapshot, and by whoever does not lead", () => {
+  test("is rejected by a non-leader, or if the target is fetching a snapshot", () => {
     const network = led();
     network.isolate("c");
     network.propose("a", "x");
@@ -162,7 +159,7 @@ describe("a transfer that cannot succeed", () => {
     expect(network.core("b").transferTo("c")).toBe(false);
   });
 
-  test("is forgotten when the leader is deposed", () => {
+  test("is cleared when the leader is deposed", () => {
     const core = makeCore();
     elect(core);
     core.transferTo("c");
@@ -175,7 +172,7 @@ describe("a transfer that cannot succeed", () => {
   });
 });
 
-describe("who is told to campaign without being able to", () => {
+describe("timeout_now at a member that cannot campaign", () => {
   test.each([
     { what: "a learner", setup: { voters: ["b", "c"], learners: ["a"] } },
     { what: "an agent outside the configuration", setup: { voters: ["b", "c"] } },
@@ -201,7 +198,7 @@ describe("who is told to campaign without being able to", () => {
     expect(core.status()).toMatchObject({ role: "follower", term: 2 });
   });
 
-  test("a request from an earlier term changes nothing; one that comes twice begins one election", () => {
+  test("a stale-term request is ignored and a duplicated one starts only one election", () => {
     const core = makeCore({ term: 4 });
     core.step({ type: "timeout_now", from: "b", to: "a", term: 3 });
     expect(core.status()).toMatchObject({ role: "follower", term: 4 });
@@ -213,7 +210,7 @@ describe("who is told to campaign without being able to", () => {
 });
 
 describe("a transfer and a partition", () => {
-  test("the heir is cut off as it begins: the old leader goes on, and when the heir is back one election settles it", () => {
+  test("if the target is isolated, the old leader continues and the cluster converges after healing", () => {
     const network = led();
     network.lose(({ from }) => from === "c");
     transfer(network, "c");
@@ -230,7 +227,7 @@ describe("a transfer and a partition", () => {
     for (const id of network.ids) expect(network.commands(id)).toEqual(["meanwhile", "after"]);
   });
 
-  test("the old leader is cut off as the heir begins: the rest elects, and what it believed in is gone", () => {
+  test("if the old leader is isolated, the target wins and the old leader accepts no writes", () => {
     const network = led();
     network.lose(({ from, to, type }) => (from === "a" || to === "a") && type !== "timeout_now");
     transfer(network, "c");
@@ -245,7 +242,7 @@ describe("a transfer and a partition", () => {
     expect(network.commands("a")).toEqual(["new"]);
   });
 
-  test("a heir in the minority never leads, and no committed write goes with it", () => {
+  test("a target in the minority never leads and no committed write is lost", () => {
     const members = { a: {}, b: {}, c: {}, d: {}, e: {} };
     const network = new Network(members, { common: { voters: Object.keys(members) } });
     network.elect("a");

@@ -5,7 +5,7 @@ import { patched, patchOf, type Patch } from "#shared/contract/patch.ts";
 
 const overTheWire = <T>(value: T): T => JSON.parse(JSON.stringify(value)) as T;
 
-/** Few keys, numbers and lines, so that two values have much in common. */
+/** Generates JSON values from few keys, numbers and lines, so that any two overlap heavily. */
 const { value: alike } = fc.letrec((tie) => ({
   value: fc.oneof(
     { maxDepth: 3 },
@@ -17,7 +17,7 @@ const { value: alike } = fc.letrec((tie) => ({
   ),
 }));
 
-test("a patch makes the new value of the old one, which stays as it is", () => {
+test("applying a patch yields the new value without mutating the old one", () => {
   const property = fc.property(alike, alike, (one, other) => {
     const [before, after] = [overTheWire(one), overTheWire(other)];
     const patch = overTheWire(patchOf(before, after));
@@ -48,6 +48,6 @@ test.each<[string, unknown, unknown, Patch]>([
     from(0, 300).map((n) => ({ n, up: n !== 7 })),
     { from: 0, to: 300, at: [[7, { at: [["up", { is: false }]] }]], add: [] },
   ],
-])("of %s only the news are told", (_what, before, after, patch) => {
+])("a patch for %s contains only the changes", (_what, before, after, patch) => {
   expect(patchOf(before, after)).toEqual(patch);
 });

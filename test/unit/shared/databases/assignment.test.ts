@@ -13,7 +13,7 @@ function grant(log: RegistryLog, node: string, position: string | null = null): 
 }
 const term = (log: RegistryLog): number => log.state.masters.get(SET)?.term ?? 0;
 
-describe("what a database is to be", () => {
+describe("a database node's assignment", () => {
   test("follows from the applied configuration, not from the staged one", () => {
     const log = withReplicaSet(["a", "b", "c"]);
     const cfg = { readahead: 1 };
@@ -42,7 +42,7 @@ describe("what a database is to be", () => {
     });
   });
 
-  test("is nothing for a node that is unknown or in no set; one that is off is alone, and the others do without it", () => {
+  test("is null for an unknown or unassigned node; a disabled node is standalone", () => {
     const log = withReplicaSet(["a", "b", "c"]);
     grant(log, "a");
     expect(assignmentOf(log.state, "peer-1")).toBeNull();
@@ -65,7 +65,7 @@ describe("what a database is to be", () => {
     expect(assignmentOf(log.state, "a")?.following("b")).toBeNull();
   });
 
-  test("names no master before one was chosen, and the former one while none takes writes", () => {
+  test("has no primary before the first election, and the former primary during a handover", () => {
     const log = withReplicaSet(["a", "b"]);
     expect(assignmentOf(log.state, "b")?.master).toBeNull();
     grant(log, "a");
@@ -75,7 +75,7 @@ describe("what a database is to be", () => {
     expect(assignmentOf(log.state, "b")?.master).toBe("b");
   });
 
-  test("may begin its set until somebody was about to write", () => {
+  test("allows bootstrapping the replica set only until a primary has served", () => {
     const log = withReplicaSet(["a", "b"]);
     const exists = (uuid: string) => assignmentOf(log.state, uuid)?.following(uuid)?.replicaSet?.exists;
     grant(log, "a");
@@ -87,7 +87,7 @@ describe("what a database is to be", () => {
   });
 });
 
-test("who takes writes, and who has to say that it does no more", () => {
+test("each node's primary role follows grants and releases", () => {
   const log = withReplicaSet(["a", "b"]);
   const both = () => [mastershipOf(log.state, "a", "peer-1"), mastershipOf(log.state, "b", "peer-2")];
   const none = { type: "none" };
@@ -108,7 +108,7 @@ test("who takes writes, and who has to say that it does no more", () => {
   expect(both()).toEqual([none, { ...held, term: term(log), position: "5" }]);
 });
 
-test("a host with a copy of a master neither takes its writes nor speaks for it", () => {
+test("a second host declaring the primary's UUID neither holds nor releases the role", () => {
   const log = withReplicaSet(["a", "b"]);
   const engines = [{ uuid: "a", name: "copy", engine: "tarantool" as const }];
   log.must({ type: "member.update", peer: "peer-3", engines });

@@ -86,7 +86,7 @@ test("a restore names each difference", () => {
   expect(settingDifferences(undefined, saved)).toEqual([expect.stringContaining("records no settings")]);
 });
 
-test("a new database gets the saved settings that fit the request and the data", () => {
+test("a new database gets the saved settings that are compatible with the request and data", () => {
   expect(created({})).toMatchObject([{ set: { memory: 64 * MIB, port: 10_007, saved_cfg: options } }]);
   expect(created({ name: "other", memory: 8 * MIB })).toMatchObject([
     { set: { memory: 8 * MIB, port: null } },

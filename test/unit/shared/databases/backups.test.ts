@@ -23,14 +23,14 @@ test.each<[what: string, seats: BackupSeat[], inTurn: string]>([
     "a15 b15",
   ],
   ["a master alone waits for nobody", [seat("a", { isMaster: true })], "a0"],
-])("%s", (_, seats, inTurn) => {
+])("backup order: %s", (_, seats, inTurn) => {
   const delays = seats.map(({ node }) => [node, backupDelayMs(seats, node) / MINUTE] as const);
   const sorted = delays.toSorted((one, other) => one[1] - other[1]);
   expect(sorted.map(([node, minutes]) => `${node}${minutes}`).join(" ")).toBe(inTurn);
   expect(backupDelayMs(seats, "stranger")).toBe(Infinity);
 });
 
-test("a set is late after two intervals, its first backup included; without a schedule never", () => {
+test("a backup is overdue after two intervals, and never without a schedule", () => {
   const late = (nowMs: number, newestMs: number | null, intervalMs = 10) =>
     isBackupLate(nowMs, { newestMs, sinceMs: 100, intervalMs });
   expect([late(120, null), late(121, null), late(150, 130), late(151, 130)]).toEqual([
@@ -42,7 +42,7 @@ test("a set is late after two intervals, its first backup included; without a sc
   expect(late(10_000, null, 0)).toBe(false);
 });
 
-test("a first backup is begun at once, so that its want is told within hours", () => {
+test("a missing first backup is overdue within hours", () => {
   const late = (hours: number, newestMs: number | null) =>
     isBackupLate(hours * 60 * MINUTE, { newestMs, sinceMs: 0, intervalMs: 24 * 60 * MINUTE });
   expect([late(3, null), late(4, null), late(48, 0), late(49, 0)]).toEqual([false, true, false, true]);
@@ -69,7 +69,7 @@ test.each<[what: string, of: Parameters<typeof backupsTold>[0], is: object | nul
     [told(9), told(5, false, { error: "no room", failedMs: 7 })],
     { newestMs: 9, failedMs: null, error: null, isAlarm: false },
   ],
-])("of a set: %s", (_, of, is) => {
+])("backup status of a replica set: %s", (_, of, is) => {
   if (is === null) expect(backupsTold(of)).toBeNull();
   else expect(backupsTold(of)).toMatchObject(is);
 });
@@ -80,7 +80,7 @@ test.each<[what: string, beforeMs: number, lacksBytes: number, gone: string[]]>(
   ["the newest stays, however old", 100, 0, ["1", "2", "3"]],
   ["room is made by the oldest", 0, 15, ["1", "2"]],
   ["the newest makes no room", 0, 1000, ["1", "2", "3"]],
-])("of the backups of a set: %s", (_, beforeMs, lacksBytes, gone) => {
+])("backup retention: %s", (_, beforeMs, lacksBytes, gone) => {
   const backups = [3, 1, 4, 2].map((at) => ({ id: String(at), at, bytes: 10 }));
   expect(backupsToRemove(backups, { beforeMs, lacksBytes })).toEqual(gone);
 });
@@ -95,14 +95,14 @@ test.each<[what: string, taker: Partial<Parameters<typeof unfitFor>[1]>, why: st
   ["a small one", { cfg: { maxmemory: "99mb" } }, "100 MiB of memory, more than maxmemory"],
   ["a large one", { cfg: { maxmemory: 100 * MIB } }, null],
   ["an unlimited one", { cfg: { maxmemory: 0 } }, null],
-])("a backup of a Redis 7.0 and %s", (_, taker, why) => {
+])("compatibility of a Redis 7.0 backup with a restore target: %s", (_, taker, why) => {
   const backup = { engine: "redis", engineVersion: "7.0.15", memoryBytes: 100 * MIB } as const;
   const found = unfitFor(backup, { engine: "redis", version: "7.0.2", cfg: {}, ...taker });
   if (why === null) expect(found).toBeNull();
   else expect(found).toContain(why);
 });
 
-test("a Tarantool has 256 MiB for its data unless it is told otherwise", () => {
+test("assumes 256 MiB for Tarantool unless memtx_memory is set", () => {
   const backup = {
     engine: "tarantool",
     engineVersion: "2.6.0-0-g47aa4e01e",

@@ -14,7 +14,7 @@ function served(engine: "redis" | "tarantool" = "redis"): RegistryLog {
 
 type Heard = NonNullable<Parameters<typeof sceneOf>[1][number]>;
 
-/** What is asked of which hosts, step by step; or why nothing is. */
+/** Plans a database change and returns each step's host tasks, or the reason for its rejection. */
 function planned(
   log: RegistryLog,
   change: Omit<SetChange, "replicaset">,
@@ -41,7 +41,7 @@ function planned(
   };
 }
 
-test("all copies are asked first whether they take the options, then one host changes the registry, and all follow", () => {
+test("replicas validate the options, one host updates the registry, then all apply the change", () => {
   expect(planned(served(), { memory: 64 * MIB })).toMatchObject({
     asked: [
       "databases.judge peer-1 peer-2 peer-3",
@@ -58,7 +58,7 @@ test("all copies are asked first whether they take the options, then one host ch
   });
 });
 
-test("one that gets its first name gets a port, too", () => {
+test("naming an unnamed database also assigns a port", () => {
   const log = served();
   expect(planned(log, { name: "shop" })).toMatchObject({ change: { name: "shop", port: 10_000 } });
   const nodes = [{ uuid: "a", master: true }, { uuid: "b" }, { uuid: "c" }];
@@ -68,7 +68,7 @@ test("one that gets its first name gets a port, too", () => {
   expect(renamed).not.toHaveProperty("change.port");
 });
 
-test("what cannot be is refused with its reason before anything changes", () => {
+test("rejects an invalid change with a reason before modifying anything", () => {
   const log = served();
   expect(planned(log, { promise: "safe" })).toBe(
     "writes to redis are safe only at the port of a database: give it one as well",
@@ -84,13 +84,13 @@ test("what cannot be is refused with its reason before anything changes", () => 
   expect(planned(tarantool, { memory: 128 * MIB }, [full, full, full])).toMatchObject({ lines: [] });
 });
 
-test("options that are null get the default of the engine again", () => {
+test("a null option restores the engine's default", () => {
   const cfg = { maxmemory: 1, "maxmemory-policy": "allkeys-lru", hz: 20 };
   const change = { replicaset: SET, memory: null, options: { HZ: 10, "maxmemory-policy": null } };
   expect(cfgAfter(cfg, change, "redis")).toEqual({ HZ: 10 });
 });
 
-test("a new password is that of the login that there is, also where the copies use it among themselves", () => {
+test("a password change updates the existing login, and the replication login if identical", () => {
   const wish = { name: "shop", password: "p:w" };
   expect(loginCommands({ uuid: "a", user: "app:old", replUser: "repl:x" }, wish)).toEqual({
     type: "node.update",
@@ -103,7 +103,7 @@ test("a new password is that of the login that there is, also where the copies u
   expect(loginCommands({ uuid: "a" }, wish)).toMatchObject({ user: "shop:p:w" });
 });
 
-test("a safe database refuses options that void its promise, in either order", () => {
+test("rejects combining safe mode with options that weaken durability, in either order", () => {
   const log = served();
   const safe = { promise: "safe", port: 10_000 } as const;
   log.must({ type: "node.update", uuid: "a", cfg: { appendonly: "no" } });

@@ -5,8 +5,8 @@ import type { Master } from "#shared/registry/records/master.ts";
 import { Consent, consentersOf } from "#shared/databases/consent.ts";
 import { SET, withReplicaSet } from "#test/support/replica-set.ts";
 
-// Never two masters: every order of events is tried, with the rules of shared/databases/consent.ts. Time passes in steps. A message may arrive at
-// any time or never, so each pair of hosts may be cut off in each direction at any moment; the majority may be out of reach for anybody.
+// Model-checks that the failsafe lease (shared/databases/consent.ts) never allows two primaries. Time advances in
+// steps. Messages may be delayed or lost, so any link can fail in either direction, and any host can lose the quorum.
 
 const STEP_MS = 1300;
 const TERMS = 3;
@@ -14,30 +14,30 @@ const LEASE_MS = ENGINE_LEASE_MS - ENGINE_SEAL_MS;
 const NODES = ["a", "b", "c"] as const;
 type Node = (typeof NODES)[number];
 
-/** Times are what is left of them, in milliseconds. */
+/** One host's state in the lease model. Durations are remaining milliseconds. */
 interface Host {
-  /** The record of the master in its copy of the registry. */
+  /** The term of the primary record in this host's copy of the registry. */
   readonly term: number;
   readonly named: Node | null;
-  /** The term in which its database takes writes, and for how long. */
+  /** The term in which this host's database accepts writes, for another `leaseMs`. */
   readonly promoted: number;
   readonly leaseMs: number;
-  /** See Consent. */
+  /** How long a failsafe lease that this host granted still blocks its own promotion. See `Consent`. */
   readonly boundMs: number;
-  /** What is left of a lease that it has asked the others for, and who has agreed since. */
+  /** Remaining time of the failsafe lease this host requested; `yes` lists the hosts that granted it. */
   readonly askedMs: number;
   readonly yes: string;
 }
 
 interface World {
-  /** What the majority has committed: the record, and when somebody else may be named. */
+  /** Term of the committed primary record; `freeMs` is the time until another primary may be named. */
   readonly term: number;
   readonly named: Node | null;
   readonly freeMs: number;
   readonly hosts: Readonly<Record<Node, Host>>;
 }
 
-/** What is left out to see that the search would find it. */
+/** A safeguard to disable, to prove that the model checker detects the resulting violation. */
 type Mistake = "" | "nobody is bound" | "one is not asked" | "later terms agree" | "a restart forgets";
 
 const IDLE: Host = { term: 1, named: "a", promoted: 0, leaseMs: 0, boundMs: 0, askedMs: 0, yes: "" };
@@ -48,7 +48,7 @@ const START: World = {
   hosts: { a: { ...IDLE, promoted: 1, leaseMs: LEASE_MS }, b: IDLE, c: IDLE },
 };
 
-/** For how long a host is bound that gives its answer, by the real rule. Null: it does not agree. */
+/** Returns how long granting a failsafe lease binds the host, per the production code; null if it refuses. */
 function answer({ term, boundMs }: Host, asked: number, mistake: Mistake): number | null {
   const consent = new Consent(boundMs);
   const known = { term: mistake === "later terms agree" ? 0 : term } as Master;
@@ -80,7 +80,7 @@ function* following(world: World, mistake: Mistake): Generator<World> {
     hosts: { ...hosts, [node]: { ...hosts[node], ...now } },
   });
   yield passes(world);
-  // The leader replaces a master whenever it likes, and names another one once a lease that a majority gave is over.
+  // The leader may depose a primary at any time, and names the next once the quorum-backed lease expires.
   if (named !== null && term < TERMS)
     yield { ...world, term: term + 1, named: null, freeMs: ENGINE_LEASE_MS };
   if (named === null && freeMs === 0)
@@ -89,7 +89,7 @@ function* following(world: World, mistake: Mistake): Generator<World> {
     const host = hosts[node];
     if (host.term < term) yield change(node, { term, named });
     if (host.boundMs > 0 && mistake === "a restart forgets") yield change(node, { boundMs: 0 });
-    // A majority tells that it is the master now: it goes on, or begins if it may.
+    // A quorum confirms this node as primary: it renews its lease, or is promoted if permitted.
     const mayBegin = host.promoted === term || host.boundMs === 0 || mistake === "nobody is bound";
     if (named === node && mayBegin) yield change(node, { term, named, promoted: term, leaseMs: LEASE_MS });
     if (host.named !== node || host.promoted !== host.term) continue;
@@ -112,7 +112,7 @@ function* following(world: World, mistake: Mistake): Generator<World> {
 const textOf = ({ term, named, freeMs, hosts }: World): string =>
   [term, named, freeMs, ...NODES.flatMap((node) => Object.values(hosts[node]) as unknown[])].join();
 
-/** All worlds that can come about. The first one with two masters ends the search. */
+/** Explores all reachable model states, stopping at the first with two primaries. */
 function search(mistake: Mistake): { readonly worlds: number; readonly two: World | null } {
   const seen = new Set([textOf(START)]);
   const open: World[] = [START];
@@ -130,20 +130,20 @@ function search(mistake: Mistake): { readonly worlds: number; readonly two: Worl
   return { worlds: seen.size, two: null };
 }
 
-test("in no order of events do two take writes", () => {
+test("no event order lets two primaries accept writes", () => {
   const { worlds, two } = search("");
   expect(two).toBeNull();
   expect(worlds).toBeGreaterThan(10_000);
 });
 
 test.each(["nobody is bound", "one is not asked", "later terms agree", "a restart forgets"] as const)(
-  "the search would find it if %s",
+  "the model checker finds two primaries if %s",
   (mistake) => {
     expect(search(mistake).two).not.toBeNull();
   },
 );
 
-test("all others are asked that replicate, did so when the registry was told last, or may do so by now", () => {
+test("the lease needs every current, last recorded or newly reported replica", () => {
   const log = withReplicaSet(["a", "b"], { level: 3 });
   const ask = (told: readonly string[] = []) => consentersOf(log.state, { replicaset: SET, node: "a", told });
   const of = { replicaset: SET, node: "a", position: null, version: 1 };

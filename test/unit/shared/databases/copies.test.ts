@@ -5,7 +5,7 @@ import { copiesToRemove } from "#shared/databases/copies.ts";
 const DAY = 86_400_000;
 const NOW = 100 * DAY;
 
-/** Copies by their ages in days, each of 10 bytes. */
+/** Creates retained data copies of 10 bytes each, with the given ages in days. */
 const aged = (...days: number[]) => days.map((age) => ({ name: `${age}`, atMs: NOW - age * DAY, bytes: 10 }));
 
 test.each<[what: string, ages: number[], lacksBytes: number, gone: string[]]>([
@@ -19,6 +19,6 @@ test.each<[what: string, ages: number[], lacksBytes: number, gone: string[]]>([
   ["and never before", [6], 5, []],
   ["all older ones go when that is not enough", [1, 2, 3], 500, ["3", "2"]],
   ["the newest stays when the older ones are enough", [8, 9], 10, ["9"]],
-])("%s", (_, ages, lacksBytes, gone) => {
+])("retention of old data copies: %s", (_, ages, lacksBytes, gone) => {
   expect(copiesToRemove(aged(...ages), { nowMs: NOW, lacksBytes })).toEqual(gone);
 });

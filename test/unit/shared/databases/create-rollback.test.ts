@@ -13,7 +13,7 @@ import type { Job } from "#shared/registry/records/job.ts";
 import { demandKnown } from "#shared/registry/requirements.ts";
 import { offers, sceneOf, withHosts } from "#test/support/instances.ts";
 
-/** A job that creates a database, at the moment when its set is applied and its primary is chosen. */
+/** Runs a database creation job until its replica set is applied and a primary is chosen. */
 function creating({
   level = 4,
   fromBackup = false,
@@ -104,7 +104,7 @@ test("a successful create skips its rollback", () => {
   ]);
 });
 
-test("a database that may have acknowledged a write stays", () => {
+test("a database that may have acknowledged a write is not rolled back", () => {
   const { job, serve, expire, records } = creating();
   serve();
   expire();
@@ -137,7 +137,7 @@ test("level 3 has no rollback steps", () => {
   ).toThrow("rollback");
 });
 
-test("an overdue task ends with what the registry shows", () => {
+test("a timed-out task gets its outcome from the registry state", () => {
   const { log, id, serve, primary, grant } = creating();
   const task = {
     peer: "peer-1",

@@ -15,7 +15,7 @@ const WISH: SetWish = {
   copies: ["a", "b"],
 };
 
-/** What a host says that has these engines and so much memory, all of it free. MiB. */
+/** Returns the report of a host with the given engines and `memory` MiB, all free. */
 function host(engines: readonly string[], memory = 8192) {
   const { liveness, report } = offers({}, { memory });
   if (report === null) return { liveness, report };
@@ -23,13 +23,13 @@ function host(engines: readonly string[], memory = 8192) {
   return { liveness, report: { ...report, facts, engines } };
 }
 
-/** Which hosts run what, by the first step of a plan; or why none do. */
+/** Returns the hosts chosen in a plan's first step, or the planning error. */
 function placesIn({ steps: [first] }: ReturnType<typeof foundSteps>): unknown {
   if (first?.do === "fail") return first.error;
   return first?.do === "hosts" && first.work === HOST ? first.tasks.map(({ peer }) => peer) : null;
 }
 
-test("copies go to hosts that have the engine and room, in different racks first", () => {
+test("places replicas on hosts with the engine and enough memory, preferring different racks", () => {
   const log = withHosts(5, { level: 3 });
   const rack = (peer: string, rack_id: string) => log.must({ type: "member.configure", peer, rack_id });
   for (const [peer, name] of [
@@ -56,7 +56,7 @@ test("copies go to hosts that have the engine and room, in different racks first
   });
 });
 
-test("it gets no port that another program has on some host", () => {
+test("skips ports in use on any host", () => {
   const log = withHosts(3, { level: 3 });
   const { liveness, report } = host([]);
   const other = { liveness, report: report && { ...report, takenPorts: [10_000, 20_000, 20_001] } };
@@ -65,7 +65,7 @@ test("it gets no port that another program has on some host", () => {
   expect(ports).toEqual([20_002, 10_001]);
 });
 
-test("two that are made at the same time have different ports", () => {
+test("concurrently created databases get different ports", () => {
   const log = withHosts(2, { level: 3 });
   const scene = sceneOf(log, [host(["redis"]), host(["redis"])]);
   const plan = foundSteps(scene, WISH);
@@ -80,7 +80,7 @@ test("two that are made at the same time have different ports", () => {
   });
 });
 
-test("databases that are still empty are not promised more memory than their host has", () => {
+test("memory limits of still-empty databases count against the host's memory", () => {
   const log = withHosts(1, { level: 3 });
   const scene = sceneOf(log, [host(["redis"], 1000)]);
   const wish = (name: string, mib: number) => ({ ...WISH, name, memory: mib * 2 ** 20, copies: [name] });
@@ -96,7 +96,7 @@ test("databases that are still empty are not promised more memory than their hos
   });
 });
 
-test("those that are made at the same time are spread over the hosts", () => {
+test("spreads concurrently created databases across hosts", () => {
   const log = withHosts(2, { level: 3 });
   const scene = sceneOf(log, [host(["redis"]), host(["redis"])]);
   const places = ["a", "b"].map((name) => {
@@ -107,7 +107,7 @@ test("those that are made at the same time are spread over the hosts", () => {
   expect(places).toEqual([["peer-1"], ["peer-2"]]);
 });
 
-test("a limit counts that is written as Redis writes it", () => {
+test("parses memory limits in Redis notation", () => {
   expect(["24mb", "1G", 512].map((maxmemory) => memoryOf({ maxmemory }, "redis"))).toEqual([
     24 * 2 ** 20,
     1e9,

@@ -41,7 +41,7 @@ const ask = (url: string, ...databases: readonly OwnDatabase[]) => {
   const { pathname, searchParams } = new URL(url, "http://x");
   return checkHealth(pathname.split("/").filter(Boolean), searchParams, databases);
 };
-/** Those of which this check is true. */
+/** Returns the names of the database states for which the health check URL responds 200. */
 const well = (url: string) =>
   Object.entries(STATES).flatMap(([name, database]) => (ask(url, database).status === 200 ? [name] : []));
 
@@ -67,9 +67,9 @@ test.each([
   ["/liveness", Object.keys(STATES)],
   ["/shop/liveness", Object.keys(STATES)],
   ["/other/primary", []],
-])("%s is true of %j", (url, states) => expect(well(url)).toEqual(states));
+])("%s passes for %j", (url, states) => expect(well(url)).toEqual(states));
 
-test("what cannot be answered says why", () => {
+test("ambiguous, unknown or invalid checks return an error", () => {
   const other = { ...REPLICA, uuid: "b", replicaset: "set-2", setName: "cache" };
   expect(ask("/replica", REPLICA, other)).toMatchObject({
     status: 404,
@@ -80,11 +80,11 @@ test("what cannot be answered says why", () => {
   expect(ask("/a/b/c", REPLICA).status).toBe(404);
   expect(ask("/replica?lag=much", REPLICA).status).toBe(400);
   expect(ask("/replica")).toMatchObject({ status: 503, body: { error: expect.anything() as unknown } });
-  // A lag that nobody knows is too much for whoever has a limit.
+  // An unknown replication lag fails any check with a lag limit.
   expect(ask("/replica?lag=1TB", { ...REPLICA, lag: null }).status).toBe(503);
 });
 
-test("a Tarantool replica is synchronous once it reports the promise", () => {
+test("a Tarantool replica is synchronous once it reports safe mode", () => {
   const pending = { ...STATES.safe, engine: "tarantool" } as const;
   expect(checkHealth(["sync"], [], [pending]).status).toBe(503);
   expect(checkHealth(["sync"], [], [{ ...pending, report: { ...REPORT, promise: "safe" } }]).status).toBe(

@@ -8,7 +8,7 @@ import { SET, withReplicaSet } from "#test/support/replica-set.ts";
 
 const MINUTE = 60_000;
 
-/** A set of three that the cluster keeps whole, and whose first node takes writes. */
+/** Creates a three-node replica set with automatic replica replacement and its first node as primary. */
 function served(): RegistryLog {
   const log = withReplicaSet(["a", "b", "c"], { hosts: 4, level: 3, engine: "redis" });
   const nodes = ["a", "b", "c"].map((uuid, i) => ({ uuid, master: i === 0 }));
@@ -21,7 +21,7 @@ function served(): RegistryLog {
 const lost = (log: RegistryLog, afterMs: number) =>
   lostCopies(log.state, epochMs(log.state.at + afterMs)).map((one) => one.lost);
 
-test("a copy is lost once its host has been failed for long, unless it took the writes", () => {
+test("a replica counts as lost after a long host failure, unless the primary's host has also failed", () => {
   const log = served();
   expect(lost(log, 60 * MINUTE)).toEqual([]);
   log.must({ type: "member.set_failed", peer: "peer-3", failed: true });
@@ -32,7 +32,7 @@ test("a copy is lost once its host has been failed for long, unless it took the 
   expect(lost(log, 60 * MINUTE)).toEqual([]);
 });
 
-test("a database ends when its set goes on without it, and not because a registry knows neither", () => {
+test("a node is obsolete when replaced, deleted or unused, but not when its set is merely unknown", () => {
   const log = served();
   const own = { uuid: "c", applied: 2, follows: { replicaset: SET } };
   expect(endOfOrdered(log.state, own)).toBeNull();
@@ -46,7 +46,7 @@ test("a database ends when its set goes on without it, and not because a registr
   log.must({ type: "replicaset.delete", uuid: SET });
   log.must({ type: "config.apply_set", uuid: SET });
   expect(endOfOrdered(log.state, own)).toBe("deleted");
-  // Another history has versions of the same numbers.
+  // A different registry history can reuse the same configuration version numbers.
   expect(endOfOrdered(log.state, { ...own, follows: { replicaset: "another" } })).toBeNull();
   expect(endOfOrdered(log.state, { ...own, applied: 99 })).toBeNull();
 });

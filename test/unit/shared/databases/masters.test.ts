@@ -7,7 +7,7 @@ import { IDLE_MS_MAX, nextStep, releaseMsOf, RELIEVED_AFTER_MS } from "#shared/d
 import type { MasterStep, Seat, SetView } from "#shared/databases/set-view.ts";
 import { RETURN_MS_MAX, REPORTS_MS_MAX, WHOLE_MS_MAX } from "#shared/databases/succession.ts";
 
-/** What each database answers: how much it has, `null` for none. One that is not named is on a host that is down. */
+/** Number of changes each database reports; null means no report. An unlisted database's host is down. */
 type Answers = Readonly<Record<string, number | null>>;
 
 interface Case extends Partial<Omit<SetView, "master" | "seats">> {
@@ -15,10 +15,10 @@ interface Case extends Partial<Omit<SetView, "master" | "seats">> {
   readonly answers?: Answers;
   readonly zones?: Readonly<Record<string, number>>;
   readonly nodes?: readonly string[];
-  /** On hosts that are drained. */
+  /** Nodes whose hosts are drained. */
   readonly drained?: readonly string[];
   readonly priorities?: Readonly<Record<string, number>>;
-  /** Whether anybody has written to the set before. */
+  /** Whether the replica set has ever been written to. */
   readonly begun?: boolean;
   readonly engine?: Seat["engine"];
 }
@@ -36,14 +36,17 @@ const SERVING: Master = {
 };
 const FREE: Partial<Master> = { node: null, former: "a", released: true };
 
-/** To the master. */
+/** A healthy replication link to the primary. */
 const LINK = { uuid: "a", address: null, state: "follow", lagS: 0, error: null };
 
 function reportWith(link: typeof LINK, changes = 9): EngineReport {
   return { position: `{"1":${changes}}`, replication: [link] } as unknown as EngineReport;
 }
 
-/** Version 1 names a, the master is a, and the databases a, b and c have 9 changes each, unless the case says otherwise. */
+/**
+ * Returns the next election step. By default, `a` is both the current and the configured primary (version 1), and `a`,
+ * `b` and `c` have 9 changes each.
+ */
 function decide({
   master = {},
   answers = { a: 9, b: 9, c: 9 },
@@ -108,7 +111,7 @@ const grant = (node: string, more: object = {}) => ({
 });
 const ask = (...nodes: string[]) => ({ type: "ask", nodes });
 
-describe("a set with a master", () => {
+describe("a replica set with a primary", () => {
   test.each<[string, Case, object | null]>([
     ["is left alone", {}, null],
     ["is left alone when a newer version names the same one", { version: 2 }, null],
@@ -182,7 +185,7 @@ describe("a set with a master", () => {
   ])("%s", (_what, its, step) => expect(decide(its)).toEqual(step));
 });
 
-describe("a version that names another master", () => {
+describe("a configuration version that names another primary", () => {
   const down = { ...LINK, state: "down", lagS: null };
   const takesWrites = { position: "new:900", takesWrites: true, replication: [] } as unknown as EngineReport;
   const named = (report: Partial<EngineReport>, more: Case = {}): MasterStep =>
@@ -201,16 +204,18 @@ describe("a version that names another master", () => {
     ["still gets its first data", { position: "own:1", replication: [down] }],
     ["has lost its master", { position: "new:800", replication: [{ ...down, error: "down for 9 s" }] }],
     ["follows the master before", { position: "old:800", replication: [{ ...LINK, uuid: "c" }] }],
-  ])("leaves the writes where they are while that one %s", (_what, report) =>
+  ])("does not cause a switchover while the target %s", (_what, report) =>
     expect(named(report)).toEqual(ask("b", "a")),
   );
 
   test.each<[string, Partial<EngineReport>]>([
     ["gets the writes as they are made", { position: "new:800", replication: [LINK] }],
     ["has all of them already", { position: "new:900", replication: [down] }],
-  ])("is followed when that one %s", (_what, report) => expect(named(report)).toEqual(release("b", 2)));
+  ])("causes a switchover when the target %s", (_what, report) =>
+    expect(named(report)).toEqual(release("b", 2)),
+  );
 
-  test("is followed without failover when a master is dead that was not the first one", () => {
+  test("replaces a dead, previously promoted primary even with failover disabled", () => {
     const step = decide({
       master: { former: "c" },
       answers: { b: 9, c: 9 },
@@ -222,7 +227,7 @@ describe("a version that names another master", () => {
   });
 });
 
-describe("a set with a master on a host that is drained", () => {
+describe("a replica set whose primary's host is drained", () => {
   const behind = { ...LINK, lagS: 60 };
   test.each<[string, Case, object | null]>([
     ["hands the writes on to one that gets all of them", {}, release("b", 1)],
@@ -243,7 +248,7 @@ describe("a set with a master on a host that is drained", () => {
     ["is wished for in vain", {}, null],
     ["unless all are drained", { drained: ["a", "b", "c"] }, release("b", 2)],
     ["or only operators decide", { failover: false }, release("b", 2)],
-  ])("%s", (_what, its, step) =>
+  ])("a requested primary on a drained host: %s", (_what, its, step) =>
     expect(decide({ version: 2, wish: "b", drained: ["b"], ...its })).toEqual(step),
   );
 });
@@ -282,7 +287,7 @@ describe("a former primary that may still write", () => {
   });
 });
 
-describe("a set without a master", () => {
+describe("a replica set without a primary", () => {
   test.each<[string, Case, object | null]>([
     ["waits until nobody takes writes any more", { master: FREE, freeMs: -1 }, null],
     [
@@ -405,7 +410,7 @@ describe("a set without a master", () => {
   ])("%s", (_what, its, step) => expect(decide(its)).toEqual(step));
 });
 
-describe("who has older data than the set had", () => {
+describe("a node with stale data", () => {
   const lost = { ...FREE, synced: ["b"], endedIn: 4 };
   test.each<[string, Case, object | null]>([
     [
@@ -452,7 +457,7 @@ describe("who has older data than the set had", () => {
   ])("%s", (_what, its, step) => expect(decide(its)).toEqual(step));
 });
 
-describe("one that is not meant to lead (replica-priority)", () => {
+describe("a node excluded or ranked lower by replica-priority", () => {
   test.each<[string, Case, object | null]>([
     [
       "gets no writes when the master is lost",
@@ -474,7 +479,7 @@ describe("one that is not meant to lead (replica-priority)", () => {
   ])("%s", (_what, its, step) => expect(decide(its)).toEqual(step));
 });
 
-describe("where a Redis that has kept its power has not got the last writes", () => {
+describe("election when a Redis that stayed up lacks the latest writes", () => {
   const running = (position: string) => ({ position, history: ["h"] });
   const restarted = (position: string, atMost: string) => ({ ...running(position), restored: true, atMost });
   const writer = restarted("old:900", "old:9000");
@@ -509,7 +514,7 @@ describe("where a Redis that has kept its power has not got the last writes", ()
     expect(decide({ master, engine: "redis", reportOf, freeMs: 1e9 })).toMatchObject({ node });
   });
 
-  test("no write is lost that a quorum had", () => {
+  test("loses no write that reached a quorum", () => {
     const reports: Record<string, object> = { b: running("old:90000"), c: running("new:5100") };
     const reportOf = (one: string) => (reports[one] ?? null) as EngineReport | null;
     const master = { ...FREE, began };
@@ -519,8 +524,8 @@ describe("where a Redis that has kept its power has not got the last writes", ()
   });
 });
 
-describe("where all have restarted, as after a power cut", () => {
-  /** What each had when its agent looked last, and when that was. */
+describe("election after all nodes restarted, as in a power cut", () => {
+  /** Builds a case of restarted nodes from each one's last recorded change count and timestamp. */
   const after = (notes: Readonly<Record<string, readonly [changes: number, at: number]>>): Case => ({
     master: FREE,
     answers: Object.fromEntries(Object.keys(notes).map((node) => [node, 9])),
@@ -624,7 +629,7 @@ describe("where all have restarted, as after a power cut", () => {
   ])("%s", (_what, its, step) => expect(decide(its)).toEqual(step));
 });
 
-describe("a set of Tarantools, of which some have restarted, while c is silent", () => {
+describe("election among restarted Tarantools while c is unresponsive", () => {
   const after = (uptimes: Readonly<Record<string, number>>): Case => ({
     master: { ...FREE, position: '{"1":9}' },
     freeMs: REPORTS_MS_MAX,
@@ -642,7 +647,7 @@ describe("a set of Tarantools, of which some have restarted, while c is silent",
   ])("%s", (_what, its, step) => expect(decide(its)).toEqual(step));
 });
 
-describe("a set to which a backup is restored", () => {
+describe("a replica set being restored from a backup", () => {
   const awaiting = (node: string, more: Partial<Master> = {}) => ({
     ...FREE,
     restore: { index: 5, node, job: 1, awaited: true as const },
@@ -673,7 +678,7 @@ describe("a set to which a backup is restored", () => {
     ],
   ])("%s", (_what, its, step) => expect(decide(its)).toEqual(step));
 
-  test("has no use for data from before it, wherever that comes from", () => {
+  test("treats data from before the restore or from another set as obsolete", () => {
     const master: Master = { ...SERVING, restore: { index: 5, node: "b", job: 1 } };
     const from = (replicaset: string, index: number) => isFormer(master, { replicaset, index });
     expect([from("s", 4), from("s", 5), from("s", 6), from("other", 9)]).toEqual([true, false, false, true]);
@@ -685,7 +690,7 @@ describe("a set to which a backup is restored", () => {
   });
 });
 
-describe("a set that answers a write once several have it", () => {
+describe("a replica set with a write quorum", () => {
   const LOST: Case = {
     quorum: 2,
     freeMs: REPORTS_MS_MAX,
@@ -755,7 +760,7 @@ describe("a set that answers a write once several have it", () => {
     expect(decide({ ...LOST, ...more })).toEqual(step);
   });
 
-  describe("of Redis, which cannot tell how far it was after a restart", () => {
+  describe("with Redis, whose exact position is unknown after a restart", () => {
     const restarted = (noted: number, atMost: number, more: Partial<EngineReport> = {}) => ({
       position: `h:${noted}`,
       history: ["h"],
@@ -817,14 +822,14 @@ describe("a set that answers a write once several have it", () => {
       expect(decide({ ...LOST, ...from(reports), master, engine: "redis", freeMs: 1e9 })).toEqual(step);
     });
 
-    test("needs no last master where each write is on both of two", () => {
+    test("does not wait for the last primary if every write is on both of two nodes", () => {
       const two = { nodes: ["a", "b"], master: { ...LOST.master, among: ["b"] }, freeMs: 1e9 };
       expect(decide({ ...LOST, ...from({ b: restarted(9, 99) }), ...two, engine: "redis" })).toEqual(
         at("b", 9),
       );
     });
 
-    test("does not wait for the last master once an operator has named another one", () => {
+    test("does not wait for the last primary once an operator names another", () => {
       const named = {
         ...LOST,
         ...from({ b: restarted(20, 99), c: restarted(9, 99) }),
@@ -835,7 +840,7 @@ describe("a set that answers a write once several have it", () => {
     });
   });
 
-  test("needs nobody else where the former master has told what it had", () => {
+  test("one replica suffices if the former primary reported its final position", () => {
     const master = { ...FREE, position: '{"1":9}' };
     expect(decide({ ...LOST, master, answers: { b: 9 } })).toEqual(grant("b"));
   });

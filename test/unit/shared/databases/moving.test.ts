@@ -14,14 +14,14 @@ const status = (uuid: string, { beside = true, writes = false, at = 5, isUp = tr
 const master = status("a", { writes: true });
 const next = (...now: (EngineStatus | null)[]) => nextToMove("redis", [master, null], now);
 
-test("replicas move first, one after the other, and the master last", () => {
+test("isolates replicas one at a time, and the primary last", () => {
   expect(next(master, status("c"), status("b"))).toBe("b");
   expect(next(master, status("c"), status("b", { beside: false }))).toBe("c");
   expect(next(master, status("b", { beside: false }))).toBe("a");
   expect(next(status("a", { writes: true, beside: false }), status("b", { beside: false }))).toBeNull();
 });
 
-test("none moves while another one is away, has less data, or nobody takes writes", () => {
+test("isolates no node while another is down or lagging, or without a primary", () => {
   expect(next(master, status("b"), status("c", { isUp: false }))).toBeNull();
   expect(next(master, status("b"), null)).toBeNull();
   expect(next(master, status("b"), status("c", { at: 4 }))).toBeNull();

@@ -4,7 +4,7 @@ import type { ConfigVersion } from "#shared/registry/records/config-version.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { isEnough, majorityOf, quorumOf } from "#shared/databases/quorum.ts";
 
-test("whoever has heard enough has heard one that has a write", () => {
+test("isEnough requires enough reports to intersect every write quorum", () => {
   for (let size = 1; size <= 9; size += 1) {
     const quorum = majorityOf(size);
     expect(isEnough(size - quorum, size, quorum)).toBe(false);
@@ -12,7 +12,7 @@ test("whoever has heard enough has heard one that has a write", () => {
   }
 });
 
-test("a quorum is a majority of those that replicate, unless somebody has chosen a smaller one", () => {
+test("the write quorum is a majority of the enabled nodes unless configured lower", () => {
   const of = (promise: "safe" | undefined, off: readonly string[], quorum?: unknown) => {
     const uuids = ["a", "b", "c", "d"];
     const nodes = uuids.map((uuid) => ({ uuid, cfg: { replication_synchro_quorum: quorum } }));

@@ -11,7 +11,7 @@ function served() {
   return log;
 }
 
-/** Who may get the writes, in turn; or why nobody does. */
+/** Plans a switchover and returns the candidates in order of preference, or the reason for its rejection. */
 function planned(
   log: ReturnType<typeof served>,
   to?: string,
@@ -27,7 +27,7 @@ function planned(
   return step?.do;
 }
 
-test("the master's host hands the writes to whichever copy is best, or to the one that is named", () => {
+test("the primary's host switches over to the best or the named replica", () => {
   const log = served();
   expect(planned(log)).toEqual([["peer-1", ["b", "c"]]]);
   for (const name of ["c", "TNT3.public.i", "db-c", "tnt3.public.i:db-c"])
@@ -38,7 +38,7 @@ test("the master's host hands the writes to whichever copy is best, or to the on
   expect(planned(log)).toEqual([["peer-1", ["c", "b"]]]);
 });
 
-test("a copy that is off, may not lead or is drained gets none, and is told with that", () => {
+test("excludes a disabled or priority-0 replica and reports why", () => {
   const log = served();
   log.must({ type: "node.update", uuid: "b", cfg: { "replica-priority": 0 } });
   expect(planned(log)).toEqual([["peer-1", ["c"]]]);
@@ -50,7 +50,7 @@ test("a copy that is off, may not lead or is drained gets none, and is told with
   expect(planned(log, "host-9")).toMatch(/^host-9 has no copy; tnt1.public.i, /);
 });
 
-test("of a master whose host is silent it says who goes on: without failover, nobody by itself", () => {
+test("if the primary's host is unresponsive, the error points to automatic failover", () => {
   const log = served();
   const hosts = [undefined, offers(), offers()];
   expect(planned(log, "b", hosts)).toMatch(/does not answer: another copy takes them soon by itself$/);

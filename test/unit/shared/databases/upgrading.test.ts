@@ -5,7 +5,7 @@ import { COMPLETE, UPGRADE, upgradeSteps, type UpgradeWish } from "#shared/datab
 import { offers, sceneOf } from "#test/support/instances.ts";
 import { SET, withReplicaSet } from "#test/support/replica-set.ts";
 
-/** What is asked of whom, in turn; of a plan for later, who is done by then. */
+/** Plans an upgrade and lists its host tasks in order. A deferred step yields the nodes upgraded by then. */
 function planned(
   wish: Omit<UpgradeWish, "replicaset"> = {},
   hosts = [offers(), offers(), offers()],
@@ -24,16 +24,16 @@ function planned(
   );
 }
 
-test("replicas come first, one after the other, and whoever takes the writes then is the last", () => {
+test("upgrades replicas one at a time, and the primary last", () => {
   expect(planned()).toEqual([`${UPGRADE} peer-2`, `${UPGRADE} peer-3`, ["b", "c"]]);
   const complete = `${COMPLETE} peer-1 peer-2 peer-3`;
   expect(planned({ done: ["b", "c"] })).toEqual([`${UPGRADE} peer-1`, complete]);
-  // Another one has taken the writes meanwhile.
+  // The primary changed during the upgrade.
   expect(planned({ done: ["b", "c"] }, undefined, "b")).toEqual([`${UPGRADE} peer-1`, complete]);
   expect(planned({ done: ["a", "b", "c"] })).toEqual([complete]);
 });
 
-test("a host that does not answer is left out", () => {
+test("skips unresponsive hosts", () => {
   const away = { liveness: "dead", report: null } as const;
   expect(planned({}, [offers(), away, offers()])).toEqual([`${UPGRADE} peer-3`, ["c"]]);
   expect(planned({}, [away, away, away])).toEqual([]);

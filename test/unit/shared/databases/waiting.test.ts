@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { waitsForNewer } from "#shared/databases/waiting.ts";
 import { SET, withReplicaSet } from "#test/support/replica-set.ts";
 
-test("a database with older data says whom its set waits for, what it has, and how to go on with that", () => {
+test("a stale node reports the awaited nodes, its own data and how to force a switchover", () => {
   const log = withReplicaSet(["a", "b", "c"], { level: 3 });
   const term = () => log.state.masters.get(SET)?.term ?? 0;
   log.must({ type: "master.grant", replicaset: SET, term: 0, node: "a", position: null, version: 1 });
@@ -19,7 +19,7 @@ test("a database with older data says whom its set waits for, what it has, and h
   );
 });
 
-test("a database whose writes are on several says how many of them its set waits for", () => {
+test("in safe mode, reports how many nodes the election waits for", () => {
   const log = withReplicaSet(["a", "b", "c"], { level: 3 });
   const term = () => log.state.masters.get(SET)?.term ?? 0;
   const nodes = ["a", "b", "c"].map((uuid) => ({ uuid, master: uuid === "a" }));
@@ -34,7 +34,7 @@ test("a database whose writes are on several says how many of them its set waits
   expect(waitsForNewer(log.state, "b", {})).toBeNull();
 });
 
-test("nodes of the same name, as those that the cluster has made, are told by their hosts", () => {
+test("identifies nodes with the same name by their hosts", () => {
   const log = withReplicaSet(["a", "b", "c"], { level: 3 });
   for (const [i, uuid] of ["a", "b", "c"].entries())
     log.must({

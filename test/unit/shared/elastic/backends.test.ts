@@ -50,7 +50,7 @@ beforeEach(() => {
 
 const nodes = () => nodesOfCluster(log.state, "farm");
 
-/** The ports to which the first host sends requests when the second one says this of the first node's instance. */
+/** Returns the backend ports of host 1's load balancer when host 2 reports `state` for the first instance. */
 function served(state: InstanceReport["state"] | null, liveness: "alive" | "suspect" | "dead" = "alive") {
   const [{ instance } = { instance: "" }] = nodes();
   const report = { uuid: instance, memory: 0, vcpus: 1, why: "" };
@@ -64,13 +64,13 @@ test.each<[InstanceReport["state"] | null, readonly number[]]>([
   ["starting", [15_002]],
   ["failed", [15_002]],
   ["stopping", [15_002]],
-  // It has not said so yet.
+  // The host has not reported the instance yet.
   [null, [15_001, 15_002]],
-])("an instance that its host says is %s gets requests or none", (state, ports) => {
+])("selects backends when an instance is reported as %s", (state, ports) => {
   expect(served(state)).toEqual(ports);
 });
 
-test("what a host said that is dead by now counts no more", () => {
+test("ignores the reports of a dead host", () => {
   expect(served("failed", "suspect")).toEqual([15_002]);
   expect(served("failed", "dead")).toEqual([15_001, 15_002]);
 });

@@ -20,15 +20,15 @@ test.each([
   [{ vip: { connection_limit: 0 } }, "the 'connection_limit' for 'vip' must be -1, or from 1 to 1000000"],
   [{ vip: { address: "www" } }, "the 'address' for 'vip' must be an IP address"],
   [{ pool: { protocol: "TCP" } }, "the 'protocol' of 'pool' and 'vip' must be HTTP for both or for none"],
-])("%o is refused, and never reaches a configuration", (properties, sentence) => {
+])("rejects %o", (properties, sentence) => {
   expect(readBalancing(properties)).toEqual({ fault: sentence, balancing: null });
 });
 
-test("a policy that is switched off balances nothing", () => {
+test("a disabled policy yields no load balancing", () => {
   expect(readBalancing({ vip: { admin_state_up: false } })).toEqual({ fault: null, balancing: null });
 });
 
-describe("places of HAProxy are given to nodes", () => {
+describe("assigning HAProxy server slots", () => {
   const said = [
     "1",
     "# be_id be_name srv_id srv_name srv_addr srv_op_state srv_admin_state srv_port",
@@ -42,11 +42,11 @@ describe("places of HAProxy are given to nodes", () => {
     { address: "10.0.0.2", port: 15_002 },
   ];
 
-  test("and nothing is said when all is as it is to be", () => {
+  test("issues no commands when the slots already match", () => {
     expect(slotChanges(slotsIn(said), [two, one])).toEqual([]);
   });
 
-  test("who comes has one before who goes loses one", () => {
+  test("enables the new backend before disabling the old one", () => {
     expect(slotChanges(slotsIn(said), [two, { ...one, port: 15_003 }])).toEqual([
       "set server nodes/n3 addr 10.0.0.1 port 15003",
       "set server nodes/n3 state ready",

@@ -9,7 +9,7 @@ import { victimsOf } from "#shared/elastic/victims.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import { offers, sceneOf, withHosts } from "#test/support/instances.ts";
 
-/** The `n`th node, made `n` seconds after the start of time. */
+/** Returns the `n`th elastic node, created `n` seconds after the epoch. */
 function node(n: number, more: Partial<ElasticNode> = {}): ElasticNode {
   return {
     id: `n${n}`,
@@ -39,7 +39,7 @@ function node(n: number, more: Partial<ElasticNode> = {}): ElasticNode {
   };
 }
 
-describe("zones have their shares", () => {
+describe("weighted distribution across zones", () => {
   const zones = [
     { name: "a", weight: 100 },
     { name: "b", weight: 300 },
@@ -55,7 +55,7 @@ describe("zones have their shares", () => {
     expect(found === null ? null : Object.fromEntries(found)).toEqual(plan);
   });
 
-  test("up to their caps", () => {
+  test("respects zone caps", () => {
     const capped = [
       { name: "a", weight: 100 },
       { name: "b", weight: 300, cap: 2 },
@@ -64,19 +64,19 @@ describe("zones have their shares", () => {
     expect(distributed(capped, new Map([["a", 1]]), 2)).toEqual(new Map([["b", 2]]));
   });
 
-  test("or there is no plan", () => {
+  test("returns no plan when all weights are zero", () => {
     expect(distributed([{ name: "a", weight: 0 }], new Map(), 1)).toBeNull();
   });
 });
 
-describe("nodes that are no good go first, then", () => {
+describe("scale-in selection", () => {
   const profiles = new Map();
   const nodes = [node(1), node(2), node(3, { status: "error" }), node(4, { tainted: true }), node(5)];
   const random = new Prng(1);
   test.each([
     ["OLDEST_FIRST", ["n3", "n4", "n1"]],
     ["YOUNGEST_FIRST", ["n4", "n3", "n5"]],
-  ] as const)("%s", (criteria, ids) => {
+  ] as const)("picks failed and tainted nodes, then by %s", (criteria, ids) => {
     const victims = victimsOf({ profiles }, nodes, 3, {
       criteria,
       policies: { regions: null, zones: null },
@@ -85,7 +85,7 @@ describe("nodes that are no good go first, then", () => {
     expect(victims.map(({ id }) => id)).toEqual(ids);
   });
 
-  test("those of zones that have too many", () => {
+  test("picks nodes from over-represented zones", () => {
     const zones = [
       { name: "a", weight: 1 },
       { name: "b", weight: 1 },
@@ -129,14 +129,14 @@ describe("regions are node groups with a tag", () => {
     [[share("east"), share("west")], null, { "peer-1": 1, "peer-2": 1, "peer-3": 2 }],
     [[share("east", 300), share("RegionOne")], null, { "peer-1": 2, "peer-2": 1, "peer-4": 1 }],
     [[share("east"), share("west")], [share("e2"), share("w1")], { "peer-2": 2, "peer-3": 2 }],
-  ])("by %o and zones %o", (regions, zones, hosts) => {
+  ])("places nodes by regions %o and zones %o", (regions, zones, hosts) => {
     const growth = growthOf(scene, profile, 4, { nodes: [], policies: { regions, zones, affinity: null } });
     if (typeof growth === "string") throw new Error(growth);
     const found = growth.nodes.map(({ place, count }) => [place.host ?? "none", count] as const);
     expect(Object.fromEntries(found)).toEqual(hosts);
   });
 
-  test("and a node that is made anew stays in its own, while there is room", () => {
+  test("a recreated node stays in its region if that has capacity", () => {
     const hostsOf = (region: string) => {
       const growth = regrowthOf(scene, profile, [node(1, { region }), node(2, { region })]);
       return typeof growth === "string" ? [] : growth.nodes.map(({ place }) => place.host);

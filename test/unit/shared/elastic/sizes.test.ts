@@ -2,7 +2,7 @@ import { describe, expect, test } from "vitest";
 
 import { resized, type Adjustment } from "#shared/elastic/sizes.ts";
 
-// The figures and sentences are those of a real Senlin 14.0.0.
+// The expected sizes and error messages come from a real Senlin 14.0.0.
 
 const CLUSTER = { minSize: 0, maxSize: -1, desired: 1 };
 
@@ -10,7 +10,7 @@ function by(type: Adjustment["type"], number: number, minStep = 0): Adjustment {
   return { type, number, minStep };
 }
 
-describe("how many nodes there are to be", () => {
+describe("desired capacity after an adjustment", () => {
   test.each([
     [4, by("EXACT_CAPACITY", 2), 2],
     [4, by("CHANGE_IN_CAPACITY", 1.9), 5],
@@ -29,7 +29,7 @@ describe("how many nodes there are to be", () => {
   });
 });
 
-describe("where nothing is strict, the cluster goes as far as its limits let", () => {
+describe("a non-strict resize is clamped to the size limits", () => {
   const loose = { adjustment: null, minSize: null, maxSize: null, strict: false };
   test.each([
     ["more than there may be", 2, { adjustment: by("EXACT_CAPACITY", 9) }, { desired: 5, maxSize: 5 }],
@@ -43,7 +43,7 @@ describe("where nothing is strict, the cluster goes as far as its limits let", (
   });
 });
 
-describe("the first limit that is broken is told", () => {
+describe("a strict resize reports the first violated limit", () => {
   const strict = { adjustment: null, minSize: null, maxSize: null, strict: true };
   const exactly = (number: number) => ({ adjustment: by("EXACT_CAPACITY", number) });
   test.each([

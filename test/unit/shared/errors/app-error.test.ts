@@ -6,12 +6,12 @@ import { ERROR_EXAMPLES as FACTS, errorExamples } from "#test/support/error-exam
 describe.each(errorExamples())("$kind", (error) => {
   const { kind, facts } = error;
 
-  test("says its facts in one sentence", () => {
+  test("has a well-formed single-line message", () => {
     expect(error.message).not.toMatch(/undefined|\[object|NaN|\n/);
     expect(error.message.length).toBeGreaterThan(10);
   });
 
-  test("survives being data", () => {
+  test("survives serialization", () => {
     const copy = AppError.of(structuredClone(error.toRefusal()));
     expect(copy).toBeInstanceOf(AppError);
     expect({ kind: copy.kind, facts: copy.facts, message: copy.message }).toEqual({
@@ -31,20 +31,20 @@ test("upgrade_required names the hosts to upgrade, where they are known", () => 
   );
 });
 
-test("every fact that a person needs is in the sentence", () => {
+test("messages include the relevant details", () => {
   expect(new AppError("quorum_lost", FACTS.quorum_lost).message).toContain("host-2, host-3");
   expect(new AppError("quorum_lost", { leader: null, missing: [] }).message).toContain("no leader is known");
   expect(new AppError("zone_in_use", FACTS.zone_in_use).message).toContain("uuid-1, uuid-2");
   expect(new AppError("connect_error", FACTS.connect_error).message).toContain("10.0.0.1:9443: refused");
 });
 
-test("a message of one's own replaces the sentence", () => {
+test("a custom message replaces the default", () => {
   expect(new AppError("not_found", { what: "x" }, "there is no page here").message).toBe(
     "there is no page here",
   );
 });
 
-test("isKind looks at the kind and at nothing that merely looks like an AppError", () => {
+test("isKind matches only AppError instances of that kind", () => {
   const error: unknown = new AppError("zone_exists", { name: "one" });
   expect(isKind(error, "zone_exists")).toBe(true);
   expect(isKind(error, "zone_not_found")).toBe(false);

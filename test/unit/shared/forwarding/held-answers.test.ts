@@ -9,7 +9,7 @@ const bytes = (text: string): Uint8Array => Buffer.from(text);
 const command = (...words: readonly string[]): string =>
   `*${words.length}\r\n${words.map((word) => `$${Buffer.byteLength(word)}\r\n${word}\r\n`).join("")}`;
 
-/** Cut at these places. */
+/** Splits the text into byte chunks at the given offsets. */
 function cut(text: string, places: readonly number[]): readonly Uint8Array[] {
   const all = bytes(text);
   const at = [0, ...places.map((place) => place % (all.length + 1)), all.length].toSorted((a, b) => a - b);
@@ -17,7 +17,7 @@ function cut(text: string, places: readonly number[]): readonly Uint8Array[] {
 }
 const places = fc.array(fc.nat(100_000), { maxLength: 12 });
 
-/** Each kind of answer in both versions of the protocol. */
+/** Samples of every Redis reply type in RESP2 and RESP3. */
 const ANSWERS = [
   "+OK\r\n",
   "+QUEUED\r\n",
@@ -41,8 +41,8 @@ const ANSWERS = [
   ">3\r\n$7\r\nmessage\r\n$1\r\na\r\n$1\r\nb\r\n",
 ] as const;
 
-describe("wherever a stream is cut", () => {
-  test("commands are told apart", () => {
+describe("with arbitrary chunk boundaries", () => {
+  test("parses each command", () => {
     const word = fc.string({ maxLength: 20, unit: "grapheme" });
     const sent = fc.array(
       fc.oneof(
@@ -65,7 +65,7 @@ describe("wherever a stream is cut", () => {
     );
   });
 
-  test("answers are told apart", () => {
+  test("parses each reply", () => {
     fc.assert(
       fc.property(fc.array(fc.constantFrom(...ANSWERS)), places, (all, at) => {
         const reader = new AnswerReader();
@@ -89,13 +89,13 @@ describe("wherever a stream is cut", () => {
   });
 });
 
-test("a TLS handshake is no command", () => {
+test("a TLS handshake is not parsed as a command", () => {
   expect(new CommandReader().push(new Uint8Array([0x16, 3, 1, 2, 0]))).toBeNull();
 });
 
 const WRITES = ["set", "incr", "exec", "eval"];
 
-/** One connection, and what its client has got. */
+/** Simulates one proxied Redis connection and the replies its client receives. */
 class Connection {
   readonly #answers = new HeldAnswers((name) => WRITES.includes(name));
   ends = false;
@@ -119,7 +119,7 @@ class Connection {
   }
 }
 
-test("the answer to a write waits, and those after it; those before it do not", () => {
+test("holds a write's reply and later replies, but not earlier ones", () => {
   const one = new Connection();
   one.sent(["GET", "a"], ["SET", "a", "1"], ["GET", "a"]);
   const gate = one.got("$1\r\n0\r\n+OK\r\n$1\r\n1\r\n");
@@ -130,14 +130,14 @@ test("the answer to a write waits, and those after it; those before it do not", 
   expect(one.heldBytes).toBe(0);
 });
 
-test("reads wait for nobody", () => {
+test("does not hold replies to reads", () => {
   const one = new Connection();
   one.sent(["GET", "a"]);
   expect(one.got("$1\r\n0\r\n")).toBeNull();
   expect(one.take()).toBe("$1\r\n0\r\n");
 });
 
-test("what is not confirmed in time is never called done, and nothing else changes", () => {
+test("replaces only the replies of unconfirmed writes with an error", () => {
   const one = new Connection();
   one.sent(["SET", "a", "1"], ["GET", "a"], ["INCR", "b"], ["GET", "a"]);
   const first = one.got("+OK\r\n$1\r\n1\r\n:1") as Gate;
@@ -148,7 +148,7 @@ test("what is not confirmed in time is never called done, and nothing else chang
   expect(one.ends).toBe(false);
 });
 
-test("a transaction waits once, when it is carried out", () => {
+test("holds a transaction only at EXEC", () => {
   const one = new Connection();
   one.sent(["MULTI"], ["SET", "a", "1"]);
   expect(one.got("+OK\r\n+QUE")).toBeNull();
@@ -167,7 +167,7 @@ test.each([
   ["after a transaction", ["MULTI", "EXEC"], "+OK\r\n*0\r\n"],
   ["after a discarded transaction", ["MULTI", "DISCARD"], "+OK\r\n+OK\r\n"],
   ["after a refused MULTI", ["MULTI"], "-NOAUTH\r\n"],
-])("a script waits whatever it returns: %s", (_, before, replies) => {
+])("holds a script's reply regardless of its content: %s", (_, before, replies) => {
   const one = new Connection();
   one.sent(...before.map((name) => [name]), ["EVAL"], ["EVAL"]);
   one.got(replies);
@@ -175,14 +175,14 @@ test.each([
   expect(one.got("-LIMIT reached\r\n")).not.toBeNull();
 });
 
-test("a write that was refused is told at once", () => {
+test("forwards the error of a rejected write immediately", () => {
   const one = new Connection();
   one.sent(["SET", "a"]);
   expect(one.got("-ERR wrong number of arguments\r\n")).toBeNull();
   expect(one.take()).toBe("-ERR wrong number of arguments\r\n");
 });
 
-test("news that nobody has asked for is no answer", () => {
+test("does not treat a push message as a reply", () => {
   const one = new Connection();
   one.sent(["SET", "a", "1"]);
   expect(one.got(">2\r\n+invalidate\r\n_\r\n")).toBeNull();
@@ -190,7 +190,7 @@ test("news that nobody has asked for is no answer", () => {
   expect(one.got("+OK\r\n")).not.toBeNull();
 });
 
-test("subscribers wait for nobody, unless they write", () => {
+test("holds a subscriber's replies only after a write", () => {
   const one = new Connection();
   one.sent(["SUBSCRIBE", "a", "b"]);
   expect(one.got("*3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n*3\r\n$9\r\nsub")).toBeNull();
@@ -203,14 +203,14 @@ test("subscribers wait for nobody, unless they write", () => {
   expect(one.ends).toBe(true);
 });
 
-test("over TLS all answers wait", () => {
+test("holds all replies over TLS", () => {
   const answers = new HeldAnswers(() => false);
   answers.sent(new Uint8Array([0x16, 3, 1]));
   expect(answers.got(new Uint8Array([0x16, 3, 3]))).not.toBeNull();
   expect(answers.take().pieces).toEqual([]);
 });
 
-test("wherever answers are cut, a client gets the same ones, and no write's before its gate is open", () => {
+test("for any chunking, replies arrive intact and write replies only after confirmation", () => {
   const talk = fc.array(
     fc.constantFrom(
       { words: ["SET", "a", "1"], answer: "+OK\r\n" },

@@ -21,7 +21,7 @@ function rewrite(user: PortLogin, text: string, chunk = Infinity): string {
   return String(Buffer.concat(sent));
 }
 
-test("only the application's logins change, wherever the stream is cut", () => {
+test("rewrites only the application's logins, for any chunking", () => {
   const same = [
     "AUTH other pä",
     "AUTH pä",
@@ -47,7 +47,7 @@ test("only the application's logins change, wherever the stream is cut", () => {
   );
 });
 
-test("a connection ends when its user would be unknown", () => {
+test("closes the connection when its user cannot be determined", () => {
   const open: PortLogin = { login: { name: "default", password: "" }, role: "read" };
   expect(rewrite(open, "RESET\r\nSET a 1\r\n")).toBe("RESET\r\nEND");
   expect(rewrite(SAFE, "\u0016\u0003\u0001")).toBe("END");

@@ -7,7 +7,7 @@ import { RespFilter } from "#shared/forwarding/resp-filter.ts";
 
 const LARGE = "x".repeat(17_000);
 
-/** Each row is a request, and what the server gets if that differs. */
+/** Asserts a filter's output for any chunking. Each row is a request and, if different, its forwarded form. */
 function expectFiltered(make: () => RequestFilter, rows: readonly (readonly [string, string?])[]): void {
   const bytes = Buffer.from(rows.map(([sent]) => sent).join(""), "latin1");
   const check = (size: number): void => {
@@ -26,7 +26,7 @@ const resp = (...words: string[]): string =>
   `*${words.length}\r\n${words.map((word) => `$${word.length}\r\n${word}\r\n`).join("")}`;
 
 test.each([null, { name: "shop", password: "p" }])(
-  "Redis gets only reads of other users, wherever the stream is cut: %j",
+  "the Redis filter forwards only reads for other users, for any chunking: %j",
   (login) => {
     expectFiltered(
       () => new RespFilter(login),
@@ -50,7 +50,7 @@ const iproto = (type: string, body: string): string =>
   sized(0xce, hex(`8200${type}01cffedcba9876543211`) + body);
 const auth = (user: string): string => iproto("07", hex("822192a161c4016223") + sized(0xdb, user));
 
-test("Tarantool gets no write requests, and the read-only user, wherever the stream is cut", () => {
+test("the Tarantool filter blocks writes and substitutes the read-only user, for any chunking", () => {
   const refused = iproto("0a", hex("82219022") + sized(0xdb, REFUSED));
   expectFiltered(
     () => new IprotoFilter("shop"),

@@ -9,7 +9,7 @@ import { SET, withReplicaSet } from "#test/support/replica-set.ts";
 
 const NODES = ["a", "b", "c"];
 
-/** A set at port 10000, and where that leads. */
+/** Creates a replica set with a proxy port, plus helpers to change its primary and read its routes. */
 function served({
   engine = "redis",
   promise,
@@ -33,7 +33,7 @@ function served({
   return { log, dead, grant, release, routes };
 }
 
-test("the port of a set leads to whoever takes writes, and to nobody in between", () => {
+test("a replica set's port routes to the primary, and has no target without one", () => {
   const { grant, release, routes } = served();
   expect(routes()).toMatchObject([{ replicaset: SET, port: 10_000, target: null, safe: null }]);
   grant("a");
@@ -43,15 +43,15 @@ test("the port of a set leads to whoever takes writes, and to nobody in between"
   expect(routes()[0]?.target).toBeNull();
 });
 
-test("where a database has that port, nobody else does", () => {
+test("creates no route for a port that a database node uses", () => {
   expect(served({ port: 3301 }).routes()).toEqual([]);
 });
 
-test("answers of Redis are held back where its set promises that, until a majority has the write", () => {
+test("in safe mode, Redis replies are held until a quorum has the write", () => {
   const { log, grant, routes } = served({ promise: "safe" });
   grant("a");
   expect(routes()[0]?.safe).toEqual({ replicas: 1, login: { name: "app", password: "p:w" } });
-  // Whoever asks a Sentinel is led there as well.
+  // Sentinel clients are also directed to the proxy port.
   const sets = watchedSets(log.state, () => true);
   expect(sets[0]?.master).toMatchObject({ host: "a", port: "3301" });
   expect(atPorts(sets, log.state)[0]?.master).toMatchObject({ host: "a", port: "10000" });
@@ -75,13 +75,13 @@ test.each([
   expect(route?.safe?.replicas).toBe(replicas);
 });
 
-test("Tarantool keeps that promise itself", () => {
+test("Tarantool in safe mode needs no confirmation by the proxy", () => {
   const { grant, routes } = served({ engine: "tarantool", promise: "safe" });
   grant("a");
   expect(routes()[0]?.safe).toBeNull();
 });
 
-test("the port for reading leads to a replica that follows, on its own host to that one, and else to the master", () => {
+test("the read port prefers the local replica, then another replica, then the primary", () => {
   const { log, dead, grant, routes } = served();
   const nodes = NODES.map((uuid, i) => (i === 0 ? { uuid, master: true } : { uuid }));
   log.must({ type: "replicaset.update", uuid: SET, nodes, read_port: 10_001 });
@@ -103,7 +103,7 @@ test("the port for reading leads to a replica that follows, on its own host to t
 test.each([
   ["redis", { target: { host: "a" }, readOnly: { protocol: "resp", login: { name: "app" } } }],
   ["tarantool", { target: { host: "a" }, readOnly: { protocol: "iproto" } }],
-] as const)("the read port keeps writes from a primary: %s", (engine, route) => {
+] as const)("the read port blocks writes when it routes to the primary: %s", (engine, route) => {
   const { log, dead, grant, routes } = served({ engine });
   const nodes = NODES.map((uuid, i) => ({ uuid, master: i === 0 }));
   log.must({ type: "replicaset.update", uuid: SET, nodes, read_port: 10_001 });
@@ -118,13 +118,13 @@ test.each([
   [{ promise: "safe", level: 3 }, false],
   [{ promise: "safe", port: 3301 }, false],
   [{}, false],
-] as const)("direct writes end, and disks are checked, only where all proxies can confirm: %j", (set, is) => {
+] as const)("blocks direct writes and checks disks only if all proxies can confirm writes: %j", (set, is) => {
   const { log, routes } = served(set);
   expect(assignmentOf(log.state, "b")?.following("a")?.replicaSet?.writesViaPort ?? false).toBe(is);
   expect(routes()[0]?.peers?.map(({ host }) => host)).toEqual(is ? ["b", "c"] : undefined);
 });
 
-test.each([3, 4])("the read-only user is made once all agents know it: level %i", (level) => {
+test.each([3, 4])("creates the read-only user only from rules level 4: level %i", (level) => {
   const { log } = served({ engine: "tarantool", level });
   const nodes = NODES.map((uuid, i) => ({ uuid, master: i === 0 }));
   log.must({ type: "replicaset.update", uuid: SET, nodes, read_port: 10_001 });

@@ -19,24 +19,24 @@ const card = (uuid: string, link = "") => ({ uuid, link, mac: "aa:00:00:00:00:01
 const build = (said: Record<string, string>, on = WITH_KVM, disks = [disk("a"), disk("b")]) =>
   newMachine({ memory: 128, vcpus: 1, disks, cards: [card("n")] }, parametersOf(said), on);
 
-describe("a new machine", () => {
-  test("has KVM where there is any, unless its owner says otherwise", () => {
+describe("a new VM", () => {
+  test("uses KVM when available, unless kvm_flag disables it", () => {
     const all = [build({}), build({}, WITHOUT), build({ kvm_flag: "disabled" })];
     expect(all.map(({ accelerator }) => accelerator)).toEqual(["kvm", "tcg", "tcg"]);
     expect(() => build({ kvm_flag: "enabled" }, WITHOUT)).toThrow("it needs KVM, and there is none");
   });
 
-  test("is of a type with a version, which the next QEMU has, too", () => {
+  test("has a versioned machine type", () => {
     expect([build({}).type, build({ machine_version: "pc-i440fx-7.2" }).type]).toEqual(WITH_KVM.types);
   });
 
-  test("has room for so many devices", () => {
+  test("supports at most 28 disks and NICs", () => {
     const disks = Array.from({ length: 28 }, (_, n) => disk(`d${n}`));
     expect(build({}, WITH_KVM, disks.slice(1)).disks.at(-1)?.slot).toBe(30);
     expect(() => build({}, WITH_KVM, disks)).toThrow("room for 28 disks and cards");
   });
 
-  test("comes to a host with KVM, though another one has more room", () => {
+  test("is placed on a KVM host even if another has more capacity", () => {
     const systems = [{ name: "web", kind: "vm" as const }];
     const slow = offers({ systems: [{ name: "web", kind: "vm", emulated: true }] }, { memory: 65_536 });
     const hostFor = (hosts: Parameters<typeof sceneOf>[1], hvparams = {}) => {
@@ -53,7 +53,7 @@ describe("a new machine", () => {
   });
 });
 
-test("devices that stay keep their places on the bus, and a card that leads elsewhere is a new one", () => {
+test("retained devices keep their bus slots, and a NIC with a changed link is replaced", () => {
   const wanted = { disks: [disk("c"), disk("b", 5)], cards: [card("n", "bridged br0")] };
   expect(changesTo(build({}), wanted)).toEqual({
     removed: { disks: [{ ...disk("a"), slot: 4 }], cards: [{ ...card("n"), slot: 3 }] },
@@ -74,7 +74,7 @@ test.each([
   expect(parametersOf(given), "and count for nothing where they are in the registry").toEqual(parametersOf());
 });
 
-test("flags and choices are read in any letter case; names and arguments stay as they are", () => {
+test("flags and choices are case-insensitive; names and arguments keep their case", () => {
   const said = { use_localtime: "True", nic_type: " E1000", cpu_type: "EPYC", kernel_args: "A=B" };
   expect(Object.entries(said).map(([name, text]) => meantParameter(name, text))).toEqual([
     "true",
@@ -84,7 +84,7 @@ test("flags and choices are read in any letter case; names and arguments stay as
   ]);
 });
 
-test("cloud-init is told fixed addresses where there is a bridge, and one way out", () => {
+test("cloud-init gets static addresses for bridged NICs and a single default route", () => {
   const network = { subnet: "192.0.2.0/24", gateway: "192.0.2.1" } as Network;
   const on = (link: string, n: number) =>
     ({ link, network, ip: `192.0.2.${n}`, mac: `m${n}` }) as ConnectedCard;

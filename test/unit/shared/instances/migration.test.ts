@@ -11,7 +11,7 @@ import { offers, sceneOf, wantInstance, withHosts } from "#test/support/instance
 const uuid = "i-1";
 const [FROM, TO] = ["peer-1", "peer-2"];
 
-/** A machine is on its way. */
+/** Creates a VM and starts its live migration. */
 function begin() {
   const log = withHosts(3, { level: 3 });
   log.must({ type: "instance.create", ...wantInstance(1, { kind: "vm" }), nics: [], host: FROM });
@@ -19,7 +19,7 @@ function begin() {
   const now = () => log.state.instances.get(uuid);
   const { index } = log.state;
   const { term } = now() as Instance;
-  /** As the two hosts see it that have the log so far. */
+  /** Returns the migration outcome at source and destination, given the applied log index. */
   const fates = (instance = now(), applied = log.state.index) => [
     fateOf({ side: "source", index, term }, instance, { self: FROM, applied }),
     fateOf({ side: "destination", index, term }, instance, { self: TO, applied }),
@@ -27,7 +27,7 @@ function begin() {
   return { log, now, index, fates };
 }
 
-test("it counts for both hosts, and neither decides anything, until the log does", () => {
+test("a migrating VM counts on both hosts until the log records the outcome", () => {
   const { log, fates, index } = begin();
   expect([FROM, TO].map((peer) => hostLoads(log.state).get(peer)?.memory)).toEqual([128, 128]);
   expect(fates()).toEqual(["open", "open"]);
@@ -37,13 +37,13 @@ test("it counts for both hosts, and neither decides anything, until the log does
   expect(hostLoads(log.state).has(FROM)).toBe(false);
 });
 
-test("a host that has less of the log after a restart takes that for no end", () => {
+test("a host whose log lags after a restart treats the migration as undecided", () => {
   const { now, fates, index } = begin();
   const { migration: _, ...before } = now() as Instance;
   expect(fates(before, index - 1)).toEqual(["open", "open"]);
 });
 
-test("whatever follows, and however late each host hears of it, at most one lets that memory run (seeds 1 to 300)", () => {
+test("at most one host resumes the migrated VM, for any command sequence (seeds 1 to 300)", () => {
   const ends = new Set<string>();
   for (let seed = 1; seed <= 300; seed += 1) {
     const prng = new Prng(seed);
@@ -70,7 +70,7 @@ test("whatever follows, and however late each host hears of it, at most one lets
   expect([...ends].toSorted(), "each of them has, and none").toEqual(["", "0", "1"]);
 });
 
-test("before all members know machines there are none", () => {
+test("rejects VMs until the rules level supports them", () => {
   const log = withHosts(1);
   const create = {
     type: "instance.create",
@@ -81,7 +81,7 @@ test("before all members know machines there are none", () => {
   expect(log.apply(create).result?.ok).toBe(false);
 });
 
-test("it is running for whoever asks between the log's word and that of its hosts", () => {
+test("the status stays running between the migration's commit and the hosts' reports", () => {
   const { log, now, index } = begin();
   const says = (state: "up" | "starting") =>
     offers({ instances: [{ uuid, state, memory: 128, vcpus: 1, why: "" }] });

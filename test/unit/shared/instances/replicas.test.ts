@@ -29,7 +29,7 @@ const WISH = wantInstance(1, {
 const CREATE = { type: "instance.create", ...WISH, nics: [], host: A, secondary: B } as const;
 const machines = (room = 100_000) => offers({ systems: [{ name: "web", kind: "vm" }], room });
 
-/** On the first host, with a replica on the second that is up to date. */
+/** Creates a VM on the first host with an up-to-date disk replica on the second. */
 function begin() {
   const log = withHosts(3, { level: 3 });
   const now = () => log.state.instances.get(uuid) as Instance;
@@ -39,19 +39,20 @@ function begin() {
   return { log, now, epoch };
 }
 
-test("whatever the log has first, no host gets it that lacks an answered write (seeds 1 to 500)", () => {
+test("a VM never moves to a host that lacks an acknowledged write (seeds 1 to 500)", () => {
   let moves = 0;
   for (let seed = 1; seed <= 500; seed += 1) {
     const prng = new Prng(seed);
     const { log, now, epoch } = begin();
-    /** Who has every answered write; and what was said, which may come at any time, and twice. */
+    /** Hosts with every acknowledged write. Commands in `issued` may be applied late or twice. */
     let whole = new Set([A, B]);
     const said: Command[] = [];
     for (let step = 0; step < 40; step += 1) {
       const before = now();
       const { term, replica, migration } = before;
       const [host, peer] = [holderOf(before) ?? "", prng.pick([A, B, C])];
-      // Its host says that only of a replica that it writes to, and writes alone only when the log has answered.
+      // The VM's host reports `caught_up` only for a replica it writes to, and writes without the replica only after
+      // the log has recorded that.
       if (replica !== undefined && before.host !== null && prng.chance(0.3)) {
         whole.add(replica.host);
         said.push({ type: "instance.caught_up", uuid, epoch: epoch(), state: "mirrored" });
@@ -84,7 +85,7 @@ test("whatever the log has first, no host gets it that lacks an answered write (
   expect(moves).toBeGreaterThan(100);
 });
 
-test("it needs two hosts, a machine, and agents that all know replicas", () => {
+test("a disk replica requires two hosts, a drbd VM and rules level 3", () => {
   const refusal = (more: object, level: 2 | 3 = 3) =>
     withHosts(3, { level }).apply({ ...CREATE, nics: [], ...more }).result;
   expect(refusal({})).toMatchObject({ ok: true });
@@ -98,7 +99,7 @@ test("it needs two hosts, a machine, and agents that all know replicas", () => {
   expect(refusal({ kind: "process" }, 2)).toMatchObject({ ok: false });
 });
 
-test("a replica takes disk, and no memory; none is put where there is no room", () => {
+test("a replica uses disk but no memory, and needs a host with free space", () => {
   const { log } = begin();
   expect(hostLoads(log.state).get(B)).toMatchObject({ disk: 60_000, memory: 0, instances: [] });
   const second = { ...WISH, uuid: "i-2", name: "second" };
@@ -108,7 +109,7 @@ test("a replica takes disk, and no memory; none is put where there is no room", 
   expect(plan(130_000).steps[0]).toMatchObject({ commands: [{ host: C, secondary: B }] });
 });
 
-test("when its host is lost it goes to its replica, unless that is behind", () => {
+test("a VM fails over to its replica unless the replica is behind", () => {
   const { log, now, epoch } = begin();
   const view = { registry: log.state, isMember: () => true, isLost: () => true, isFree: false };
   const scene = () => sceneOf(log, [undefined, machines(), machines()]);
@@ -119,7 +120,7 @@ test("when its host is lost it goes to its replica, unless that is behind", () =
   expect(moveInstance(scene(), now(), { evenIfBehind: true }).host?.peer).toBe(B);
 });
 
-test("one that has never been whole is not trusted, and none that is whole is emptied", () => {
+test("refuses to trust a never-synced replica or to erase a complete one", () => {
   const { log, now } = begin();
   log.must({ type: "instance.stop", uuid });
   const scene = sceneOf(log, [machines(), machines(), machines()]);
@@ -129,13 +130,13 @@ test("one that has never been whole is not trusted, and none that is whole is em
   expect(log.apply({ type: "instance.trust", uuid }).result?.ok).toBe(false);
 });
 
-describe("blocks", () => {
-  test("are all that bytes touch, each once", () => {
+describe("block ranges", () => {
+  test("cover each touched block exactly once", () => {
     const runs = united([runOf(262_143, 2), [5, 7], [1, 3], [6, 6], [9, 9]]);
     expect([...batchesOf(runs, 2)]).toEqual([[0, 1], [2, 5], [6]]);
   });
 
-  test("of a disk in many pieces fit into a message, and none is left out", () => {
+  test("are coarsened to the message limit without dropping any block", () => {
     const many = Array.from({ length: 3 * RUNS_MAX }, (_, i): Run => [i * i, i * i + 1]);
     const few = coarsened(many);
     expect(few.length).toBeLessThanOrEqual(RUNS_MAX);

@@ -9,11 +9,11 @@ const weighed = (free: number, taken: Readonly<Record<string, number>>) => ({
   taken: new Map(Object.entries(taken).map(([uuid, gib]) => [uuid, gib * GIB])),
 });
 
-test("2 GiB stay free, and of a small disk a tenth", () => {
+test("reserves 2 GiB, or a tenth of a small disk", () => {
   expect([reserveOf(disk(500, 1)), reserveOf(disk(10, 1))]).toEqual([2 * GIB, GIB]);
 });
 
-test("a disk is looked at before the fastest program can fill it", () => {
+test("polls a disk before the fastest writer could fill it", () => {
   expect([disk(100, 50), disk(100, 10), disk(100, 6.1), disk(100, 1)].map(nextLookMs)).toEqual([
     10_000, 2000, 100, 100,
   ]);
@@ -26,6 +26,6 @@ test.each([
   ["nobody when others fill the disk", weighed(5, { a: 1 }), weighed(1, { a: 1.5 }), null],
   ["nobody when nothing is taken any more", weighed(1, { a: 1 }), weighed(1, { a: 1 }), null],
   ["nobody for what it had before it began", weighed(5, { a: 1 }), weighed(1.5, { a: 1, b: 40 }), null],
-])("the one to end is %s", (_, before, now, filler) => {
+])("the instance to stop is %s", (_, before, now, filler) => {
   expect(fillerOf(before, now)).toBe(filler);
 });

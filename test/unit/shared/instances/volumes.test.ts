@@ -16,7 +16,7 @@ const wish = (n: number, size: number, more: Partial<NewInstance> = {}) => ({
 const host = (volumes?: number) =>
   offers({ systems: [{ name: "web", kind: "vm" }], room: 1, ...(volumes !== undefined && { volumes }) });
 
-test("volumes are whole extents, and count against the group of their host, not against its files", () => {
+test("volumes round up to whole extents and count against the volume group, not the filesystem", () => {
   const log = withHosts(2, { level: 3 });
   log.must({ type: "instance.create", ...wish(1, 57), host: "peer-2" });
   const known = log.state.instances.get("i-1") as Instance;

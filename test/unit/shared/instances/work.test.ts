@@ -25,7 +25,7 @@ import type { Job } from "#shared/registry/records/job.ts";
 import { offers, sceneOf, wantInstance, withHosts } from "#test/support/instances.ts";
 import type { RegistryLog } from "#test/support/registry-log.ts";
 
-/** Submits it as a dialect does, and lets its hosts do their part. */
+/** Submits an instance operation as a job and, if `isDone`, reports its host task as successful. */
 function run(log: RegistryLog, { steps, locks, log: lines }: InstanceWork, isDone = true): Job {
   const op = { name: "TEST", params: {}, steps, log: lines };
   const { id } = log.must(jobCommand({ ops: [op], locks }, { name: "admin@example.com" })) as { id: number };
@@ -60,7 +60,7 @@ const guest = (n: number, more: Partial<Guest> = {}): Guest => ({
 
 const names = (found: ReturnType<typeof allocate>) => found.map(({ host }) => host?.name.slice(0, 4) ?? null);
 
-test("an instance is made on the host with most room, and the job tells why", () => {
+test("creates an instance on the host with the most capacity and logs why", () => {
   const log = withHosts(3);
   const scene = sceneOf(log, [offers({}, { memory: 512 }), offers(), offers({ systems: [] })]);
   const job = run(log, createInstance(scene, wantInstance(1)));
@@ -72,7 +72,7 @@ test("an instance is made on the host with most room, and the job tells why", ()
   ]);
 });
 
-test("what fits nowhere is a job that fails and says of each host why", () => {
+test("fails with a reason per host when no host is suitable", () => {
   const log = withHosts(4);
   const seen = { promote: true, leads: false, candidate: true, answers: true };
   log.must({ type: "member.assign_role", peer: "peer-2", role: "drained", ...seen });
@@ -93,7 +93,7 @@ test("what fits nowhere is a job that fails and says of each host why", () => {
   expect(log.state.instances.size).toBe(0);
 });
 
-test("several at once are spread over hosts and fill none beyond its room", () => {
+test("spreads a batch across hosts without exceeding their capacity", () => {
   const log = withHosts(2);
   const scene = sceneOf(log, [offers({}, { memory: 300 }), offers({}, { memory: 400 })]);
   const wanted = [1, 2, 3, 4, 5, 6].map((n) => wantInstance(n));
@@ -103,7 +103,7 @@ test("several at once are spread over hosts and fill none beyond its room", () =
   expect(log.state.instances.size).toBe(5);
 });
 
-test("hosts in other zones come first, then those in groups of the last resort", () => {
+test("allocation spreads across racks and honors the groups' allocation policies", () => {
   const log = withHosts(4);
   for (const n of [1, 2, 3, 4])
     log.must({ type: "member.configure", peer: `peer-${n}`, rack_id: n < 3 ? "a" : "b" });
@@ -123,7 +123,7 @@ test("hosts in other zones come first, then those in groups of the last resort",
   expect(names(allocate(scene, [guest(1)], { among: new Set(["peer-3"]) }))).toEqual(["tnt3"]);
 });
 
-test("the instance policy counts unless it is to be ignored", () => {
+test("enforces the instance policy unless ignorePolicy is set", () => {
   const log = withHosts(1);
   const scene = sceneOf(log, [offers()]);
   const small = guest(1, { memory: { min: 64, max: 128 } });
@@ -134,7 +134,7 @@ test("the instance policy counts unless it is to be ignored", () => {
   expect(names(allocate(scene, [small], { ignorePolicy: true }))).toEqual(["tnt1"]);
 });
 
-test("a host is emptied by moves, each of which waits for the former host's word", () => {
+test("evacuation moves each instance after its former host releases it", () => {
   const log = withHosts(3);
   const scene = sceneOf(log, [offers(), offers(), offers()]);
   const among = new Set(["peer-1"]);
@@ -152,7 +152,7 @@ test("a host is emptied by moves, each of which waits for the former host's word
   expect(at(log).host).toBe("peer-2");
 });
 
-test("orders to a host that does not answer fail at once, but for those that need no answer", () => {
+test("on an unreachable host, start and delete fail but stop and forced delete succeed", () => {
   const log = withHosts(2);
   run(log, createInstance(sceneOf(log, [offers()]), wantInstance(1)));
   const scene = sceneOf(log, [{ ...offers(), liveness: "dead" }, offers()]);
@@ -164,7 +164,7 @@ test("orders to a host that does not answer fail at once, but for those that nee
   expect(log.state.instances.size).toBe(0);
 });
 
-test("the status follows from what is wanted and what hosts say", () => {
+test("derives the status from the desired state and host reports", () => {
   const log = withHosts(2);
   run(log, createInstance(sceneOf(log, [offers()]), wantInstance(1)));
   const says = (state: InstanceReport["state"]) =>
@@ -184,7 +184,7 @@ test("the status follows from what is wanted and what hosts say", () => {
   expect(status(says("down"))).toBe("ADMIN_offline");
 });
 
-test("each order is carried out by the host of the instance", () => {
+test("each operation runs on the instance's host", () => {
   const log = withHosts(2);
   const scene = sceneOf(log, [offers(), offers()]);
   const disks = [{ uuid: "d-1", name: null, size: 1024 }];
@@ -221,7 +221,7 @@ test("each order is carried out by the host of the instance", () => {
   expect(instanceViews(scene).map(isRunning)).toEqual([null]);
 });
 
-test("disks that were lost with their host are made anew on another one, when that is asked for", () => {
+test("recreates a lost host's disks on another host on request", () => {
   const log = withHosts(3);
   const disks = [{ uuid: "d", name: null, size: 1024 }];
   const wish = wantInstance(1, { disk_template: "file", disks, wanted: "down" });
@@ -235,7 +235,7 @@ test("disks that were lost with their host are made anew on another one, when th
   expect(run(log, remakeDisks(scene, at(log))).ops[0]?.error?.kind).toBe("peer_unreachable");
   const { id } = run(log, remakeDisks(scene, at(log), { among }), false);
   expect(at(log)).toMatchObject({ host: null, former: "peer-1", next: "peer-2", made: false });
-  // What the leader does once the former host can hold no lease any more.
+  // Act as the leader, which places the instance once the former host's lease has expired.
   log.must({ type: "instance.place", uuid: "i-1", term: at(log).term, host: "peer-2" });
   log.must({ type: "job.advance" });
   const { turn } = log.state.jobs.get(id) as Job;
@@ -244,7 +244,7 @@ test("disks that were lost with their host are made anew on another one, when th
   expect(at(log)).toMatchObject({ host: "peer-2", made: true, source: null });
 });
 
-test("disks have room where nothing is promised to others, however empty theirs still are", () => {
+test("disk capacity counts allocated sizes, not actual usage", () => {
   const log = withHosts(1);
   const big = (n: number) =>
     wantInstance(n, { disk_template: "file", disks: [{ uuid: `d-${n}`, name: null, size: 60_000 }] });

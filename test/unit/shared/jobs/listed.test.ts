@@ -4,7 +4,7 @@ import { jobOf, listedJobs } from "#shared/jobs/listed.ts";
 import { jobCommand } from "#shared/jobs/wish.ts";
 import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
 
-test("lists have what is under way and the newest that have ended; the others are there by their ids", () => {
+test("lists active and recently finished jobs; older ones remain accessible by id", () => {
   const log = new RegistryLog();
   log.must(makeCluster(makeMember(1, { software_version: "0.2.0" })));
   log.must({ type: "level.raise", to: 2 });

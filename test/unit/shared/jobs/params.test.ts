@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { shownParams } from "#shared/jobs/params.ts";
 import { JOB_PARAMS_CHARS_MAX } from "#shared/registry/limits.ts";
 
-test("secrets are masked by their names, at whatever depth and however they are spelt", () => {
+test("masks secrets by key name, at any depth and in any naming style", () => {
   const osparams_secret = { root_password: "x" };
   const given = { name: "a", osparams_secret, hv: [{ "VNC-Password": "x", apiKey: "x" }], rapi_token: null };
   expect(shownParams(given)).toEqual({
@@ -14,15 +14,15 @@ test("secrets are masked by their names, at whatever depth and however they are 
   });
 });
 
-test.each(["DB_PASS", "dbPwd", "pass", "root-pass"])("%s names a secret", (name) => {
+test.each(["DB_PASS", "dbPwd", "pass", "root-pass"])("masks %s", (name) => {
   expect(shownParams({ [name]: "x" })).toEqual({ [name]: "[secret]" });
 });
 
-test.each(["bypass", "passive", "compass_host"])("%s names none", (name) => {
+test.each(["bypass", "passive", "compass_host"])("does not mask %s", (name) => {
   expect(shownParams({ [name]: "x" })).toEqual({ [name]: "x" });
 });
 
-test("what is long is shortened, so that every operation can be kept", () => {
+test("truncates large parameters to stay within the size limit", () => {
   const tags = Array.from({ length: 4096 }, (_, n) => `${n}`.padStart(128, "x"));
   const deep = { a: { b: { c: { d: { e: { f: { g: { h: { i: 1 } } } } } } } } };
   const shown = shownParams({ kind: "cluster", tags, note: "y".repeat(2000), deep });

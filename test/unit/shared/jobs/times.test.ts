@@ -43,7 +43,7 @@ test.each<[JobTime, string]>([
   expect(shownTimes(state, jobWith(time))[0]?.text).toBe(text);
 });
 
-test("whatever hosts are asked to do has words", () => {
+test("every host task type has a description", () => {
   const all = [
     SETTLE,
     EXPORT,
@@ -69,7 +69,7 @@ test("whatever hosts are asked to do has words", () => {
   expect(all.filter((work) => WORKS[work] === undefined)).toEqual([]);
 });
 
-test("of a step that goes on it is told which hosts have not answered", () => {
+test("a running step lists the hosts that have not reported", () => {
   for (const peer of ["a", "b"]) state.members.set(peer, { name: `host-${peer}` } as Member);
   const tasks = ["a", "b", "c", "d", "e"].map((peer) => ({
     peer,
@@ -84,7 +84,7 @@ test("of a step that goes on it is told which hosts have not answered", () => {
   expect(shownTimes(state, job)[0]).toMatchObject({ text: "make", host: "host-b, c, d and 1 more" });
 });
 
-test("a host's work is told apart from the time before it, and nodes stand after what waited for them", () => {
+test("separates wait time from run time and lists nodes after the step that awaited them", () => {
   const error = { kind: "peer_timeout", facts: { peer: "h3" } } as const;
   const job = jobWith(
     { do: "hosts", on: SETTLE, host: "h1", ms: 500, ran: 300, serial: 1 },

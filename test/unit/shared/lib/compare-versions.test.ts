@@ -8,7 +8,7 @@ test.each(["0.1.0", "100.0.21-16135", "1.2.3-rc.1", SOFTWARE_VERSION])("%s is a 
 });
 
 test.each(["", "1.2", "v1.2.3", "1.2.3.4", "1.2.3-", "1.2.3 ", "1.-2.3", "1e3.0.0", "9999999999.0.0"])(
-  "%j is none",
+  "%j is not a version",
   (text) => {
     expect(isVersion(text)).toBe(false);
   },

@@ -15,7 +15,7 @@ test.each<[unknown, number]>([
   if (levels > 0) expect(nestsDeeperThan(value, levels - 1)).toBe(true);
 });
 
-test("nesting that would exhaust the stack is only counted", () => {
+test("handles extreme nesting without a stack overflow", () => {
   const value: unknown = JSON.parse("[".repeat(200_000) + "]".repeat(200_000));
   expect(nestsDeeperThan(value, 64)).toBe(true);
   expect(nestsDeeperThan(value, 200_000)).toBe(false);

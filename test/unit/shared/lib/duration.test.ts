@@ -9,8 +9,8 @@ test.each([
   ["30m", 1_800_000],
   ["12h", 43_200_000],
   ["7d", 604_800_000],
-])("%s", (text, ms) => expect(durationMs(text)).toBe(ms));
+])("parses %s", (text, ms) => expect(durationMs(text)).toBe(ms));
 
-test.each(["", "5", "h", "1w", "-1h", "1.5h", "1 s", "1S", "9999999999s"])("%j is none", (text) => {
+test.each(["", "5", "h", "1w", "-1h", "1.5h", "1 s", "1S", "9999999999s"])("rejects %j", (text) => {
   expect(durationMs(text)).toBeNull();
 });

@@ -4,7 +4,7 @@ import { countAt, lastOf, nextOf, NO_GUESSES, oneMore } from "#shared/lib/guesse
 
 const MINUTE_MS = 60_000;
 
-test("wrong guesses are forgotten after a quiet quarter of an hour, all at once", () => {
+test("the failed login count resets after 15 minutes without a failure", () => {
   const one = oneMore(NO_GUESSES, 0);
   const two = oneMore(one, 14 * MINUTE_MS);
   expect([countAt(NO_GUESSES, 0), countAt(one, 0), countAt(two, 28 * MINUTE_MS)]).toEqual([0, 1, 2]);
@@ -16,6 +16,6 @@ test.each([
   ["who has guessed least", [12, 0, 11], 1, 0],
   ["of equals who came last", [5, 5, 5], 2, 0],
   ["the only one", [7], 0, 0],
-])("the next is %s, and who has to go is the opposite", (_what, waiting, next, last) => {
+])("picks the queued login to serve next and the one to evict: %s", (_what, waiting, next, last) => {
   expect([nextOf(waiting), lastOf(waiting)]).toEqual([next, last]);
 });

@@ -11,6 +11,6 @@ test.each([
   ["{cc6568a2-63ca-413d-8e39-704b20adb7ae}", false],
   ["cc6568a2-63ca-413d-8e39-704b20adb7ae\n", false],
   ["gc6568a2-63ca-413d-8e39-704b20adb7ae", false],
-])("%j: %s", (text, expected) => {
+])("isUuid(%j) is %s", (text, expected) => {
   expect(isUuid(text)).toBe(expected);
 });

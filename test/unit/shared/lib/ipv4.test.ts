@@ -11,7 +11,7 @@ test.each([
   expect(addressText(number)).toBe(text);
 });
 
-test.each(["", "1.2.3", "1.2.3.4.5", "256.0.0.1", "1.2.3.4 ", "::1"])("%j is no address", (text) => {
+test.each(["", "1.2.3", "1.2.3.4.5", "256.0.0.1", "1.2.3.4 ", "::1"])("rejects the address %j", (text) => {
   expect(addressNumber(text)).toBeNull();
 });
 
@@ -23,11 +23,11 @@ test.each([
   expect(subnetOf(text)?.size).toBe(size);
 });
 
-test.each(["192.0.2.1/24", "192.0.2.0", "192.0.2.0/33", "192.0.2.0/"])("%j is no network", (text) => {
+test.each(["192.0.2.1/24", "192.0.2.0", "192.0.2.0/33", "192.0.2.0/"])("rejects the subnet %j", (text) => {
   expect(subnetOf(text)).toBeNull();
 });
 
-test("an address has a place in its network only", () => {
+test("returns an address's offset in a subnet, or null outside it", () => {
   const subnet = subnetOf("10.0.0.4/30") ?? { first: 0, size: 0 };
   expect(["10.0.0.3", "10.0.0.4", "10.0.0.7", "10.0.0.8", "x"].map((one) => placeIn(subnet, one))).toEqual([
     null,

@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 
 import { byText, canonicalJson } from "#shared/lib/order.ts";
 
-test("texts are ordered by code unit, as no locale does it", () => {
+test("sorts strings by code unit, independent of locale", () => {
   expect(["ä", "b", "Z", "a", "a"].toSorted(byText)).toEqual(["Z", "a", "a", "b", "ä"]);
 });
 
@@ -13,18 +13,18 @@ test("keys are sorted at every level, lists keep their order", () => {
   );
 });
 
-test("what JSON cannot say is left out of objects and is null elsewhere", () => {
+test("omits undefined properties and writes other non-JSON values as null", () => {
   expect(canonicalJson({ a: undefined, b: Number.NaN })).toBe('{"b":null}');
   expect(canonicalJson([undefined])).toBe("[null]");
   expect(canonicalJson(undefined)).toBe("null");
 });
 
-test("a name of Object.prototype is a key like any other", () => {
+test("treats Object.prototype names as ordinary keys", () => {
   const text = '{"__proto__":{"a":1},"constructor":2}';
   expect(canonicalJson(JSON.parse(text))).toBe(text);
 });
 
-test("it is JSON of the same value, and does not depend on the order of keys", () => {
+test("canonical JSON preserves the value and is independent of key order", () => {
   assert(
     property(jsonValue(), (value) => {
       const text = canonicalJson(value);
@@ -34,10 +34,10 @@ test("it is JSON of the same value, and does not depend on the order of keys", (
   );
 });
 
-/** Code units in any order: also halves of pairs. */
+/** Generates arbitrary strings, including lone surrogates. */
 const anyText = string({ unit: "binary" }).map((text) => text.slice(1));
 
-test("it is the same text as ever, whether the keys were in order before or not: hashes are made of it", () => {
+test("matches the reference implementation for sorted and unsorted keys, keeping hashes stable", () => {
   assert(
     property(dictionary(anyText, jsonValue({ stringUnit: "binary" })), anyText, (record, text) => {
       const value = { b: record, a: [text, record], 10: -0, 9: 1e21 };
@@ -52,11 +52,11 @@ test.each([
   ["bytes", Buffer.from("ab"), '{"0":97,"1":98}'],
   ["a function", { a: () => 1 }, '{"a":null}'],
   ["what says itself how it is written", { a: { toJSON: () => 1 } }, '{"a":{"toJSON":null}}'],
-])("%s is written by its keys, as JSON.stringify would not", (_what, value, text) => {
+])("serializes %s by its keys, unlike JSON.stringify", (_what, value, text) => {
   expect(canonicalJson(value)).toBe(text);
 });
 
-/** The definition, without any short cut. */
+/** Unoptimized reference implementation of canonical JSON. */
 function plainly(value: unknown): string {
   if (Array.isArray(value)) return `[${value.map(plainly).join(",")}]`;
   if (typeof value !== "object" || value === null) return JSON.stringify(value);
@@ -64,7 +64,6 @@ function plainly(value: unknown): string {
   return `{${fields.map(([key, item]) => `${JSON.stringify(key)}:${plainly(item)}`).join(",")}}`;
 }
 
-/** The same value with the keys of every object in reverse. */
 function turned(value: unknown): unknown {
   if (Array.isArray(value)) return value.map(turned);
   if (typeof value !== "object" || value === null) return value;

@@ -4,7 +4,7 @@ import { expect, test } from "vitest";
 import { patternOf } from "#shared/lib/pattern.ts";
 import { filterBudget } from "#shared/lib/record-filter.ts";
 
-/** Patterns of all kinds over few letters, so that texts meet them. */
+/** Generates regular expressions over a small alphabet, so that random strings often match. */
 const { pattern } = fc.letrec<{ pattern: string }>((tie) => ({
   pattern: fc.oneof(
     { maxDepth: 4 },
@@ -17,7 +17,7 @@ const { pattern } = fc.letrec<{ pattern: string }>((tie) => ({
   ),
 }));
 
-test("finds what JavaScript finds", () => {
+test("matches the same strings as RegExp", () => {
   const text = fc.string({ unit: fc.constantFrom("a", "b", "c", "d", ".", "1", "-"), maxLength: 8 });
   fc.assert(
     fc.property(pattern, fc.array(text, { minLength: 1, maxLength: 5 }), (source, texts) => {
@@ -30,13 +30,13 @@ test("finds what JavaScript finds", () => {
   );
 });
 
-test("takes no longer for what would take JavaScript for ever", () => {
+test("avoids catastrophic backtracking and rejects oversized repeats", () => {
   expect(patternOf("^(a+)+$")?.(`${"a".repeat(5000)}b`)).toBe(false);
   expect(patternOf("((a{0,64}){0,64}){0,64}")).toBeNull();
 });
 
 test.each(["(", ")", "a)", "*", "a**", "[", "[b-a]", "\\", "\\1", "(?=a)", "a{3,2}", "a".repeat(257)])(
-  "%s is none",
+  "rejects the pattern %s",
   (source) => {
     expect(patternOf(source)).toBeNull();
   },

@@ -4,7 +4,7 @@ import { Prng } from "#shared/lib/prng.ts";
 
 const many = <T>(draw: () => T): T[] => Array.from({ length: 2000 }, draw);
 
-test("a seed stands for one sequence, for ever: simulations are replayed by it", () => {
+test("a seed always yields the same sequence, so simulations can be replayed", () => {
   const prng = new Prng(42);
   expect([prng.uint32(), prng.uint32(), prng.uint32()]).toMatchInlineSnapshot(`
     [
@@ -18,7 +18,7 @@ test("a seed stands for one sequence, for ever: simulations are replayed by it",
   expect(many(() => new Prng(1).uint32())[0]).not.toBe(many(() => new Prng(2).uint32())[0]);
 });
 
-test("draws stay in their range and reach its ends", () => {
+test("values stay within their range and reach both bounds", () => {
   const prng = new Prng(1);
   expect(new Set(many(() => prng.below(3)))).toEqual(new Set([0, 1, 2]));
   expect(new Set(many(() => prng.between(-1, 1)))).toEqual(new Set([-1, 0, 1]));
@@ -35,7 +35,7 @@ test("chance follows its probability", () => {
   expect(hits(0.25)).toBeLessThan(600);
 });
 
-test("shuffle keeps every item, leaves the original alone, and makes every order", () => {
+test("shuffle produces every permutation without mutating its input", () => {
   const prng = new Prng(5);
   const items = [1, 2, 3];
   const orders = many(() => prng.shuffle(items));
@@ -44,6 +44,6 @@ test("shuffle keeps every item, leaves the original alone, and makes every order
   expect(new Set(orders.map((order) => order.join())).size).toBe(6);
 });
 
-test("nothing can be picked from an empty list", () => {
+test("pick throws on an empty list", () => {
   expect(() => new Prng(1).pick([])).toThrow(RangeError);
 });

@@ -11,7 +11,7 @@ test.each([
   ["as Windows saves it", utf8("\uFEFFdefault:Old-pass-1\r\n")],
   ["among empty lines", utf8("\r\ndefault:Old-pass-1\r\n  \r\n")],
   ["as Notepad once did", utf16("default:Old-pass-1\r\n")],
-])("a login %s", (_, bytes) => {
+])("parses a login file %s", (_, bytes) => {
   expect(contentOf("login_file", bytes)).toEqual({ name: "default", password: "Old-pass-1" });
 });
 
@@ -53,18 +53,18 @@ test.each<[RedisFile, string, string]>([
   ["tls_key_file", "secret", "holds no private key"],
   ["renamed_commands_file", "CONFIG secret", "has no line `rename-command"],
   ["renamed_commands_file", 'rename-command CONFIG ""', "disables CONFIG, which the agent needs"],
-])("%s that is of no use says why, without a word of it", (file, text, rule) => {
+])("rejects an invalid %s without revealing its content", (file, text, rule) => {
   const said = contentOf(file, utf8(text));
   expect(said).toContain(rule);
   expect(said).not.toContain("secret");
 });
 
-test("text in an unknown encoding is told as that", () => {
+test("reports an unsupported encoding", () => {
   expect(contentOf("login_file", new Uint8Array([0x61, 0x3a, 0xe4, 0x62]))).toContain(
     "neither UTF-8 nor UTF-16",
   );
 });
 
-test("a key with a byte-order mark is what it was without", () => {
+test("strips the byte-order mark from a key file", () => {
   expect(contentOf("tls_key_file", utf8(`\uFEFF${KEY}`))).toEqual({ pem: KEY });
 });

@@ -4,15 +4,15 @@ import { FORWARDED_CONNECTIONS_MAX, FORWARDED_SHARE_FACTOR } from "#shared/lib/l
 import { Shares } from "#shared/lib/shares.ts";
 import { sourceOfAddress } from "#shared/lib/source.ts";
 
-/** Takes all that it can get. */
+/** Takes every slot available to the caller and returns the release callbacks. */
 function fill(shares: Shares, caller: string): Array<() => void> {
   const places: Array<() => void> = [];
   for (let place = shares.take(caller); place !== null; place = shares.take(caller)) places.push(place);
   return places;
 }
 
-describe("places for many callers", () => {
-  test("one gets half, the next a part of the rest, and there is one for whoever has none", () => {
+describe("fair sharing of slots", () => {
+  test("each caller gets half of the remaining slots, leaving some for new callers", () => {
     const shares = new Shares(100);
     expect(["a", "b", "c"].map((caller) => fill(shares, caller).length)).toEqual([50, 25, 13]);
     expect(shares.hasRoom("a")).toBe(false);
@@ -20,7 +20,7 @@ describe("places for many callers", () => {
     expect(shares.take("d")).not.toBeNull();
   });
 
-  test("no more than there are, whoever comes", () => {
+  test("never exceeds the total capacity", () => {
     const shares = new Shares(3);
     const places = ["a", "b", "c", "d"].map((caller) => shares.take(caller));
     expect(places.map((place) => place !== null)).toEqual([true, true, true, false]);
@@ -28,7 +28,7 @@ describe("places for many callers", () => {
     expect(shares.hasRoom("d")).toBe(true);
   });
 
-  test("a place is given back once", () => {
+  test("releasing a slot is idempotent", () => {
     const shares = new Shares(4);
     const [first] = fill(shares, "a");
     first?.();

@@ -17,16 +17,16 @@ test.each([
   ["the line ends of Windows", utf8("Größe\r\n2\r\n")],
   ["the line ends of old Macs", utf8("Größe\r2\r")],
   ["several line ends", utf8("Größe\r\n2\r")],
-])("a text in %s is the same text", (_how, bytes) => {
+])("decodes text in %s", (_how, bytes) => {
   expect(textOf(bytes)).toBe("Größe\n2\n");
 });
 
-test("an empty file is an empty text", () => {
+test("decodes an empty file as an empty string", () => {
   expect(textOf(Buffer.alloc(0))).toBe("");
 });
 
 test.each(["\n", "\r\n", "\r"])(
-  "a legacy code page is refused with its line, lines ending with %j",
+  "rejects a legacy code page with the line number, for line ending %j",
   (end) => {
     const bytes = Buffer.from(["one", "two", "Größe"].join(end), "latin1");
     expect(() => textOf(bytes)).toThrow("is neither UTF-8 nor UTF-16 (line 3); save it as UTF-8");

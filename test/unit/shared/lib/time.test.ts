@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 
 import { epochMs, isoMilliseconds, isoSeconds } from "#shared/lib/time.ts";
 
-test("milliseconds are whole", () => {
+test("epochMs truncates to whole milliseconds", () => {
   expect([epochMs(1.9), epochMs(-1.9)]).toEqual([1, -1]);
 });
 
@@ -17,11 +17,11 @@ test.each([
   expect(isoMilliseconds(epochMs(at))).toBe(text);
 });
 
-test("seconds are cut off, not rounded: the form of the bootstrap requests", () => {
+test("isoSeconds truncates instead of rounding", () => {
   expect(isoSeconds(epochMs(1_409_311_189_999))).toBe("2014-08-29T11:19:49Z");
 });
 
-test("the same as Date says, from the year 0 to 9999", () => {
+test("isoMilliseconds matches Date for years 0 to 9999", () => {
   const first = -62_167_219_200_000; // 0000-01-01, before which an ISO year has six digits.
   const last = Date.UTC(9999, 11, 31);
   assert(

@@ -6,9 +6,9 @@ import { lostNumber } from "#shared/lib/lost-numbers.ts";
 import { isMistypedAddress } from "#shared/lib/number-host.ts";
 import { looksLike } from "#shared/lib/same-name.ts";
 
-// What people and their tools type and save.
+// Tests the parsing of user-supplied JSON, addresses, names and versions.
 
-describe("the place of a mistake in JSON", () => {
+describe("locating JSON errors", () => {
   test.each([
     ["", "line 1, column 1"],
     ['{"a": 1,}', "line 1, column 9"],
@@ -25,27 +25,27 @@ describe("the place of a mistake in JSON", () => {
     expect(faultIn(text)).toEqual({ place, twice: null });
   });
 
-  test("good JSON has none, however long its texts", () => {
+  test("finds no error in valid JSON, even with very long strings", () => {
     const value = { a: [1, -2.5e3, true, null, '\u00e9"\\\n', { a: {} }, []], b: "x".repeat(200_000) };
     expect(faultIn(JSON.stringify(value, null, 2))).toBeNull();
     expect(faultIn(' "a" ')).toBeNull();
   });
 
-  test("a key is told that stands twice in one object, however it is written", () => {
+  test("reports a duplicate key, even if escaped", () => {
     expect(faultIn('{"a": {"a": 1}, "b": [{"a": 1}, {"a": 2}],\n "\\u0061": 2}')).toEqual({
       place: "line 2, column 2",
       twice: "a",
     });
   });
 
-  test("comments leave everything in its place", () => {
+  test("ignores comments and preserves error positions", () => {
     const text = '{ // "x"\n "a": "http://b#c /* d */", /* e\n f */ "g": 1 # h\n}';
     expect(savedJson(text)).toEqual({ value: { a: "http://b#c /* d */", g: 1 } });
     expect(savedJson(text.replace("}", ", nothing}"))).toEqual({ fault: "is not JSON: line 4, column 3" });
   });
 });
 
-test("numbers that would be changed in silence are found", () => {
+test("detects numbers that parsing would silently alter", () => {
   for (const [json, lost] of [
     ['{"a": 9007199254740993}', "9007199254740993"],
     ['{"a": [1e400]}', "1e400"],
@@ -56,7 +56,7 @@ test("numbers that would be changed in silence are found", () => {
   }
 });
 
-test("addresses with zeros in front, short ones and hexadecimal ones are none", () => {
+test("detects zero-padded, shortened and hexadecimal IPv4 addresses", () => {
   for (const wrong of [
     "127.0.40.010",
     "010.0.0.1",
@@ -72,13 +72,13 @@ test("addresses with zeros in front, short ones and hexadecimal ones are none", 
     expect([right, isMistypedAddress(right)]).toEqual([right, false]);
 });
 
-test("names that look the same are", () => {
+test("names match regardless of case, trailing dot and Unicode normalization", () => {
   expect(looksLike("Host-1.Example.", "host-1.example")).toBe(true);
   expect(looksLike("rené", "rene\u0301")).toBe(true);
   expect(looksLike("host-1", "host-2")).toBe(false);
 });
 
-test("required versions of the vendor's templates are on the vendor's scale", () => {
+test("recognizes the vendor's version numbers", () => {
   for (const version of ["7.4.2-54", "100.0.21-16135", "7.8", "6.4.2-61"]) {
     expect([isVersion(version), isVendorsVersion(version)]).toEqual([true, true]);
   }

@@ -4,7 +4,7 @@ import { expect, test } from "vitest";
 
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 
-test("the agent and its package say the same version", () => {
+test("SOFTWARE_VERSION matches package.json", () => {
   const text = readFileSync(new URL("../../../../package.json", import.meta.url), "utf8");
   expect(JSON.parse(text)).toMatchObject({ version: SOFTWARE_VERSION });
 });

@@ -4,18 +4,18 @@ import { visible, visibleInJson, visibleLines } from "#shared/lib/visible.ts";
 
 const RED = "\u001b[31mred";
 
-describe("text from elsewhere on a terminal", () => {
+describe("escaping untrusted text for a terminal", () => {
   test.each([
     [RED, "\\u001b[31mred"],
     ["two\r\nlines", "two\\u000d\\u000alines"],
     ["\u009b2J", "\\u009b2J"],
     ["abc\u202etxt.exe", "abc\\u202etxt.exe"],
     ["Zürich 東京 🖥", "Zürich 東京 🖥"],
-  ])("%j is shown, not obeyed", (text, shown) => {
+  ])("escapes any control characters in %j", (text, shown) => {
     expect(visible(text)).toBe(shown);
   });
 
-  test("keeps the ends of lines that are meant", () => {
+  test("preserves newlines in multi-line text", () => {
     expect(visibleLines(`one\n${RED}`)).toBe("one\n\\u001b[31mred");
   });
 
@@ -26,7 +26,7 @@ describe("text from elsewhere on a terminal", () => {
     ["\u009b2J\u202e", "\\u009b2J\\u202e"],
     ["C:\\u001b \\\\", "C:\\u001b \\\\"],
     ['say "hi"', 'say "hi"'],
-  ])("%j inside JSON is read as text", (text, read) => {
+  ])("%j parses as harmless text after escaping inside JSON", (text, read) => {
     expect(JSON.parse(visibleInJson(JSON.stringify({ text })))).toEqual({ text: read });
   });
 });

@@ -6,7 +6,7 @@ import { Rings, RINGS } from "#shared/membership/rings.ts";
 
 const idsOf = (count: number): string[] => Array.from({ length: count }, (_, i) => `12D3KooW-host-${i}`);
 
-/** What each of them makes of the same cluster. */
+/** Returns the peer topology as computed by each live member. */
 function allOf(
   members: readonly string[],
   given: { readonly live?: readonly string[]; readonly voters?: readonly string[] } = {},
@@ -17,7 +17,7 @@ function allOf(
   return new Map(live.map((self) => [self, new Neighbourhood(self, cast, rings)]));
 }
 
-/** How many steps news takes from the first to all others that it reaches, and how many those are. */
+/** Returns how many members a gossip update from the first member reaches, and in how many hops. */
 function reachOf(all: ReadonlyMap<string, Neighbourhood>): { steps: number; reached: number } {
   let front = [...all.keys()].slice(0, 1);
   const seen = new Set(front);
@@ -30,7 +30,7 @@ function reachOf(all: ReadonlyMap<string, Neighbourhood>): { steps: number; reac
   }
 }
 
-test("a small cluster is one neighbourhood", () => {
+test("a small cluster is fully connected", () => {
   for (const { near, links } of allOf(idsOf(ALL_MAX)).values()) expect([near, links]).toEqual([null, null]);
 });
 
@@ -39,7 +39,7 @@ describe.each([ALL_MAX + 1, 60, 1000])("among %i members", (count) => {
   const voters = ids.slice(0, 5);
   const all = allOf(ids, { voters });
 
-  test("each has few neighbours, and they agree on it", () => {
+  test("neighbor sets are small and symmetric", () => {
     for (const [id, { near }] of all) {
       expect(near?.size).toBeLessThanOrEqual(2 * RINGS);
       expect(near?.has(id)).toBe(false);
@@ -47,26 +47,26 @@ describe.each([ALL_MAX + 1, 60, 1000])("among %i members", (count) => {
     }
   });
 
-  test("there are links to neighbours and voters; a voter keeps one to everybody", () => {
+  test("members link to neighbors and voters; voters link to all members", () => {
     for (const [id, { near, links }] of all) {
       if (voters.includes(id)) expect(links).toBeNull();
       else expect(links).toEqual(new Set([...(near ?? []), ...voters]));
     }
   });
 
-  test("in every turn each is probed exactly once, but for the one in eleven in which voters ask each other", () => {
+  test("each member is probed once per period, except in every eleventh, when voters probe each other", () => {
     for (let turn = 1_800_000_000; turn < 1_800_000_022; turn += 1) {
       const targets = new Set([...all.values()].map((one) => one.targetIn(turn)));
       expect(targets.size).toBeGreaterThanOrEqual(turn % (2 * RINGS + 1) === 2 * RINGS ? count - 5 : count);
     }
   });
 
-  test("a voter comes round to all other voters, whose clocks it has to know", () => {
+  test("a voter eventually probes every other voter", () => {
     const asked = new Set(Array.from({ length: 50 }, (_, turn) => all.get(ids[0] ?? "")?.targetIn(turn)));
     for (const voter of voters.slice(1)) expect(asked).toContain(voter);
   });
 
-  test("whoever helps has links to both", () => {
+  test("indirect-probe helpers have links to both prober and target", () => {
     const [self = "", target = ""] = ids.slice(-2);
     const helpers = all.get(self)?.helpersFor(target) ?? [];
     expect(helpers.length).toBeGreaterThanOrEqual(voters.length);
@@ -77,7 +77,7 @@ describe.each([ALL_MAX + 1, 60, 1000])("among %i members", (count) => {
     }
   });
 
-  test("news reaches all in a few steps, also when a third of them is gone at once", () => {
+  test("gossip reaches all members in a few hops, even with a third of them down", () => {
     expect(reachOf(all)).toEqual({ steps: expect.any(Number) as number, reached: count });
     const prng = new Prng(count);
     const left = new Map([...all].filter(() => prng.chance(2 / 3)));
@@ -87,7 +87,7 @@ describe.each([ALL_MAX + 1, 60, 1000])("among %i members", (count) => {
   });
 });
 
-test("the dead are called all the same by those who are their neighbours when all are there, and others take their turns", () => {
+test("former neighbors keep dialing a dead member but drop it from their neighbor sets", () => {
   const ids = idsOf(60);
   const [gone = "", ...live] = ids;
   const before = allOf(ids);

@@ -14,8 +14,8 @@ function searchOf(): (atS: number, connected?: ReadonlySet<string>) => number {
     search.links(WANTED, { members: MEMBERS, connected, nowMs: atS * 1000 }).size;
 }
 
-describe("a host that reaches nobody", () => {
-  test("calls more and more others, and all in the end", () => {
+describe("a host with no connections", () => {
+  test("dials progressively more members, eventually all", () => {
     const linksAt = searchOf();
     expect([0, 29].map((s) => linksAt(s))).toEqual([10, 10]);
     const counts = [30, 39, 40, 50, 60, 70, 80].map((s) => linksAt(s));
@@ -26,7 +26,7 @@ describe("a host that reaches nobody", () => {
     expect(counts.at(-1)).toBe(MEMBERS.length);
   });
 
-  test("is in less of a hurry once somebody answers, and stops when one of those does to whom it ought to have links", () => {
+  test("slows the search after any connection, and ends it once a desired peer connects", () => {
     const linksAt = searchOf();
     linksAt(0);
     linksAt(30);

@@ -5,13 +5,13 @@ import { BUCKETS, BucketHashes, bucketOf } from "#shared/membership/bucket-hashe
 import type { Rumour, SwimBody, SwimMessage } from "#shared/membership/messages.ts";
 import { Swim, TICK_MS, type SwimEffect, type SwimEvent } from "#shared/membership/swim.ts";
 
-/** One agent called `me`, whose messages are looked at and whose peers are this test. */
+/** Runs SWIM for one agent named `me` and records its messages. The test plays all peers. */
 class Bench {
   readonly swim: Swim;
   nowMs = 0;
   sent: { readonly to: string; readonly message: SwimMessage }[] = [];
   changed: string[] = [];
-  /** When something other than SWIM came from a peer. */
+  /** Time of the last non-SWIM traffic from each peer. */
   readonly heardMs = new Map<string, number>();
 
   constructor(peers: readonly string[], seed = 1) {
@@ -29,7 +29,7 @@ class Bench {
     const { restMs } = this.swim;
     const early = event.type === "tick" && event.lateMs === 0 && restMs > TICK_MS;
     const effects: readonly SwimEffect[] = this.swim.step(event);
-    // A driver does not wake up for such a tick.
+    // The real driver sleeps through ticks within `restMs`, so those ticks must have no effects.
     if (early && effects.length > 0) throw new Error(`a tick brought something ${restMs} ms early`);
     for (const effect of effects) {
       if (effect.type === "send") this.sent.push(effect);
@@ -37,7 +37,7 @@ class Bench {
     }
   }
 
-  /** Lets time pass tick by tick. */
+  /** Advances the simulated clock one tick at a time. */
   pass(ms: number): void {
     for (const end = this.nowMs + ms; this.nowMs < end;) {
       this.nowMs += TICK_MS;
@@ -56,7 +56,7 @@ class Bench {
     return taken;
   }
 
-  /** Answers every probe of these, for that long. */
+  /** Advances the clock by `ms`, acknowledging every probe sent to the given peers. */
   passWithAnswers(ms: number, answering: readonly string[]): void {
     for (let passed = 0; passed < ms; passed += TICK_MS) {
       this.pass(TICK_MS);
@@ -91,7 +91,7 @@ beforeEach(() => {
 });
 
 describe("probes (SWIM, sections 4.1 and 4.3)", () => {
-  test("one member per second, each once per round", () => {
+  test("probes one member per second, each once per round", () => {
     const rounds: string[] = [];
     for (let tick = 0; tick < 100; tick += 1) {
       bench.pass(TICK_MS);
@@ -105,7 +105,10 @@ describe("probes (SWIM, sections 4.1 and 4.3)", () => {
     expect(rounds.slice(5).toSorted()).toEqual(["a", "b", "c", "d", "e"]);
   });
 
-  /** Time passes, all probes are answered, and `a` sends something else all the time; returns when it was probed. */
+  /**
+   * Advances the clock with all probes acknowledged and constant non-SWIM traffic from peer `a`. Returns the times at
+   * which `a` was probed.
+   */
   function passHearing(chatty: Bench, ms: number): number[] {
     const asked: number[] = [];
     for (const end = chatty.nowMs + ms; chatty.nowMs < end;) {
@@ -128,13 +131,13 @@ describe("probes (SWIM, sections 4.1 and 4.3)", () => {
     expect(probes.flat().length).toBeGreaterThanOrEqual(5);
   });
 
-  test("whom other protocols have just brought to hearing is asked every ten seconds only, and counts as heard", () => {
+  test("a member with recent non-SWIM traffic counts as seen and is probed only every ten seconds", () => {
     const chatty = new Bench(["a", "b"]);
     const asked = passHearing(chatty, 60_000);
     expect(asked.length).toBeGreaterThanOrEqual(5);
     expect(asked.length).toBeLessThanOrEqual(6);
     expect(chatty.nowMs - (chatty.swim.view("a")?.heardMs ?? 0)).toBeLessThanOrEqual(2000);
-    // It falls silent right after it was asked.
+    // Peer `a` stops sending immediately after a probe.
     while (passHearing(chatty, 1000).length === 0);
     chatty.pass(3000);
     expect(chatty.take("ping").some(({ to }) => to === "a")).toBe(true);
@@ -144,11 +147,11 @@ describe("probes (SWIM, sections 4.1 and 4.3)", () => {
     ["is suspected", 2, (chatty: Bench): void => chatty.hear("b", gossip, [suspect("a", "b")])],
     [
       "is judged by an agent that stood still",
-      1, // Which the answer heals.
+      1, // Only one probe is expected, since its ack restores local health.
       (chatty: Bench): void =>
         chatty.step({ type: "tick", nowMs: chatty.nowMs, wallMs: chatty.nowMs, lateMs: 1000 }),
     ],
-  ])("one that %s is asked though it has just been heard", (_why, times, then) => {
+  ])("a member that %s is probed despite recent traffic", (_why, times, then) => {
     const chatty = new Bench(["a", "b"]);
     passHearing(chatty, 13_000);
     expect(passHearing(chatty, 3000)).toEqual([]);
@@ -156,7 +159,7 @@ describe("probes (SWIM, sections 4.1 and 4.3)", () => {
     expect(passHearing(chatty, 3000).length).toBeGreaterThanOrEqual(times);
   });
 
-  test("silent for 250 ms: it is asked once more, and a last time together with helpers", () => {
+  test("repeats a ping after 250 ms, and once more with the indirect probes", () => {
     bench.pass(TICK_MS);
     const [first] = bench.take("ping");
     bench.pass(200);
@@ -167,7 +170,7 @@ describe("probes (SWIM, sections 4.1 and 4.3)", () => {
     expect(bench.take("ping")).toEqual([first]);
   });
 
-  test("silent for 500 ms: three others are asked; silent for 1 s: suspected", () => {
+  test("probes through three helpers after 500 ms and suspects the target after 1 s", () => {
     bench.pass(TICK_MS);
     const [ping] = bench.take("ping");
     const target = ping?.to ?? "";
@@ -184,7 +187,7 @@ describe("probes (SWIM, sections 4.1 and 4.3)", () => {
     expect(bench.changed).toContain(target);
   });
 
-  test("an answer through a helper is an answer; one from somebody who was not asked is none", () => {
+  test("accepts an ack relayed by a helper but ignores an unsolicited one", () => {
     bench.pass(TICK_MS);
     const [ping] = bench.take("ping");
     const target = ping?.to ?? "";
@@ -205,7 +208,7 @@ describe("probes (SWIM, sections 4.1 and 4.3)", () => {
     expect(bench.status(second.to)).toBe("suspect");
   });
 
-  test("a probe from before a member first spoke, or refuted, gives no verdict", () => {
+  test("a probe sent before the member's first message causes no suspicion", () => {
     bench.pass(TICK_MS);
     const target = bench.take("ping")[0]?.to ?? "";
     bench.pass(900);
@@ -214,7 +217,7 @@ describe("probes (SWIM, sections 4.1 and 4.3)", () => {
     expect(bench.status(target)).toBe("alive");
   });
 
-  test("for others: the ping is passed on, the ack comes back, a nack when there is none in time", () => {
+  test("as a helper, relays the ping and the ack, or sends a nack on timeout", () => {
     bench.hear("a", { type: "ping_req", seq: 77, target: "b" });
     const [ping] = bench.take("ping");
     expect(ping?.to).toBe("b");
@@ -232,7 +235,7 @@ describe("probes (SWIM, sections 4.1 and 4.3)", () => {
     expect(bench.take("nack")).toEqual([]);
   });
 
-  test("a stranger is neither pinged for others nor listened to", () => {
+  test("ignores messages from and about non-members", () => {
     bench.hear("a", { type: "ping_req", seq: 77, target: "stranger" });
     bench.hear("stranger", { type: "ping", seq: 5, table: 0 });
     bench.hear("a", gossip, [alive("stranger", 5)]);
@@ -242,7 +245,7 @@ describe("probes (SWIM, sections 4.1 and 4.3)", () => {
 });
 
 describe("suspicion and refutation (SWIM, section 4.2)", () => {
-  test("a suspect that speaks at a higher incarnation is alive again; at the same one it is not", () => {
+  test("only a higher incarnation clears a suspicion", () => {
     bench.hear("a", gossip, [suspect("b", "a")]);
     bench.hear("b", gossip, [], 10);
     expect(bench.status("b")).toBe("suspect");
@@ -250,8 +253,8 @@ describe("suspicion and refutation (SWIM, section 4.2)", () => {
     expect(bench.status("b")).toBe("alive");
   });
 
-  test("accusers that are independent shorten the wait; hearsay does not", () => {
-    // It answers at its old incarnation: this agent does not accuse it, nor is anything refuted.
+  test("independent confirmations shorten the suspicion timeout; duplicates do not", () => {
+    // The suspect acks at its old incarnation, so the suspicion is neither confirmed locally nor refuted.
     const waits = [[], ["c"], ["c", "d"]].map((further) => {
       bench = new Bench(["a", "b", "c", "d", "e"]);
       bench.hear("b", gossip);
@@ -264,7 +267,7 @@ describe("suspicion and refutation (SWIM, section 4.2)", () => {
     expect(waits).toEqual([22_700, 10_800, 3800]);
   });
 
-  test("this agent refutes what is said of it, above the incarnation it was said of", () => {
+  test("refutes claims about itself with a higher incarnation", () => {
     bench.hear("a", gossip, [suspect("me", "a", 100)]);
     expect(bench.swim.incarnation).toBe(101);
     bench.hear("a", gossip, [suspect("me", "c", 100)]);
@@ -276,7 +279,7 @@ describe("suspicion and refutation (SWIM, section 4.2)", () => {
     expect(told).toContainEqual({ peer: "me", status: "alive", incarnation: 501 });
   });
 
-  test("one that left does not refute, and stays left", () => {
+  test("a member that left does not refute and keeps the status left", () => {
     bench.step({ type: "leave" });
     bench.hear("a", gossip, [suspect("me", "a", 100)]);
     expect(bench.swim.view("me")).toMatchObject({ status: "left", incarnation: 100 });
@@ -286,7 +289,7 @@ describe("suspicion and refutation (SWIM, section 4.2)", () => {
     expect(bench.status("b")).toBe("left");
   });
 
-  test("one that is not let go takes its goodbye back, for those who heard it, too", () => {
+  test("canceling a leave gossips alive at a higher incarnation", () => {
     bench.step({ type: "leave" });
     bench.pass(200);
     bench.sent = [];
@@ -299,7 +302,7 @@ describe("suspicion and refutation (SWIM, section 4.2)", () => {
     expect(bench.swim.incarnation).toBe(102);
   });
 
-  test("one that left and belongs to no cluster may join anew: it outranks its goodbye", () => {
+  test("rejoining after a leave uses a higher incarnation", () => {
     bench.step({ type: "leave" });
     bench.step({ type: "members", peers: [] });
     bench.step({ type: "members", peers: ["me", "a"] });
@@ -308,9 +311,9 @@ describe("suspicion and refutation (SWIM, section 4.2)", () => {
     expect(bench.swim.incarnation).toBe(101);
   });
 
-  test("buddy: whoever is suspected hears it with any message (Lifeguard, section IV-C)", () => {
+  test("buddy system: messages to a suspect carry the suspicion (Lifeguard, section IV-C)", () => {
     bench.hear("a", gossip, [suspect("b", "a")]);
-    bench.pass(3000); // The rumour itself is told and gone.
+    bench.pass(3000); // Wait until the suspicion has left the gossip queue.
     bench.sent = [];
     bench.hear("b", { type: "ping", seq: 9, table: 0 });
     const [ack] = bench.take("ack");
@@ -332,7 +335,7 @@ describe("connections", () => {
     }
   };
 
-  test("one that is lost starts a probe at once; if no helper reaches the member, it is suspected at once, not dead", () => {
+  test("a disconnect triggers a probe; if all helpers fail, the member is suspect before it is dead", () => {
     bench.step({ type: "disconnected", peer: "b", nowMs: 0 });
     expect(bench.take("ping").map(({ to }) => to)).toEqual(["b"]);
     silent();
@@ -345,7 +348,7 @@ describe("connections", () => {
     expect(bench.status("b")).toBe("dead");
   });
 
-  test("one lost to this agent only: a helper's answer clears the member", () => {
+  test("a disconnected member stays alive if a helper reaches it", () => {
     bench.step({ type: "disconnected", peer: "b", nowMs: 0 });
     const [first] = bench.take("ping_req");
     if (first?.message.type !== "ping_req") throw new Error("nobody was asked");
@@ -354,7 +357,7 @@ describe("connections", () => {
     expect(bench.status("b")).toBe("alive");
   });
 
-  test("helpers are not chosen among those that are lost too; a lost target is answered for at once", () => {
+  test("skips disconnected helpers and nacks a disconnected target immediately", () => {
     for (const peer of ["b", "c", "d"]) bench.step({ type: "disconnected", peer, nowMs: 0 });
     bench.take("ping_req");
     bench.step({ type: "disconnected", peer: "e", nowMs: 0 });
@@ -363,7 +366,7 @@ describe("connections", () => {
     expect(bench.take("nack")).toMatchObject([{ to: "a", message: { seq: 4 } }]);
   });
 
-  test("one lost while a probe of it is under way: helpers are asked at once", () => {
+  test("a disconnect during a probe starts indirect probes immediately", () => {
     bench.pass(TICK_MS);
     const target = bench.take("ping")[0]?.to ?? "";
     bench.step({ type: "disconnected", peer: target, nowMs: bench.nowMs });
@@ -373,7 +376,7 @@ describe("connections", () => {
     expect(bench.take("ping_req")).toEqual([]);
   });
 
-  test("one lost while it is pinged for somebody else: that one is told at once, and once only", () => {
+  test("a disconnect during a relayed probe sends exactly one immediate nack", () => {
     bench.hear("a", { type: "ping_req", seq: 77, target: "b" });
     bench.step({ type: "disconnected", peer: "b", nowMs: bench.nowMs });
     expect(bench.take("nack")).toMatchObject([{ to: "a", message: { seq: 77 } }]);
@@ -381,7 +384,7 @@ describe("connections", () => {
     expect(bench.take("nack")).toEqual([]);
   });
 
-  test("one that comes back after death: tables are compared, at most once a second", () => {
+  test("a dead member's reconnect triggers a table comparison, at most once a second", () => {
     for (const peer of ["b", "c"]) {
       bench.hear("a", gossip, [{ peer, status: "dead", incarnation: 10 }]);
     }
@@ -397,8 +400,8 @@ describe("connections", () => {
   });
 });
 
-describe("itself", () => {
-  test("a stall of its own postpones every verdict, and lowers its own health", () => {
+describe("local state and health", () => {
+  test("a local stall postpones suspicion timeouts and worsens local health", () => {
     bench.passWithAnswers(3000, ["a", "b", "c", "d", "e"]);
     bench.hear("a", gossip, [suspect("b", "a"), suspect("b", "c"), suspect("b", "d")]);
     bench.passWithAnswers(3000, ["a", "b", "c", "d", "e"]);
@@ -411,7 +414,7 @@ describe("itself", () => {
     expect(bench.status("b")).toBe("alive");
   });
 
-  test("helpers that are mute lower its health, so that it waits longer; answers raise it again", () => {
+  test("unresponsive helpers worsen local health and slow probing; acks restore it", () => {
     bench.pass(1100);
     expect(bench.swim.health).toBe(3);
     const asked = new Set(bench.take("ping").map(({ to }) => to));
@@ -423,7 +426,7 @@ describe("itself", () => {
     expect(bench.swim.health).toBe(0);
   });
 
-  test("a member that is no more is forgotten, one that comes is unheard of", () => {
+  test("drops a removed member and adds a new one as not yet seen", () => {
     bench.hear("a", gossip, [suspect("b", "a")]);
     bench.step({ type: "members", peers: ["me", "a", "z"] });
     expect(bench.swim.view("b")).toBeNull();
@@ -435,7 +438,7 @@ describe("itself", () => {
   });
 
   test.each([1, 2, 3, 4, 5, 6, 7, 8])(
-    "one that stood still when a timer came late gives what is under way that much longer (%i00 ms)",
+    "a late timer extends pending probes by the delay (%i00 ms)",
     (late) => {
       bench.pass(TICK_MS);
       const target = bench.take("ping")[0]?.to ?? "";
@@ -458,7 +461,7 @@ describe("comparing tables", () => {
     return sent?.message.type === "ping" ? sent.message.table : -1;
   };
 
-  test("while probes show the same table nothing but probes is sent", () => {
+  test("sends no sync traffic while the table hashes match", () => {
     for (const peer of ["a", "b", "c", "d", "e"]) bench.hear(peer, gossip);
     bench.passWithAnswers(5000, ["a", "b", "c", "d", "e"]);
     const table = ownTable();
@@ -472,7 +475,7 @@ describe("comparing tables", () => {
     expect(bench.sent.every(({ message }) => message.rumours === undefined)).toBe(true);
   });
 
-  test("a difference that lasts for two seconds is looked into, with the one who showed it last", () => {
+  test("a mismatch lasting two seconds triggers a comparison with the latest sender", () => {
     bench.hear("a", ping(1));
     bench.passWithAnswers(1000, ["a", "b", "c", "d", "e"]);
     bench.hear("b", ping(1));
@@ -482,10 +485,10 @@ describe("comparing tables", () => {
     expect(bench.take("compare").map(({ to }) => to)).toEqual(["c"]);
   });
 
-  test("whoever is asked tells all that it holds in the parts that differ, and nothing else", () => {
+  test("responds to compare with only the members of differing buckets", () => {
     for (const peer of ["a", "b", "c"]) bench.hear(peer, gossip);
     bench.sent = [];
-    // An empty table but for `a`, which is held alike.
+    // The peer's table holds only `a`, with the same status as the local table.
     const theirs = new BucketHashes();
     theirs.set("a", "alive 10");
     bench.hear("d", { type: "compare", table: theirs.buckets });
@@ -505,7 +508,7 @@ describe("comparing tables", () => {
     expect(bench.take("sync")).toEqual([]);
   });
 
-  test("whoever is told takes it in and answers, once, with what it holds otherwise", () => {
+  test("merges a sync and replies once with the entries that still differ", () => {
     bench.hear("c", gossip);
     bench.hear("a", gossip, [suspect("b", "c")]);
     bench.take("gossip");
@@ -519,7 +522,7 @@ describe("comparing tables", () => {
     expect(bench.take("sync")).toEqual([]);
   });
 
-  test("who learns by it of members for the first time passes on only what is wrong with them", () => {
+  test("gossips members first seen in a sync only if they are not alive", () => {
     const fresh = new Bench(["a", "b", "c"]);
     fresh.hear("a", { type: "sync", buckets: [], members: [alive("b", 10), suspect("c", "a")] });
     fresh.pass(1000);
@@ -530,8 +533,8 @@ describe("comparing tables", () => {
   });
 });
 
-describe("verifying a suspicion of others", () => {
-  test("a few try the suspect at once, about five of all members, whatever their number", () => {
+describe("verifying another member's suspicion", () => {
+  test("about five members probe the suspect immediately, regardless of cluster size", () => {
     const tried = [20, 200].map((size) => {
       let count = 0;
       for (let seed = 1; seed <= 400; seed += 1) {
@@ -548,7 +551,7 @@ describe("verifying a suspicion of others", () => {
     for (const verifiers of tried) expect(Math.abs(verifiers - 5)).toBeLessThan(2.5);
   });
 
-  test("in a small cluster everybody does; one that finds it silent accuses it too", () => {
+  test("in a small cluster, every member probes the suspect and confirms if it is unresponsive", () => {
     bench.hear("a", gossip, [suspect("b", "a")]);
     expect(bench.take("ping").map(({ to }) => to)).toEqual(["b"]);
     bench.passWithAnswers(1300, ["a", "c", "d", "e"]);

@@ -25,7 +25,7 @@ describe("precedence (SWIM, section 4.2)", () => {
     [at(1, "alive"), at(1, "dead"), false],
     [at(1, "left"), at(1, "dead"), true],
     [at(1, "dead"), at(1, "left"), false],
-    // The member itself spoke: whatever was said of an older incarnation is over, and the other way round.
+    // A higher incarnation, which only the member itself issues, always overrides a lower one.
     [at(2, "alive"), at(1, "dead"), true],
     [at(2, "alive"), at(1, "left"), true],
     [at(2, "suspect"), at(1, "left"), true],
@@ -36,9 +36,9 @@ describe("precedence (SWIM, section 4.2)", () => {
   });
 });
 
-describe("how long a suspect may take (Lifeguard, section IV-B)", () => {
+describe("suspicion timeout (Lifeguard, section IV-B)", () => {
   test.each([
-    // Below four members there are no two further accusers to wait for.
+    // With fewer than four members, two independent confirmations are impossible.
     [{ members: 2, confirmations: 0, connectionLost: false }, 3302],
     [{ members: 3, confirmations: 0, connectionLost: false }, 3478],
     [{ members: 3, confirmations: 0, connectionLost: true }, 1739],
@@ -59,11 +59,11 @@ describe("how long a suspect may take (Lifeguard, section IV-B)", () => {
     [3, 0],
     [4, 2],
     [100, 2],
-  ])("%i members: %i further accusers shorten it", (members, expected) => {
+  ])("%i members: up to %i confirmations shorten it", (members, expected) => {
     expect(confirmationsWanted(members)).toBe(expected);
   });
 
-  test("only new accusers count, and no more than are wanted", () => {
+  test("counts only distinct confirmations, up to the expected number", () => {
     const suspicion = new Suspicion("a", 1000);
     expect(suspicion.confirm("a", 10)).toBe(false);
     expect(suspicion.confirm("b", 10)).toBe(true);
@@ -92,7 +92,7 @@ test("local health stays between 0 and 8", () => {
   expect(health.score).toBe(7);
 });
 
-describe("rumours", () => {
+describe("gossip queue", () => {
   const rumour = (peer: string, status: Status, incarnation = 1, by = "x"): Rumour =>
     status === "suspect" ? { peer, status, incarnation, by } : { peer, status, incarnation };
 
@@ -102,7 +102,7 @@ describe("rumours", () => {
     [10, 8],
     [99, 8],
     [1000, 16],
-  ])("among %i members each is told %i times", (members, times) => {
+  ])("with %i members, each update is sent %i times", (members, times) => {
     expect(repeatsMax(members)).toBe(times);
     const rumours = new Rumours();
     rumours.add(rumour("a", "alive"));
@@ -111,7 +111,7 @@ describe("rumours", () => {
     expect(rumours.waiting).toBe(false);
   });
 
-  test("the least told go first", () => {
+  test("sends the least-transmitted updates first", () => {
     const rumours = new Rumours();
     rumours.add(rumour("a", "alive"));
     rumours.take(1, 10);
@@ -119,14 +119,14 @@ describe("rumours", () => {
     expect(rumours.take(1, 10)).toEqual([rumour("b", "dead")]);
   });
 
-  test("those told equally often go in the order in which they came", () => {
+  test("sends equally transmitted updates in insertion order", () => {
     const rumours = new Rumours();
     for (const peer of ["a", "b", "c"]) rumours.add(rumour(peer, "alive"));
     const taken = [1, 2, 3].map((count) => rumours.take(count, 10).map(({ peer }) => peer));
     expect(taken).toEqual([["a"], ["b", "c"], ["a", "b", "c"]]);
   });
 
-  test("a newer one replaces the older; accusers of one incarnation stand beside each other", () => {
+  test("a newer update replaces an older one; suspicions from different members coexist", () => {
     const rumours = new Rumours();
     rumours.add(rumour("a", "alive", 1));
     rumours.add(rumour("a", "suspect", 1, "x"));
@@ -142,8 +142,8 @@ describe("rumours", () => {
   });
 });
 
-describe("fingerprints of a table", () => {
-  test("equal for equal tables in any order of events, of 64 parts of which only those that differ are named", () => {
+describe("member table hashes", () => {
+  test("are independent of update order and identify the differing buckets", () => {
     const one = new BucketHashes();
     const other = new BucketHashes();
     const keys = Array.from({ length: 500 }, (_, i) => `host-${i}`);
@@ -162,7 +162,7 @@ describe("fingerprints of a table", () => {
     expect(one.differing(other.buckets)).toEqual([bucketOf("host-3")]);
   });
 
-  test("hosts spread evenly over the parts", () => {
+  test("spread hosts evenly across buckets", () => {
     const sizes = Array.from({ length: BUCKETS }, () => 0);
     for (let i = 0; i < 6400; i += 1) {
       const bucket = bucketOf(`12D3KooW${i}`);
@@ -173,8 +173,8 @@ describe("fingerprints of a table", () => {
   });
 });
 
-describe("when a difference is worth an exchange", () => {
-  test("when it lasts for 2 s, and at most every 5 s", () => {
+describe("triggering a table sync", () => {
+  test("syncs after a 2 s mismatch, at most every 5 s", () => {
     const disagreement = new Disagreement();
     expect(disagreement.seen(false, 1000)).toBe(false);
     expect(disagreement.seen(false, 2900)).toBe(false);
@@ -185,7 +185,7 @@ describe("when a difference is worth an exchange", () => {
     expect(disagreement.seen(false, 10_000)).toBe(true);
   });
 
-  test("with one that returns at once, and at most every second", () => {
+  test("syncs immediately with a returning member, at most every second", () => {
     const disagreement = new Disagreement();
     expect([0, 900, 1000, 1500].map((nowMs) => disagreement.returned(nowMs))).toEqual([
       true,
@@ -196,17 +196,17 @@ describe("when a difference is worth an exchange", () => {
   });
 });
 
-describe("whose turn it is to be probed (SWIM, section 4.3)", () => {
+describe("probe schedule (SWIM, section 4.3)", () => {
   const ids = Array.from({ length: 9 }, (_, i) => `host-${i}`);
   const tables = (): MemberTable[] =>
     ids.map((id, i) => {
       const table = new MemberTable(id, () => 0);
-      // In whatever order they heard of each other.
+      // Each table receives the members in a different order.
       table.replace([...ids.slice(i), ...ids.slice(0, i)]);
       return table;
     });
 
-  test("in every turn each member is probed exactly once by all together, and never by itself", () => {
+  test("each member is probed exactly once per period, never by itself", () => {
     const all = tables();
     for (let turn = 1_800_000_000; turn < 1_800_000_020; turn += 1) {
       const targets = all.map((table) => table.neighbourhood.targetIn(turn));
@@ -215,7 +215,7 @@ describe("whose turn it is to be probed (SWIM, section 4.3)", () => {
     }
   });
 
-  test("each agent comes round to everybody, also as members die", () => {
+  test("an agent cycles through all members that are not dead", () => {
     const [table] = tables() as [MemberTable];
     const round = (from: number, length: number): string[] =>
       Array.from({ length }, (_, i) => table.neighbourhood.targetIn(from + i) ?? "nobody");
@@ -228,15 +228,15 @@ describe("whose turn it is to be probed (SWIM, section 4.3)", () => {
     expect(round(400, 8).toSorted()).toEqual(ids.slice(1));
   });
 
-  test("alone there is nobody to probe", () => {
+  test("a lone member has no probe target", () => {
     const table = new MemberTable("a", () => 0);
     table.replace(["a"]);
     expect(table.neighbourhood.targetIn(7)).toBeNull();
   });
 });
 
-describe("members drawn at random", () => {
-  test("each as often as any other, none twice, never the one left out", () => {
+describe("random member sampling", () => {
+  test("is uniform, has no duplicates and skips the excluded member", () => {
     const prng = new Prng(3);
     const set = new DrawSet(() => prng.next());
     for (const peer of ["a", "b", "c", "d", "gone"]) set.mark(peer, true);

@@ -16,18 +16,18 @@ const DAY_MS = 86_400_000;
 const at = (text: string) => epochMs(Date.parse(text));
 const NOW = at("2026-12-01T00:00:00Z");
 
-/** As an agent makes it at that time. */
+/** Returns the self-signed certificate that an agent would generate at the given time. */
 function madeAt(text: string, changes: Partial<ApiCertificate> = {}): ApiCertificate {
   return { selfSigned: true, complete: true, ...validityFrom(at(text)), ...changes };
 }
 
-/** As 0.1.0 made it: with a wrong clock, for a wrong time. */
+/** Returns a certificate as version 0.1.0 generated it, where a wrong clock gave a wrong validity period. */
 function madeBy010(text: string): ApiCertificate {
   const notBefore = epochMs(at(text) - DAY_MS);
   return { selfSigned: true, complete: true, notBefore, notAfter: epochMs(notBefore + 3654 * DAY_MS) };
 }
 
-describe("a certificate that an agent makes", () => {
+describe("an agent's self-signed certificate", () => {
   test("is valid from the day before, for ten years", () => {
     expect(validityFrom(NOW)).toEqual({
       notBefore: at("2026-11-30T00:00:00Z"),
@@ -36,13 +36,13 @@ describe("a certificate that an agent makes", () => {
   });
 
   test.each(["1970-01-01T00:00:10Z", "2010-01-01T00:00:00Z", "2026-12-01T00:00:00Z"])(
-    "when the clock says %s, is valid once it is right",
+    "generated with the clock at %s is valid at the correct time",
     (wrong) => {
       expect(validityAt(madeAt(wrong), NOW)).toBe("valid");
     },
   );
 
-  test("is told from those of others by its signature and its time", () => {
+  test("is recognized by its signature and validity period", () => {
     expect(isOwn(madeAt("2026-12-01T00:00:00Z"))).toBe(true);
     expect(isOwn(madeBy010("2010-01-01T00:00:00Z"))).toBe(true);
     expect(isOwn(madeAt("2026-12-01T00:00:00Z", { selfSigned: false }))).toBe(false);
@@ -67,13 +67,13 @@ test.each<[string, ApiCertificate, string, boolean]>([
   expect(isToRenew(certificate, at(now))).toBe(renewed);
 });
 
-test("one of the cluster's authority is issued anew after two thirds of its time, and for another authority", () => {
+test("a CA-issued certificate is reissued after two thirds of its lifetime or a CA change", () => {
   const [now, day] = [1_800_000_000_000, 86_400_000];
   const issued = { ...issuedValidityFrom(epochMs(now)), selfSigned: false, complete: true, marked: true };
   const isDue = (days: number, hasIssued = true) =>
     isToIssue(issued, { forAll: false, hasIssued }, epochMs(now + days * day));
   expect([isDue(59), isDue(60), isDue(0, false), isDue(-2)]).toEqual([false, true, true, true]);
-  // An operator's may be for just as long.
+  // An operator's certificate may have the same lifetime, so only the marker identifies CA-issued ones.
   expect([true, false].map((marked) => isIssuedFor({ ...issued, marked }, { forAll: true }))).toEqual([
     true,
     false,

@@ -7,10 +7,10 @@ test.each<[string, string, boolean]>([
   ['{"1":5}', '{"1":6}', false],
   ['{"1":5,"2":1}', '{"1":5}', true],
   ['{"1":9}', '{"1":5,"2":1}', false],
-  // What does not replicate is no difference.
+  // Vclock component 0 is not replicated, so it is ignored.
   ['{"1":5}', '{"0":3,"1":5}', true],
   ["{}", "{}", true],
-])("a Tarantool at %s has what one at %s had: %s", (position, wanted, has) => {
+])("Tarantool position %s has reached %s: %s", (position, wanted, has) => {
   expect(tarantool.reaches(position, wanted)).toBe(has);
 });
 
@@ -18,17 +18,17 @@ test.each<[string, string, boolean]>([
   ["abc:100", "abc:100", true],
   ["abc:99", "abc:100", false],
   ["abc:101", "abc:100", true],
-  // Another history: nobody can say.
+  // Offsets from different replication histories are not comparable.
   ["def:500", "abc:100", false],
-])("a Redis at %s has what one at %s had: %s", (position, wanted, has) => {
+])("Redis position %s has reached %s: %s", (position, wanted, has) => {
   expect(redis.reaches(position, wanted)).toBe(has);
 });
 
-test("whoever has more than another one has made more progress", () => {
+test("progress is the sum of replicated vclock components, or the Redis offset", () => {
   expect(tarantool.progress('{"0":7,"1":5,"2":1}')).toBe(6);
   expect(redis.progress("abc:100")).toBe(100);
 });
 
-test.each(["", "{}", "null", "x", "[]", "abc:", "abc:0", "abc:-5"])("%j tells of no data", (position) => {
+test.each(["", "{}", "null", "x", "[]", "abc:", "abc:0", "abc:-5"])("%j has zero progress", (position) => {
   expect([tarantool, redis].map(({ progress }) => progress(position))).toEqual([0, 0]);
 });

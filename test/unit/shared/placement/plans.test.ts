@@ -4,9 +4,9 @@ import { expect, test } from "vitest";
 import { epochMs } from "#shared/lib/time.ts";
 import { planVoters, type VoterPlan, type VoterView } from "#shared/placement/voters.ts";
 
-// Goal: from any view that a leader may have, planning never endangers the majority and comes to rest at what the rules say.
-// Method: draw a cluster and a healthy past; then let chance kill, heal, fail, add and remove members while the leader's plans are
-// carried out step by step, and other hosts take the places of those that are lost. The oracle below counts by itself and calls nothing of the code under test.
+// Checks that voter planning never endangers the quorum and converges on the intended voter set. Starting from a random
+// healthy cluster, members are randomly killed, healed, failed, added, removed and replaced while plans are applied
+// step by step. The oracle is independent of the code under test.
 
 const ZONES = ["x", "y", "z", null] as const;
 
@@ -15,11 +15,10 @@ interface Host {
   readonly uid: number;
   readonly zone: string | null;
   joining: boolean;
-  /** It joined in the place of another one. */
   heir: boolean;
   present: boolean;
   failed: boolean;
-  /** `silent`: does not answer, but not for long enough to count as dead. */
+  /** `silent` means unresponsive, but not for long enough to count as dead. */
   life: "alive" | "silent" | "dead";
   leaving: boolean;
 }
@@ -78,7 +77,7 @@ class World {
     }));
   }
 
-  /** Whoever leads is a voter that answers: here the oldest one, or the youngest. */
+  /** The simulated leader: the oldest responsive voter, or the youngest if `youngestLeads`. */
   get leader(): Host | undefined {
     const able = this.hosts.filter(({ peer, life }) => this.voters.includes(peer) && life === "alive");
     return this.youngestLeads ? able.at(-1) : able[0];
@@ -141,7 +140,7 @@ class World {
     }
   }
 
-  /** Votes of nobody, and how many of them somebody is coming for. */
+  /** Voters whose hosts have been removed from the cluster. */
   get vacant(): readonly string[] {
     return this.voters.filter((peer) => this.hosts.some((host) => host.peer === peer && !host.present));
   }
@@ -152,7 +151,7 @@ class World {
     ).length;
   }
 
-  /** How many more of these voters may be lost; nothing is told of those that are on their way out. */
+  /** Returns how many more voters may fail without losing the quorum. Pending departures are ignored. */
   spare(voters: readonly string[], leader: Host): number {
     const well = this.hosts.filter(
       (host) =>
@@ -169,7 +168,7 @@ class World {
   }
 }
 
-/** One plan is sound: by counting, whatever the planner thought. */
+/** Asserts that a voter plan is safe, independently of the planner's logic. */
 function judge(world: World, leader: Host, plan: VoterPlan): void {
   expect(world.hasMajority(world.voters)).toBe(true);
   expect(world.hasMajority(plan.voters)).toBe(true);
@@ -195,12 +194,12 @@ function judge(world: World, leader: Host, plan: VoterPlan): void {
     expect(host.present && !host.joining && !host.leaving).toBe(true);
     if (world.voters.includes(peer)) continue;
     expect(host.life === "alive" && !host.failed).toBe(true);
-    expect(world.learners).toContain(peer); // Caught up before it votes.
+    expect(world.learners).toContain(peer); // A new voter must first catch up as a learner.
   }
   if (leader.present && !leader.leaving) expect(plan.voters).toContain(leader.peer);
 }
 
-/** Carries plans out until there is none; the voters it ends with. */
+/** Applies voter plans until the planner returns none. */
 function settle(world: World): void {
   for (let step = 0; ; step += 1) {
     expect(step).toBeLessThan(20);
@@ -213,7 +212,7 @@ function settle(world: World): void {
   }
 }
 
-test("whatever happens: odd, at most five, a living majority, caught up first, and it comes to rest", () => {
+test("plans converge, keep a live quorum of an odd number of voters up to five, and promote only learners", () => {
   fc.assert(
     fc.property(
       fc.array(arbitraryHost, { minLength: 1, maxLength: 9 }),
@@ -236,7 +235,7 @@ test("whatever happens: odd, at most five, a living majority, caught up first, a
   );
 });
 
-test("a dead voter's place is taken: its vote waits for the newcomer, and never do fewer vote meanwhile", () => {
+test("the voter count never drops while a dead voter is replaced", () => {
   fc.assert(
     fc.property(fc.constantFrom(3, 5), fc.nat(), fc.nat({ max: 3 }), (count, which, standbys) => {
       const world = new World(
@@ -260,7 +259,7 @@ test("a dead voter's place is taken: its vote waits for the newcomer, and never 
   );
 });
 
-test("all well: the largest odd number up to five and the pool, spread over zones as well as can be with this leader", () => {
+test("a healthy cluster gets the largest allowed odd voter count, optimally spread across zones", () => {
   fc.assert(
     fc.property(
       fc.array(fc.constantFrom(...ZONES), { minLength: 1, maxLength: 8 }),
@@ -290,14 +289,13 @@ test("all well: the largest odd number up to five and the pool, spread over zone
   );
 });
 
-/** Pairs of voters that share a zone. */
 function crowd(hosts: readonly Host[]): number {
   let pairs = 0;
   for (const a of hosts) for (const b of hosts) if (a.uid < b.uid && a.zone === b.zone) pairs += 1;
   return pairs;
 }
 
-/** The fewest such pairs of any so many hosts with the leader among them, by trying all. */
+/** Returns the fewest same-zone pairs among any `count` hosts that include the leader, by brute force. */
 function leastCrowd(hosts: readonly Host[], count: number, leader: Host): number {
   let least = Number.POSITIVE_INFINITY;
   for (let mask = 0; mask < 1 << hosts.length; mask += 1) {

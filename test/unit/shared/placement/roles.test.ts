@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { epochMs } from "#shared/lib/time.ts";
 import { rolesOf } from "#shared/placement/roles.ts";
 
-/** Members are letters with uids from 1; upper case: `joining`. */
+/** Returns the initial of each member's role. Members are letters with uids from 1; uppercase means `joining`. */
 function roles(what: {
   readonly members: string;
   readonly voters: string;
@@ -14,7 +14,7 @@ function roles(what: {
   readonly zones?: string;
   readonly pool?: number;
   readonly drained?: string;
-  /** Made candidates by name, and barred from it. */
+  /** Members pinned as voter candidates; `never` lists those barred from candidacy. */
   readonly always?: string;
   readonly never?: string;
 }): string {
@@ -53,7 +53,7 @@ function roles(what: {
     .join("");
 }
 
-// l: leader or learner; told apart by place: the leader is `a`.
+// In the expected roles, `l` means leader in the first position (member `a`) and learner elsewhere.
 test.each([
   ["voters, and all others stand by", { members: "abcde", voters: "abc" }, "lvvss"],
   [
@@ -89,6 +89,6 @@ test.each([
   expect(roles(input)).toBe(expected);
 });
 
-test("without a leader there are voters only", () => {
+test("without a leader, every voter has the voter role", () => {
   expect(roles({ members: "abcd", voters: "abc", leader: "" })).toBe("vvvs");
 });

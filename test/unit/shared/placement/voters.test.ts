@@ -3,7 +3,10 @@ import { describe, expect, test } from "vitest";
 import { planVoters, type VoterView } from "#shared/placement/voters.ts";
 import { epochMs } from "#shared/lib/time.ts";
 
-/** Members are letters; the leader is `a`. Upper case: `joining`; those of `heirs` in another one's place. `behind` counts entries; `zones` names those of the members in order. */
+/**
+ * A voter planning scenario. Members are letters, `a` leads, and uppercase means `joining`. `replacements` took over
+ * another member's uid. `behind` is lag in log entries; `zones` has one letter per member.
+ */
 interface Case {
   readonly members: string;
   readonly voters: string;

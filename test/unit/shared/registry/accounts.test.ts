@@ -27,7 +27,7 @@ function cluster(): RegistryLog {
 }
 
 describe("users", () => {
-  test("get the next uid and what they pass", () => {
+  test("are created with the next uid and the given fields", () => {
     const log = cluster();
     const created = log.apply(
       { type: "user.create", name: "vera", role: "viewer", verifier: VERIFIER, display_name: "Vera" },
@@ -49,7 +49,7 @@ describe("users", () => {
     });
   });
 
-  test("a name is taken once; a uid is never given again", () => {
+  test("have unique names, and uids are never reused", () => {
     const log = cluster();
     const vera: Command = { type: "user.create", name: "vera", role: "admin", verifier: VERIFIER };
     log.must(vera);
@@ -61,7 +61,7 @@ describe("users", () => {
     expect(log.must(vera)).toEqual({ uid: 3 });
   });
 
-  test("are so many at most", () => {
+  test("are limited to USERS_MAX", () => {
     const log = cluster();
     const admin = log.state.users.get(ADMIN);
     if (admin === undefined) throw new Error("no administrator");
@@ -72,7 +72,7 @@ describe("users", () => {
     });
   });
 
-  test("an update replaces what it passes; only a new password is dated", () => {
+  test("an update changes only the given fields; only a new password sets passwordAt", () => {
     const log = cluster();
     log.must({ type: "user.create", name: "vera", role: "viewer", verifier: VERIFIER });
     const before = log.state.users.get("vera");
@@ -85,7 +85,7 @@ describe("users", () => {
     expect(nothing).toMatchObject({ result: { ok: true, value: { uid: 2 } }, changes: [] });
   });
 
-  test("a stranger is neither updated nor deleted", () => {
+  test("rejects updating or deleting an unknown user", () => {
     const log = cluster();
     for (const type of ["user.update", "user.delete"] as const) {
       expect(log.apply({ type, name: "nobody" }).result).toEqual({
@@ -95,7 +95,7 @@ describe("users", () => {
     }
   });
 
-  test("the last administrator stays one; the last but one need not", () => {
+  test("the last administrator cannot be demoted or deleted", () => {
     const log = cluster();
     const demote: Command = { type: "user.update", name: ADMIN, role: "viewer" };
     const remove: Command = { type: "user.delete", name: ADMIN };
@@ -118,11 +118,11 @@ describe("users", () => {
   });
 });
 
-describe("a write asked for with a login", () => {
+describe("a write by a logged-in user", () => {
   const VERA = "vera";
   const zone = (name: string): Command => ({ type: "zone.create", name });
 
-  /** Vera is an administrator; with her login. */
+  /** Creates a cluster with the administrator Vera and returns the envelope fields of her login. */
   function withVera(level: number) {
     const log = cluster();
     log.state.level = level;
@@ -149,13 +149,13 @@ describe("a write asked for with a login", () => {
     expect(log.state.zones.size).toBe(1);
   });
 
-  test.each(ENDS)("is taken at level 1 as 0.1.0 takes it: the user was %s", (_what, end) => {
+  test.each(ENDS)("is accepted at level 1, as in 0.1.0, after the user was %s", (_what, end) => {
     const { log, asked } = withVera(1);
     log.must(end);
     expect(log.apply(zone("after"), asked).result).toMatchObject({ ok: true });
   });
 
-  test("is not taken for that of a new user with the same name", () => {
+  test("is rejected if the user was recreated under the same name", () => {
     const { log, asked } = withVera(2);
     log.must({ type: "user.delete", name: VERA });
     log.must({ type: "user.create", name: VERA, role: "admin", verifier: VERIFIER });
@@ -164,7 +164,7 @@ describe("a write asked for with a login", () => {
 });
 
 describe("join tokens", () => {
-  test("are kept with the keys of their secret, and a watcher is told no more than the id", () => {
+  test("are stored with their derived keys; change events carry only the id", () => {
     const log = cluster();
     const created = log.apply(token("t"), { at: 5000 });
     expect(created.result).toEqual({ ok: true, value: { expires_at: 6000 } });
@@ -181,7 +181,7 @@ describe("join tokens", () => {
     });
   });
 
-  test("go with the right of their maker to let hosts in, unless they were used", () => {
+  test("are deleted if unused when their creator is deleted or demoted", () => {
     for (const end of [
       { type: "user.delete", name: "vera" },
       { type: "user.update", name: "vera", role: "viewer" },
@@ -199,7 +199,7 @@ describe("join tokens", () => {
     }
   });
 
-  test("an id is given once, and revoking takes it off the list", () => {
+  test("have unique ids and are deleted on revocation", () => {
     const log = cluster();
     log.must(token("t"));
     expect(log.apply(token("t")).result).toEqual({
@@ -214,7 +214,7 @@ describe("join tokens", () => {
     });
   });
 
-  test("are forgotten some time after they expired or were used, whichever came first, in the order of their ids", () => {
+  test("are purged in id order a retention period after expiry or use", () => {
     const log = cluster();
     log.apply(token("z-expired", 1000), { at: 10_000 });
     log.apply(token("b-used", 60_000), { at: 10_000 });
@@ -231,7 +231,7 @@ describe("join tokens", () => {
     expect([...log.state.tokens.keys()].toSorted()).toEqual(["later", "x", "y"]);
   });
 
-  test("are so many at most; those that are of no use make room, and a refusal forgets nobody", () => {
+  test("are limited to TOKENS_MAX; purging frees slots, and a rejection purges nothing", () => {
     const log = cluster();
     log.apply(token("old"), { at: 1000 });
     const old = log.state.tokens.get("old") as JoinToken;
@@ -248,10 +248,10 @@ describe("join tokens", () => {
   });
 });
 
-describe("what an administrator configures", () => {
+describe("cluster and member configuration", () => {
   const configure = (more: object): Command => ({ type: "cluster.configure", ...more });
 
-  test("replaces what is passed, the policy field by field", () => {
+  test("cluster.configure replaces the given fields and merges the policy", () => {
     const log = cluster();
     log.must(configure({ policy: { default_shards_placement: "dense" }, license: "a" }));
     log.must(configure({ policy: { shards_overbooking: false }, dns_suffixes: [{ name: "a.example" }] }));
@@ -272,7 +272,7 @@ describe("what an administrator configures", () => {
     expect(log.apply(configure({ license: "", policy: { shards_overbooking: false } })).changes).toEqual([]);
   });
 
-  test("rack awareness is switched on once all members have racks, and never off again", () => {
+  test("rack awareness requires a rack on every member and cannot be disabled", () => {
     const log = cluster();
     const refusal = (reason: string): object => ({
       refusal: { kind: "change_refused", facts: { what: "change rack awareness", reason } },
@@ -289,7 +289,7 @@ describe("what an administrator configures", () => {
     );
   });
 
-  test("of a member: only what is passed changes", () => {
+  test("member.configure changes only the given fields", () => {
     const log = cluster();
     const before = log.state.members.get("peer-1");
     const passed = {
@@ -309,7 +309,7 @@ describe("what an administrator configures", () => {
   });
 });
 
-describe("tokens that stand for a login", () => {
+describe("login tokens", () => {
   const login = { uid: 1, salt: VERIFIER.salt };
   const made = (id: string, parent?: string, ttl_ms = 1000): Command => ({
     type: "login_token.create",
@@ -328,7 +328,7 @@ describe("tokens that stand for a login", () => {
     return log;
   };
 
-  test("one of another one ends with it, whatever it asks for", () => {
+  test("a derived token expires no later than its parent", () => {
     const log = levelled();
     log.apply(made("a"), { at: 5000 });
     log.apply(made("b", "a", 60_000), { at: 5500 });
@@ -337,7 +337,7 @@ describe("tokens that stand for a login", () => {
     expect(kindOf(log.apply(made("c", "nobody's"), { at: 6000 }))).toBe("unauthenticated");
   });
 
-  test("whoever makes very many from one cannot outlive it", () => {
+  test("derived tokens cannot evict their parent and are revoked with it", () => {
     const log = levelled();
     log.must(made("first", undefined, 60_000));
     for (let n = 0; n < LOGIN_TOKENS_MAX + 5; n += 1) log.must(made(`t${n}`, "first"));
@@ -350,7 +350,7 @@ describe("tokens that stand for a login", () => {
   });
 });
 
-describe("what was made with a stolen password", () => {
+describe("changes made with a stolen password", () => {
   const ANN = "ann";
   const since = 5000;
   const fresh = { ...VERIFIER, salt: "bmV3" };
@@ -389,7 +389,7 @@ describe("what was made with a stolen password", () => {
     does(ADMIN, 1000, user("vera", "viewer"));
     does(ANN, 2000, user("honest"));
     does(ANN, 2000, receiver(1, ANN));
-    // From here on it is the thief.
+    // The following commands run after Ann's password was stolen.
     does(ANN, 6000, user("x"));
     does("x", 6100, user("y"));
     does("x", 6200, { type: "user.update", name: "vera", role: "admin" });
@@ -400,7 +400,7 @@ describe("what was made with a stolen password", () => {
     does("honest", 6500, receiver(3, "honest"));
   });
 
-  test("is found, also what others did whom the thief had let in, and nothing else", () => {
+  test("are traced through the accounts that the attacker created or promoted", () => {
     does("y", 6600, { type: "user.delete", name: "x" });
     const made = madeBy(log.state, ANN, epochMs(since));
     const names = (all: readonly { readonly name: string }[]) => all.map(({ name }) => name);
@@ -411,7 +411,7 @@ describe("what was made with a stolen password", () => {
     expect(made.members.map(({ peer }) => peer)).toEqual(["peer-2"]);
   });
 
-  test("is taken back at once, and the user's logins end", () => {
+  test("are reverted by user.revoke, which also ends the user's logins", () => {
     const login = { uid: log.state.users.get(ANN)?.uid ?? 0, salt: VERIFIER.salt };
     does(ANN, 6600, { type: "login_token.create", id: "l", keys: KEYS, user: ANN, login, ttl_ms: 60_000 });
     expect(kindOf(log.apply({ type: "user.revoke", name: ANN, since }))).toBe("bad_request");
@@ -425,7 +425,7 @@ describe("what was made with a stolen password", () => {
     expect(kindOf(late)).toBe("unauthenticated");
   });
 
-  test("leaves an administrator", () => {
+  test("are not reverted if no administrator would remain", () => {
     for (const name of [ADMIN, "bob", "honest", "of the honest one", ANN])
       does("x", 6700, { type: "user.delete", name });
     const refused = log.apply({ type: "user.revoke", name: ANN, since }, { at: 7000 });

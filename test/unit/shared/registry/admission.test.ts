@@ -26,7 +26,7 @@ const add = (n: number, more: Partial<NewMember> = {}): CommandOf<"member.add"> 
   member: makeMember(n, more),
 });
 
-/** Five members that take part, in the racks a, a, b, b and none; uuid-3 is registered. The facts are those of member 3. */
+/** Creates five active members in racks a, a, b, b and none. Member 3 has `facts` and a registered node. */
 function cluster(facts: Partial<NewMember> = {}): RegistryLog {
   const log = new RegistryLog();
   log.must(makeCluster(makeMember(1, { rack_id: "Rack-a" })));
@@ -55,7 +55,7 @@ function memberOf(log: RegistryLog, peer: string): Member {
   return member;
 }
 
-/** What a refused command changes: nothing but what every entry moves. */
+/** Asserts that the command is rejected without changing any record, and returns the refusal. */
 function refused(log: RegistryLog, command: Command): object {
   const before = { ...log.state, members: [...log.state.members.values()], tokens: [...log.state.tokens] };
   const { result, changes } = log.apply(command);
@@ -79,7 +79,7 @@ const uidRule = (rule: string): object => ({
 });
 
 describe("while a member has failed", () => {
-  test("a new host is told who can be replaced", () => {
+  test("a new host gets repair_required with the replaceable members", () => {
     const log = fail(cluster(), 5, 3);
     expect(refused(log, add(9))).toEqual({
       kind: "repair_required",
@@ -93,7 +93,7 @@ describe("while a member has failed", () => {
     ["one of its rack, however that is spelt", { rack_id: "RACK-B" }, 3],
     ["the host of its name, for it can be no other", { rack_id: "rack-b", name: "tnt5.public.i" }, 5],
     ["the very host", { rack_id: "rack-b", name: "tnt5.public.i", uuid: "uuid-4" }, 4],
-  ])("the candidate is %s", (_what, facts, candidate) => {
+  ])("the replacement candidate is %s", (_what, facts, candidate) => {
     const log = fail(cluster(), 5, 4, 3, 2);
     const other = decodeState(encodeState(log.state));
     expect(refused(log, add(9, facts))).toMatchObject({ facts: { replace_candidate: candidate } });
@@ -102,7 +102,7 @@ describe("while a member has failed", () => {
     });
   });
 
-  test("only so many are named, for a refusal is kept", () => {
+  test("the refusal lists at most REFUSAL_NAMES_MAX members", () => {
     const log = cluster();
     const member = memberOf(log, "peer-2");
     for (let uid = 10; uid < 100; uid += 1) {
@@ -118,7 +118,7 @@ describe("while a member has failed", () => {
     expect(facts.failed_nodes).toHaveLength(REFUSAL_NAMES_MAX);
   });
 
-  test("a new host may join when the administrator lets it", () => {
+  test("a new host may join if repair_policy is open", () => {
     const log = fail(cluster(), 3);
     log.must({ type: "cluster.configure", repair_policy: "open" });
     expect(log.must(add(9))).toEqual({ uid: 6 });
@@ -126,7 +126,7 @@ describe("while a member has failed", () => {
     expect(kindOf(log.apply(add(10)))).toBe("repair_required");
   });
 
-  test("the failed member itself may join again, and so may any other: that is no new host", () => {
+  test("existing members may rejoin, including the failed one", () => {
     const log = fail(cluster(), 3);
     expect(log.must(add(3))).toEqual({ uid: 3 });
     expect(memberOf(log, "peer-3")).toMatchObject({ failedAt: null, status: "joining", rack_id: "rack-b" });
@@ -135,8 +135,8 @@ describe("while a member has failed", () => {
   });
 });
 
-describe("a place is taken", () => {
-  test("with uid, rack and what was registered; the old peer never comes back", () => {
+describe("replacing a failed member", () => {
+  test("transfers uid, rack and registration, and bans the old peer", () => {
     const log = fail(cluster(), 3);
     const applied = log.apply({ ...add(9), want_uid: 3 }, { at: 900 });
     expect(applied.result).toEqual({ ok: true, value: { uid: 3 } });
@@ -176,7 +176,7 @@ describe("a place is taken", () => {
     expect(decodeState(encodeState(log.state))).toEqual(log.state);
   });
 
-  test("by the same machine under a new key and a new name: its registration stays under its uuid", () => {
+  test("keeps the registration when the same host returns with a new key and name", () => {
     const log = fail(cluster(), 3);
     log.must({ ...add(9, { uuid: "uuid-3" }), want_uid: 3 });
     expect([...log.state.nodes.values()]).toMatchObject([
@@ -184,27 +184,23 @@ describe("a place is taken", () => {
     ]);
   });
 
-  test.each([2, 3])(
-    "with the databases on it, so that the new host finds their uuids; at level %i",
-    (level) => {
-      const log = cluster();
-      const software_version = "0.3.0";
-      for (const n of [1, 2, 3, 4, 5])
-        log.must({ type: "member.update", peer: `peer-${n}`, software_version });
-      for (let to = 2; to <= level; to += 1) log.must({ type: "level.raise", to });
-      const engines = [{ uuid: "db-3", name: "db", engine: "redis" as const }];
-      log.must({ type: "member.update", peer: "peer-3", engines });
-      log.must({ type: "node.register", uuid: "db-3", zone_id: 1, uri: "u:1", cfg: {} });
-      fail(log, 3);
-      log.must({ ...add(9, { rack_id: "rack-b", software_version }), want_uid: 3 });
-      expect(memberOf(log, "peer-9").engines).toEqual(level < 3 ? undefined : engines);
-      const { name } = memberOf(log, "peer-9");
-      expect(log.state.nodes.get("db-3")?.hostname === name).toBe(level >= 3);
-      expect(breaches(log.state)).toEqual([]);
-    },
-  );
+  test.each([2, 3])("transfers the declared databases only from level 3: level %i", (level) => {
+    const log = cluster();
+    const software_version = "0.3.0";
+    for (const n of [1, 2, 3, 4, 5]) log.must({ type: "member.update", peer: `peer-${n}`, software_version });
+    for (let to = 2; to <= level; to += 1) log.must({ type: "level.raise", to });
+    const engines = [{ uuid: "db-3", name: "db", engine: "redis" as const }];
+    log.must({ type: "member.update", peer: "peer-3", engines });
+    log.must({ type: "node.register", uuid: "db-3", zone_id: 1, uri: "u:1", cfg: {} });
+    fail(log, 3);
+    log.must({ ...add(9, { rack_id: "rack-b", software_version }), want_uid: 3 });
+    expect(memberOf(log, "peer-9").engines).toEqual(level < 3 ? undefined : engines);
+    const { name } = memberOf(log, "peer-9");
+    expect(log.state.nodes.get("db-3")?.hostname === name).toBe(level >= 3);
+    expect(breaches(log.state)).toEqual([]);
+  });
 
-  test("a registration that the new host has already is not overwritten", () => {
+  test("does not overwrite the new host's existing registration", () => {
     const log = cluster();
     log.must({ type: "node.register", uuid: "uuid-5", zone_id: 1, uri: "u:5", cfg: {} });
     log.must({ type: "member.remove", peer: "peer-5" });
@@ -215,12 +211,12 @@ describe("a place is taken", () => {
     ]);
   });
 
-  test("by a host of the dead one's name", () => {
+  test("allows reusing the failed member's name", () => {
     const log = fail(cluster(), 3);
     expect(log.must({ ...add(9, { name: "tnt3.public.i" }), want_uid: 3 })).toEqual({ uid: 3 });
   });
 
-  test("and when that join breaks off, it waits for the next", () => {
+  test("allows another replacement if the first fails while joining", () => {
     const log = fail(cluster(), 3);
     log.must({ ...add(9), want_uid: 3 });
     fail(log, 9);
@@ -230,7 +226,7 @@ describe("a place is taken", () => {
     expect([...log.state.tombstones.keys()]).toEqual(["peer-3", "peer-9"]);
   });
 
-  test("or the one that took it comes again, asking for its uid or not", () => {
+  test("lets the replacement rejoin with or without want_uid", () => {
     const log = fail(cluster(), 3);
     log.must({ ...add(9), want_uid: 3 });
     const { addedAt, tookOverAt } = memberOf(log, "peer-9");
@@ -240,7 +236,7 @@ describe("a place is taken", () => {
     expect(memberOf(log, "peer-9")).toMatchObject({ addedAt, tookOverAt, failedAt: null, rack_id: "rack-b" });
   });
 
-  test("or it activates late, and has not failed any more", () => {
+  test("a late activation clears the replacement's failed state", () => {
     const log = fail(cluster(), 3);
     log.must({ ...add(9), want_uid: 3 });
     fail(log, 9).must({ type: "member.activate", peer: "peer-9" });
@@ -270,7 +266,7 @@ describe("a place is taken", () => {
       { kind: "member_name_exists", facts: { name: "tnt4.public.i" } },
     ],
     ["by a removed peer", { ...add(8), want_uid: 3 }, { kind: "member_removed", facts: { peer: "peer-8" } }],
-  ])("but not the place %s", (_what, command, refusal) => {
+  ])("rejects a replacement %s", (_what, command, refusal) => {
     const log = cluster();
     log.must(add(6));
     log.must(add(8));
@@ -309,18 +305,18 @@ describe("a replacement's size", () => {
     else expect(refused(log, command)).toEqual(refusal);
   });
 
-  test("of a host whose size nobody knows is any", () => {
+  test("is unrestricted if the failed host's size is unknown", () => {
     const log = fail(cluster(), 3);
     expect(log.must({ ...add(9, { memory_bytes: 1 }), want_uid: 3 })).toEqual({ uid: 3 });
   });
 
-  test("is measured against what the dead host told last", () => {
+  test("is compared with the failed host's last reported size", () => {
     const log = cluster(facts);
     log.must({ type: "member.update", peer: "peer-3", memory_bytes: 8 * GIB, flash_bytes: 0 });
     expect(fail(log, 3).must({ ...add(9, { memory_bytes: 8 * GIB }), want_uid: 3 })).toEqual({ uid: 3 });
   });
 
-  test("does not matter to a host that comes back as itself, nor to a new one", () => {
+  test("is not checked for a rejoining member or a new host", () => {
     const log = fail(cluster(facts), 3);
     log.must(add(3, { memory_bytes: 1 }));
     log.must(add(9, { memory_bytes: 1 }));
@@ -330,7 +326,7 @@ describe("a replacement's size", () => {
 describe("racks", () => {
   const rackOf = (log: RegistryLog, n: number): string | null => memberOf(log, `peer-${n}`).rack_id;
 
-  test("are spelt as their first member spells them", () => {
+  test("keep the letter case that their first member used", () => {
     const log = cluster();
     log.must(add(9, { rack_id: "RACK-A" }));
     expect(rackOf(log, 9)).toBe("Rack-a");
@@ -372,13 +368,13 @@ describe("racks", () => {
     return expect(memberOf(log, command.member.peer).rack_id).toBe(expected);
   });
 
-  test("a place without one gets the newcomer's", () => {
+  test("replacing a member without a rack uses the new host's rack", () => {
     const log = fail(cluster(), 5);
     log.must({ ...add(9, { rack_id: "c" }), want_uid: 5 });
     expect(rackOf(log, 9)).toBe("c");
   });
 
-  test("a rack-aware cluster wants one of everybody, and tells which there are", () => {
+  test("a rack-aware cluster requires a rack and lists the existing ones", () => {
     const log = cluster();
     log.must({ type: "member.configure", peer: "peer-5", rack_id: "c" });
     log.must({ type: "cluster.configure", rack_aware: true });
@@ -391,7 +387,7 @@ describe("racks", () => {
     expect(breaches(log.state)).toEqual([]);
   });
 
-  test("are given once", () => {
+  test("cannot be reconfigured once set", () => {
     const log = cluster();
     expect(refused(log, { type: "member.configure", peer: "peer-3", rack_id: "c" })).toEqual({
       kind: "member_has_rack",
@@ -402,8 +398,8 @@ describe("racks", () => {
   });
 });
 
-describe("what all members share", () => {
-  test("use_internal_ipv6 is inherited from the oldest, and a host that wants otherwise is refused", () => {
+describe("settings shared by all members", () => {
+  test("use_internal_ipv6 is inherited from the oldest member, and a mismatch is rejected", () => {
     const log = new RegistryLog();
     log.must(makeCluster(makeMember(1, { use_internal_ipv6: true })));
     log.must(add(2));
@@ -415,7 +411,7 @@ describe("what all members share", () => {
     log.must(add(3, { use_internal_ipv6: true }));
   });
 
-  test("the folder of the socket is that of the oldest that tells one", () => {
+  test("the socket directory must match that of the oldest member with one", () => {
     const log = cluster();
     log.must(add(6, { socket_directory: "/run/muster" }));
     expect(refused(log, add(9, { socket_directory: "/tmp" }))).toEqual({
@@ -428,7 +424,7 @@ describe("what all members share", () => {
 });
 
 describe("join tokens", () => {
-  test("are used up by the host that joins, which alone may come again", () => {
+  test("can be reused only by the host that consumed them", () => {
     const log = cluster();
     log.must(token("t"));
     const applied = log.apply({ ...add(9), token: "t" }, { at: 500 });
@@ -441,7 +437,7 @@ describe("join tokens", () => {
     expect(log.state.tokens.get("t")).toMatchObject({ usedBy: "peer-9", usedAt: 500 });
   });
 
-  test("are good until they expire, and not a millisecond longer", () => {
+  test("are valid until exactly their expiry time", () => {
     const log = cluster();
     const created = log.apply(token("t", 1000), { at: 5000 });
     expect(created.result).toEqual({ ok: true, value: { expires_at: 6000 } });
@@ -451,14 +447,14 @@ describe("join tokens", () => {
     expect(log.state.tokens.get("t")?.usedBy).toBeNull();
   });
 
-  test("that do not exist, or were revoked, let nobody in", () => {
+  test("deny access if unknown or revoked", () => {
     const log = cluster();
     log.must(token("t"));
     log.must({ type: "token.revoke", id: "t" });
     for (const id of ["t", "u"]) expect(kindOf(log.apply({ ...add(9), token: id }))).toBe("access_denied");
   });
 
-  test("are not used up by a join that is refused", () => {
+  test("are not consumed by a rejected join", () => {
     const log = fail(cluster(), 3);
     log.must(token("t"));
     expect(refused(log, { ...add(9), token: "t" })).toMatchObject({ kind: "repair_required" });
@@ -467,7 +463,7 @@ describe("join tokens", () => {
   });
 });
 
-test("whatever else a host says of itself is not kept", () => {
+test("drops unknown and protected member fields sent by a host", () => {
   const log = cluster();
   const member = { ...makeMember(9), uid: 1, status: "active", failedAt: 7, junk: "x" };
   log.must({ type: "member.add", member });
@@ -489,7 +485,7 @@ test("whatever else a host says of itself is not kept", () => {
   });
 });
 
-test("a rehearsal says what the commit would, and changes nothing", () => {
+test("an admission dry run predicts the result without changing state", () => {
   const log = fail(cluster(), 3);
   const before = encodeState(log.state);
   expect(admission(log.state, { ...add(9), want_uid: 3 }, epochMs(0))).toMatchObject({

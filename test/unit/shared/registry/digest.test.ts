@@ -12,12 +12,12 @@ test.each([
   expect(fnv1a64(text)).toBe(expected);
 });
 
-/** Code units in any order: also halves of pairs. Some texts are longer than what is worked on in one place. */
+/** Generates arbitrary strings, including lone surrogates and very long strings. */
 const anyText = fc
   .tuple(fc.string({ unit: "binary", maxLength: 40 }), fc.constantFrom(1, 1, 1, 500))
   .map(([text, times]) => text.slice(1).repeat(times));
 
-test("the two halves multiply like one 64-bit number", () => {
+test("hashing in two 32-bit halves matches 64-bit BigInt arithmetic", () => {
   fc.assert(
     fc.property(anyText, (text) => {
       let hash = 0xcbf29ce484222325n;

@@ -26,7 +26,7 @@ function replace<V extends object>(map: Map<string, V>, key: string, more: Parti
 }
 
 describe("the hash of a state", () => {
-  test("is the same however the state came about: change by change, or all at once", () => {
+  test("is the same whether computed incrementally or from scratch", () => {
     for (const seed of Array.from({ length: 40 }, (_, i) => i + 1)) {
       const prng = new Prng(seed);
       const log = new RegistryLog();
@@ -40,14 +40,14 @@ describe("the hash of a state", () => {
     }
   });
 
-  test("is what every version makes of these entries: agents of different versions compare it", () => {
+  test("matches a fixed value, since agents of different versions compare it", () => {
     const log = made();
     log.must({ type: "node.update", uuid: "uuid-1", cfg: { z: "ü 𝄞 \ud834", a: [1.5, { c: null, b: -0 }] } });
     log.must({ type: "node.update", uuid: "uuid-1", user: "u", repl_user: "r" });
     expect(stateHash(log.state)).toBe("5dbdcb14163fe0a5");
   });
 
-  test("moves with every entry, also with one that was refused", () => {
+  test("changes with every entry, including rejected ones", () => {
     const log = made();
     const seen = new Set([stateHash(log.state)]);
     log.apply({ type: "zone.create", name: "one" });
@@ -57,7 +57,7 @@ describe("the hash of a state", () => {
     expect(seen.size).toBe(3);
   });
 
-  test("tells apart what differs in one answer only", () => {
+  test("differs if only one command result differs", () => {
     const [a, b] = [made(), made()];
     expect(stateHash(a.state)).toBe(stateHash(b.state));
     a.apply({ type: "zone.delete", id: 9 });
@@ -79,7 +79,7 @@ describe("the hash of a state", () => {
     ],
     ["a counter of users", ({ state }) => (state.nextUserUid += 1)],
     ["a member that is not there", ({ state }) => state.members.delete("peer-2")],
-  ])("tells apart what differs in %s", (_what, change) => {
+  ])("detects a difference in %s", (_what, change) => {
     const [a, b] = [made(), made()];
     change(b);
     markAll(b.state);
@@ -87,8 +87,8 @@ describe("the hash of a state", () => {
   });
 });
 
-describe("a review of the records", () => {
-  test("goes round all of them once, while they change", () => {
+describe("scrubbing the records", () => {
+  test("checks each record once despite concurrent changes", () => {
     const log = made();
     const { size } = log.state.fingerprint.marks;
     const found = reviewOf(log.state).map((differs, step) => {

@@ -16,7 +16,7 @@ function create(more: Partial<Extract<Command, { type: "instance.create" }>> = {
   return { type: "instance.create", ...wantInstance(1), nics: [], host: "peer-1", ...more };
 }
 
-/** Three hosts, and an instance on the first. */
+/** Creates three hosts with an instance on the first. */
 function running(more: Parameters<typeof create>[0] = {}): RegistryLog {
   const log = withHosts(3);
   log.must(create(more));
@@ -31,7 +31,7 @@ function web(log: RegistryLog): Instance {
 
 const now = (log: RegistryLog) => ({ uuid: UUID, term: web(log).term });
 
-test("a move passes through a moment in which nobody may run it", () => {
+test("an instance has no host during a move, until the former host releases it", () => {
   const log = running();
   log.must({ type: "instance.release", uuid: UUID, next: "peer-2" });
   expect(web(log)).toMatchObject({ host: null, former: "peer-1", next: "peer-2", released: false });
@@ -40,13 +40,13 @@ test("a move passes through a moment in which nobody may run it", () => {
   expect(breaches(log.state)).toEqual([]);
 });
 
-test("no other host gets it beside one that has not released it", () => {
+test("rejects placing an instance that has not been released", () => {
   const log = running();
   expect(kindOf(log.apply({ type: "instance.place", ...now(log), host: "peer-2" }))).toBe("change_refused");
   expect(web(log).host).toBe("peer-1");
 });
 
-test("what was said of an earlier term fits no later one", () => {
+test("rejects commands from an earlier instance term", () => {
   const log = running();
   const early = { type: "instance.released", ...now(log) } as const;
   log.must({ type: "instance.release", uuid: UUID, next: "peer-2" });
@@ -57,7 +57,7 @@ test("what was said of an earlier term fits no later one", () => {
   expect(web(log).host).toBe("peer-2");
 });
 
-test("it stays where it is when the next host cannot take it any more", () => {
+test("an instance stays on its host if the target is drained during the move", () => {
   const log = running();
   log.must({ type: "instance.release", uuid: UUID, next: "peer-2" });
   const seen = { promote: true, leads: false, candidate: true, answers: true };
@@ -66,12 +66,12 @@ test("it stays where it is when the next host cannot take it any more", () => {
   expect(web(log).host).toBe("peer-1");
 });
 
-test("disks that are on one host are brought to the next one before it may start", () => {
+test("a move with local disks records the source host until the disks arrive", () => {
   const disks = [{ uuid: "d-1", name: null, size: 1024 }];
   const log = running({ disk_template: "file", disks });
   log.must({ type: "instance.made", uuid: UUID });
   log.must({ type: "instance.release", uuid: UUID, next: "peer-2" });
-  // The leader cannot give it to anybody else while its disks are there.
+  // The leader cannot place the instance elsewhere while its disks are on the former host.
   expect(kindOf(log.apply({ type: "instance.place", ...now(log), host: "peer-2" }))).toBe("change_refused");
   log.must({ type: "instance.released", ...now(log) });
   expect(web(log)).toMatchObject({ host: "peer-2", source: "peer-1" });
@@ -79,7 +79,7 @@ test("disks that are on one host are brought to the next one before it may start
   expect(web(log)).toMatchObject({ host: "peer-2", source: null });
 });
 
-test("a deleted one is there until its host has removed it, unless that is gone", () => {
+test("deletion waits for the host's confirmation, unless the host was removed", () => {
   const log = running();
   log.must({ type: "instance.delete", uuid: UUID });
   expect(web(log)).toMatchObject({ deleting: true, wanted: "down", host: "peer-1" });
@@ -91,7 +91,7 @@ test("a deleted one is there until its host has removed it, unless that is gone"
   expect(log.state.instances.size).toBe(0);
 });
 
-test("names are unique and found as people write them", () => {
+test("names are unique, case-insensitive and resolvable by an unambiguous short name", () => {
   const log = running({ name: "Web1.example.com" });
   expect(kindOf(log.apply(create({ uuid: "i-2", name: "web1.EXAMPLE.com" })))).toBe("instance_exists");
   for (const text of ["WEB1.example.com", "web1", UUID])
@@ -100,14 +100,14 @@ test("names are unique and found as people write them", () => {
   expect(instanceCalled(log.state, "web1")).toBeUndefined();
 });
 
-test("two that were placed on one host at the same time do not both get its last memory", () => {
+test("concurrent placements cannot overcommit a host's memory", () => {
   const log = running();
   const second = create({ uuid: "i-2", name: "web2", memory_room: 200 });
   expect(kindOf(log.apply(second))).toBe("no_host_fits");
   log.must({ ...second, memory_room: 256 } as Command);
 });
 
-test("one that is to be up is neither renamed nor reinstalled, and loses no disk", () => {
+test("a started instance cannot be renamed, reinstalled or have disks removed", () => {
   const log = running({ disk_template: "file", disks: [{ uuid: "d-1", name: null, size: 2 }] });
   const refused = [
     { type: "instance.rename", uuid: UUID, name: "x" },
@@ -123,14 +123,14 @@ test("one that is to be up is neither renamed nor reinstalled, and loses no disk
   expect(kindOf(log.apply({ type: "instance.start", uuid: UUID }))).toBe("instance_marked");
 });
 
-test("tags and what a snapshot holds survive a trip", () => {
+test("tags and metadata survive a snapshot round trip", () => {
   const log = running({ metadata: { cluster: "c1" } });
   log.must({ type: "tags.add", of: "instance", id: UUID, tags: ["b", "a"] });
   expect(web(log).tags).toEqual(["a", "b"]);
   expect(decodeState(encodeState(log.state)).instances.get(UUID)).toEqual(web(log));
 });
 
-test("a recovered cluster starts nothing elsewhere before all leases of before are over", () => {
+test("cluster recovery leaves instances unassigned and unreleased in a new term", () => {
   const log = running();
   const state = recovered(log.state, {
     member: makeMember(2, { software_version: "0.2.0" }),
@@ -149,7 +149,7 @@ test.for([
   [2, "x".repeat(1025), false],
   [3, "x".repeat(16_384), true],
   [3, "x".repeat(16_385), false],
-] as const)("long parameters wait for level 3 (%#)", ([level, text, isTaken]) => {
+] as const)("long parameters require level 3 (%#)", ([level, text, isTaken]) => {
   const log = withHosts(1, { level });
   const params = { user_data: text };
   log.must(create({ wanted: "down" }));

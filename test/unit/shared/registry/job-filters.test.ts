@@ -5,7 +5,7 @@ import type { CommandOf } from "#shared/registry/commands.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
 import { kindOf, makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
 
-// Ganeti, "Filtering of jobs for the Ganeti job queue".
+// Follows the Ganeti design document "Filtering of jobs for the Ganeti job queue".
 
 let log: RegistryLog;
 
@@ -21,7 +21,7 @@ function filter(uuid: string, rest: Partial<Filter>): void {
   log.must({ type: "job_filter.set", uuid, priority: 0, predicates: [], action: "pause", ...rest });
 }
 
-/** A job that waits for its host, or one that is done at once. */
+/** Submits a job that completes immediately or, with `waits`, waits for a host task. */
 function submit(name: string, { waits = false, reason = "" } = {}): number {
   const tasks = [{ peer: "peer-1", params: {} }];
   const steps = waits ? [{ do: "hosts" as const, work: "make", timeout_ms: 1000, tasks }] : [];
@@ -32,7 +32,7 @@ function submit(name: string, { waits = false, reason = "" } = {}): number {
 
 const statusOf = (id: number): string | undefined => log.state.jobs.get(id)?.status;
 
-test("a paused job waits until the rule is gone, and others do not wait for it", () => {
+test("a paused job waits until the rule is deleted, without blocking other jobs", () => {
   filter("f", { predicates: [{ of: "opcode", is: ["=", "OP_ID", "SLOW"] }] });
   const slow = submit("SLOW");
   expect([statusOf(slow), statusOf(submit("QUICK"))]).toEqual(["queued", "success"]);
@@ -43,7 +43,7 @@ test("a paused job waits until the rule is gone, and others do not wait for it",
   expect(statusOf(slow)).toBe("success");
 });
 
-test("a rejected job is canceled, and says by which rule", () => {
+test("a rejected job is canceled and its log names the rule", () => {
   filter("f", { action: "reject", predicates: [{ of: "opcode", is: [">", "size", 2] }] });
   const id = submit("ANY");
   expect(log.state.jobs.get(id)).toMatchObject({
@@ -59,7 +59,7 @@ test("the queue can be drained for jobs that come after the rule", () => {
   expect([statusOf(before), statusOf(after)]).toEqual(["running", "canceled"]);
 });
 
-test("at most so many jobs under a rule are at work", () => {
+test("a limit rule caps the number of matching jobs that run", () => {
   filter("f", { action: "limit", most: 2, predicates: [{ of: "opcode", is: ["=", "OP_ID", "COPY"] }] });
   const jobs = [1, 2, 3].map(() => submit("COPY", { waits: true }));
   expect(jobs.map(statusOf)).toEqual(["running", "running", "queued"]);
@@ -70,7 +70,7 @@ test("at most so many jobs under a rule are at work", () => {
   expect(jobs.map(statusOf)).toEqual(["success", "running", "running"]);
 });
 
-test("the first rule that a job falls under decides", () => {
+test("the first matching rule decides", () => {
   filter("b", { priority: 1 });
   filter("a", {
     priority: 0,
@@ -85,7 +85,7 @@ test("the first rule that a job falls under decides", () => {
 });
 
 describe("a rule", () => {
-  test("that cannot be read is refused", () => {
+  test("with an invalid predicate is rejected", () => {
     const predicates = [{ of: "jobid" as const, is: ["=", "name", 1] }];
     const applied = log.apply({
       type: "job_filter.set",
@@ -98,7 +98,7 @@ describe("a rule", () => {
     expect(kindOf(log.apply({ type: "job_filter.delete", uuid: "f" }))).toBe("not_found");
   });
 
-  test("judges a job by its own number, whatever was refused before under the same one", () => {
+  test("is evaluated again for a job that reuses a rejected submission's id", () => {
     filter("f", { predicates: [{ of: "opcode", is: ["=", "OP_ID", "BIG"] }] });
     const tasks = Array.from({ length: 1000 }, () => ({ peer: "peer-1", params: { text: "x".repeat(60) } }));
     const big = {

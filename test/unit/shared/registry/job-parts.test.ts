@@ -34,7 +34,7 @@ function parts(topic: string, id: string) {
   return partsOf(state, step as unknown as JobStep, { since: SINCE, at: NOW });
 }
 
-test("nodes that failed come first, then the slowest; those of other actions and of earlier steps are left out", () => {
+test("lists failed nodes first, then the slowest, omitting other actions and earlier steps", () => {
   node("quick", {});
   node("slow", { updatedAt: epochMs(8000) }, { host: "p2", former: "p1" });
   node("bad", { status: "error", reason: "x".repeat(2000), updatedAt: epochMs(3000) });
@@ -56,7 +56,7 @@ test("nodes that failed come first, then the slowest; those of other actions and
   ]);
 });
 
-test("of many nodes some are told; a node by itself, too; of anything else nothing", () => {
+test("caps the node list, supports a single node and is empty for other steps", () => {
   for (let n = 0; n < 50; n += 1) node(`n${n}`, { updatedAt: epochMs(2000 + n) });
   expect(parts("elasticClusters", "c").map(({ on }) => on)).toEqual(
     Array.from({ length: JOB_PARTS_MAX }, (_, n) => `node-n${49 - n}`),

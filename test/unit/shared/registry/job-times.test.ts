@@ -11,7 +11,7 @@ const PROGRAM = { software_version: SOFTWARE_VERSION };
 const [HOST, OTHER] = [1, 2].map((n) => makeMember(n).name);
 
 let log: RegistryLog;
-/** Of the next entry: milliseconds since 1970. */
+/** Timestamp of the next log entry, in epoch milliseconds. */
 let now: number;
 
 beforeEach(() => {
@@ -28,7 +28,7 @@ function apply(command: object) {
   return applied;
 }
 
-/** Applies it so many milliseconds after what came before. */
+/** Advances the clock by `ms`, then applies the command. */
 function later(ms: number, command: object): void {
   now += ms;
   apply(command);
@@ -66,7 +66,7 @@ const named: StepWish = {
   conditions: [{ topic: "zones", id: "1", is: { field: "name", in: ["a"] } }],
 };
 
-test("before level 3 nothing is kept, also not of a job that is still under way then", () => {
+test("records no timeline for jobs submitted before level 3", () => {
   const [first, other] = [submit([on(1), zone("a")]), submit([on(1)])];
   later(1, answer(other, { ran: 5 }));
   expect("times" in job(other)).toBe(false);
@@ -77,7 +77,7 @@ test("before level 3 nothing is kept, also not of a job that is still under way 
   expect(times(submit([]))).toEqual([]);
 });
 
-test("a job tells for what it has waited, how long each step took, and on which host", () => {
+test("records a job's waits and each step's duration and host", () => {
   apply({ type: "level.raise", to: 3 });
   const locks = [{ object: "instances/x" }];
   const [first, second] = [submit([on(1)], { locks }), submit([on(2)], { locks })];
@@ -101,7 +101,7 @@ test("a job tells for what it has waited, how long each step took, and on which 
   expect(decodeState(encodeState(log.state))).toEqual(log.state);
 });
 
-test("of hosts that were asked together the failed one is named", () => {
+test("a multi-host step names the host that failed", () => {
   apply({ type: "level.raise", to: 3 });
   const id = submit([on(1, 2)]);
   later(5, answer(id, { outcome: { ok: false, error: { kind: "no_change", facts: {} } }, ran: 4 }, 1));
@@ -109,7 +109,7 @@ test("of hosts that were asked together the failed one is named", () => {
   expect(times(id)).toEqual([{ do: "hosts", on: "make", hosts: 2, host: OTHER, ms: 10, ran: 4, serial: 1 }]);
 });
 
-test("a host that was replaced in the middle of a step stays known, with why a step was left that may fail", () => {
+test("records a host replaced mid-step and the error of a lenient step", () => {
   apply({ type: "level.raise", to: 3 });
   const id = submit([{ ...on(1), lenient: true } as StepWish]);
   later(30, { type: "job.move", id, turn: 1, from: ["peer-1"], to: "peer-2" });
@@ -122,7 +122,7 @@ test("a host that was replaced in the middle of a step stays known, with why a s
   ]);
 });
 
-test("what waits for a plan, and a pause, take their time", () => {
+test("records the durations of plan and pause steps", () => {
   apply({ type: "level.raise", to: 3 });
   const id = submit([{ do: "plan", order: {}, timeout_ms: 1000 }]);
   expect(times(id)).toEqual([{ do: "plan", open: true }]);
@@ -139,7 +139,7 @@ test("what waits for a plan, and a pause, take their time", () => {
   ]);
 });
 
-test("of very many steps the longest stay", () => {
+test("keeps the longest steps when the timeline is full", () => {
   apply({ type: "level.raise", to: 3 });
   const zones = [1, 2, 3].map((n) => zone(`z${n}`));
   const hosts = Array.from({ length: JOB_STEPS_MAX }, () => on(1));

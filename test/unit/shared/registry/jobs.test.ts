@@ -25,7 +25,7 @@ type Wish = Omit<JobWish, "ops"> & { readonly steps?: readonly StepWish[]; reado
 
 const zone = (name: string): Command => ({ type: "zone.create", name });
 const commands = (...all: readonly Command[]): StepWish => ({ do: "commands", commands: all });
-/** Ends when the host says so. */
+/** A job step that runs until its host reports an outcome. */
 const long: StepWish = {
   do: "hosts",
   work: "make",
@@ -50,7 +50,7 @@ function job(id: number): Job {
 const statuses = (...ids: readonly number[]): string[] => ids.map((id) => job(id).status);
 const zones = (): string[] => [...log.state.zones.values()].map(({ name }) => name).sort();
 
-/** The host says how it ended. */
+/** Reports the outcome of a host task. */
 function report(id: number, outcome: TaskOutcome = { ok: true, result: null }, task = 0): void {
   log.must({ type: "job.report", id, turn: job(id).turn, task, outcome });
 }
@@ -67,7 +67,7 @@ describe("a job that only changes the registry", () => {
     expect(zones()).toEqual(["a", "b"]);
   });
 
-  test("changes nothing when one of its commands is refused, and holds the reason", () => {
+  test("changes nothing and records the error if one command is rejected", () => {
     const { nextZoneId } = log.state;
     const id = submit({
       steps: [commands(zone("a"), { type: "zones.set_weights", weights: { 1: {} } }, zone("a"))],
@@ -80,7 +80,7 @@ describe("a job that only changes the registry", () => {
     expect(breaches(log.state)).toEqual([]);
   });
 
-  test("ends at the operation that fails; those before it stay done", () => {
+  test("stops at the failing operation and keeps earlier operations' effects", () => {
     const op = (name: string) => ({ name, params: {}, steps: [commands(zone(name))] });
     const id = submit({ ops: [op("a"), op("a"), op("b")] });
     const { ops } = job(id);
@@ -89,12 +89,12 @@ describe("a job that only changes the registry", () => {
     expect(zones()).toEqual(["a"]);
   });
 
-  test("results in what its dialect wishes", () => {
+  test("takes its result from an `answer` step", () => {
     const id = submit({ steps: [commands(zone("a")), { do: "answer", result: "new name" }] });
     expect(job(id).ops[0]?.result).toBe("new name");
   });
 
-  test("may have neither secrets in it nor what is the agents' own", () => {
+  test("may not contain secret-bearing or internal commands", () => {
     const apart: readonly Command[] = [
       { type: "user.create", name: "x", role: "admin", verifier: VERIFIER },
       { type: "level.raise", to: 3 },
@@ -110,7 +110,7 @@ describe("a job that only changes the registry", () => {
     expect(result).toMatchObject({ refusal: { facts: { field: "command 1 of the job.name" } } });
   });
 
-  test("in a rehearsal changes nothing, and knows what the commands before would have done", () => {
+  test("changes nothing in a dry run, but accounts for earlier commands", () => {
     const steps = [commands(zone("a")), commands(zone("b")), long];
     expect(job(submit({ steps, dry_run: true }))).toMatchObject({
       status: "success",
@@ -122,8 +122,8 @@ describe("a job that only changes the registry", () => {
   });
 });
 
-describe("jobs that wait", () => {
-  test("for others begin when those have ended as they must", () => {
+describe("waiting jobs", () => {
+  test("start only if their dependencies end with a required status", () => {
     const first = submit({ steps: [long] });
     const on = (...wanted: readonly ("success" | "error")[]) =>
       submit({
@@ -139,7 +139,7 @@ describe("jobs that wait", () => {
     expect(zones()).toEqual(["on ", "on success"]);
   });
 
-  test("for one that is canceled are canceled, and all that wait for them", () => {
+  test("are canceled transitively when a dependency is canceled", () => {
     const first = submit({ steps: [long], locks: [{ object: "a" }] });
     const second = submit({ steps: [long], locks: [{ object: "a" }] });
     const third = submit({ depends: [{ job: second, statuses: ["success"] }] });
@@ -148,14 +148,14 @@ describe("jobs that wait", () => {
     expect(statuses(first, second, third, fourth)).toEqual(["running", "canceled", "canceled", "canceled"]);
   });
 
-  test("for a job that nobody knows fail", () => {
+  test("fail if a dependency is unknown", () => {
     const id = submit({ depends: [{ job: 99, statuses: [] }] });
     expect(job(id).ops[0]?.error?.facts).toMatchObject({
       reason: "job 99, on which it depends, is not known",
     });
   });
 
-  test("for a lock get it in the order of the queue; shared ones go together", () => {
+  test("acquire locks in queue order, and shared locks concurrently", () => {
     const exclusive = [{ object: "x" }];
     const shared = [{ object: "x", shared: true }];
     const readers = [submit({ steps: [long], locks: shared }), submit({ steps: [long], locks: shared })];
@@ -179,7 +179,7 @@ describe("jobs that wait", () => {
     expect(statuses(late)).toEqual(["running"]);
   });
 
-  test("for a condition go on at the leader's word, and fail where it can never be", () => {
+  test("resume on job.advance once a condition holds, and fail if it never can", () => {
     const until = (name: string, never: string): StepWish => ({
       do: "until",
       timeout_ms: 1000,
@@ -200,7 +200,7 @@ describe("jobs that wait", () => {
     expect(statuses(slow)).toEqual(["error"]);
   });
 
-  test("and whose user lost the right meanwhile do nothing", () => {
+  test("fail if their user has lost write permission", () => {
     log.must({ type: "user.create", name: "eve", role: "admin", verifier: VERIFIER });
     const eve = log.state.users.get("eve");
     if (eve === undefined) throw new Error("there is no eve");
@@ -216,7 +216,7 @@ describe("jobs that wait", () => {
 describe("a step for hosts", () => {
   const both: StepWish = { ...long, tasks: [1, 2].map((n) => ({ peer: `peer-${n}`, params: {} })) };
 
-  test("is done by all at once, and answers with what each has said", () => {
+  test("runs on all hosts concurrently and returns each result", () => {
     const id = submit({ steps: [both] });
     report(id, { ok: true, result: "b" }, 1);
     expect(statuses(id)).toEqual(["running"]);
@@ -224,7 +224,7 @@ describe("a step for hosts", () => {
     expect(job(id)).toMatchObject({ status: "success", ops: [{ result: ["a", "b"] }] });
   });
 
-  test("takes no word twice, nor of an earlier step", () => {
+  test("ignores duplicate reports and reports for an earlier step", () => {
     const id = submit({ steps: [both, both] });
     report(id);
     report(id, { ok: false, error: null });
@@ -242,7 +242,7 @@ describe("a step for hosts", () => {
     expect(job(id).ops[0]?.error).toEqual({ kind: "member_not_found", facts: { peer: "peer-2" } });
   });
 
-  test("of a canceled job is waited for, but not on hosts that have failed", () => {
+  test("delays cancellation until each host has reported or failed", () => {
     const id = submit({ steps: [both, commands(zone("a"))] });
     expect(log.must({ type: "job.cancel", id })).toEqual({ status: "canceling" });
     report(id);
@@ -256,7 +256,7 @@ describe("a step for hosts", () => {
 });
 
 describe("bounds", () => {
-  test("a full queue is refused as such", () => {
+  test("rejects a job as overloaded when the queue is full", () => {
     for (let n = 0; n < JOBS_LIVE_MAX; n += 1) submit({ steps: [long], locks: [{ object: "a" }] });
     expect(kindOf(log.apply(commandOf({})))).toBe("overloaded");
     expect(kindOf(log.apply({ type: "job.cancel", id: 99_999 }))).toBe("not_found");
@@ -264,7 +264,7 @@ describe("bounds", () => {
     expect(kindOf(log.apply(commandOf({})))).toBeNull();
   });
 
-  test("what one entry leaves over is the next one's", () => {
+  test("work beyond one entry's budget continues in later entries", () => {
     const first = submit({ steps: [long] });
     const depends = [{ job: first, statuses: [] }];
     const many = Array.from({ length: 400 }, (_, n) => submit({ steps: [commands(zone(`z${n}`))], depends }));
@@ -277,7 +277,7 @@ describe("bounds", () => {
     expect(zones().length).toBe(400);
   });
 
-  test("the oldest that have ended are forgotten; one that has not stays", () => {
+  test("evicts the oldest finished jobs but keeps unfinished ones", () => {
     const first = submit({ steps: [long] });
     for (let n = 0; n < JOBS_MAX; n += 1) submit({});
     const { jobs } = log.state;
@@ -293,7 +293,7 @@ describe("bounds", () => {
     expect(decodeState(text)).toEqual(log.state);
   });
 
-  test("a large job may be done at once, but not wait", () => {
+  test("an oversized job is accepted only if it completes immediately", () => {
     const cfg = Array.from({ length: 200 }, (_, n) => ({
       type: "group.create" as const,
       uuid: `g${n}`,

@@ -9,7 +9,7 @@ import type { Rule } from "#shared/registry/reducers/rule.ts";
 import { notYet } from "#shared/registry/requirements.ts";
 import { makeCluster, RegistryLog } from "#test/support/registry-log.ts";
 
-// As if zones had fruit, of which one kind comes with the next version.
+// Extends `zone.create` with a fake enum field, one value of which requires a future rules level.
 const NEXT = 99;
 const Fruit = valuesSince({ quince: NEXT }, Type.Enum(["apple", "quince"]));
 const baskets = Type.Array(Type.Object({ fruit: Fruit }));
@@ -25,7 +25,7 @@ afterAll(() => {
   Object.assign(rule, { body });
 });
 
-test("a value that came later than its command is not proposed before its level, and the answer names it", () => {
+test("a level-gated value is not proposed before its level, and the error names it", () => {
   const log = new RegistryLog();
   log.must(makeCluster());
   expect(notYet(log.state, zone("a", "apple"), undefined, epochMs(1))).toBeNull();
@@ -35,7 +35,7 @@ test("a value that came later than its command is not proposed before its level,
   });
 });
 
-test("in the log it takes no effect before, as for programs that do not know it", () => {
+test("a level-gated value in the log is rejected before its level, as by older versions", () => {
   const log = new RegistryLog();
   log.must(makeCluster());
   log.must(zone("a", "apple"));

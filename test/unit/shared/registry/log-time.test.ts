@@ -13,11 +13,11 @@ test.each([
   ["ahead, and one other is known", NOW + YEAR_MS, [-YEAR_MS], NOW],
   ["right, and the one other that is known is behind", NOW, [-YEAR_MS], NOW],
   ["right, and the one other that is known is ahead", NOW, [YEAR_MS], NOW],
-])("the voters' time as a leader sees it that is %s", (_what, ownMs, offsets, expected) => {
+])("estimates the voters' time at a leader that is %s", (_what, ownMs, offsets, expected) => {
   expect(votersTime(ownMs, offsets, epochMs(NOW - 60_000))).toBe(expected);
 });
 
-test("a clock that is a little off gives its own time, one that is far off the voters'", () => {
+test("stamps entries with the local time unless it is over 5 s from the voters' time", () => {
   expect(stampOf(epochMs(NOW + 5000), NOW)).toBe(NOW + 5000);
   expect(stampOf(epochMs(NOW + 5001), NOW + 0.4)).toBe(NOW);
   expect(stampOf(epochMs(NOW - 5001), NOW)).toBe(NOW);

@@ -5,7 +5,7 @@ import { versionOf } from "#shared/registry/versions.ts";
 import { withReplicaSet } from "#test/support/replica-set.ts";
 import { kindOf, makeMember, type RegistryLog } from "#test/support/registry-log.ts";
 
-// Encrypted logins as the registry sees them: texts that it cannot read.
+// The registry treats encrypted database logins as opaque strings.
 
 const sealed = (text: string) => ({ name: "shop", sealed: `1.key.${text}` });
 let log: RegistryLog;
@@ -20,7 +20,7 @@ beforeEach(() => {
 const asOf = (uuid: string) => versionOf(log.state, "nodes", uuid);
 const clearUntil = () => log.state.loginKeys.get("key")?.clearUntil;
 
-test("an encrypted login takes the place of one in clear text, and no caller sees a change", () => {
+test("encrypting a plaintext login does not change the node's version", () => {
   const before = { ...log.state.topicVersions };
   const nodes = [{ uuid: "a", as_of: asOf("a"), user: sealed("x") }];
   const { changes } = log.apply({ type: "logins.seal", nodes });
@@ -29,11 +29,11 @@ test("an encrypted login takes the place of one in clear text, and no caller see
   expect(log.state.topicVersions).toEqual({ ...before, loginKeys: log.state.index });
   expect(nodes[0]?.as_of).toBe(asOf("a"));
   expect(clearUntil()).toBe(log.state.index);
-  // What a snapshot holds must give the hash of the state.
+  // Decoding verifies that the snapshot's content matches the state hash.
   expect(encodeState(decodeState(encodeState(log.state)))).toBe(encodeState(log.state));
 });
 
-test("one that was changed meanwhile stays, and none is made up", () => {
+test("encryption skips logins that changed meanwhile or do not exist", () => {
   const before = asOf("a");
   log.must({ type: "node.update", uuid: "a", sealed_user: sealed("newer") });
   log.must({ type: "logins.seal", nodes: [{ uuid: "a", as_of: before, user: sealed("older") }] });
@@ -43,7 +43,7 @@ test("one that was changed meanwhile stays, and none is made up", () => {
   expect(log.state.nodes.get("b")).not.toHaveProperty("user");
 });
 
-test("frozen versions are encrypted in their place", () => {
+test("encrypts logins in stored configuration versions in place", () => {
   log.must({ type: "logins.seal", version: 2, nodes: [{ uuid: "a", user: sealed("x") }] });
   log.must({ type: "logins.seal", version: 9, nodes: [{ uuid: "a", user: sealed("x") }] });
   const version = log.state.configVersions.get(2);
@@ -51,7 +51,7 @@ test("frozen versions are encrypted in their place", () => {
   expect(clearUntil()).toBe(log.state.index - 1);
 });
 
-test("a key takes the place of the one that its leader knew", () => {
+test("replacing the key requires naming the current key", () => {
   expect(kindOf(log.apply({ type: "login_key.use", id: "other", instead_of: null, as_of: 0 }))).toBe(
     "precondition_failed",
   );
@@ -59,7 +59,7 @@ test("a key takes the place of the one that its leader knew", () => {
   expect([...log.state.loginKeys.keys()]).toEqual(["other"]);
 });
 
-test("the registration of a replaced host keeps its logins, and tells for whom they were encrypted", () => {
+test("a replaced host's logins carry over and record the node they were encrypted for", () => {
   log.must({
     type: "node.register",
     uuid: "uuid-2",

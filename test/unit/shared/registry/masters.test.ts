@@ -10,7 +10,7 @@ import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
 import { kindOf, makeMember, type RegistryLog } from "#test/support/registry-log.ts";
 import { SET, withReplicaSet } from "#test/support/replica-set.ts";
 
-/** The applied set has the databases a, b and c on three hosts; a is the master. */
+/** Creates an applied replica set with nodes a, b and c on three hosts, and a as primary. */
 function serving(rules: { readonly level?: number } = {}): RegistryLog {
   const log = withReplicaSet(["a", "b", "c"], rules);
   log.must({ type: "master.grant", replicaset: SET, term: 0, node: "a", position: null, version: 1 });
@@ -26,7 +26,7 @@ function master(log: RegistryLog): Master {
 const now = (log: RegistryLog) => ({ replicaset: SET, term: master(log).term });
 const stagedMaster = (log: RegistryLog) => log.state.replicaSets.get(SET)?.master;
 
-test("a switch passes through a moment in which nobody may write", () => {
+test("a switchover has no primary until the former one confirms its release", () => {
   const log = serving();
   log.must({ type: "master.release", ...now(log), next: "b", version: 2 });
   expect(master(log)).toMatchObject({ node: null, former: "a", next: "b", released: false, version: 2 });
@@ -35,7 +35,7 @@ test("a switch passes through a moment in which nobody may write", () => {
   expect(breaches(log.state)).toEqual([]);
 });
 
-test("where a master began is known until the next one is named", () => {
+test("a primary's starting position is retained until the next primary is named", () => {
   const log = serving({ level: 3 });
   const tell = (more: object) =>
     log.must({ type: "master.synced", ...now(log), nodes: [], among: [], ...more });
@@ -51,7 +51,7 @@ test("where a master began is known until the next one is named", () => {
   expect(master(log).began).toBeUndefined();
 });
 
-test("whoever gives up unasked is followed by nobody until one is chosen", () => {
+test("a voluntary release leaves the set without a primary until the next grant", () => {
   const log = serving();
   log.must({ type: "master.released", ...now(log), position: null });
   expect(master(log)).toMatchObject({ node: null, former: "a", next: null, released: true });
@@ -59,14 +59,14 @@ test("whoever gives up unasked is followed by nobody until one is chosen", () =>
   expect(master(log)).toMatchObject({ node: "c", former: "a", released: false });
 });
 
-test("no second master is made beside one that was not released", () => {
+test("rejects a grant while the current primary is not released", () => {
   const log = serving();
   const grant = { type: "master.grant", ...now(log), node: "b", position: null, version: 1 } as const;
   expect(kindOf(log.apply(grant))).toBe("change_refused");
   expect(master(log).node).toBe("a");
 });
 
-test("what was said of an earlier master fits no later one, not even that of a set made anew", () => {
+test("rejects a command from an earlier term, even after the set is recreated", () => {
   const log = serving();
   const early = { type: "master.released", ...now(log), position: "1" } as const;
   const nodes = ["a", "b"].map((uuid) => ({ uuid, master: uuid === "b" }));
@@ -80,7 +80,7 @@ test("what was said of an earlier master fits no later one, not even that of a s
   expect(master(log).node).toBe("b");
 });
 
-test("a node that a newer version took out of the set does not come next", () => {
+test("does not promote a switchover target that was removed from the set", () => {
   const log = serving();
   log.must({ type: "master.release", ...now(log), next: "b", version: 1 });
   const nodes = ["a", "c"].map((uuid) => ({ uuid, master: uuid === "a" }));
@@ -90,14 +90,14 @@ test("a node that a newer version took out of the set does not come next", () =>
   expect(master(log)).toMatchObject({ node: null, next: null, released: true });
 });
 
-test("nobody follows at once when it is not known how far the data goes", () => {
+test("does not promote the target if the former primary's position is unknown", () => {
   const log = serving();
   log.must({ type: "master.release", ...now(log), next: "b", version: 1 });
   log.must({ type: "master.released", ...now(log), position: null });
   expect(master(log)).toMatchObject({ node: null, former: "a", next: null, released: true });
 });
 
-test("the next version does not bring a lost master back, unless somebody wants another one", () => {
+test("a failover updates the staged primary, unless a different one was requested", () => {
   const log = serving();
   log.must({ type: "master.released", ...now(log), position: null });
   log.must({ type: "master.grant", ...now(log), node: "b", position: null, version: 1 });
@@ -108,7 +108,7 @@ test("the next version does not bring a lost master back, unless somebody wants 
   expect(stagedMaster(log)).toBe("c");
 });
 
-test("after a recovery no set has a master, and nothing that was said before fits", () => {
+test("cluster recovery clears the primary and advances its term", () => {
   const log = serving();
   const state = recovered(log.state, {
     member: makeMember(1),
@@ -124,7 +124,7 @@ test("after a recovery no set has a master, and nothing that was said before fit
   expect(master(log).node, "the copy is as it was").toBe("a");
 });
 
-test("an engine is a detected node until it is registered; of two hosts that declare it, the older one has it", () => {
+test("an unregistered engine is a detected node; the older host wins a duplicate declaration", () => {
   const log = withReplicaSet(["a"]);
   const engines = ["a", "z"].map((uuid) => ({ uuid, name: `db-${uuid}`, engine: "redis" as const }));
   log.must({ type: "member.update", peer: "peer-3", engines });
@@ -134,7 +134,7 @@ test("an engine is a detected node until it is registered; of two hosts that dec
   for (const state of [log.state, again]) expect(detectedNode(state, "a")?.peer).toBe("peer-1");
 });
 
-test("a copy on an older host does not become the master in place of the one that takes the writes", () => {
+test("a duplicate declaration on an older host does not displace the primary's host", () => {
   const log = withReplicaSet(["z", "a"]);
   const engines = [{ uuid: "a", name: "copy", engine: "redis" as const }];
   log.must({ type: "master.grant", replicaset: SET, term: 0, node: "a", position: null, version: 1 });
@@ -148,7 +148,7 @@ test("a copy on an older host does not become the master in place of the one tha
   expect(detectedNode(log.state, "a")?.peer, "it is declared there no more").toBe("peer-1");
 });
 
-test("a backup is restored to one node, which alone may go on; what others have counts no more", () => {
+test("after a restore, only the restored node can be promoted and no replica counts as in sync", () => {
   const log = withReplicaSet(["a", "b", "c"], { level: 3 });
   const grant = (node: string) =>
     ({ type: "master.grant", ...now(log), node, position: "5", version: 1 }) as const;

@@ -11,7 +11,7 @@ log.must(makeCluster());
 for (const n of [3, 2]) log.must({ type: "member.add", member: makeMember(n) });
 for (const name of ["b", "a"]) log.must({ type: "zone.create", name });
 
-test("every member is a detected node until it is registered, and again once it is not", () => {
+test("a member is a detected node only while it is unregistered", () => {
   const uuids = (): string[] => detectedNodes(log.state).map(({ uuid }) => uuid);
   expect(detectedNodes(log.state)[1]).toEqual({ uuid: "uuid-3", hostname: "tnt3.public.i", name: "tnt3" });
   expect(uuids()).toEqual(["uuid-1", "uuid-3", "uuid-2"]);
@@ -25,7 +25,7 @@ test("every member is a detected node until it is registered, and again once it 
   expect(uuids()).toEqual(["uuid-1"]);
 });
 
-test("what came in after an index is told by the names that people know", () => {
+test("changesSince lists changed records by display name", () => {
   const own = new RegistryLog();
   own.must(makeCluster());
   own.must({ type: "zone.create", name: "old" });
@@ -39,7 +39,7 @@ test("what came in after an index is told by the names that people know", () => 
   expect(records.slice(0, 2)).toEqual(["members/tnt2.public.i", "zones/new 2"]);
 });
 
-test("lists have an order of their own, not the Map's", () => {
+test("lists are sorted independently of Map insertion order", () => {
   const { state } = log;
   const reversed = {
     ...state,

@@ -15,8 +15,8 @@ import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log
 const KEYS = { stored_key: "c3Q=", server_key: "c2s=" };
 
 /**
- * Members 1 to 3 take part, 3 has failed, 4 is joining for the first time and 5 in the place of a failed one; uuid-1 and uuid-2
- * are registered; one join token of two is used.
+ * Creates a cluster with active members 1 to 3, of which 3 has failed. Member 4 is joining for the first time, 5 as a
+ * replacement. uuid-1 and uuid-2 are registered, and one of two join tokens is used.
  */
 function cluster(): RegistryLog {
   const log = new RegistryLog();
@@ -59,7 +59,7 @@ function refusalOf(copy: RegistryState, how: Recovery): object {
   throw new Error("it was not refused");
 }
 
-test("nothing that the lost members had beyond the copy can fit what comes now", () => {
+test("advances index, term and id counters past any that lost members may have used", () => {
   const copy = cluster().state;
   const state = recovered(copy, recovery());
   expect(state.index).toBe(copy.index + RECOVERY_INDEX_GAP);
@@ -70,7 +70,7 @@ test("nothing that the lost members had beyond the copy can fit what comes now",
   expect(state.cluster).toEqual({ ...copy.cluster, incarnation: 2, recoveredAt: 5000 });
 });
 
-test("the host is itself again; all others have failed, those that first joined are gone", () => {
+test("keeps the recovering host active, marks others failed and removes first-time joiners", () => {
   const copy = cluster().state;
   const state = recovered(
     copy,
@@ -102,7 +102,7 @@ test("users, zones, registered nodes, the others' sessions and idempotency keys 
   expect(state.sessions.size).toBe(1);
 });
 
-test("a host whose key has outlived its store, so that it counts its starts anew, can write", () => {
+test("a host that kept its key but reset its session counter can write", () => {
   const before = cluster();
   before.apply({ type: "zone.create", name: "by a later session" }, { session: 9 });
   const log = new RegistryLog(recovered(before.state, recovery()));
@@ -110,7 +110,7 @@ test("a host whose key has outlived its store, so that it counts its starts anew
   expect(created.result).toMatchObject({ ok: true });
 });
 
-test("another host takes a node's place: the old peer never comes back, what was registered is the new host's", () => {
+test("a new host takes over a member's uid and registration, and the old peer is banned", () => {
   const copy = cluster().state;
   const state = recovered(copy, recovery({ member: makeMember(7), uid: 2 }));
   expect(state.members.get("peer-7")).toMatchObject({
@@ -138,13 +138,13 @@ test.each<[string, Partial<Recovery>, number]>([
   ["its name is known", { member: makeMember(8, { name: "tnt3.public.i" }) }, 3],
   ["nothing of it is known", { member: makeMember(8) }, 1],
   ["it says which", { member: makeMember(8), uid: 4 }, 4],
-])("which node the host is when %s", (_when, how, uid) => {
+])("chooses the recovering host's uid when %s", (_when, how, uid) => {
   const state = recovered(cluster().state, recovery(how));
   expect(state.members.get(recovery(how).member.peer)?.uid).toBe(uid);
   expect(breaches(state)).toEqual([]);
 });
 
-describe("refused", () => {
+describe("rejects recovery with", () => {
   const at = (rule: string): object => ({
     kind: "config_error",
     facts: { field: "node.identity.uid", rule },
@@ -179,7 +179,7 @@ describe("refused", () => {
     expect(refusalOf(cluster().state, recovery(how))).toEqual(refusal);
   });
 
-  test("another rack than the node's, unless that is wanted", () => {
+  test("a different rack, unless overrideRackId is set", () => {
     const copy = cluster().state;
     const moved = recovery({ member: makeMember(8, { rack_id: "B" }), uid: 1 });
     expect(refusalOf(copy, moved)).toMatchObject({
@@ -196,7 +196,7 @@ describe("refused", () => {
   });
 });
 
-test("the copy is not changed, not even by what happens afterwards", () => {
+test("neither recovery nor later writes mutate the source copy", () => {
   const copy = cluster().state;
   const before = encodeState(copy);
   const log = new RegistryLog(recovered(copy, recovery({ member: makeMember(7), uid: 2 })));
@@ -205,36 +205,33 @@ test("the copy is not changed, not even by what happens afterwards", () => {
   expect(decodeState(before)).toEqual(copy);
 });
 
-test.each([1, 2])(
-  "as node %i the state is whole: versions, marks and hash are those of its records",
-  (uid) => {
-    const state = recovered(cluster().state, recovery({ member: makeMember(7), uid }));
-    expect(breaches(state)).toEqual([]);
-    const read = decodeState(encodeState(state));
-    expect(read).toEqual(state);
-    expect(stateHash(read)).toBe(stateHash(state));
-    const changed = [...state.versions].filter(([, version]) => version === state.index).map(([key]) => key);
-    expect(changed.toSorted()).toEqual(
-      [
-        "cluster/",
-        uid === 1 ? "members/peer-2" : "members/peer-1",
-        "members/peer-5",
-        "members/peer-7",
-        "nodes/uuid-7",
-      ].toSorted(),
-    );
-    const { index } = state;
-    expect(state.topicVersions).toMatchObject({
-      cluster: index,
-      members: index,
-      nodes: index,
-      tokens: index,
-    });
-    expect(state.topicVersions.zones).toBeLessThan(index);
-  },
-);
+test.each([1, 2])("recovery as node %i yields consistent versions and state hash", (uid) => {
+  const state = recovered(cluster().state, recovery({ member: makeMember(7), uid }));
+  expect(breaches(state)).toEqual([]);
+  const read = decodeState(encodeState(state));
+  expect(read).toEqual(state);
+  expect(stateHash(read)).toBe(stateHash(state));
+  const changed = [...state.versions].filter(([, version]) => version === state.index).map(([key]) => key);
+  expect(changed.toSorted()).toEqual(
+    [
+      "cluster/",
+      uid === 1 ? "members/peer-2" : "members/peer-1",
+      "members/peer-5",
+      "members/peer-7",
+      "nodes/uuid-7",
+    ].toSorted(),
+  );
+  const { index } = state;
+  expect(state.topicVersions).toMatchObject({
+    cluster: index,
+    members: index,
+    nodes: index,
+    tokens: index,
+  });
+  expect(state.topicVersions.zones).toBeLessThan(index);
+});
 
-test("the log's time does not go back, and a leap ends no idempotency key", () => {
+test("log time never goes back, and a forward jump expires no idempotency key", () => {
   const copy = cluster().state;
   expect(recovered(copy, recovery({ at: epochMs(1) })).at).toBe(copy.at);
   const late = recovered(copy, recovery({ at: epochMs(copy.at + 10 * LOG_LEAP_MS_MAX) }));
@@ -250,7 +247,7 @@ test("the same copy and host always give the same state", () => {
   expect(encodeState(recovered(other, recovery()))).toBe(encodeState(recovered(copy, recovery())));
 });
 
-test("life goes on: a failed member is replaced, ids that were lost are not given again", () => {
+test("after recovery, failed members can be replaced and lost ids are not reused", () => {
   const copy = cluster().state;
   const log = new RegistryLog(recovered(copy, recovery()));
   const origin = { origin: "peer-1", session: 2, at: 6000 };
@@ -260,7 +257,7 @@ test("life goes on: a failed member is replaced, ids that were lost are not give
   expect(created.result).toEqual({ ok: true, value: { id: copy.nextZoneId + RECOVERY_ID_GAP } });
 });
 
-test("a caller's repetition still takes effect once", () => {
+test("an idempotency key still deduplicates a retry after recovery", () => {
   const { state } = cluster();
   const log = new RegistryLog(recovered(state, recovery()));
   const again = log.apply({ type: "zone.create", name: "two" }, { origin: "peer-1", session: 2, key: "k" });

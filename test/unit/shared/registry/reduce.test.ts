@@ -28,7 +28,7 @@ describe("entries", () => {
     expect(encodeState(state)).toBe(encodeState({ ...emptyState(), index: 2, term: 5, fingerprint }));
   });
 
-  test("an entry that is skipped or repeated is a defect of the caller", () => {
+  test("throws on a skipped or repeated entry", () => {
     const state = emptyState();
     expect(() => applyEntry(state, { index: 2, term: 1, kind: "noop", data: "" })).toThrow("in order");
     applyEntry(state, { index: 1, term: 1, kind: "noop", data: "" });
@@ -56,12 +56,12 @@ describe("entries", () => {
   });
 });
 
-describe("what this version does not know", () => {
+describe("unknown and malformed entries", () => {
   test.each<[string, Record<string, unknown>, string]>([
     ["a command", { command: { type: "zone.paint", colour: "red" } }, 'the command "zone.paint"'],
     ["an envelope version", { v: 3, command: zone("a") }, "an envelope of version 3"],
     ["a name from Object.prototype", { command: { type: "constructor" } }, 'the command "constructor"'],
-  ])("%s halts and leaves the state alone", (_what, envelope, named) => {
+  ])("halts without changing state on unknown input: %s", (_what, envelope, named) => {
     const log = new RegistryLog();
     log.must({ type: "zone.create", name: "a" });
     const before = encodeState(log.state);
@@ -81,7 +81,7 @@ describe("what this version does not know", () => {
       "a field of the wrong type",
       '{"v":1,"origin":"p","session":"1","seq":1,"ack":1,"by":"a","at":1,"command":{}}',
     ],
-  ])("an envelope that is %s is passed over, so that one bad proposal stops nobody", (_what, data) => {
+  ])("skips a malformed envelope without halting: %s", (_what, data) => {
     const log = new RegistryLog();
     const applied = log.append(data);
     expect(kindOf(applied)).toBe("bad_request");
@@ -104,7 +104,7 @@ describe("what this version does not know", () => {
     expect(changes).toEqual([]);
   });
 
-  test("nesting of the greatest depth is taken", () => {
+  test("accepts the maximum nesting depth", () => {
     const log = new RegistryLog();
     log.must({ type: "member.add", member: makeMember(1) });
     log.must({ type: "zone.create", name: "a" });
@@ -119,8 +119,8 @@ function deep(levels: number): object {
   return { type: "node.register", uuid: "u", zone_id: 1, uri: "u:1", cfg };
 }
 
-describe("an agent's own repetition: client sessions, dissertation §6.3", () => {
-  test("the same number takes effect once and gets the same answer", () => {
+describe("deduplicating agent retries: client sessions, dissertation §6.3", () => {
+  test("a repeated sequence number takes effect once and gets the same result", () => {
     const log = new RegistryLog();
     const first = log.apply(zone("a"), { seq: 1, ack: 1 });
     const second = log.apply(zone("a"), { seq: 1, ack: 1 });
@@ -129,7 +129,7 @@ describe("an agent's own repetition: client sessions, dissertation §6.3", () =>
     expect(log.state.zones.size).toBe(1);
   });
 
-  test("a repeated refusal stays refused, though by now the command would succeed", () => {
+  test("a retry of a rejected command stays rejected even if it would now succeed", () => {
     const log = new RegistryLog();
     log.apply({ type: "zone.delete", id: 1 }, { seq: 1, ack: 1 });
     log.apply(zone("a"), { seq: 2, ack: 1 });
@@ -138,14 +138,14 @@ describe("an agent's own repetition: client sessions, dissertation §6.3", () =>
     expect(log.state.zones.size).toBe(1);
   });
 
-  test("numbers may come out of order", () => {
+  test("sequence numbers may arrive out of order", () => {
     const log = new RegistryLog();
     expect(kindOf(log.apply(zone("b"), { seq: 2, ack: 1 }))).toBeNull();
     expect(kindOf(log.apply(zone("a"), { seq: 1, ack: 1 }))).toBeNull();
     expect(log.state.zones.size).toBe(2);
   });
 
-  test("below ack is expired, and answers below ack are forgotten", () => {
+  test("sequence numbers below ack are expired and their results dropped", () => {
     const log = new RegistryLog();
     log.apply(zone("a"), { seq: 1, ack: 1 });
     log.apply(zone("b"), { seq: 2, ack: 2 });
@@ -154,7 +154,7 @@ describe("an agent's own repetition: client sessions, dissertation §6.3", () =>
     expect(log.state.zones.size).toBe(2);
   });
 
-  test("an older entry's lower ack takes nothing back", () => {
+  test("ack never decreases", () => {
     const log = new RegistryLog();
     log.apply(zone("b"), { seq: 5, ack: 5 });
     log.apply(zone("a"), { seq: 6, ack: 1 });
@@ -162,7 +162,7 @@ describe("an agent's own repetition: client sessions, dissertation §6.3", () =>
     expect(kindOf(log.apply(zone("c"), { seq: 4, ack: 1 }))).toBe("request_expired");
   });
 
-  test("an agent that started anew counts anew; what its earlier start left behind is expired", () => {
+  test("a new session restarts numbering and expires the previous session's requests", () => {
     const log = new RegistryLog();
     log.apply(zone("a"), { session: 1, seq: 9, ack: 9 });
     expect(kindOf(log.apply(zone("b"), { session: 2, seq: 1, ack: 1 }))).toBeNull();
@@ -170,14 +170,14 @@ describe("an agent's own repetition: client sessions, dissertation §6.3", () =>
     expect(log.state.sessions.get("peer-1")).toMatchObject({ session: 2, ack: 1 });
   });
 
-  test("agents do not share numbers", () => {
+  test("sequence numbers are per agent", () => {
     const log = new RegistryLog();
     log.apply(zone("a"), { origin: "peer-1", seq: 1, ack: 1 });
     log.apply(zone("b"), { origin: "peer-2", seq: 1, ack: 1 });
     expect(log.state.zones.size).toBe(2);
   });
 
-  test("a jump of the numbers costs no more than what is remembered", () => {
+  test("handles a huge jump in sequence numbers without iterating over it", () => {
     const log = new RegistryLog();
     log.apply(zone("a"), { seq: 1, ack: 1 });
     const far = Number.MAX_SAFE_INTEGER;
@@ -185,7 +185,7 @@ describe("an agent's own repetition: client sessions, dissertation §6.3", () =>
     expect([...(log.state.sessions.get("peer-1")?.results.keys() ?? [])]).toEqual([far]);
   });
 
-  test("an agent that never acknowledges loses its oldest answers, and with them the right to repeat them", () => {
+  test("unacknowledged results expire once they leave the session window", () => {
     const log = new RegistryLog();
     log.apply(zone("a"), { seq: 1, ack: 1 });
     log.apply(zone("b"), { seq: SESSION_WINDOW_MAX + 1, ack: 1 });
@@ -195,7 +195,7 @@ describe("an agent's own repetition: client sessions, dissertation §6.3", () =>
 });
 
 describe("a caller's Idempotency-Key", () => {
-  test("the same request gets the first answer and its index, from whichever agent it comes", () => {
+  test("a retry through any agent gets the original result and index", () => {
     const log = new RegistryLog();
     const first = log.apply(zone("a"), { key: "k" });
     log.apply(zone("b"));
@@ -204,7 +204,7 @@ describe("a caller's Idempotency-Key", () => {
     expect(log.state.zones.size).toBe(2);
   });
 
-  test("the order of fields does not make another request", () => {
+  test("field order does not affect request identity", () => {
     const log = new RegistryLog();
     log.apply({ type: "zone.create", name: "a" }, { key: "k" });
     expect(log.apply({ name: "a", type: "zone.create" }, { key: "k" }).repeated).toBe(true);
@@ -217,23 +217,23 @@ describe("a caller's Idempotency-Key", () => {
     expect(kindOf(log.apply({ type: "zone.delete", id: 1 }, { key: "k" }))).toBe("zone_not_found");
   });
 
-  test("another request under the key is refused and the key keeps its first meaning", () => {
+  test("rejects a different request under the same key and keeps the original result", () => {
     const log = new RegistryLog();
     log.apply(zone("a"), { key: "k" });
     expect(kindOf(log.apply(zone("b"), { key: "k" }))).toBe("idempotency_key_reused");
     expect(log.apply(zone("a"), { key: "k" }).result).toEqual({ ok: true, value: { id: 1 } });
   });
 
-  test("keys belong to their user", () => {
+  test("keys are scoped per user", () => {
     const log = new RegistryLog();
     log.apply(zone("a"), { key: "k", by: "alice" });
     expect(kindOf(log.apply(zone("b"), { key: "k", by: "bob" }))).toBeNull();
-    // Concatenation without a boundary would make these two one.
+    // These two user and key pairs would collide if concatenated without a separator.
     log.apply(zone("c"), { key: "y", by: "x" });
     expect(kindOf(log.apply(zone("d"), { key: "xy", by: "" }))).toBeNull();
   });
 
-  test("a key is forgotten after its time, by the log's clock", () => {
+  test("keys expire by log time", () => {
     const log = new RegistryLog();
     log.apply(zone("a"), { key: "k", at: 1000 });
     let at = 1000;
@@ -244,7 +244,7 @@ describe("a caller's Idempotency-Key", () => {
     expect(kindOf(log.apply(zone("b"), { key: "k", at: at + 1 }))).toBeNull();
   });
 
-  test("a clock that jumps ahead, as often as it likes, ends no key's life before its time", () => {
+  test("forward clock jumps do not expire keys early", () => {
     const log = new RegistryLog();
     log.apply(zone("a"), { key: "k", at: 1000 });
     for (const at of [1e10, 1001, 1e11, 1e12]) {
@@ -252,7 +252,7 @@ describe("a caller's Idempotency-Key", () => {
     }
   });
 
-  test("the oldest keys are forgotten first when there are too many", () => {
+  test("evicts the oldest keys at the limit", () => {
     const log = new RegistryLog();
     const rename = { type: "zone.delete", id: 99 };
     for (let i = 0; i <= IDEMPOTENCY_KEYS_MAX; i += 1) log.apply(rename, { key: `k${i}`, at: 1 });
@@ -300,7 +300,7 @@ describe("versions and preconditions", () => {
     expect(kindOf(log.apply(create, { v: 2, expect: free }))).toBeNull();
   });
 
-  test("a topic as a whole can be expected to be unchanged", () => {
+  test("a precondition can cover a whole topic", () => {
     const log = made();
     const weigh = { type: "zones.set_weights", weights: {} };
     const zones = { topic: "zones", id: "" };
@@ -308,7 +308,7 @@ describe("versions and preconditions", () => {
     expect(kindOf(log.apply(weigh, { v: 2, expect: { ...zones, version: 3 } }))).toBeNull();
   });
 
-  test("the same key with another precondition is another request", () => {
+  test("rejects an idempotency key reused with a different precondition", () => {
     const log = made();
     const rename = { type: "zone.rename", id: 1, name: "d" };
     const first = { v: 2, key: "k", expect: { ...ZONE, version: 3 } };

@@ -23,7 +23,7 @@ const register = (uuid: string, zone_id = 1, more: object = {}): Command => ({
   ...more,
 });
 
-/** Three members, three zones, weights between all, and uuid-1 registered in zone 1. */
+/** Creates a registry with three members, three weighted zones, and uuid-1 registered in zone 1. */
 function prepared(): RegistryLog {
   const log = new RegistryLog();
   log.must(makeCluster());
@@ -226,21 +226,21 @@ test.each(REFUSED)("$command.type is refused when $when", ({ before = [], comman
   expect(factsOf(log)).toBe(facts);
 });
 
-/** The whole state but for what every entry moves. */
+/** Encodes the registry state without the fields that every log entry changes. */
 function factsOf({ state }: RegistryLog): string {
   const fingerprint = { ...state.fingerprint, chain: "" };
   return encodeState({ ...state, index: 0, at: epochMs(0), elapsedMs: 0, sessions: new Map(), fingerprint });
 }
 
 describe("limits", () => {
-  test("zones", () => {
+  test("rejects a zone beyond ZONES_MAX", () => {
     const log = new RegistryLog();
     for (let id = 1; id <= ZONES_MAX; id += 1) log.state.zones.set(id, { id, name: `z${id}` });
     const { result } = log.apply({ type: "zone.create", name: "one more" });
     expect(result).toMatchObject({ refusal: { kind: "limit_reached", facts: { limit: ZONES_MAX } } });
   });
 
-  test("members; one that is there may still join again", () => {
+  test("rejects a member beyond MEMBERS_MAX but allows a rejoin", () => {
     const log = prepared();
     for (let n = 4; n <= MEMBERS_MAX; n += 1) log.must({ type: "member.add", member: makeMember(n) });
     const { result } = log.apply({ type: "member.add", member: makeMember(MEMBERS_MAX + 1) });
@@ -248,7 +248,7 @@ describe("limits", () => {
     expect(log.must({ type: "member.add", member: makeMember(3) })).toEqual({ uid: 3 });
   });
 
-  test("nodes", () => {
+  test("rejects a node beyond NODES_MAX", () => {
     const log = prepared();
     const node = log.state.nodes.get("uuid-1");
     if (node === undefined) throw new Error("prepared state has no node");
@@ -257,7 +257,7 @@ describe("limits", () => {
     expect(result).toMatchObject({ refusal: { kind: "limit_reached", facts: { limit: NODES_MAX } } });
   });
 
-  test("a refusal names only so many nodes, for it is kept", () => {
+  test("a refusal lists at most REFUSAL_NAMES_MAX nodes", () => {
     const log = prepared();
     const node = log.state.nodes.get("uuid-1");
     if (node === undefined) throw new Error("prepared state has no node");
@@ -268,7 +268,7 @@ describe("limits", () => {
     ).toHaveLength(REFUSAL_NAMES_MAX);
   });
 
-  test("cfg of exactly the largest size is taken", () => {
+  test("accepts a cfg of exactly the maximum size", () => {
     const log = prepared();
     const cfg = { a: "x".repeat(NODE_CFG_BYTES_MAX - '{"a":""}'.length) };
     expect(log.must(register("uuid-2", 1, { cfg }))).toEqual({});
@@ -284,14 +284,14 @@ describe("cluster.create", () => {
     });
   });
 
-  test("is refused when it is to know racks and its first member has none", () => {
+  test("is rejected if rack-aware and the first member has no rack", () => {
     const applied = new RegistryLog().apply({ ...makeCluster(), rack_aware: true });
     expect(kindOf(applied)).toBe("rack_id_required");
     const cluster = { ...makeCluster(makeMember(1, { rack_id: "a" })), rack_aware: true };
     expect(new RegistryLog().apply(cluster).result).toMatchObject({ ok: true });
   });
 
-  test("makes the cluster, its first member and the administrator, both with uid 1", () => {
+  test("creates the cluster, and its first member and administrator with uid 1", () => {
     const log = new RegistryLog();
     const applied = log.apply(makeCluster(), { at: 77 });
     expect(applied.result).toEqual({ ok: true, value: { uid: 1 } });
@@ -334,7 +334,7 @@ describe("cluster.create", () => {
 });
 
 describe("failed members", () => {
-  test("carry since when, once, until they are seen again", () => {
+  test("keep their first failure time until they recover", () => {
     const log = prepared();
     log.must({ type: "member.activate", peer: "peer-2" });
     const since = (): unknown => log.state.members.get("peer-2")?.failedAt;
@@ -347,7 +347,7 @@ describe("failed members", () => {
     expect(since()).toBeNull();
   });
 
-  test("are members that took part: a join that broke off, a stranger and a removed member are not", () => {
+  test("exclude first-time joiners, non-members and removed members", () => {
     const log = prepared();
     const fail = (peer: string) => log.apply({ type: "member.set_failed", peer, failed: true });
     expect(fail("peer-3")).toMatchObject({ result: { ok: true }, changes: [] });
@@ -356,7 +356,7 @@ describe("failed members", () => {
     expect(kindOf(fail("peer-3"))).toBe("member_removed");
   });
 
-  test("are members like any other once they have joined anew", () => {
+  test("are no longer failed after rejoining", () => {
     const log = prepared();
     log.must({ type: "member.activate", peer: "peer-2" });
     log.must({ type: "member.set_failed", peer: "peer-2", failed: true });
@@ -366,7 +366,7 @@ describe("failed members", () => {
 });
 
 describe("settings", () => {
-  test("are changed one by one", () => {
+  test("can be changed independently", () => {
     const log = prepared();
     log.must({ type: "cluster.configure", candidate_pool_size: 3 });
     log.must({ type: "cluster.configure", failed_after_ms: 5000 });
@@ -377,7 +377,7 @@ describe("settings", () => {
     });
   });
 
-  test("do not change when they are set to what they are", () => {
+  test("emit no change when set to their current value", () => {
     const log = prepared();
     expect(log.apply({ type: "cluster.configure", candidate_pool_size: 10 })).toMatchObject({
       result: { ok: true },
@@ -385,7 +385,7 @@ describe("settings", () => {
     });
   });
 
-  test("are those of a cluster", () => {
+  test("require an existing cluster", () => {
     expect(kindOf(new RegistryLog().apply({ type: "cluster.configure" }))).toBe("not_in_cluster");
   });
 });
@@ -405,7 +405,7 @@ describe("members", () => {
     });
   });
 
-  test("that join again keep uid and age, renew the record and are joining once more", () => {
+  test("keep uid and addedAt on rejoining, and return to joining with an updated record", () => {
     const log = prepared();
     log.must({ type: "member.activate", peer: "peer-2" });
     const { addedAt } = log.state.members.get("peer-2") ?? {};
@@ -428,7 +428,7 @@ describe("members", () => {
     expect(log.apply({ type: "member.activate", peer: "peer-2" }).changes).toEqual([]);
   });
 
-  test("update only what they pass", () => {
+  test("are updated only in the given fields", () => {
     const log = prepared();
     log.must({ type: "member.update", peer: "peer-2", api_urls: ["https://new:9443"] });
     expect(log.state.members.get("peer-2")).toMatchObject({
@@ -449,7 +449,7 @@ describe("members", () => {
     expect(log.state.members.get("peer-2")).not.toHaveProperty("socket_directory");
   });
 
-  test("leave a tombstone and a free name, but no free uid; their registered node stays", () => {
+  test("removal leaves a tombstone, frees the name but not the uid, and keeps the registered node", () => {
     const log = prepared();
     const applied = log.apply({ type: "member.remove", peer: "peer-1" });
     expect(applied.changes).toMatchObject([{ topic: "members", op: "delete", id: "peer-1" }]);
@@ -458,7 +458,7 @@ describe("members", () => {
     expect(log.must({ type: "member.add", member: makeMember(1, { peer: "peer-new" }) })).toEqual({ uid: 4 });
   });
 
-  test("removed members' uids are not given again even if they were the highest", () => {
+  test("the highest uid is not reused after removal", () => {
     const log = prepared();
     log.must({ type: "member.remove", peer: "peer-3" });
     expect(log.must({ type: "member.add", member: makeMember(8) })).toEqual({ uid: 4 });
@@ -466,14 +466,14 @@ describe("members", () => {
 });
 
 describe("zones", () => {
-  test("ids are dense from 1 and never given twice", () => {
+  test("ids are sequential and never reused", () => {
     const log = prepared();
     log.must({ type: "zone.delete", id: 3 });
     log.must({ type: "zone.delete", id: 2 });
     expect(log.must({ type: "zone.create", name: "three" })).toEqual({ id: 4 });
   });
 
-  test("may be renamed, to their own name too, and set their old name free", () => {
+  test("renaming frees the old name, and is a no-op for the same name", () => {
     const log = prepared();
     expect(log.apply({ type: "zone.rename", id: 1, name: "one" })).toMatchObject({
       result: { ok: true },
@@ -485,7 +485,7 @@ describe("zones", () => {
     expect(log.must({ type: "zone.create", name: "one" })).toEqual({ id: 4 });
   });
 
-  test("when deleted disappear from the weights, as rows and as columns", () => {
+  test("deletion removes the zone's row and column from the weights", () => {
     const log = prepared();
     const applied = log.apply({ type: "zone.delete", id: 2 });
     expect(applied.changes).toMatchObject([
@@ -495,7 +495,7 @@ describe("zones", () => {
     expect(log.state.weights).toEqual({ 1: { 3: 11 }, 3: { 1: 11 } });
   });
 
-  test("that stand in no weights leave them alone", () => {
+  test("deleting an unweighted zone leaves the weights unchanged", () => {
     const log = prepared();
     const { weights } = log.state;
     log.must({ type: "zone.create", name: "four" });
@@ -509,7 +509,7 @@ describe("zones", () => {
     expect(log.must({ type: "zone.delete", id: 1 })).toEqual({});
   });
 
-  test("weights replace the whole matrix and may be one-sided", () => {
+  test("weights replace the whole matrix and may be asymmetric", () => {
     const log = prepared();
     const weights = { 1: { 1: 0, 2: 0.5 }, 3: {} };
     expect(log.apply({ type: "zones.set_weights", weights }).changes).toMatchObject([
@@ -563,13 +563,13 @@ describe("nodes", () => {
     expect(log.must(register("uuid-1", 2))).toEqual({});
   });
 
-  test("keep their cfg in the form that it has after a snapshot, too", () => {
+  test("store cfg with sorted keys, as in a snapshot", () => {
     const log = prepared();
     log.must(register("uuid-2", 1, { cfg: { b: { d: 1, c: 2 }, a: 3 } }));
     expect(JSON.stringify(log.state.nodes.get("uuid-2")?.cfg)).toBe('{"a":3,"b":{"c":2,"d":1}}');
   });
 
-  test("a cfg with names of Object.prototype is data like any other", () => {
+  test("treat Object.prototype names in cfg as plain data", () => {
     const log = prepared();
     const cfg = JSON.parse('{"__proto__":{"polluted":1},"constructor":2}') as Record<string, unknown>;
     log.must(register("uuid-2", 1, { cfg }));
@@ -580,6 +580,6 @@ describe("nodes", () => {
   });
 });
 
-test("no invariant is broken by any of this", () => {
+test("the fixture state violates no invariant", () => {
   expect(breaches(prepared().state)).toEqual([]);
 });

@@ -15,7 +15,7 @@ import { SET, withReplicaSet } from "#test/support/replica-set.ts";
 
 const CALLED = "tnt5.public.i:tnt5";
 
-/** A set of the nodes 4 and 5, whose hosts left. Another host has come under the name of the fifth and is in the set, too. */
+/** Creates a replica set of nodes 4 and 5, whose hosts left, plus a node on a new host with host 5's name. */
 function twoOfOneName(uuid: string): RegistryLog {
   const log = new RegistryLog();
   const newer = makeMember(6, { uuid, name: "tnt5.public.i", software_version: SOFTWARE_VERSION });
@@ -34,9 +34,9 @@ function twoOfOneName(uuid: string): RegistryLog {
   return log;
 }
 
-// Whichever of the two comes first in the order of uuids, or was registered first.
+// Name resolution must not depend on UUID order or registration order.
 test.each(["uuid-0", "uuid-9"])(
-  "the node of a host that is there is meant, not that of one that left (%s)",
+  "an ambiguous node name resolves to the current member, not the removed one (%s)",
   (uuid) => {
     const log = twoOfOneName(uuid);
     log.apply({ type: "replicaset.set_master", uuid: "set", node: CALLED });
@@ -44,7 +44,7 @@ test.each(["uuid-0", "uuid-9"])(
   },
 );
 
-test("of two whose hosts left the same one is meant on every agent, in whatever order it holds them", () => {
+test("a name shared by two removed hosts resolves independently of Map order", () => {
   const masters = [false, true].map((turned) => {
     const log = twoOfOneName("uuid-9");
     log.apply({ type: "member.remove", peer: "peer-6" });
@@ -57,8 +57,8 @@ test("of two whose hosts left the same one is meant on every agent, in whatever 
   expect(masters).toEqual(["uuid-5", "uuid-5"]);
 });
 
-describe("what databases cannot follow is not applied", () => {
-  /** Two databases on one host in one set, beside those that are applied. */
+describe("engine validation in config.apply", () => {
+  /** Stages a second replica set with one node per given engine, all on one host. */
   function staged(uuid: string, engines: readonly ("tarantool" | "redis")[]): RegistryLog {
     const log = withReplicaSet(["a"]);
     const declared = engines.map((engine, i) => ({ uuid: `${engine}-${i}`, name: `db-${i}`, engine }));
@@ -74,7 +74,7 @@ describe("what databases cannot follow is not applied", () => {
   test.each([
     [OTHER, ["tarantool", "redis"] as const, "tarantool-0 is a tarantool and redis-1 a redis"],
     ["optional-uuid", ["tarantool"] as const, /^Tarantool wants a UUID/],
-  ])("%s of %j", (uuid, engines, reason) => {
+  ])("rejects the set %s of %j", (uuid, engines, reason) => {
     const { result } = staged(uuid, engines).apply({ type: "config.apply" });
     expect(result).toMatchObject({
       ok: false,
@@ -88,12 +88,12 @@ describe("what databases cannot follow is not applied", () => {
   test.each([
     [OTHER, ["tarantool", "tarantool"] as const],
     ["optional-uuid", ["redis", "redis"] as const],
-  ])("%s of %j is", (uuid, engines) => {
+  ])("accepts the set %s of %j", (uuid, engines) => {
     expect(staged(uuid, engines).apply({ type: "config.apply" }).result).toMatchObject({ ok: true });
   });
 });
 
-test("one set is applied by itself, and what else is staged stays so", () => {
+test("config.apply_set applies one replica set and leaves other changes staged", () => {
   const log = withReplicaSet(["a"], { level: 3 });
   const applied = () => appliedConfiguration(log.state);
   const before = applied();
@@ -122,7 +122,7 @@ test("one set is applied by itself, and what else is staged stays so", () => {
   expect({ replicaSets, nodes }).toEqual({ replicaSets: before?.replicaSets, nodes: before?.nodes });
 });
 
-test("a port leads to one set only, and stays through later changes", () => {
+test("a port is unique to one replica set and survives later updates", () => {
   const log = withReplicaSet(["a"], { level: 3 });
   log.must({ type: "replicaset.update", uuid: SET, nodes: [{ uuid: "a", master: true }], port: 10_000 });
   log.must({ type: "replicaset.update", uuid: SET, nodes: [{ uuid: "a", master: true }] });
@@ -140,7 +140,7 @@ describe("the uid of a replica set", () => {
   const uidOf = (log: RegistryLog, uuid = SET) => log.state.replicaSets.get(uuid)?.uid;
   const nodes = [{ uuid: "a", master: true }];
 
-  test("is given to those from before it as well, which is no change of the configuration", () => {
+  test("is assigned to existing sets at level 3 without staging a change", () => {
     const log = withReplicaSet(["a"]);
     expect(uidOf(log)).toBeUndefined();
     for (const peer of log.state.members.keys())
@@ -152,7 +152,7 @@ describe("the uid of a replica set", () => {
     expect(decodeState(encodeState(log.state))).toEqual(log.state);
   });
 
-  test("stays with it, and is never given twice", () => {
+  test("is stable and never reused", () => {
     const log = withReplicaSet(["a"], { level: 3 });
     const version = appliedConfiguration(log.state)?.version ?? 0;
     log.must({ type: "replicaset.update", uuid: SET, nodes });
@@ -164,7 +164,7 @@ describe("the uid of a replica set", () => {
     expect([...log.state.replicaSets.values()].map(({ uuid, uid }) => [uuid, uid])).toEqual([[SET, 1]]);
   });
 
-  test("can be known before the set is there", () => {
+  test("can be reserved before the set exists", () => {
     const log = withReplicaSet(["a"], { level: 3 });
     expect(log.must({ type: "replicaset.reserve_uid" })).toEqual({ uid: 2 });
     expect(log.must({ type: "replicaset.reserve_uid", uid: 7 })).toEqual({ uid: 7 });

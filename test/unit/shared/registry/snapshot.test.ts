@@ -33,7 +33,7 @@ const SINCE_FORMAT_3: readonly Command[] = [
   },
 ];
 
-/** A state in which every part holds something. */
+/** Creates a registry in which every part of the state is populated. */
 function full(more = SINCE_FORMAT_3): RegistryLog {
   const log = new RegistryLog();
   log.must(makeCluster());
@@ -74,7 +74,7 @@ test("a state survives encoding and decoding", () => {
   for (const state of [emptyState(), full().state]) expect(decodeState(encodeState(state))).toEqual(state);
 });
 
-test("what was encoded before is encoded anew once it has changed", () => {
+test("changed records are re-encoded instead of served from the cache", () => {
   const log = full();
   const changes: readonly Command[] = [
     { type: "member.activate", peer: "peer-2" },
@@ -97,7 +97,7 @@ test("what was encoded before is encoded anew once it has changed", () => {
   }
 });
 
-test("equal states encode equally, however they came about", () => {
+test("equal states encode identically regardless of insertion order", () => {
   const { state } = full();
   const reversed = {
     ...state,
@@ -113,14 +113,14 @@ test("equal states encode equally, however they came about", () => {
   expect(encodeState(reversed)).toBe(encodeState(state));
 });
 
-test("keys keep their order, for the oldest is forgotten first", () => {
+test("idempotency keys keep their eviction order", () => {
   expect([...decodeState(encodeState(full().state)).keys.keys()]).toEqual([
     '["alice","k2"]',
     '["alice","k1"]',
   ]);
 });
 
-test("the text is the format that later versions must be able to read", () => {
+test("the encoding matches the fixed format that later versions must read", () => {
   const log = new RegistryLog();
   log.must({ type: "zone.create", name: "a" });
   log.must({ type: "zone.create", name: "b" });
@@ -140,13 +140,13 @@ test("the text is the format that later versions must be able to read", () => {
   expect(encodeState(log.state)).toBe(lines.join("\n"));
 });
 
-test("a text that somebody has formatted anew is read all the same", () => {
+test("decodes a reformatted snapshot", () => {
   const { state } = full();
   expect(decodeState(JSON.stringify(JSON.parse(encodeState(state)), null, 2))).toEqual(state);
   expect(decodeState(JSON.stringify(JSON.parse(encodeState(state))))).toEqual(state);
 });
 
-test("a text of format 2 gives the state that its entries give today, but for the hash of before", () => {
+test("a format 2 snapshot decodes to the same state as replaying its entries", () => {
   const read = decodeState(readFileSync(new URL("format-2.json", import.meta.url), "utf8"));
   const log = new RegistryLog();
   log.must(makeCluster(makeMember(1, { rack_id: "b" })));
@@ -176,7 +176,7 @@ test("a text of format 2 gives the state that its entries give today, but for th
   expect(read.members.get("peer-2")?.rack_id, "racks are spelt in one way").toBe("b");
 });
 
-test("format 1 is read: nobody has failed, settings are the first ones, every record changed at the snapshot", () => {
+test("a format 1 snapshot decodes with no failures, default settings and versions at its index", () => {
   const { state } = full([]);
   const { versions, topicVersions, chain, hash, elapsedMs, ...now } = JSON.parse(
     encodeState(state),
@@ -208,7 +208,7 @@ test("format 1 is read: nobody has failed, settings are the first ones, every re
   expect([versions, topicVersions, chain, hash, elapsedMs].every((part) => part !== undefined)).toBe(true);
 });
 
-describe("a text that is not understood is refused with a reason", () => {
+describe("rejects an invalid snapshot with a reason", () => {
   const good = JSON.parse(encodeState(full().state)) as Record<string, never>;
   const [member] = good["members"] as unknown as [object];
   const [node] = good["nodes"] as unknown as [object];

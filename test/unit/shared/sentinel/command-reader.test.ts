@@ -17,7 +17,7 @@ const bytesOf = (text: string) => Buffer.from(text).toString("latin1");
 const written = (parts: readonly string[]) =>
   `*${parts.length}\r\n${parts.map((part) => `$${bytesOf(part).length}\r\n${bytesOf(part)}\r\n`).join("")}`;
 
-test("commands are the same however they are cut into packets", () => {
+test("parses the same commands for any chunking", () => {
   const commands = fc.array(fc.array(fc.string({ unit: "binary" }), { minLength: 1, maxLength: 4 }), {
     maxLength: 4,
   });
@@ -32,7 +32,7 @@ test("commands are the same however they are cut into packets", () => {
   );
 });
 
-test("plain lines are commands, too, however they end and are quoted", () => {
+test("parses inline commands with quotes and either line ending", () => {
   expect(read("PING\r\n\r\nSENTINEL  master 'shop'\nquit")).toEqual([
     ["PING"],
     ["SENTINEL", "master", "shop"],

@@ -21,8 +21,8 @@ test.each([
   ["\\*", "+slave", false],
   ["", "+slave", false],
   ["[", "+slave", false],
-])("%s and %s: %s", (pattern, channel, does) => expect(fits(pattern, channel)).toBe(does));
+])("pattern %s matches %s: %s", (pattern, channel, does) => expect(fits(pattern, channel)).toBe(does));
 
-test("a pattern that is made to take long does not", () => {
+test("a pathological pattern finishes quickly", () => {
   expect(fits("*+*s*".repeat(2000), "+switch-master")).toBe(false);
 });

@@ -8,7 +8,7 @@ function logins() {
     throttle.check({ source, digest, isRight: digest === "secret" }, nowMs);
 }
 
-test("a guessing address gets one verdict per period, and other addresses are not affected", () => {
+test("limits an address to one failed attempt per period after repeated failures, without affecting others", () => {
   const logIn = logins();
   for (let n = 0; n < FREE_GUESSES; n += 1) expect(logIn(`guess ${n}`)).toBe("wrong");
   expect([logIn("next"), logIn("secret"), logIn("secret", 0, "b")]).toEqual([

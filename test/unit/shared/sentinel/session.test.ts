@@ -29,7 +29,7 @@ const SCENE: Scene = {
   checkPassword: null,
 };
 
-/** What a connection gets for each of these lines, as its protocol writes it. */
+/** Runs commands on one Sentinel session and returns the encoded replies and the final session. */
 function talk(
   lines: readonly string[],
   scene = SCENE,
@@ -44,7 +44,7 @@ function talk(
   return { said, now };
 }
 const first = (line: string, scene = SCENE) => talk([line], scene).said[0] ?? "";
-/** A flat list of texts. */
+/** Flattens a RESP reply into its strings. */
 const listed = (text: string) => text.split("\r\n").filter((part) => !/^[*$%]\d+$|^$/.test(part));
 
 describe("a client in RESP 2", () => {
@@ -73,7 +73,7 @@ describe("a client in RESP 2", () => {
     ["POST /", "end"],
   ])("%s", (line, reply) => expect(first(line)).toBe(reply));
 
-  test("instances are flat lists, whose first fields Predis takes by their places", () => {
+  test("instances are flat lists whose leading fields are in the order Predis expects", () => {
     expect(listed(first("SENTINEL sentinels shop"))).toEqual([
       "name",
       "host-2",
@@ -106,7 +106,7 @@ describe("a client in RESP 2", () => {
     expect(replicas).toContain("flags s_down,slave,disconnected role-reported slave master-link-status err");
   });
 
-  test("while nobody takes writes, the last master is told, and that it is down", () => {
+  test("without a writable primary, reports the last primary as down", () => {
     const scene = { ...SCENE, sets: [{ ...SHOP, takesWrites: false }] };
     expect(first("SENTINEL get-master-addr-by-name shop", scene)).toContain("10.0.0.1");
     expect(listed(first("SENTINEL master shop", scene))).toContain("s_down,o_down,master");
@@ -115,7 +115,7 @@ describe("a client in RESP 2", () => {
     );
   });
 
-  test("INFO has the sections that are asked for, or all", () => {
+  test("INFO returns the requested sections, or all", () => {
     expect(first("INFO server")).toContain("redis_mode:sentinel");
     expect(first("INFO server")).not.toContain("# Sentinel");
     expect(first("INFO ALL")).toMatch(/# Server[^]*# Sentinel[^]*master0:name=shop,status=ok/);
@@ -135,7 +135,7 @@ test("HELLO 3 changes to RESP 3, in which instances are maps", () => {
   expect(first("HELLO 3 NONSENSE")).toMatch(/^-ERR Syntax/);
 });
 
-test("with a password, nobody learns anything without it", () => {
+test("with a password set, commands require authentication", () => {
   const scene: Scene = { ...SCENE, checkPassword: (text) => (text === "secret" ? "right" : "wrong") };
   const { said } = talk(
     [
@@ -163,12 +163,12 @@ test("with a password, nobody learns anything without it", () => {
   expect(talk(["HELLO 3 AUTH default secret", "PING"], scene).said[1]).toBe("+PONG\r\n");
 });
 
-describe("who has subscribed", () => {
+describe("a subscriber", () => {
   const news = { channel: "+switch-master", message: "shop a 1 b 2" };
   const told = ({ now }: { now: Session }) =>
     heard(now, news).map((reply: Reply) => encode(reply, now.protocol));
 
-  test("hears the news once for its channel and once for each pattern, and may PING", () => {
+  test("receives events by channel or pattern, and may PING", () => {
     const both = talk([
       "SUBSCRIBE +switch-master +slave",
       "PSUBSCRIBE * [-+]sdown",
@@ -186,7 +186,7 @@ describe("who has subscribed", () => {
     expect(told(talk(["PSUBSCRIBE +*"]))[0]).toMatch(/^\*4\r\n\$8\r\npmessage\r\n\$2\r\n\+\*/);
   });
 
-  test("may ask on in RESP 3, where news are told apart from answers", () => {
+  test("may run commands in RESP 3, where pushes are distinct from replies", () => {
     const { said, now } = talk(["HELLO 3", "SUBSCRIBE +switch-master", "PING", "UNSUBSCRIBE", "UNSUBSCRIBE"]);
     expect(said.slice(1)).toEqual([
       ">3\r\n$9\r\nsubscribe\r\n$14\r\n+switch-master\r\n:1\r\n",
@@ -197,7 +197,7 @@ describe("who has subscribed", () => {
     expect(told({ now })).toEqual([]);
   });
 
-  test("has a limit", () => {
+  test("has a limited number of subscriptions", () => {
     const many = Array.from({ length: 65 }, (_, n) => `c${n}`).join(" ");
     expect(first(`SUBSCRIBE ${many}`)).toBe("-ERR too many subscriptions\r\n");
   });

@@ -6,7 +6,7 @@ import { SET, withReplicaSet } from "#test/support/replica-set.ts";
 
 const NODES = ["a", "b", "c"];
 
-/** A replica set of three Redis, and what clients hear of it. */
+/** Creates a three-node Redis replica set, plus helpers to fail it over and collect Sentinel events. */
 function watched() {
   const log = withReplicaSet(NODES, { level: 3, engine: "redis" });
   const dead = new Set<string>();
@@ -28,7 +28,7 @@ function watched() {
   return { log, dead, look, grant, writes, release };
 }
 
-test("a new master is news once it takes writes, and until then the former one is told as down", () => {
+test("announces a new primary once it accepts writes, and reports the former as down until then", () => {
   const { look, grant, writes, release } = watched();
   expect(look()).toMatchObject({ set: { name: SET, master: { uuid: "a" }, takesWrites: false }, news: [] });
   grant("a");
@@ -49,7 +49,7 @@ test("a new master is news once it takes writes, and until then the former one i
   expect(look().news).toEqual([]);
 });
 
-test("who catches up tells the last change alone, and nothing of a master that is back", () => {
+test("coalesces several failovers into one event, or none if the primary is unchanged", () => {
   const { look, grant, writes, release } = watched();
   grant("a");
   writes();
@@ -68,7 +68,7 @@ test("who catches up tells the last change alone, and nothing of a master that i
   expect(look().news).toEqual([]);
 });
 
-test("a master that was lost before anybody was told of it is no news", () => {
+test("emits no event for a primary that was lost before it was announced", () => {
   const { look, grant, writes, release } = watched();
   grant("a");
   writes();
@@ -83,7 +83,7 @@ test("a master that was lost before anybody was told of it is no news", () => {
   expect(look().news[0]).toBe(`+switch-master ${SET} a 3301 c 3301`);
 });
 
-test("a replica whose host is lost, and one that is back", () => {
+test("emits +sdown and -sdown when a replica's host fails and returns", () => {
   const { look, grant, writes, dead } = watched();
   grant("a");
   writes();
@@ -94,7 +94,7 @@ test("a replica whose host is lost, and one that is back", () => {
   expect(look().news).toEqual([`-sdown slave b:3301 b 3301 @ ${SET} a 3301`]);
 });
 
-test("the master of a set that an older agent serves is known, too", () => {
+test("reports a primary served by an older agent", () => {
   const { look, grant, log } = watched();
   grant("b");
   log.must({
@@ -106,7 +106,7 @@ test("the master of a set that an older agent serves is known, too", () => {
   expect(look().set).toMatchObject({ master: { uuid: "b" }, takesWrites: true });
 });
 
-test("sets of Tarantool have no Sentinel, and a name counts once it is applied", () => {
+test("omits Tarantool sets, and uses a set's name only once it is applied", () => {
   expect(watchedSets(withReplicaSet(NODES, { level: 3 }).state, () => true)).toEqual([]);
   const { log, look } = watched();
   const nodes = NODES.map((uuid) => ({ uuid, master: uuid === "a" }));

@@ -21,7 +21,7 @@ function host(services: readonly ServiceReport[], more: Partial<Heard> = {}): He
   return { report: { services }, liveness: "alive", lastSeenMsAgo: 10, clockOffsetMs: 0, ...more };
 }
 
-/** A cluster of three members, with a cluster of services that all of them have. */
+/** Creates three members that all belong to the service cluster `web`. */
 function withWeb(): RegistryLog {
   const log = new RegistryLog();
   log.must(makeCluster(makeMember(1, { software_version: "0.2.0" })));
@@ -41,7 +41,7 @@ function web(log: RegistryLog, hosts: readonly Heard[]): ServiceClusterView {
   return only;
 }
 
-test("a cluster is up while one of its services is, and its heartbeat moves on", () => {
+test("a cluster is up with a current heartbeat while any of its services is up", () => {
   const failed = service({ state: "fail", since: 900_000, wellAt: 899_000 });
   const dead = host([service()], { liveness: "dead", lastSeenMsAgo: 5000 });
   expect(web(withWeb(), [host([service()]), host([failed]), dead])).toMatchObject({
@@ -68,7 +68,7 @@ test("the last heartbeat of a cluster that is down is that of the service that f
   expect(web(log, [])).toMatchObject({ ...down, lastHeartbeat: null });
 });
 
-test("another binary of the same name is another cluster", () => {
+test("the same cluster name with a different binary is a separate cluster", () => {
   const log = withWeb();
   expect(web(log, [host([service({ binary: "php" })])])).toMatchObject({ state: "down" });
   log.must({ type: "servicecluster.report", clusters: [{ name: "web", binary: "php", hosts: [1] }] });
@@ -79,7 +79,7 @@ test("another binary of the same name is another cluster", () => {
   ]);
 });
 
-test("what an operator has set outlives the services; the rest is forgotten with them", () => {
+test("a cluster without services is retained only while an operator has disabled it", () => {
   const log = withWeb();
   const without: Command = { type: "servicecluster.report", clusters: [{ ...WEB, hosts: [] }] };
   log.must({ type: "servicecluster.disable", id: 1, reason: "repair" });

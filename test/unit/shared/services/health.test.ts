@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { epochMs } from "#shared/lib/time.ts";
 import { judged, unseen, type Health, type ServiceState } from "#shared/services/health.ts";
 
-/** The health after these verdicts, one a second. */
+/** Returns a service's health after the given sequence of check results. */
 function after(states: readonly ServiceState[], before: Health = unseen()): Health {
   return states.reduce(
     (health, state, n) =>
@@ -12,12 +12,12 @@ function after(states: readonly ServiceState[], before: Health = unseen()): Heal
   );
 }
 
-test("the first verdict counts at once", () => {
+test("the first check result takes effect immediately", () => {
   expect(after(["pass"])).toMatchObject({ state: "pass", since: 0, wellAt: 0, output: "pass 0" });
   expect(after(["fail"])).toMatchObject({ state: "fail", since: 0, wellAt: null });
 });
 
-test("a service gets worse and better only when that was found often enough in a row", () => {
+test("the state changes only after enough consecutive results", () => {
   expect(after(["pass", "fail", "fail"])).toMatchObject({ state: "pass", since: 0, doubt: { times: 2 } });
   expect(after(["pass", "fail", "fail", "pass", "fail", "fail"])).toMatchObject({ state: "pass", since: 0 });
   const failed = after(["pass", "pass", "fail", "fail", "fail"]);
@@ -26,7 +26,7 @@ test("a service gets worse and better only when that was found often enough in a
   expect(after(["fail", "pass", "pass"])).toMatchObject({ state: "pass", since: 2 });
 });
 
-test("what is told of it stays the same while its state does", () => {
+test("the reported details stay constant while the state is unchanged", () => {
   const { wellAt } = after(["pass", "fail", "fail", "fail"]);
   expect(after(["pass", "fail", "fail", "fail", "pass", "fail"])).toMatchObject({
     wellAt,

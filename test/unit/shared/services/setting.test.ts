@@ -4,7 +4,7 @@ import { parseService } from "#shared/services/setting.ts";
 
 const HTTP = { http: "http://127.0.0.1:80/health" };
 
-test("a service is called like its binary, and looked at every ten seconds, unless it says otherwise", () => {
+test("a service defaults to its binary's name and a ten-second check interval", () => {
   expect(parseService({ binary: "nginx", check: HTTP })).toEqual({
     name: "nginx",
     binary: "nginx",
@@ -30,12 +30,12 @@ test("a service is called like its binary, and looked at every ten seconds, unle
   });
 });
 
-test("a backend is part of the cluster's name, and of the service's", () => {
+test("the backend is appended to the cluster and service names", () => {
   const storage = { binary: "cinder-volume", cluster: "storage", backend: "lvm", check: { heartbeat: true } };
   expect(parseService(storage)).toMatchObject({ name: "cinder-volume@lvm", cluster: "storage@lvm" });
 });
 
-test("what a template left null counts as left out", () => {
+test("treats null values as omitted", () => {
   const check = { ...HTTP, timeout_s: null, tcp: null };
   const written = { binary: "nginx", cluster: null, name: null, on_disable: null, check };
   expect(parseService(written)).toEqual(parseService({ binary: "nginx", check: HTTP }));
@@ -66,7 +66,7 @@ test.each([
     { ...HTTP, body: "{}", status: [200, 204] },
     { method: "POST", body: "{}", expected: [200, 204] },
   ],
-])("the check %j", (check, expected) => {
+])("parses the check %j", (check, expected) => {
   expect(parseService({ binary: "x", check })).toMatchObject({ check: expected });
 });
 
@@ -113,6 +113,6 @@ test.each([
     { binary: "nginx", check: HTTP, backend: "lvm" },
     ["`backend` is part of a cluster, and `cluster` is missing"],
   ],
-])("%j breaks a rule", (written, rules) => {
+])("rejects %j", (written, rules) => {
   expect(parseService(written)).toEqual(rules);
 });

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 
 import { baseUrl } from "#agent/api/openstack/links.ts";
 
-test("links lead back to the address that was called, or to the agent's own where none is told", () => {
+test("links use the Host header, falling back to the agent's own address", () => {
   const agent = { apiUrls: ["https://10.0.0.1:9443", "https://[2001:db8::1]:9443"] };
   const base = (host?: string) =>
     baseUrl({ protocol: "https", headers: host === undefined ? {} : { host } }, agent);
@@ -11,7 +11,7 @@ test("links lead back to the address that was called, or to the agent's own wher
   expect(base("")).toBe("https://10.0.0.1:9443");
 });
 
-test("links lead back through a proxy that speaks TLS, and never from TLS to plain HTTP", () => {
+test("links use HTTPS behind a TLS proxy and never downgrade to HTTP", () => {
   const base = (protocol: "http" | "https", forwarded: string) => {
     const headers = { host: "a.example", "x-forwarded-proto": forwarded };
     return baseUrl({ protocol, headers }, { apiUrls: [] });

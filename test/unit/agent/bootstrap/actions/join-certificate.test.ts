@@ -42,7 +42,7 @@ describe("with an administrator's certificate", () => {
     expect(joiner.driver.uid).toBe(2);
   });
 
-  test("without trusted_ca the host says that nobody has proven the cluster", async () => {
+  test("warns that the cluster is unverified without `trusted_ca`", async () => {
     await trust(root.certificate);
     const doubt = expect.stringContaining("nobody has proven that this is the cluster");
     expect(await attempt(joiner, joinWith(ADMIN, NODES))).toMatchObject({ doubt });
@@ -51,7 +51,7 @@ describe("with an administrator's certificate", () => {
     );
   });
 
-  test("the key is sent to nobody, kept by nobody and logged by nobody", async () => {
+  test("never sends, stores or logs the private key", async () => {
     await trust(root.certificate);
     const said: Wire[] = [];
     bed.strangers.meddle = ({ body }) => {
@@ -66,7 +66,7 @@ describe("with an administrator's certificate", () => {
     expect(everything).not.toContain(line);
   });
 
-  test("the address is asked with the authority that the joiner trusts", async () => {
+  test("verifies the contacted address against the joiner's trusted CA", async () => {
     await trust(root.certificate);
     const credentials = { ...ADMIN, trustedCa: root.certificate };
     const state = await attempt(joiner, joinWith(credentials, NODES));
@@ -76,14 +76,14 @@ describe("with an administrator's certificate", () => {
   });
 });
 
-describe("refused, with the reason", () => {
-  test("by a cluster that trusts no authority", async () => {
+describe("rejects a certificate join", () => {
+  test("if the cluster trusts no CA", async () => {
     expect(await attempt(joiner, joinWith(ADMIN, NODES))).toMatchObject(
       failure("access_denied", saying(/trusts no certificate authority yet: .*mtls_trusted_ca/)),
     );
   });
 
-  test("one of another authority", async () => {
+  test("if the issuer is untrusted", async () => {
     await trust(root.certificate);
     const credentials = { clientCert: other.certificate, clientKey: other.key };
     expect(await attempt(joiner, joinWith(credentials, NODES))).toMatchObject(
@@ -91,7 +91,7 @@ describe("refused, with the reason", () => {
     );
   });
 
-  test("one of an authority that may not have authorities below it", async () => {
+  test("if the chain violates a path length constraint", async () => {
     await trust(root.certificate);
     const clientCert = usurper.certificate + beyond.certificate + restricted.certificate;
     expect(await attempt(joiner, joinWith({ clientCert, clientKey: usurper.key }, NODES))).toMatchObject(
@@ -100,7 +100,7 @@ describe("refused, with the reason", () => {
     expect(bed.registry.state.members.size).toBe(1);
   });
 
-  test("one whose name is no administrator's", async () => {
+  test("if the subject is not an administrator", async () => {
     await trust(root.certificate);
     const credentials = { clientCert: viewer.certificate, clientKey: viewer.key };
     expect(await attempt(joiner, joinWith(credentials, NODES))).toMatchObject(
@@ -108,7 +108,7 @@ describe("refused, with the reason", () => {
     );
   });
 
-  test("one that has ended", async () => {
+  test("if the certificate has expired", async () => {
     await trust(root.certificate);
     const credentials = { clientCert: ended.certificate, clientKey: ended.key };
     expect(await attempt(joiner, joinWith(credentials, NODES))).toMatchObject(
@@ -120,7 +120,7 @@ describe("refused, with the reason", () => {
     ["a key of another one", { ...ADMIN, clientKey: viewer.key }, "credentials.client_key"],
     ["no certificate in the text", { ...ADMIN, clientCert: NONSENSE }, "credentials.client_cert"],
     ["no authority in the text", { ...ADMIN, trustedCa: NONSENSE }, "credentials.trusted_ca"],
-  ])("%s, before anybody is asked", async (_what, credentials, field) => {
+  ])("with %s, before contacting any host", async (_what, credentials, field) => {
     expect(await attempt(joiner, joinWith(credentials, NODES))).toMatchObject(
       failure("config_error", { field }),
     );
@@ -128,7 +128,7 @@ describe("refused, with the reason", () => {
   });
 });
 
-test("somebody in the middle who passes on what is said with a certificate gets nothing", async () => {
+test("rejects a man in the middle who relays the certificate handshake", async () => {
   await trust(root.certificate);
   const evil = "12D3KooWEvil";
   const toFounder = bed.strangers.transportOf(evil, []);

@@ -23,7 +23,7 @@ const rehearse = (body: BootstrapRequest = JOIN): Promise<Validation> =>
 
 const wouldFail = (code: string, details: object = {}): object => ({ ok: false, failure: { code, details } });
 
-/** Runs something and makes sure that nothing was written by it, anywhere. */
+/** Runs `work` and asserts that neither the registry nor the joining host changed. */
 async function changesNothing<T>(work: () => Promise<T>): Promise<T> {
   const before = JSON.stringify([bed.registry.state.index, joiner.disk.durable, joiner.runtime.steps]);
   const result = await work();
@@ -32,8 +32,8 @@ async function changesNothing<T>(work: () => Promise<T>): Promise<T> {
   return result;
 }
 
-describe("a rehearsal", () => {
-  test("asks the cluster, which would let the host in; nothing changes anywhere", async () => {
+describe("a join dry run", () => {
+  test("contacts the cluster and succeeds without changing anything", async () => {
     const said: string[] = [];
     bed.strangers.meddle = ({ body }) => {
       said.push(...Object.keys(body as object));
@@ -72,7 +72,7 @@ describe("a rehearsal", () => {
       "config_error",
       { field: "node.identity.uid" },
     ],
-  ])("tells of %s what the join would end with", async (_what, more, code, details) => {
+  ])("reports the same failure as a real join for %s", async (_what, more, code, details) => {
     const body = { ...JOIN, ...more };
     const told = await changesNothing(() => rehearse(body));
     expect(told).toMatchObject(wouldFail(code, details));
@@ -81,13 +81,13 @@ describe("a rehearsal", () => {
     expect(end).toMatchObject({ name: "error", failure: told.ok ? {} : told.failure });
   });
 
-  test("tells of a clock that is off", async () => {
+  test("reports clock skew", async () => {
     joiner.clock.jumpWall(6000);
     const details = { offset_ms: 6000, limit_ms: 5000 };
     expect(await changesNothing(() => rehearse())).toMatchObject(wouldFail("time_not_sync", details));
   });
 
-  test("tells of a failed member, and whose place to take", async () => {
+  test("reports a failed member and the uid to replace", async () => {
     const other = await bed.newcomer("12D3KooWOther");
     await other.driver.start("join_cluster", JOIN);
     await other.settled();
@@ -99,7 +99,7 @@ describe("a rehearsal", () => {
     expect(await changesNothing(() => rehearse(instead))).toEqual({ ok: true });
   });
 
-  test("tells that the cluster has no majority now, and whom it misses by name", async () => {
+  test("reports lost quorum and names the missing members", async () => {
     const other = await bed.newcomer("12D3KooWMissing");
     await other.driver.start("join_cluster", JOIN);
     await other.settled();
@@ -111,22 +111,25 @@ describe("a rehearsal", () => {
   });
 });
 
-describe("what a join asks of the cluster", () => {
+describe("join preconditions", () => {
   const join = async (more: Partial<BootstrapRequest>): Promise<object> => {
     await joiner.driver.start("join_cluster", { ...JOIN, ...more });
     return joiner.settled();
   };
 
-  test.each(["my.cluster", "My.Cluster."])("its name, in whatever spelling (%s)", async (clusterName) => {
-    expect(await join({ clusterName })).toMatchObject({ name: "completed" });
-  });
+  test.each(["my.cluster", "My.Cluster."])(
+    "matches the cluster name ignoring case and a trailing dot (%s)",
+    async (clusterName) => {
+      expect(await join({ clusterName })).toMatchObject({ name: "completed" });
+    },
+  );
 
-  test("a version that all members have", async () => {
+  test("accepts a required version that all members run", async () => {
     expect(await join({ requiredVersion: SOFTWARE_VERSION })).toMatchObject({ name: "completed" });
   });
 });
 
-describe("taking a failed member's place", () => {
+describe("replacing a failed member", () => {
   let dead: FakeHost;
   beforeEach(async () => {
     dead = await bed.newcomer("12D3KooWDead");
@@ -138,14 +141,14 @@ describe("taking a failed member's place", () => {
 
   const place = { ...JOIN, identity: { externalAddrs: [], uid: 2 } };
 
-  test("the newcomer has its uid; its key is retired", async () => {
+  test("reuses its uid and tombstones its key", async () => {
     await joiner.driver.start("join_cluster", place);
     expect(await joiner.settled()).toMatchObject({ name: "completed" });
     expect(joiner.driver.uid).toBe(2);
     expect(bed.registry.state.tombstones.has(dead.peer)).toBe(true);
   });
 
-  test("not while this agent sees it alive again", async () => {
+  test("is rejected while the member is alive again", async () => {
     bed.founder.alive.add(dead.peer);
     await joiner.driver.start("join_cluster", place);
     expect(await joiner.settled()).toMatchObject({
@@ -154,7 +157,7 @@ describe("taking a failed member's place", () => {
     expect(bed.registry.state.members.has(dead.peer)).toBe(true);
   });
 
-  test("though it was heard a moment ago, when it is the newcomer's own: the host has another key now", async () => {
+  test("is allowed for the same host with a new key, even if recently seen alive", async () => {
     bed.founder.alive.add(dead.peer);
     const { members } = bed.registry.state;
     const known = members.get(dead.peer) as Member;
@@ -168,7 +171,7 @@ describe("taking a failed member's place", () => {
     ["that has failed", true, /`muster join HOST --uid 2` \(node.identity.uid\)$/],
     ["that has not failed yet", false, /once `muster members` calls host-oWDead failed$/],
   ])(
-    "a member %s and comes back under its own key without its store is told how",
+    "explains how to rejoin to a member %s and returns with its key but no store",
     async (_what, failed, way) => {
       await bed.registry.submit({ type: "member.set_failed", peer: dead.peer, failed }, { by: "agent" });
       const wiped = await bed.newcomer(dead.peer);
@@ -183,7 +186,7 @@ describe("taking a failed member's place", () => {
   );
 });
 
-test("what the sponsor's own copy refuses is looked at again with the leader's, before it is refused", async () => {
+test("the sponsor rechecks after a read barrier before rejecting a join", async () => {
   const { registry } = bed;
   const other = await bed.newcomer("12D3KooWOther");
   await other.driver.start("join_cluster", JOIN);
@@ -193,14 +196,14 @@ test("what the sponsor's own copy refuses is looked at again with the leader's, 
   registry.state.members.set(other.peer, { ...member, status: "active", failedAt: registry.state.at });
   const barrier = registry.readBarrier.bind(registry);
   registry.readBarrier = (...args) => {
-    registry.state.members.set(other.peer, { ...member, status: "active" }); // It has come back meanwhile.
+    registry.state.members.set(other.peer, { ...member, status: "active" }); // The member has recovered.
     return barrier(...args);
   };
   await joiner.driver.start("join_cluster", JOIN);
   expect(await joiner.settled()).toMatchObject({ name: "completed" });
 });
 
-test("an agent whose copy is not to be served lets nobody in, and the next one is asked", async () => {
+test("a quarantined agent rejects the join, and the next address is tried", async () => {
   const status = bed.registry.status.bind(bed.registry);
   let asked = 0;
   bed.registry.status = () => {
@@ -213,7 +216,7 @@ test("an agent whose copy is not to be served lets nobody in, and the next one i
   expect(bed.founder.log.matching("refused")).toHaveLength(1);
 });
 
-test("a recovered cluster's lineage is on the joiner's disk", async () => {
+test("the joiner persists a recovered cluster's lineage", async () => {
   const { cluster } = bed.founder.disk.durable;
   if (cluster === null) throw new Error("it was created");
   await bed.founder.deps.identity.saveCluster({ ...cluster, incarnation: 2, lineage: "l2" });
@@ -222,7 +225,7 @@ test("a recovered cluster's lineage is on the joiner's disk", async () => {
   expect(joiner.disk.durable.cluster).toMatchObject({ incarnation: 2, lineage: "l2" });
 });
 
-describe("an opening that is not of this version", () => {
+describe("an unsupported opening message", () => {
   async function answerTo(opening: Wire): Promise<Wire> {
     const transport = bed.strangers.transportOf("12D3KooWOther", []);
     const target = { peer: bed.founder.peer, meshAddrs: [] };
@@ -231,7 +234,7 @@ describe("an opening that is not of this version", () => {
     return await channel.receive({ timeoutMs: 5000 });
   }
 
-  test.each([1, 3])("version %i is refused with both versions told", async (v) => {
+  test.each([1, 3])("rejects version %i and reports both versions", async (v) => {
     expect(await answerTo({ v, username: "admin", anything: [1] })).toMatchObject({
       refused: {
         code: "node_config_mismatch",
@@ -240,7 +243,7 @@ describe("an opening that is not of this version", () => {
     });
   });
 
-  test("another version is refused, though all that is known of it fits", async () => {
+  test("rejects another version even if the message is otherwise valid", async () => {
     bed.strangers.meddle = ({ count, body }) => (count === 0 ? { ...(body as object), v: 3 } : body);
     await joiner.driver.start("join_cluster", JOIN);
     expect(await joiner.settled()).toMatchObject({ failure: { code: "node_config_mismatch" } });
@@ -251,7 +254,7 @@ describe("an opening that is not of this version", () => {
     ["an unknown question", { v: 2, ask: "password" }],
     ["no version", { hello: true }],
     ["nothing", null],
-  ])("%s is refused as not of the protocol", async (_what, opening) => {
+  ])("rejects %s as a protocol violation", async (_what, opening) => {
     const said = await answerTo(opening);
     expect(said).toMatchObject({ refused: { code: "connect_error" } });
     expect(JSON.stringify(said)).toContain("does not keep to the join protocol");

@@ -31,19 +31,19 @@ describe("with a token", () => {
     });
   });
 
-  test("a host joins at once, however many passwords are guessed at its address", async () => {
+  test("a host joins without delay despite failed password attempts from its address", async () => {
     bed.strangers.sourceOf = () => "10.0.0.2";
     const { guesses } = bed.founder;
     const by = (n: number) => peerGuesses({ remote: `12D3KooWGuesser${n}`, source: "10.0.0.2" }, "password");
     const isWrong = (right: boolean): boolean => !right;
     for (let n = 0; n < 120; n += 1) await guesses.judge(by(n), async () => false, isWrong);
-    // One more makes all wait who are slowed down; nobody moves the clock.
+    // One more failure blocks all throttled callers, since the fake clock never advances.
     await guesses.judge(by(120), async () => false, isWrong);
     const { token } = await bed.token();
     expect(await attempt(joiner, joinWith({ token }))).toMatchObject({ name: "completed" });
   });
 
-  test("its secret is said to nobody, kept by nobody and logged by nobody", async () => {
+  test("never sends, stores or logs the secret", async () => {
     const { token } = await bed.token();
     const said: Wire[] = [];
     bed.strangers.meddle = ({ body }) => {
@@ -66,7 +66,7 @@ describe("with a token", () => {
     }
   });
 
-  test("a second host is refused, and told who has used it", async () => {
+  test("rejects a second host and names the host that used the token", async () => {
     const { token } = await bed.token();
     await attempt(joiner, joinWith({ token }));
     const other = await bed.newcomer("12D3KooWOther");
@@ -76,7 +76,7 @@ describe("with a token", () => {
     expect(members()).toBe(2);
   });
 
-  test.each([1, 2, 3, 4, 5])("two at once, try %i: exactly one gets in, the other is told why", async () => {
+  test.each([1, 2, 3, 4, 5])("admits exactly one of two concurrent hosts (run %i)", async () => {
     const { token } = await bed.token();
     const other = await bed.newcomer("12D3KooWOther");
     const ends = await Promise.all([joiner, other].map((host) => attempt(host, joinWith({ token }))));
@@ -87,7 +87,7 @@ describe("with a token", () => {
     expect(members()).toBe(2);
   });
 
-  test("both proven before either is committed: the registry decides", async () => {
+  test("the registry admits only one host if both authenticate before either commits", async () => {
     const { token } = await bed.token();
     const other = await bed.newcomer("12D3KooWOther");
     const submit = bed.registry.submit.bind(bed.registry);
@@ -107,7 +107,7 @@ describe("with a token", () => {
     expect(members()).toBe(2);
   });
 
-  test("whose join broke off may come again with it, and gets the same uid", async () => {
+  test("an interrupted join can reuse the token and gets the same uid", async () => {
     const { token } = await bed.token();
     bed.strangers.meddle = ({ count, body }) => (count === 4 ? CUT : body);
     expect(await attempt(joiner, joinWith({ token }))).toMatchObject(failure("connect_error"));
@@ -117,7 +117,7 @@ describe("with a token", () => {
     expect(joiner.driver.uid).toBe(2);
   });
 
-  test("after its time it is of no use, and says so", async () => {
+  test("rejects an expired token", async () => {
     const { token } = await bed.token(60_000);
     bed.founder.clock.jumpWall(60_001);
     joiner.clock.jumpWall(60_001);
@@ -127,7 +127,7 @@ describe("with a token", () => {
     expect(members()).toBe(1);
   });
 
-  test("revoked it is of no use, and says so", async () => {
+  test("rejects a revoked token", async () => {
     const { id, token } = await bed.token();
     await bed.registry.submit({ type: "token.revoke", id }, { by: "admin" });
     expect(await attempt(joiner, joinWith({ token }))).toMatchObject(
@@ -136,7 +136,7 @@ describe("with a token", () => {
     expect(members()).toBe(1);
   });
 
-  test("another secret under its id is refused, and counts as a guess; the right one lets the host in", async () => {
+  test("counts a wrong secret as a failed attempt and still accepts the right one", async () => {
     const { token } = await bed.token();
     const content = decodeToken(token);
     const guess = (): string => encodeToken({ ...content, secret: proofs.tokens.draw().secret });
@@ -149,7 +149,7 @@ describe("with a token", () => {
     expect(await attempt(joiner, joinWith({ token }))).toMatchObject({ name: "completed" });
   });
 
-  test("a token that this agent has not heard of yet is looked for with the leader", async () => {
+  test("looks up an unknown token again after a read barrier", async () => {
     const { id, token } = await bed.token();
     const { tokens } = bed.registry.state;
     const known = tokens.get(id);
@@ -164,8 +164,8 @@ describe("with a token", () => {
   });
 });
 
-describe("whom a host with a token talks to", () => {
-  /** A stranger of the given peer id that notes who opens a conversation. */
+describe("peer selection with a token", () => {
+  /** Registers a fake peer and returns the list of opening messages it receives. */
   function stranger(peer: string): string[] {
     const heard: string[] = [];
     bed.strangers.handlers.set(peer, async (channel) => {
@@ -174,9 +174,9 @@ describe("whom a host with a token talks to", () => {
     return heard;
   }
 
-  test("not to one that the token does not name, whatever an address tells", async () => {
+  test("never contacts a peer that the token does not list", async () => {
     const { token } = await bed.token();
-    bed.strangers.handlers.delete(FOUNDER); // The real one cannot be reached.
+    bed.strangers.handlers.delete(FOUNDER); // Make the real sponsor unreachable.
     const heard = stranger("12D3KooWEvil");
     const evil = Object.assign(Object.create(FakeHost.prototype) as FakeHost, { peer: "12D3KooWEvil" });
     joiner.agents.set("10.0.0.66", evil);
@@ -186,7 +186,7 @@ describe("whom a host with a token talks to", () => {
     expect(heard).toEqual([]);
   });
 
-  test("to one that it names and that has moved, where an address tells it", async () => {
+  test("reaches a listed peer at a new address given in the request", async () => {
     const { token } = await bed.token();
     const openJoin = joiner.transport.openJoin.bind(joiner.transport);
     let calls = 0;
@@ -201,7 +201,7 @@ describe("whom a host with a token talks to", () => {
     expect(calls).toBe(2);
   });
 
-  test("not when it names no address that answers: each is told with its cause", async () => {
+  test("reports each address and cause if none is reachable", async () => {
     const { token } = await bed.token();
     bed.strangers.handlers.delete(FOUNDER);
     const end = await attempt(joiner, joinWith({ token }));
@@ -209,7 +209,7 @@ describe("whom a host with a token talks to", () => {
     expect(JSON.stringify(end)).toContain("on the mesh (/ip4/10.0.0.1/tcp/9444): ");
   });
 
-  test("not on, when it turns out to be in another cluster now", async () => {
+  test("aborts if the peer now belongs to another cluster", async () => {
     const { token } = await bed.token();
     const said: Wire[] = [];
     bed.strangers.meddle = ({ count, body }) => {
@@ -219,10 +219,10 @@ describe("whom a host with a token talks to", () => {
     expect(await attempt(joiner, joinWith({ token }))).toMatchObject(
       failure("access_denied", saying(/another cluster than the token is for/)),
     );
-    expect(said).toHaveLength(2); // No proof.
+    expect(said).toHaveLength(2); // The joiner sent no proof.
   });
 
-  test("text that is no token is refused before anybody is asked", async () => {
+  test("rejects a malformed token before contacting any peer", async () => {
     const heard = stranger(FOUNDER);
     const end = await attempt(joiner, joinWith({ token: "muster1.rubbish" }));
     expect(end).toMatchObject(failure("config_error", { field: "credentials.token" }));
@@ -231,7 +231,7 @@ describe("whom a host with a token talks to", () => {
   });
 });
 
-test("what a host has said with a token lets nobody else in, and no second time", async () => {
+test("rejects a replayed token handshake from any peer", async () => {
   const { token } = await bed.token();
   const said: Wire[] = [];
   bed.strangers.meddle = ({ count, from, body }) => {
@@ -239,7 +239,7 @@ test("what a host has said with a token lets nobody else in, and no second time"
     return count === 2 ? CUT : body;
   };
   expect(await attempt(joiner, joinWith({ token }))).toMatchObject(failure("connect_error"));
-  expect(said).toHaveLength(2); // Hello and proof.
+  expect(said).toHaveLength(2); // The hello and proof messages.
   bed.strangers.meddle = ({ body }) => body;
 
   const waiting = { timeoutMs: 5000 };

@@ -39,7 +39,7 @@ beforeEach(async () => {
 });
 afterEach(() => rm(dir, { recursive: true, force: true }));
 
-/** A cluster of one that lets others in. */
+/** Creates a single-host cluster that accepts joins. */
 async function cluster(more: Partial<BootstrapRequest> = {}): Promise<FakeHost> {
   const host = new FakeHost({ peer: FOUNDER, strangers, dir });
   await host.driver.resume();
@@ -49,7 +49,7 @@ async function cluster(more: Partial<BootstrapRequest> = {}): Promise<FakeHost> 
   return host;
 }
 
-/** A host of no cluster, which finds the founder at 10.0.0.1. */
+/** Creates a non-member host that reaches the sponsor at 10.0.0.1. */
 function newcomer(peer: string): FakeHost {
   const host = new FakeHost({ peer, strangers, dir, address: "10.0.0.2" });
   host.agents.set("10.0.0.1", founder);
@@ -61,13 +61,16 @@ function registry(): LocalRegistry {
   return founder.runtime.registry as LocalRegistry;
 }
 
-/** Starts a join and waits for its end. */
+/** Starts a join and waits for it to finish. */
 async function attempt(host: FakeHost, body: BootstrapRequest = JOIN) {
   await host.driver.start("join_cluster", body);
   return host.settled();
 }
 
-/** A join up to where the sponsor waits for the proof; what it gives makes that, and resolves once it is accepted. */
+/**
+ * Runs a join until the sponsor awaits the password proof. The returned function sends the proof and resolves once it
+ * is accepted.
+ */
 async function begin(password: string): Promise<() => Promise<unknown>> {
   const { transport, deps, clock } = joiner;
   const held = heldProof(scram);
@@ -101,15 +104,15 @@ describe("with the right password", () => {
     });
   });
 
-  test("it stays out of elections until `completed` is on its disk", async () => {
+  test("the host stays out of elections until `completed` is persisted", async () => {
     const seen: unknown[] = [];
     joiner.disk.beforeWrite = async () => void seen.push(registry().state.members.get(joiner.peer)?.status);
     await attempt(joiner);
     expect(seen).not.toContain("active");
-    expect(seen.at(-1)).toBe("joining"); // As the last write, `completed`, began.
+    expect(seen.at(-1)).toBe("joining"); // Member status just before `completed` is persisted.
   });
 
-  test("neither the password nor a key is said to anybody", async () => {
+  test("never sends the password or its derived keys", async () => {
     const said: string[] = [];
     strangers.meddle = ({ body }) => {
       said.push(JSON.stringify(body));
@@ -124,21 +127,21 @@ describe("with the right password", () => {
     );
   });
 
-  test("it may join through any of the named nodes, whichever answers", async () => {
+  test("joins through any reachable listed node", async () => {
     joiner.agents.set("10.0.0.8", new Error("the connection was refused"));
     expect(await attempt(joiner, { ...JOIN, nodes: ["10.0.0.8", "10.0.0.1"] })).toMatchObject({
       name: "completed",
     });
   });
 
-  test("it finds the cluster by its name when no node is named", async () => {
+  test("resolves the cluster name if no node is listed", async () => {
     joiner.agents.set("my.cluster", founder);
     expect(await attempt(joiner, { ...JOIN, nodes: [], clusterName: "my.cluster" })).toMatchObject({
       name: "completed",
     });
   });
 
-  test("several join at once, each with its own uid", async () => {
+  test("concurrent joiners get distinct uids", async () => {
     const hosts = Array.from({ length: 10 }, (_, i) => newcomer(`12D3KooWMany${i}`));
     for (const host of hosts) await host.driver.resume();
     const ends = await Promise.all(hosts.map((host) => attempt(host)));
@@ -147,10 +150,10 @@ describe("with the right password", () => {
   });
 });
 
-describe("refused for good", () => {
+describe("permanent rejections", () => {
   const failure = (code: string, details: object = {}) => ({ name: "error", failure: { code, details } });
 
-  test("a wrong password: access_denied; nothing is written anywhere, and the right one is taken next", async () => {
+  test("a wrong password gives `access_denied`, writes nothing and allows another attempt", async () => {
     expect(
       await attempt(joiner, { ...JOIN, credentials: { ...JOIN.credentials, password: "wrong" } }),
     ).toMatchObject(failure("access_denied"));
@@ -159,7 +162,7 @@ describe("refused for good", () => {
     expect(await attempt(joiner)).toMatchObject({ name: "completed", attempt: 2 });
   });
 
-  test("an unknown user: the same, word by word", async () => {
+  test("an unknown user gets the same error as a wrong password", async () => {
     const wrong = await attempt(joiner, { ...JOIN, credentials: { ...JOIN.credentials, password: "wrong" } });
     const unknown = await attempt(joiner, {
       ...JOIN,
@@ -170,7 +173,7 @@ describe("refused for good", () => {
     expect(told(unknown)?.code).toBe("access_denied");
   });
 
-  test("a refusal for good is not repeated at other nodes or later", async () => {
+  test("are not retried, even on other nodes", async () => {
     let hellos = 0;
     strangers.meddle = ({ count, body }) => {
       if (count === 0) hellos += 1;
@@ -186,7 +189,7 @@ describe("refused for good", () => {
     expect(hellos).toBe(1);
   });
 
-  test("a user who is no administrator", async () => {
+  test("rejects a non-administrator", async () => {
     const admin = registry().state.users.get("admin") as User;
     const verifier = await passwords.derive(PASSWORD);
     registry().state.users.set("viewer", { ...admin, uid: 2, name: "viewer", role: "viewer", verifier });
@@ -196,24 +199,24 @@ describe("refused for good", () => {
     expect(registry().state.members.size).toBe(1);
   });
 
-  test.each([-6000, 6000])("a clock that is %i ms off", async (offset_ms) => {
+  test.each([-6000, 6000])("rejects a clock skew of %i ms", async (offset_ms) => {
     joiner.clock.jumpWall(offset_ms);
     expect(await attempt(joiner)).toMatchObject(failure("time_not_sync", { offset_ms, limit_ms: 5000 }));
     expect(registry().state.members.size).toBe(1);
   });
 
-  test("a sponsor that is stricter by its configuration", async () => {
+  test("applies the sponsor's configured clock skew limit", async () => {
     founder.sponsor({ clockLimitMs: 500 });
     joiner.clock.jumpWall(600);
     expect(await attempt(joiner)).toMatchObject(failure("time_not_sync", { offset_ms: 600, limit_ms: 500 }));
   });
 
-  test("a clock that is less off is let in", async () => {
+  test("accepts a clock skew within the limit", async () => {
     joiner.clock.jumpWall(4900);
     expect(await attempt(joiner)).toMatchObject({ name: "completed" });
   });
 
-  test("no rack id in a rack-aware cluster: told which there are", async () => {
+  test("requires a rack id in a rack-aware cluster and lists the existing ones", async () => {
     founder = await cluster({ rackAware: true, identity: { externalAddrs: [], rackId: "rack-1" } });
     joiner = newcomer("12D3KooWRackless");
     await joiner.driver.resume();
@@ -224,29 +227,29 @@ describe("refused for good", () => {
     expect(await attempt(joiner, racked)).toMatchObject({ name: "completed" });
   });
 
-  test("a uid that is another's, or nobody's", async () => {
+  test("rejects another member's uid", async () => {
     const body = { ...JOIN, identity: { externalAddrs: [], uid: 1 } };
     expect(await attempt(joiner, body)).toMatchObject(
       failure("config_error", { field: "node.identity.uid" }),
     );
   });
 
-  test("a name that another member has", async () => {
+  test("rejects another member's name", async () => {
     const body = { ...JOIN, identity: { externalAddrs: [], name: `host-${FOUNDER.slice(-6)}` } };
     expect(await attempt(joiner, body)).toMatchObject(failure("config_error", { name: body.identity.name }));
   });
 
-  test("a host that was taken out for good", async () => {
+  test("rejects a removed host", async () => {
     await attempt(joiner);
     await registry().submit({ type: "member.remove", peer: joiner.peer }, { by: "admin" });
-    // It did not hear of it, and somebody put its disk back as it was before it joined.
+    // The host missed its removal, and its disk was restored to the state before the join.
     await joiner.deps.store.save({ name: "idle" });
     await joiner.restart();
     expect(await attempt(joiner)).toMatchObject(failure("access_denied", { peer: joiner.peer }));
   });
 
   test.each(["voters", "outgoing", "learners"])(
-    "one of the %s that lost its log: it could break what it once promised",
+    "rejects one of the %s that lost its log, which could violate Raft safety",
     async (role) => {
       const status = registry().status();
       registry().status = () => ({
@@ -258,7 +261,7 @@ describe("refused for good", () => {
     },
   );
 
-  test("who guesses passwords has to wait from then on, and gets in with the right one", async () => {
+  test("throttles a peer after repeated wrong passwords but accepts the right one", async () => {
     for (let i = 0; i < 10; i += 1) {
       expect(founder.guesses.slows({ name: `peer ${joiner.peer}`, free: 10 })).toBe(false);
       await attempt(joiner, { ...JOIN, credentials: { ...JOIN.credentials, password: `guess ${i}` } });
@@ -271,7 +274,7 @@ describe("refused for good", () => {
     ["has another password", (admin, verifier) => ({ ...admin, verifier })],
     ["is no administrator", (admin) => ({ ...admin, role: "viewer" })],
     ["is deleted", () => null],
-  ])("a user who %s by the time of the proof", async (_what, change) => {
+  ])("rejects a user who %s by the time of the proof", async (_what, change) => {
     const proof = await begin(PASSWORD);
     const { users } = registry().state;
     const changed = change(users.get("admin") as User, await passwords.derive("another one"));
@@ -281,8 +284,8 @@ describe("refused for good", () => {
   });
 });
 
-describe("what may pass", () => {
-  test("nobody there: connect_error, with each address and why", async () => {
+describe("transient failures", () => {
+  test("unreachable nodes give `connect_error` with each address and cause", async () => {
     joiner.agents.set("10.0.0.7", new Error("no answer within 5 s"));
     joiner.agents.set("10.0.0.2", joiner);
     const end = await attempt(joiner, { ...JOIN, nodes: ["10.0.0.6", "10.0.0.7", "10.0.0.2"] });
@@ -300,7 +303,7 @@ describe("what may pass", () => {
     });
   });
 
-  test("a cluster without a majority: connect_error that says so, and the host is let in once it has one", async () => {
+  test("lost quorum gives `connect_error`, and the join succeeds once quorum returns", async () => {
     registry().quorum = false;
     const end = await attempt(joiner);
     expect(end).toMatchObject({ failure: { code: "connect_error" } });
@@ -309,21 +312,21 @@ describe("what may pass", () => {
     expect(await attempt(joiner)).toMatchObject({ name: "completed" });
   });
 
-  test("is tried again as often as asked for, with longer and longer waits up to the longest", async () => {
+  test("retries `maxRetries` times with capped backoff", async () => {
     const body = { ...JOIN, nodes: ["10.0.0.6"], maxRetries: 4, retryTimeS: 3 };
     await joiner.driver.start("join_cluster", body);
     for (const [i, waitMs] of [1000, 2000, 3000, 3000].entries()) {
       const tries = (): number => joiner.log.matching("trying again").length;
       await until(() => tries() === i + 1);
       await joiner.clock.advance(waitMs - 1);
-      expect(joiner.clock.timers).toBe(2); // The wait and the tick: it waits still.
+      expect(joiner.clock.timers).toBe(2); // The backoff and tick timers are still pending.
       await joiner.clock.advance(1);
     }
     expect(await joiner.settled()).toMatchObject({ failure: { code: "connect_error" } });
     expect(joiner.log.matching("trying again")).toHaveLength(4);
   });
 
-  test("helps when the cluster comes back in between", async () => {
+  test("a retry succeeds if the cluster recovers in between", async () => {
     registry().quorum = false;
     await joiner.driver.start("join_cluster", { ...JOIN, maxRetries: 3, retryTimeS: 5 });
     await until(() => joiner.log.matching("trying again").length === 1);
@@ -332,7 +335,7 @@ describe("what may pass", () => {
     expect(await joiner.settled()).toMatchObject({ name: "completed" });
   });
 
-  test("an agent of no cluster, or that has not completed its own bootstrap, lets nobody in", async () => {
+  test("an agent rejects joins until its own bootstrap completes", async () => {
     const half = new FakeHost({ peer: "12D3KooWHalf", strangers, dir });
     await half.driver.resume();
     half.sponsor();
@@ -341,7 +344,7 @@ describe("what may pass", () => {
     expect(alone).toMatchObject({ failure: { code: "connect_error" } });
     expect(JSON.stringify(alone)).toContain("not a member of a cluster yet");
 
-    // Its cluster is there, but it may still take everything back.
+    // The sponsor's cluster exists, but its bootstrap can still roll back.
     const done = Promise.withResolvers<void>();
     half.disk.beforeWrite = () =>
       half.runtime.registry.state.cluster === null ? Promise.resolve() : done.promise;
@@ -355,7 +358,7 @@ describe("what may pass", () => {
     expect(await attempt(joiner, { ...JOIN, nodes: ["10.0.0.3"] })).toMatchObject({ name: "completed" });
   });
 
-  test("being taken out while joining", async () => {
+  test("fails if the host is removed while joining", async () => {
     const submit = registry().submit.bind(registry());
     registry().submit = async (...args) => {
       const answer = await submit(...args);
@@ -366,7 +369,7 @@ describe("what may pass", () => {
     expect(joiner.disk.durable.cluster).toBeNull();
   });
 
-  test("a registry that does not arrive: the host takes back that it follows", async () => {
+  test("rolls back if the registry is not replicated to the joiner", async () => {
     joiner.runtime.follows = Object.assign(Object.create(registry()) as LocalRegistry, {
       waitForIndex: () => Promise.reject(new AppError("index_not_reached", { index: 0, wanted: 2 })),
     });
@@ -379,9 +382,9 @@ describe("what may pass", () => {
   });
 });
 
-describe("a conversation that breaks", () => {
+describe("an interrupted handshake", () => {
   test.each([0, 1, 2, 3, 4])(
-    "at message %i leaves `error`, blocks nobody, and the next attempt succeeds",
+    "a disconnect at message %i ends in `error` and does not block later joins",
     async (broken) => {
       strangers.meddle = ({ count, body }) => (count === broken ? CUT : body);
       expect(await attempt(joiner)).toMatchObject({ name: "error", failure: { code: "connect_error" } });
@@ -398,7 +401,7 @@ describe("a conversation that breaks", () => {
   );
 
   test.each([0, 1, 2, 3, 4])(
-    "into nonsense at message %i leaves `error` and nothing written by the joiner",
+    "a malformed message %i ends in `error` and the joiner writes nothing",
     async (broken) => {
       strangers.meddle = ({ count, body }) => (count === broken ? { nonsense: [1, 2, 3] } : body);
       expect(await attempt(joiner)).toMatchObject({ name: "error", failure: { code: "connect_error" } });
@@ -408,7 +411,7 @@ describe("a conversation that breaks", () => {
     },
   );
 
-  test("because the agent is killed, at each of its writes: the next life can go on, with one uid", async () => {
+  test("after a crash at any write, the restarted agent joins with the same uid", async () => {
     for (let kill = 1; ; kill += 1) {
       const victim = newcomer("12D3KooWVictim");
       await victim.driver.resume();
@@ -423,7 +426,7 @@ describe("a conversation that breaks", () => {
       const started = victim.driver.start("join_cluster", JOIN);
       await Promise.race([started.then(() => victim.settled()), until(() => dead)]);
       if (!dead) {
-        expect(kill).toBeGreaterThan(4); // initiated, running, identity, completed
+        expect(kill).toBeGreaterThan(4); // Writes: initiated, running, identity, completed.
         return;
       }
       expect(registry().state.members.get(victim.peer)?.status).not.toBe("active");
@@ -436,7 +439,7 @@ describe("a conversation that breaks", () => {
     }
   });
 
-  test("because the operator stops the agent: nothing is left behind", async () => {
+  test("stopping the agent leaves no cluster identity", async () => {
     const reached = Promise.withResolvers<void>();
     strangers.meddle = ({ count, body }) => {
       if (count === 2) reached.resolve();
@@ -454,8 +457,8 @@ describe("a conversation that breaks", () => {
   });
 });
 
-describe("somebody in the middle", () => {
-  /** Changes one field of one message on its way. */
+describe("a man in the middle", () => {
+  /** Tampers with one field of one message in transit. */
   const change = (at: number, path: readonly string[], value: Wire) => {
     strangers.meddle = ({ count, body }: Said) =>
       count === at ? (replaced(body, path, value) as Wire) : body;
@@ -477,7 +480,7 @@ describe("somebody in the middle", () => {
     ["proof", 2, ["proof"], "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA="],
     ["signature", 3, ["server_signature"], "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA="],
   ])(
-    "who changes the %s is noticed before the joiner trusts or writes anything",
+    "who changes the %s is detected before the joiner trusts or writes anything",
     async (_what, at, path, value) => {
       change(at, path, value);
       expect(await attempt(joiner)).toMatchObject({ name: "error", failure: { code: "access_denied" } });
@@ -486,10 +489,10 @@ describe("somebody in the middle", () => {
     },
   );
 
-  test("who passes everything on under its own peer id gets nothing", async () => {
+  test("who relays the handshake under its own peer id is rejected", async () => {
     const evil = "12D3KooWEvil";
     const toFounder = strangers.transportOf(evil, []);
-    // The joiner was told that the node is `evil`, which talks to the founder at the same time and passes each word on.
+    // The joiner's target address resolves to `evil`, which relays each message to the real sponsor.
     strangers.handlers.set(evil, async (victim) => {
       await using real = await toFounder.openJoin(
         { peer: FOUNDER, meshAddrs: [] },
@@ -512,7 +515,7 @@ describe("somebody in the middle", () => {
     expect(joiner.runtime.steps).not.toContain("follow");
   });
 
-  test("who knows the password cannot make somebody else a member", async () => {
+  test("who knows the password cannot register another peer", async () => {
     const evil = "12D3KooWEvil";
     const waiting = { timeoutMs: 10_000 };
     const target = { peer: FOUNDER, meshAddrs: [] };
@@ -531,7 +534,7 @@ describe("somebody in the middle", () => {
     expect(registry().state.members.size).toBe(1);
   });
 
-  test("who only pretends to be of the cluster cannot make the joiner follow", async () => {
+  test("who impersonates the cluster is rejected by the joiner", async () => {
     const evil = "12D3KooWEvil";
     strangers.handlers.set(evil, async (victim) => {
       const waiting = { timeoutMs: 10_000 };
@@ -561,7 +564,7 @@ describe("somebody in the middle", () => {
   });
 });
 
-test("what is signed names both peers, the cluster and every word", () => {
+test("the signature covers both peers, the cluster id and the handshake messages", () => {
   const hello = { v: 2, means: { by: "password", username: "admin" } } as JoinHello;
   const challenge = { nonce: "n", cluster_id: "c" } as JoinChallenge;
   const signed = (...given: Parameters<typeof joinBinding>) => JSON.stringify(joinBinding(...given));
@@ -576,7 +579,7 @@ test("what is signed names both peers, the cluster and every word", () => {
   expect(new Set(all).size).toBe(all.length);
 });
 
-/** A copy with the value at the path replaced. */
+/** Returns a copy of `body` with the value at the given path replaced. */
 function replaced(body: unknown, [key, ...rest]: readonly string[], value: unknown): unknown {
   if (key === undefined) return value;
   const record = body as Record<string, unknown>;
@@ -587,8 +590,8 @@ async function until(condition: () => boolean): Promise<void> {
   while (!condition()) await new Promise((resolve) => setImmediate(resolve));
 }
 
-describe("a refusal names the way out", () => {
-  test("to a host that was installed anew and comes back under its name", async () => {
+describe("a rejection explains the fix", () => {
+  test("to a reinstalled host that rejoins under its old name", async () => {
     expect(await attempt(joiner)).toMatchObject({ name: "completed" });
     const anew = new FakeHost({ peer: "12D3KooWAnew", strangers, dir, address: "10.0.0.2" });
     anew.agents.set("10.0.0.1", founder);

@@ -40,10 +40,10 @@ const zone =
     for (const name of names) log.must({ type: "zone.create", name });
   };
 
-/** A member of the lost cluster, whose log has these zones beside the first one. */
+/** Starts a member of the lost cluster whose log has `zones` in addition to the initial zone. */
 async function survivor(n: number, zones: string[] = [], options: { term?: number } = {}): Promise<Host> {
   const entries = await history(zone(...zones), options);
-  // Members that meet in the mesh tell each other what is committed: then there is nothing left to choose.
+  // Isolate each member; connected members would sync committed entries and hold identical logs.
   const { peer } = makeMember(n);
   lost.mesh.cut(
     [peer],
@@ -63,7 +63,7 @@ async function planOf(host: Host, body: BootstrapRequest): Promise<RecoveryPlan>
 }
 
 describe("from this host's own store", () => {
-  test("it carries the cluster on alone: users, zones, members and registry are what they were", async () => {
+  test("becomes the only voter and preserves users, zones and members", async () => {
     const host = await survivor(2, ["zone-2"]);
     expect(await host.recover(ANONYMOUS)).toMatchObject({ name: "completed", action: "recover_cluster" });
     expect(named(host.bootstrap.state)).toBeNull();
@@ -82,7 +82,7 @@ describe("from this host's own store", () => {
     expect(host.group.replica.status().config.voters).toEqual([host.peer]);
   });
 
-  test("it takes writes at once, and holds everything after the next start", async () => {
+  test("accepts writes immediately and keeps them across a restart", async () => {
     const host = await survivor(2);
     await host.recover(ANONYMOUS);
     const { index } = await host.group.replica.submit({ type: "zone.create", name: "later" }, BY);
@@ -94,15 +94,15 @@ describe("from this host's own store", () => {
     expect(zonesOf(host)).toEqual(["zone-1", "later"]);
   });
 
-  test("what was acknowledged is there, though this host did not know that it was committed", async () => {
+  test("preserves acknowledged entries beyond the local commit index", async () => {
     const entries = await history(zone("acknowledged"));
     const host = await lost.host(2, { entries, commit: entries.length - 1 });
-    expect(zonesOf(host)).not.toContain("acknowledged"); // It cannot know before there is a leader.
+    expect(zonesOf(host)).not.toContain("acknowledged"); // The entry is not applied without a leader.
     await host.recover(ANONYMOUS);
     expect(zonesOf(host)).toContain("acknowledged");
   });
 
-  test("what it held is backed up first", async () => {
+  test("backs up the existing state first", async () => {
     const host = await survivor(2, ["zone-2"]);
     await host.recover(ANONYMOUS);
     const [name = ""] = await readdir(join(host.persistent, "backups"));
@@ -111,7 +111,7 @@ describe("from this host's own store", () => {
     expect([...state.zones.values()].map((one) => one.name)).toEqual(["zone-1", "zone-2"]);
   });
 
-  test("the parts of the attempt are told", async () => {
+  test("reports the recovery steps", async () => {
     const host = await survivor(2);
     await host.recover(ANONYMOUS);
     const steps = ["preflight", "survey", "backup", "write", "start"];
@@ -120,7 +120,7 @@ describe("from this host's own store", () => {
     );
   });
 
-  test("storage folders that were chosen stay chosen", async () => {
+  test("preserves custom storage paths", async () => {
     const entries = await history();
     const paths = { persistent: join(dir, "chosen"), ephemeral: join(dir, "tmp"), bigstore: null };
     const host = await lost.host(2, { entries, commit: entries.length, identity: { paths } });
@@ -128,7 +128,7 @@ describe("from this host's own store", () => {
     expect(host.identity?.paths).toEqual(paths);
   });
 
-  test("a second time, by mistake, it is refused: the cluster has a leader", async () => {
+  test("rejects a second recovery because the cluster has a leader", async () => {
     const host = await survivor(2);
     await host.recover(ANONYMOUS);
     await expect(host.recover(ANONYMOUS)).rejects.toMatchObject({ kind: "already_in_cluster" });
@@ -137,7 +137,7 @@ describe("from this host's own store", () => {
 });
 
 describe("credentials", () => {
-  test("those of an administrator are taken", async () => {
+  test("accepts an administrator", async () => {
     const host = await survivor(2);
     await host.recover(request());
     expect(host.identity?.incarnation).toBe(2);
@@ -146,13 +146,13 @@ describe("credentials", () => {
   test.each([
     ["a wrong password", { username: "admin", password: "wrong" }],
     ["an unknown user", { username: "nobody", password: PASSWORD }],
-  ])("%s, though none is needed: access_denied", async (_what, credentials) => {
+  ])("rejects %s even though credentials are optional", async (_what, credentials) => {
     const host = await survivor(2);
     expect(named(await host.recover(request({ credentials })))).toMatchObject({ code: "access_denied" });
     expect(host.identity?.incarnation).toBe(1);
   });
 
-  test("a user who is no administrator", async () => {
+  test("rejects a non-administrator", async () => {
     const entries = await history((log) => {
       const { verifier } = log.state.users.get("admin") ?? {};
       log.must({ type: "user.create", name: "viewer", role: "viewer", verifier } as never);
@@ -164,24 +164,24 @@ describe("credentials", () => {
 });
 
 describe("from the best of several copies", () => {
-  test("the newest log is fetched from whoever has it; members are found by the own copy", async () => {
+  test("fetches the newest log from the members in the local registry", async () => {
     const host = await survivor(1);
     await survivor(2, ["zone-2", "zone-3"]);
     await survivor(3, ["zone-2"]);
     await host.recover(request());
     expect(zonesOf(host)).toEqual(["zone-1", "zone-2", "zone-3"]);
     expect(host.identity).toMatchObject({ incarnation: 2, uid: 1 });
-    expect(await readdir(join(host.persistent, "backups"))).toHaveLength(2); // Its own, and the one it took.
+    expect(await readdir(join(host.persistent, "backups"))).toHaveLength(2); // Local and fetched state.
   });
 
-  test("a later leader's short log beats a longer one of before (§3.6.1)", async () => {
+  test("prefers a shorter log with a higher term (§3.6.1)", async () => {
     const host = await survivor(1, ["lost-2", "lost-3"]);
     await survivor(2, ["kept"], { term: 2 });
     await host.recover(request());
     expect(zonesOf(host)).toEqual(["zone-1", "kept"]);
   });
 
-  test("a tail that its holder did not know to be committed comes along", async () => {
+  test("includes entries beyond the source's commit index", async () => {
     const host = await survivor(1);
     const entries = await history(zone("acknowledged"));
     await lost.host(3, { entries, commit: entries.length - 1 });
@@ -189,7 +189,7 @@ describe("from the best of several copies", () => {
     expect(zonesOf(host)).toEqual(["zone-1", "acknowledged"]);
   });
 
-  test("without credentials others are only asked whether the cluster is lost, and that is told", async () => {
+  test("without credentials, only checks that the cluster is lost and reports the skipped copies", async () => {
     const host = await survivor(1);
     const other = await survivor(2, ["zone-2"]);
     const { chosen, losses, unreachable } = await planOf(host, ANONYMOUS);
@@ -201,7 +201,7 @@ describe("from the best of several copies", () => {
     });
   });
 
-  test("a copy of many pieces arrives whole, though the line is cut in between", async () => {
+  test("completes a multi-chunk transfer despite a disconnect", async () => {
     const host = await survivor(1);
     const prng = new Prng(1);
     const noise = (): string =>
@@ -223,7 +223,7 @@ describe("from the best of several copies", () => {
     expect(pieces).toBeGreaterThan(2);
   });
 
-  test("neither the password nor a verifier is said to anybody without a proof", async () => {
+  test("never sends the password or a verifier to an unauthenticated peer", async () => {
     const host = await survivor(1);
     await survivor(2, ["zone-2"]);
     const said: string[] = [];
@@ -242,8 +242,8 @@ describe("from the best of several copies", () => {
 const isPiece = (body: Wire): body is { data: string; sha256: string; packed_bytes: number } =>
   typeof body === "object" && body !== null && "packed_bytes" in body;
 
-describe("a holder that lies", () => {
-  /** Host 2 has the newer copy, and something else arrives than what it says. */
+describe("a dishonest source", () => {
+  /** Gives host 2 the newer registry and tampers with the chunks it sends. Returns host 1. */
   async function liar(lie: (piece: { data: string; sha256: string; packed_bytes: number }) => Wire) {
     const host = await survivor(1);
     await survivor(2, ["zone-2"]);
@@ -258,7 +258,7 @@ describe("a holder that lies", () => {
     ["a copy of absurd size", (piece) => ({ ...piece, packed_bytes: 2 ** 40 })],
     ["pieces of a byte", (piece) => ({ ...piece, data: "AA==", packed_bytes: 2 * COPY_PIECE_BYTES })],
     ["nothing of the kind", () => "what?"],
-  ])("%s: it is passed over, and named", async (_what, lie) => {
+  ])("is skipped and reported for sending %s", async (_what, lie) => {
     let pieces = 0;
     const host = await liar((piece) => {
       pieces += 1;
@@ -266,13 +266,13 @@ describe("a holder that lies", () => {
     });
     const plan = await planOf(host, request());
     expect(plan.chosen.source).toBe("store");
-    expect(pieces).toBe(1); // It gets no second chance, and cannot keep the asker busy.
+    expect(pieces).toBe(1); // No retry, so a bad source cannot stall recovery.
     expect(plan.losses.join()).toContain("tnt2");
     await host.recover(request());
     expect(zonesOf(host)).toEqual(["zone-1"]);
   });
 
-  test("a copy that is not the one it had told of", async () => {
+  test("is skipped if its copy differs from the advertised one", async () => {
     const host = await survivor(1);
     await survivor(2, ["zone-2"]);
     const isHead = (body: Wire): body is { index: number } =>
@@ -282,7 +282,7 @@ describe("a holder that lies", () => {
     expect(plan.chosen.source).toBe("store");
   });
 
-  test("one that does not know the verifier is not believed", async () => {
+  test("is skipped if its server signature is invalid", async () => {
     const host = await survivor(1);
     await survivor(2, ["zone-2"]);
     lost.strangers.meddle = ({ body }) =>
@@ -294,10 +294,10 @@ describe("a holder that lies", () => {
   });
 });
 
-describe("on a fresh host, from agents that were named", () => {
+describe("on a fresh host, from listed agents", () => {
   const nodes = ["10.0.0.2"];
 
-  test("it takes the place of the first node, and whoever it was is fenced out for good", async () => {
+  test("takes over uid 1 and tombstones its previous owner", async () => {
     await survivor(2, ["zone-2"]);
     const fresh = await lost.host(9);
     expect(await fresh.recover(request({ nodes }))).toMatchObject({ name: "completed" });
@@ -306,7 +306,7 @@ describe("on a fresh host, from agents that were named", () => {
     expect(fresh.state.tombstones.has("peer-1")).toBe(true);
   });
 
-  test("members whom only the fetched copy knows are asked as well", async () => {
+  test("also queries members listed only in the fetched copy", async () => {
     await survivor(2);
     await survivor(3, ["zone-2"]);
     const fresh = await lost.host(9);
@@ -328,7 +328,7 @@ describe("on a fresh host, from agents that were named", () => {
     expect(fresh.identity).toBeNull();
   });
 
-  test("whoever has the right password is let in, however many wrong ones came before", async () => {
+  test("accepts the right password after many wrong ones", async () => {
     await survivor(2);
     const fresh = await lost.host(9);
     const guess = request({ nodes, credentials: { username: "admin", password: "wrong" } });
@@ -336,7 +336,7 @@ describe("on a fresh host, from agents that were named", () => {
     expect(await fresh.rehearse(request({ nodes }))).toMatchObject({ ok: true });
   });
 
-  test("the place of a node that answers is not taken", async () => {
+  test("refuses to replace a reachable node", async () => {
     await survivor(2);
     const fresh = await lost.host(9);
     const identity = { externalAddrs: [], uid: 2 };
@@ -346,7 +346,7 @@ describe("on a fresh host, from agents that were named", () => {
     expect(fresh.identity).toBeNull();
   });
 
-  test("nobody there: which ways there are is told", async () => {
+  test("fails with a `cluster.nodes` error if no agent is reachable", async () => {
     const fresh = await lost.host(9);
     expect(await fresh.recover(request({ nodes }))).toMatchObject({
       failure: { code: "config_error", details: { field: "cluster.nodes" } },
@@ -355,7 +355,7 @@ describe("on a fresh host, from agents that were named", () => {
 });
 
 describe("from a backup", () => {
-  /** A backup that host 2 made, as a file anywhere. */
+  /** Writes a backup of host 2 to the path `to`. */
   async function backup(zones: string[], to: string): Promise<string> {
     const other = new LostCluster(dir);
     try {
@@ -378,7 +378,7 @@ describe("from a backup", () => {
     expect(fresh.identity).toMatchObject({ incarnation: 2, uid: 1 });
   });
 
-  test("as another node than the first, when that is said", async () => {
+  test("takes over the requested uid", async () => {
     const recoveryFilename = await backup([], join(dir, "copy.muster"));
     const fresh = await lost.host(9);
     await fresh.recover({ ...ANONYMOUS, recoveryFilename, identity: { externalAddrs: [], uid: 3 } });
@@ -386,7 +386,7 @@ describe("from a backup", () => {
     expect(fresh.state.tombstones.has("peer-3")).toBe(true);
   });
 
-  test("a node that there is none of: config_error", async () => {
+  test("rejects an unknown uid with `config_error`", async () => {
     const recoveryFilename = await backup([], join(dir, "copy.muster"));
     const fresh = await lost.host(9);
     const body = { ...ANONYMOUS, recoveryFilename, identity: { externalAddrs: [], uid: 9 } };
@@ -412,7 +412,7 @@ describe("from a backup", () => {
     expect(zonesOf(fresh)).toEqual(["zone-1", "zone-2"]);
   });
 
-  test("a damaged one is not used", async () => {
+  test("rejects a corrupt file", async () => {
     const recoveryFilename = await backup(["zone-2"], join(dir, "copy.muster"));
     const text = await readFile(recoveryFilename, "utf8");
     await writeFile(recoveryFilename, text.replace("zone-2", "zone-3"));
@@ -422,14 +422,14 @@ describe("from a backup", () => {
     });
   });
 
-  test("none there: path_error", async () => {
+  test("rejects a missing file with `path_error`", async () => {
     const fresh = await lost.host(9);
     expect(await fresh.recover({ ...ANONYMOUS, recoveryFilename: "none" })).toMatchObject({
       failure: { code: "path_error" },
     });
   });
 
-  test("members whom only this host's own copy knows are asked as well: one may live in a later incarnation", async () => {
+  test("detects a later incarnation on a member listed only in the local registry", async () => {
     const recoveryFilename = await backup([], join(dir, "copy.muster"));
     const entries = await history((log) => {
       log.must({ type: "member.add", member: makeMember(8) });
@@ -444,7 +444,7 @@ describe("from a backup", () => {
     });
   });
 
-  test("it is used though a member has a newer copy, and that is told", async () => {
+  test("uses the backup and warns if a member has a newer copy", async () => {
     const recoveryFilename = await backup([], join(dir, "copy.muster"));
     const host = await survivor(2, ["zone-2"]);
     const body = { ...request(), recoveryFilename };
@@ -455,20 +455,20 @@ describe("from a backup", () => {
   });
 });
 
-describe("refused, and nothing is changed", () => {
+describe("is rejected without changes", () => {
   const action = { code: "config_error", details: { field: "action" } };
 
-  test("while a member that can be reached knows a leader", async () => {
+  test("while a reachable member has a leader", async () => {
     const host = await survivor(1);
     const other = await survivor(2);
-    await other.recover(ANONYMOUS); // It leads now, of a later incarnation.
+    await other.recover(ANONYMOUS); // Host 2 now leads a later incarnation.
     const failure = named(await host.recover(request()));
     expect(failure).toMatchObject(action);
     expect(failure?.details.message).toContain(`${other.name} (${other.address}) knows a leader`);
     expect(host.identity?.incarnation).toBe(1);
   });
 
-  test("while a majority is there that has only just started: it is given the time of an election", async () => {
+  test("if a quorum has just started and elects a leader in time", async () => {
     const host = await survivor(1);
     for (const n of [2, 3, 4]) await survivor(n);
     lost.mesh.heal();
@@ -483,20 +483,20 @@ describe("refused, and nothing is changed", () => {
     expect(host.group.replica.status().leader).not.toBeNull();
   });
 
-  test("within the time of an election after this host heard of a leader", async () => {
+  test("if an election completes shortly after the last leader contact", async () => {
     const host = await survivor(1);
     const status = host.group.replica.status.bind(host.group.replica);
     let elected = false;
     host.group.replica.status = () => ({ ...status(), ageMs: 4800, leader: elected ? "peer-3" : null });
     const sleep = lost.clock.sleep.bind(lost.clock);
     lost.clock.sleep = (ms, signal) => {
-      elected ||= ms === 200; // What is left of five seconds.
+      elected ||= ms === 200; // The remainder of the 5 s election wait.
       return sleep(ms, signal);
     };
     expect(await host.rehearse(ANONYMOUS)).toMatchObject({ ok: false, failure: action });
   });
 
-  test("on a fresh host, while an agent that was named knows a leader", async () => {
+  test("on a fresh host, while a listed agent has a leader", async () => {
     const other = await survivor(2);
     await other.recover(ANONYMOUS);
     const fresh = await lost.host(9);
@@ -506,7 +506,7 @@ describe("refused, and nothing is changed", () => {
     });
   });
 
-  test("when a member lives in a later incarnation, though that has lost its leader", async () => {
+  test("if a member is in a later incarnation, even without a leader", async () => {
     const host = await survivor(1);
     const entries = await history();
     await lost.host(2, { entries, commit: entries.length, identity: { incarnation: 2, lineage: "x" } });
@@ -516,11 +516,11 @@ describe("refused, and nothing is changed", () => {
     expect(host.identity?.incarnation).toBe(1);
   });
 
-  test("when two who hear each other try at once, neither does", async () => {
+  test("on both hosts if two that can reach each other recover concurrently", async () => {
     const hosts = [await survivor(1), await survivor(2)] as const;
     const met = Promise.withResolvers<void>();
     let asked = 0;
-    // Each is asked while the other is asking.
+    // Hold both recoveries at a barrier so that their surveys overlap.
     for (const { group } of hosts) {
       const copy = group.cluster.copy.bind(group.cluster);
       group.cluster.copy = async () => {
@@ -537,7 +537,7 @@ describe("refused, and nothing is changed", () => {
     ]);
   });
 
-  test("a rehearsal changes nothing, not even a backup", async () => {
+  test("a dry run writes nothing, not even a backup", async () => {
     const host = await survivor(1);
     const before = JSON.stringify(host.disk.durable);
     const plan = await planOf(host, ANONYMOUS);
@@ -551,8 +551,8 @@ describe("refused, and nothing is changed", () => {
   });
 });
 
-describe("interrupted or failed, this host is what it was", () => {
-  /** It has the former cluster still, after a restart too. */
+describe("recovery is atomic", () => {
+  /** Asserts that the host is still in the original incarnation, also after a restart. */
   async function expectFormer(host: Host): Promise<void> {
     expect(host.bootstrap.state).toMatchObject({ name: "completed", action: "join_cluster" });
     expect(host.identity).toMatchObject({ clusterId: "c1", incarnation: 1 });
@@ -564,14 +564,14 @@ describe("interrupted or failed, this host is what it was", () => {
     expect([...(copy?.state.zones.values() ?? [])].map(({ name }) => name)).toEqual(["zone-1"]);
   }
 
-  test("the backup cannot be written", async () => {
+  test("aborts if the backup cannot be written", async () => {
     const host = await survivor(1);
     await writeFile(join(host.persistent, "backups"), "a file where a folder should be");
     expect(named(await host.recover(ANONYMOUS))).toMatchObject({ code: "path_error" });
     await expectFormer(host);
   });
 
-  test.each(["survey", "backup"])("the agent is stopped during %s", async (step) => {
+  test.each(["survey", "backup"])("aborts if the agent is stopped during %s", async (step) => {
     const host = await survivor(1);
     const there = Promise.withResolvers<void>();
     const on = Promise.withResolvers<void>();
@@ -592,14 +592,14 @@ describe("interrupted or failed, this host is what it was", () => {
     await expectFormer(host);
   });
 
-  test("the disk refuses the write", async () => {
+  test("aborts if the disk write fails", async () => {
     const host = await survivor(1);
     refuseWrites(host);
     expect(named(await host.recover(ANONYMOUS))).toMatchObject({ code: "internal_error" });
     await expectFormer(host);
   });
 
-  test("the cluster has a leader again before the write", async () => {
+  test("aborts if the cluster regains a leader before the write", async () => {
     const host = await survivor(1);
     const status = host.group.replica.status.bind(host.group.replica);
     const save = host.backups.save.bind(host.backups);
@@ -612,7 +612,7 @@ describe("interrupted or failed, this host is what it was", () => {
     await expectFormer(host);
   });
 
-  test("the cluster had a leader meanwhile, who is gone again: it may have acknowledged something", async () => {
+  test("aborts if a short-lived leader appended entries in the meantime", async () => {
     const host = await survivor(1);
     const save = host.backups.save.bind(host.backups);
     host.backups.save = async (...args) => {
@@ -630,9 +630,9 @@ describe("interrupted or failed, this host is what it was", () => {
     await expectFormer(host);
   });
 
-  test("the own log has caught up with the better copy meanwhile: nothing is lost by that one", async () => {
+  test("proceeds if the local log only caught up with the chosen copy", async () => {
     const entries = await history(zone("zone-2"));
-    lost.mesh.cut(["peer-1"], ["peer-2"]); // Else it catches up at its start.
+    lost.mesh.cut(["peer-1"], ["peer-2"]); // Stops host 1 from catching up at startup.
     const behind = await lost.host(1, { entries: entries.slice(0, -1), commit: entries.length - 1 });
     const ahead = await lost.host(2, { entries, commit: entries.length });
     const save = behind.backups.save.bind(behind.backups);
@@ -647,7 +647,7 @@ describe("interrupted or failed, this host is what it was", () => {
     expect(zonesOf(behind)).toContain("zone-2");
   });
 
-  test("a power cut right after the write: the new incarnation is there, whole", async () => {
+  test("the new incarnation survives a power loss right after the write", async () => {
     const host = await survivor(1);
     const cut = Promise.withResolvers<void>();
     host.disk.beforeWrite = async () => {
@@ -668,7 +668,7 @@ describe("interrupted or failed, this host is what it was", () => {
     expect(zonesOf(host)).toEqual(["zone-1"]);
   });
 
-  test("a member whose own copy cannot be read keeps what it has", async () => {
+  test("a member with an unreadable store keeps its identity after a failed attempt", async () => {
     const from = await survivor(2, ["zone-2"]);
     const host = await survivor(1);
     host.group.cluster.copy = () => Promise.reject(new StoreDamaged("entry 4 is damaged", "do something"));
@@ -683,7 +683,7 @@ describe("interrupted or failed, this host is what it was", () => {
     expect(host.identity).toMatchObject({ incarnation: 2, uid: 1 });
   });
 
-  test("what is on the disk counts, though going on from there failed", async () => {
+  test("completes once the state is persisted, even if a later error occurs", async () => {
     const other = await survivor(2, ["zone-2"]);
     const fresh = await lost.host(9);
     const { cluster } = fresh.group;
@@ -695,12 +695,12 @@ describe("interrupted or failed, this host is what it was", () => {
     const body = request({ nodes: [other.address], maxRetries: 1 });
     expect(await fresh.recover(body)).toMatchObject({ name: "completed" });
     const steps = fresh.bootstrap.steps.map(({ name }) => name);
-    expect(steps).toEqual(["preflight", "survey", "backup", "write", "start"]); // It was not tried again.
+    expect(steps).toEqual(["preflight", "survey", "backup", "write", "start"]); // No step was retried.
     expect(fresh.identity).toMatchObject({ clusterId: "c1", incarnation: 2 });
     expect(zonesOf(fresh)).toEqual(["zone-1", "zone-2"]);
   });
 
-  test("on a fresh host nothing is left behind", async () => {
+  test("a failure on a fresh host leaves no identity", async () => {
     await survivor(2);
     const fresh = await lost.host(9);
     refuseWrites(fresh);
@@ -712,7 +712,7 @@ describe("interrupted or failed, this host is what it was", () => {
   });
 });
 
-/** The disk takes nothing while the new incarnation is to be written; then it is well again. */
+/** Makes disk writes fail only during the recovery's `write` step. */
 function refuseWrites({ disk, bootstrap }: Host): void {
   disk.beforeWrite = async () => {
     const { name, state } = bootstrap.steps.at(-1) ?? {};

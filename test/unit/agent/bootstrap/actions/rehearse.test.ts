@@ -24,7 +24,7 @@ beforeEach(async () => {
 });
 afterEach(() => rm(dir, { recursive: true, force: true }));
 
-/** Nothing of this host has changed: not its disk, not its state, and nobody was told of anything. */
+/** Asserts that the host's disk and state are unchanged and that no state change was emitted. */
 async function expectUntouched(): Promise<void> {
   expect(host.states).toEqual([]);
   expect(host.driver.steps).toEqual([]);
@@ -33,8 +33,8 @@ async function expectUntouched(): Promise<void> {
   expect(host.clock.timers).toBe(0);
 }
 
-describe("a create", () => {
-  test("that would succeed is fine, and leaves no folder behind", async () => {
+describe("a create dry run", () => {
+  test("succeeds without leaving a directory behind", async () => {
     const body = { ...CREATE, paths: { persistent: join(dir, "a/b") } };
     expect(await host.driver.validate("create_cluster", body, never)).toEqual({ ok: true });
     expect(await readdir(dir)).toEqual([]);
@@ -42,7 +42,7 @@ describe("a create", () => {
     await expectUntouched();
   });
 
-  test("on a path that cannot be used tells so as the attempt would", async () => {
+  test("reports an unusable path as `path_error`", async () => {
     const path = join(dir, "file");
     await writeFile(path, "");
     const body = { ...CREATE, paths: { persistent: join(path, "below") } };
@@ -54,8 +54,8 @@ describe("a create", () => {
   });
 });
 
-describe("a join", () => {
-  test("at an address that does not answer tells so", async () => {
+describe("a join dry run", () => {
+  test("reports an unreachable address", async () => {
     expect(await host.driver.validate("join_cluster", JOIN, never)).toMatchObject({
       ok: false,
       failure: { code: "connect_error", details: { tried: [{ address: "10.0.0.9" }] } },
@@ -63,13 +63,13 @@ describe("a join", () => {
     await expectUntouched();
   });
 
-  test("is given up after a minute when nobody says anything, and at once when the caller hangs up", async () => {
+  test("times out after a minute, and aborts immediately if the client disconnects", async () => {
     const silent: ResolvePeer = (_address, _port, signal) =>
       new Promise((_resolve, reject) => {
         if (signal.aborted) reject(signal.reason as Error);
         signal.addEventListener("abort", () => reject(signal.reason as Error), { once: true });
       });
-    // Without real files, which would take longer than a clock that is hurried.
+    // Stub the directory check: the fake clock would outrun real file I/O.
     const deps = {
       ...host.deps,
       resolvePeer: silent,
@@ -91,7 +91,7 @@ describe("a join", () => {
   });
 });
 
-test("a recovery tells what it would do, and does none of it", async () => {
+test("a recovery dry run returns the plan without applying it", async () => {
   await host.driver.start("create_cluster", CREATE);
   await host.settled();
   (host.runtime.registry as LocalRegistry).quorum = false;
@@ -106,7 +106,7 @@ test("a recovery tells what it would do, and does none of it", async () => {
   expect({ state: host.driver.state, identity: host.disk.durable.cluster }).toEqual(before);
 });
 
-test("nobody expected it: the incident is found again in the log", async () => {
+test("logs an unexpected error with the incident id from the response", async () => {
   const resolvePeer: ResolvePeer = () => Promise.reject(new Error("unused"));
   const checkFolder = (): Promise<never> => Promise.reject(new TypeError("a defect"));
   const answer = await rehearse({ ...host.deps, resolvePeer, checkFolder }, "create_cluster", CREATE, never);

@@ -10,7 +10,7 @@ const COPIED = failure("config_error", {
 });
 
 let bed: JoinBed;
-/** Two hosts made of one disk image: they have one key. */
+/** Two hosts cloned from one disk image, so they share a key. */
 let first: FakeHost;
 let copy: FakeHost;
 
@@ -25,8 +25,8 @@ const record = () => bed.registry.state.members.get(PEER);
 /** Whether the sponsor waits for the owner of the key to connect. */
 const isWaiting = (): boolean => bed.founder.clock.timers > 0;
 
-describe("a copy of a member that is alive is refused, and nothing is written", () => {
-  test.each(["active", "joining"])("one that is %s", async (status) => {
+describe("rejects a clone of a live member without writing", () => {
+  test.each(["active", "joining"])("if the member is %s", async (status) => {
     await attempt(first);
     if (status === "active")
       await bed.registry.submit({ type: "member.activate", peer: PEER }, { by: "agent" });
@@ -37,7 +37,7 @@ describe("a copy of a member that is alive is refused, and nothing is written", 
     expect(record()).toMatchObject({ status, addr: "10.0.0.2" });
   });
 
-  test("in a rehearsal as well", async () => {
+  test("in a dry run", async () => {
     await attempt(first);
     bed.founder.connect(first);
     const { signal } = new AbortController();
@@ -46,7 +46,7 @@ describe("a copy of a member that is alive is refused, and nothing is written", 
   });
 });
 
-test("a copy of the only member hears that it has the same key, not that it asked itself", async () => {
+test("a clone of the only member gets a duplicate-key error, not a self-join error", async () => {
   const twin = await bed.newcomer(bed.founder.peer, "10.0.0.3");
   const cause = expect.stringMatching(/has the same key as this one.*move its data folder away/);
   expect(await attempt(twin)).toMatchObject(
@@ -54,8 +54,8 @@ test("a copy of the only member hears that it has the same key, not that it aske
   );
 });
 
-describe("a copy that joins while the first host is on its way", () => {
-  test("waits until that has connected, and is refused", async () => {
+describe("a clone that joins while the original is still joining", () => {
+  test("is rejected once the original connects", async () => {
     await attempt(first);
     const ended = attempt(copy);
     await vi.waitUntil(isWaiting);
@@ -64,7 +64,7 @@ describe("a copy that joins while the first host is on its way", () => {
     expect(record()).toMatchObject({ addr: "10.0.0.2" });
   });
 
-  test("takes over what is left of it when that never connects", async () => {
+  test("takes over the member record if the original never connects", async () => {
     await attempt(first);
     const ended = attempt(copy);
     await vi.waitUntil(isWaiting);
@@ -73,7 +73,7 @@ describe("a copy that joins while the first host is on its way", () => {
     expect(record()).toMatchObject({ uid: 2, addr: "10.0.0.3" });
   });
 
-  test("does not get in between when both are judged before either is let in", async () => {
+  test("only one is admitted if both are validated before either commits", async () => {
     const submit = bed.registry.submit.bind(bed.registry);
     const both = Promise.withResolvers<void>();
     let judged = 0;

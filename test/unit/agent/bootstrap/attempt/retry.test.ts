@@ -13,7 +13,7 @@ const STAYS = new AppError("access_denied", {});
 let clock: FakeClock;
 let log: RecordingLog;
 let stop: AbortController;
-/** When each try began, in seconds. */
+/** Start time of each attempt, in seconds. */
 let tries: number[];
 
 beforeEach(() => {
@@ -23,7 +23,7 @@ beforeEach(() => {
   tries = [];
 });
 
-/** Work that fails with these errors, one after the other, and then succeeds. */
+/** Retries an operation that fails with each of `errors` in turn and then succeeds. */
 function attempt(options: { maxRetries: number; retryTimeS: number }, errors: readonly Error[]) {
   let over = false;
   const done = withRetries({ clock, log }, options, stop.signal, () => {
@@ -37,7 +37,7 @@ function attempt(options: { maxRetries: number; retryTimeS: number }, errors: re
   return { done, settle: () => clock.until(() => over, 10_000_000, 500) };
 }
 
-test("waits ever longer between tries, and never longer than was asked for", async () => {
+test("backs off exponentially up to `retryTimeS`", async () => {
   const { done, settle } = attempt({ maxRetries: 9, retryTimeS: 5 }, passing(6));
   await settle();
   expect(await done).toBe("done");
@@ -45,14 +45,14 @@ test("waits ever longer between tries, and never longer than was asked for", asy
   expect(log.matching("trying again")).toHaveLength(6);
 });
 
-test("does not wait when no time is given", async () => {
+test("retries immediately if `retryTimeS` is 0", async () => {
   const { done, settle } = attempt({ maxRetries: 2, retryTimeS: 0 }, [PASSES, PASSES]);
   await settle();
   expect(await done).toBe("done");
   expect(tries).toEqual([0, 0, 0]);
 });
 
-test("gives up after as many tries as were asked for, with the last failure", async () => {
+test("throws the last error after `maxRetries` retries", async () => {
   const last = new AppError("connect_error", { tried: [{ address: "10.0.0.1", cause: "refused" }] });
   const { done, settle } = attempt({ maxRetries: 1, retryTimeS: 1 }, [PASSES, last, PASSES]);
   await settle();
@@ -64,14 +64,14 @@ test("gives up after as many tries as were asked for, with the last failure", as
 test.each([
   ["what does not pass", STAYS],
   ["a defect", new Error("odd")],
-])("does not try again after %s", async (_what, error) => {
+])("does not retry after %s", async (_what, error) => {
   const { done, settle } = attempt({ maxRetries: 9, retryTimeS: 5 }, [PASSES, error]);
   await settle();
   await expect(done).rejects.toBeInstanceOf(AttemptFailed);
   expect(tries).toHaveLength(2);
 });
 
-test("a stop ends the waiting, and leaves no timer", async () => {
+test("an abort cancels the backoff and leaves no timer", async () => {
   const { done } = attempt({ maxRetries: 9, retryTimeS: 3600 }, passing(9));
   await clock.until(() => tries.length === 2);
   await clock.advance(1);

@@ -14,7 +14,7 @@ beforeEach(() => {
   recorder = new StepRecorder({ clock, onChange: () => (changes += 1) });
 });
 
-/** A part that waits for the test. */
+/** Starts a step that runs until the test resolves or rejects it. */
 function part(name: string) {
   const { promise, resolve, reject } = Promise.withResolvers<string>();
   const done = recorder.step(name, () => promise);
@@ -22,7 +22,7 @@ function part(name: string) {
   return { done, resolve, reject };
 }
 
-test("parts are told in the order in which they began, though they overlap, with their times and how they ended", async () => {
+test("lists overlapping steps in start order with their times and outcomes", async () => {
   const preflight = part("preflight");
   clock.advanceSync(10);
   const hash = part("hash");
@@ -43,20 +43,20 @@ test("parts are told in the order in which they began, though they overlap, with
   expect(changes).toBe(4);
 });
 
-test("who was shown the parts is not shown others behind its back", () => {
+test("does not mutate a previously returned step list", () => {
   part("a");
   const shown = recorder.steps;
   part("b");
   expect(shown).toHaveLength(1);
 });
 
-test("a part that is tried again is another one", async () => {
+test("records a retried step separately", async () => {
   await recorder.step("contact", () => Promise.resolve());
   await recorder.step("contact", () => Promise.resolve());
   expect(recorder.steps.map(({ name }) => name)).toEqual(["contact", "contact"]);
 });
 
-test("the oldest are dropped, and their ends change nothing", async () => {
+test("drops the oldest steps and ignores their completion", async () => {
   const first = part("first");
   for (let i = 0; i < BOOTSTRAP_STEPS_MAX; i += 1) await recorder.step(`${i}`, () => Promise.resolve());
   expect(recorder.steps).toHaveLength(BOOTSTRAP_STEPS_MAX);
@@ -66,12 +66,12 @@ test("the oldest are dropped, and their ends change nothing", async () => {
   expect(recorder.steps.map(({ name }) => name)).not.toContain("first");
 });
 
-test("what is under way at the end never ended", () => {
+test("`close` marks running steps as failed, without an end time", () => {
   part("survey");
   expect(recorder.close()).toEqual([{ name: "survey", state: "failed", start: 1000, end: null }]);
 });
 
-test("work that throws at once is a part that failed", async () => {
+test("records a synchronous throw as a failed step", async () => {
   const work = (): Promise<void> => {
     throw new Error("at once");
   };
@@ -79,6 +79,6 @@ test("work that throws at once is a part that failed", async () => {
   expect(recorder.steps).toMatchObject([{ name: "odd", state: "failed" }]);
 });
 
-test("a rehearsal's parts are no part of anything", async () => {
+test("an unrecorded dry-run step returns its result", async () => {
   expect(await unrecorded("survey", () => Promise.resolve(7))).toBe(7);
 });

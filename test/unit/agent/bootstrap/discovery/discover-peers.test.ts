@@ -7,7 +7,7 @@ import { FakeClock } from "#test/support/fake-clock.ts";
 
 const never = new AbortController().signal;
 
-/** Addresses that answer when the test says so. */
+/** Creates a peer resolver whose requests stay pending until the test resolves them. */
 function slowly() {
   const asked = new Map<string, { answer: PromiseWithResolvers<void>; signal: AbortSignal }>();
   const resolvePeer: ResolvePeer = async (address, _port, signal) => {
@@ -19,7 +19,7 @@ function slowly() {
   return { asked, resolvePeer };
 }
 
-test("the first to answer comes first, and a dead one holds up nobody", async () => {
+test("yields peers in response order without waiting for a dead address", async () => {
   const { asked, resolvePeer } = slowly();
   const answers = discoverPeers({ resolvePeer, clock: new FakeClock() }, ["dead", "a", "b"], 9443, never);
   const first = answers.next();
@@ -32,7 +32,7 @@ test("the first to answer comes first, and a dead one holds up nobody", async ()
   expect(asked.get("dead")?.signal.aborted).toBe(true);
 });
 
-test("a failure is told like an answer, and the end comes after all of them", async () => {
+test("yields failures too, and ends after all addresses", async () => {
   const resolvePeer: ResolvePeer = (address) => Promise.reject(new Error(`${address} is away`));
   const told: string[] = [];
   for await (const { address, found } of discoverPeers(
@@ -46,7 +46,7 @@ test("a failure is told like an answer, and the end comes after all of them", as
   expect(told).toEqual(["a: a is away", "b: b is away"]);
 });
 
-test("only a few are asked at once, in the given order; one named twice is asked once", async () => {
+test("queries deduplicated addresses in order with bounded concurrency", async () => {
   const { asked, resolvePeer } = slowly();
   const addresses = Array.from({ length: 20 }, (_, i) => `n${i}`);
   const answers = discoverPeers({ resolvePeer, clock: new FakeClock() }, ["n0", ...addresses], 9443, never);
@@ -61,7 +61,7 @@ test("only a few are asked at once, in the given order; one named twice is asked
   await answers.return();
 });
 
-test("each address behind a name is asked, and one that waits for its cluster holds up nobody", async () => {
+test("queries every IP of a hostname without waiting for one that has no cluster yet", async () => {
   const names = new Map([
     ["all.lan", ["10.0.0.3", "10.0.0.1", "10.0.0.2"]],
     ["one.lan", ["10.0.0.4"]],
@@ -94,7 +94,7 @@ test("each address behind a name is asked, and one that waits for its cluster ho
   ]);
 });
 
-test("an attempt that is over ends it", async () => {
+test("throws when the attempt is aborted", async () => {
   const over = new AbortController();
   const resolvePeer: ResolvePeer = async () => {
     over.abort(new Error("over"));
@@ -104,7 +104,7 @@ test("an attempt that is over ends it", async () => {
   await expect(answers.next()).rejects.toThrow("over");
 });
 
-test("an agent that is only about to have a cluster is asked again, for a few seconds", async () => {
+test("retries an agent that has no cluster yet for a few seconds", async () => {
   const clock = new FakeClock();
   let asked = 0;
   const soon: ResolvePeer = async (address) => {
@@ -124,7 +124,7 @@ test("an agent that is only about to have a cluster is asked again, for a few se
   expect((await given).value).toMatchObject({ address: "a", found: { message: "not yet" } });
 });
 
-test("this host itself is never waited for, though it has no cluster either", async () => {
+test("does not retry this host's own address", async () => {
   const resolvePeer: ResolvePeer = async () => {
     throw new NoClusterYet("not yet", "me");
   };

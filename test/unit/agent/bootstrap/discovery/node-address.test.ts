@@ -31,7 +31,7 @@ test.each([
   "[]",
   "[::1",
   "::1]:80",
-])("%j is none", (text) => {
+])("rejects %j as a node address", (text) => {
   expect(() => parseNodeAddress(text, 9443)).toThrow(/^(is|has) /);
 });
 
@@ -43,7 +43,7 @@ test.each([
   ["010.0.0.1", null],
   ["name", null],
   ["", null],
-])("the one form of %j is %j", (text, canonical) => {
+])("the canonical form of %j is %j", (text, canonical) => {
   expect(canonicalAddress(text)).toBe(canonical);
 });
 

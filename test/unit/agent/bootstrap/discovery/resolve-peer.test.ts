@@ -7,7 +7,7 @@ import { afterEach, describe, expect, test, vi } from "vitest";
 import { resolvePeer } from "#agent/bootstrap/discovery/resolve-peer.ts";
 import { issue, type CertificateWish, type Issued } from "#test/support/certificates.ts";
 
-/** Made for this test with openssl; a hundred years valid, protects nothing. */
+/** Test-only certificate generated with openssl, valid for 100 years. The key protects nothing. */
 const tls = {
   key: `-----BEGIN PRIVATE KEY-----
 MIGHAgEAMBMGByqGSM49AgEGCCqGSM49AwEHBG0wawIBAQQgZmRMG/La1sxTx+5V
@@ -36,7 +36,7 @@ afterEach(() => {
   server = null;
 });
 
-/** Serves this answer to GET /muster/v1/mesh over TLS with a certificate of its own making; answers with `host:port`. */
+/** Serves `body` at `GET /muster/v1/mesh` over TLS, self-signed by default. Returns `host:port`. */
 async function agentThatSays(
   body: string,
   status = 200,
@@ -63,7 +63,7 @@ const ANSWER = {
   incarnation: 1,
 };
 
-test("an agent in a cluster tells its peer id and mesh addresses; its certificate is not asked for", async () => {
+test("returns the peer id and mesh addresses without verifying the certificate", async () => {
   const address = await agentThatSays(JSON.stringify({ ...ANSWER, more: true }));
   expect(await resolvePeer(address, 1, never)).toEqual({
     peer: ANSWER.peer_id,
@@ -71,13 +71,13 @@ test("an agent in a cluster tells its peer id and mesh addresses; its certificat
   });
 });
 
-test("the port is the given one unless the address has its own", async () => {
+test("uses the default port if the address has none", async () => {
   const address = await agentThatSays(JSON.stringify(ANSWER));
   const port = Number(address.split(":")[1]);
   expect(await resolvePeer("127.0.0.1", port, never)).toMatchObject({ peer: ANSWER.peer_id });
 });
 
-describe("each failure has its own words", () => {
+describe("reports a specific error for", () => {
   test.each<[string, string, number, RegExp]>([
     [
       "an agent without a cluster",
@@ -100,32 +100,32 @@ describe("each failure has its own words", () => {
     await expect(resolvePeer(await agentThatSays(body, status), 1, never)).rejects.toThrow(cause);
   });
 
-  test("nobody listens", async () => {
+  test("a refused connection", async () => {
     const address = await agentThatSays("");
     await new Promise((resolve) => server?.close(resolve));
     await expect(resolvePeer(address, 1, never)).rejects.toThrow("the connection was refused");
   });
 
-  test("no TLS", async () => {
+  test("a server without TLS", async () => {
     server = createPlainServer((_asked, response) => response.end("{}"));
     await expect(resolvePeer(await listening(server), 1, never)).rejects.toThrow(
       "what answers there does not speak TLS",
     );
   });
 
-  test("a name that nobody has", async () => {
+  test("an unresolvable hostname", async () => {
     await expect(resolvePeer("no-such-host.invalid", 9443, never)).rejects.toThrow(
       /^the name cannot be resolved/,
     );
   });
 
-  test("the attempt is over", async () => {
+  test("an aborted attempt", async () => {
     const over = AbortSignal.abort(new Error("the attempt is over"));
     await expect(resolvePeer(await agentThatSays("{}"), 1, over)).rejects.toThrow("the attempt is over");
   });
 });
 
-describe("with an authority that is trusted", async () => {
+describe("with a trusted CA", async () => {
   const root = await issue({ name: "root", ca: true });
   const other = await issue({ name: "other", ca: true });
   const ask = async (wish: Partial<CertificateWish>, trusted: Issued = root) => {
@@ -139,7 +139,7 @@ describe("with an authority that is trusted", async () => {
     return resolvePeer(address, 1, never, { trustedCa: trusted.certificate });
   };
 
-  test("an agent that shows a certificate of it for its address is believed", async () => {
+  test("accepts a certificate that the CA issued for the address", async () => {
     expect(await ask({ uses: ["serverAuth"] })).toMatchObject({ peer: ANSWER.peer_id });
     expect(await ask({})).toMatchObject({ peer: ANSWER.peer_id });
   });
@@ -151,11 +151,11 @@ describe("with an authority that is trusted", async () => {
     ["for clients", { uses: ["clientAuth"] }, /./],
     ["of another server", { hosts: ["127.0.0.9", "other.example"] }, /is for other names and addresses/],
     ["that names its host in its subject alone", { name: "127.0.0.1", hosts: [] }, /is for other names/],
-  ])("a certificate %s is not", async (_what, wish, message) => {
+  ])("rejects a certificate %s", async (_what, wish, message) => {
     await expect(ask(wish)).rejects.toThrow(message);
   });
 
-  test("one address behind a name is asked with the name's certificate", async () => {
+  test("verifies the hostname when connecting to one of its IPs", async () => {
     const { certificate: cert, key } = await issue({ name: "agent", issuer: root, hosts: ["all.example"] });
     const address = await agentThatSays(JSON.stringify(ANSWER), 200, { cert, key });
     const at = (host: string): string => address.replace("127.0.0.1", host);
@@ -164,7 +164,7 @@ describe("with an authority that is trusted", async () => {
     await expect(resolvePeer(at("other.example"), 1, never, how)).rejects.toThrow(/is for other names/);
   });
 
-  test("nor one that an agent made for itself", async () => {
+  test("rejects a self-signed certificate", async () => {
     const address = await agentThatSays(JSON.stringify(ANSWER));
     await expect(resolvePeer(address, 1, never, { trustedCa: root.certificate })).rejects.toThrow(
       /does not come from credentials.trusted_ca/,
@@ -172,7 +172,7 @@ describe("with an authority that is trusted", async () => {
   });
 });
 
-test("an agent that has taken the connection gets longer to answer than a machine to take it", async () => {
+test("waits up to 15 s for a response once connected", async () => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
   const asked = Promise.withResolvers<() => void>();
   server = createServer(tls, (_asked, response) => {

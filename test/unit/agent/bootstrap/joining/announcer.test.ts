@@ -72,7 +72,7 @@ test("a joining host is activated, once", async () => {
   await announcer[Symbol.asyncDispose]();
 });
 
-test("a host whose record is not here yet waits for it", async () => {
+test("waits for its member record before activating", async () => {
   announcer.start();
   await clock.advance(60_000);
   expect(submitted).toEqual([]);
@@ -88,7 +88,7 @@ test("a host whose record comes with a snapshot is activated", async () => {
   await announcer[Symbol.asyncDispose]();
 });
 
-test("its engines are told once the rules know them", async () => {
+test("announces engines once the rules level supports them", async () => {
   engines = [{ uuid: "db-1", name: "main", engine: "redis" }];
   await add();
   announcer.start();
@@ -101,7 +101,7 @@ test("its engines are told once the rules know them", async () => {
   await announcer[Symbol.asyncDispose]();
 });
 
-test("a host that was renamed is a member under its new name, with its nodes, unless another one has that name", async () => {
+test("renames the member and its nodes after a hostname change, unless the name is taken", async () => {
   const called = (): unknown => registry.state.members.get(PEER)?.name;
   await add();
   await registry.submit({ type: "zone.create", name: "zone" }, { by: "admin" });
@@ -111,7 +111,7 @@ test("a host that was renamed is a member under its new name, with its nodes, un
   announcer.start();
   await clock.until(() => status() === "active");
   await clock.advance(60_000);
-  expect(called()).toBe(`name-of-${PEER}`); // The first level knows no other names.
+  expect(called()).toBe(`name-of-${PEER}`); // Rules level 1 does not support renames.
   await registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
   await clock.until(() => called() === name);
   expect(registry.state.nodes.get(node.uuid)).toMatchObject({ hostname: name, name: "db1" });
@@ -128,7 +128,7 @@ test("a host that was renamed is a member under its new name, with its nodes, un
   await announcer[Symbol.asyncDispose]();
 });
 
-test("nothing is said before bootstrap is completed: what may vote must not be taken back", async () => {
+test("does not activate before bootstrap completes, since a voter must not be rolled back", async () => {
   completed = false;
   announcer.start();
   await add();
@@ -140,7 +140,7 @@ test("nothing is said before bootstrap is completed: what may vote must not be t
   await announcer[Symbol.asyncDispose]();
 });
 
-test("a change of addresses is told when the host says that it may have changed", async () => {
+test("announces changed addresses on `check`", async () => {
   await add();
   announcer.start();
   await clock.until(() => status() === "active");
@@ -151,7 +151,7 @@ test("a change of addresses is told when the host says that it may have changed"
   await announcer[Symbol.asyncDispose]();
 });
 
-test("without a majority it goes on trying, ever less often, until there is one", async () => {
+test("retries with backoff until quorum returns", async () => {
   await add();
   registry.quorum = false;
   announcer.start();
@@ -166,7 +166,7 @@ test("without a majority it goes on trying, ever less often, until there is one"
   expect(clock.timers).toBe(0);
 });
 
-test("closing ends it, in the middle of a wait too", async () => {
+test("stops on dispose, even during backoff", async () => {
   await add();
   registry.quorum = false;
   announcer.start();

@@ -11,7 +11,7 @@ import { RecordingLog } from "#test/support/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 import { FakeBackups, noSplit } from "#test/unit/agent/bootstrap/fake-host.ts";
 
-const SELF = "12D3KooWLocal"; // The peer under which LocalRegistry leads.
+const SELF = "12D3KooWLocal"; // Peer id of the `LocalRegistry` leader.
 const OTHER = "peer-2";
 const BY = { by: "admin" };
 const IDENTITY = { clusterId: "cluster-1", incarnation: 1, uid: 1, contacts: [] };
@@ -108,7 +108,7 @@ const refusal = async (promise: Promise<unknown>): Promise<string> => {
 };
 
 describe("leaving", () => {
-  test("hands on leadership and vote, says goodbye, and only then is taken out", async () => {
+  test("gives up leadership and its vote and announces the leave before removal", async () => {
     votersAre(SELF, OTHER, "peer-3");
     await wait(departure.leave(BY));
     expect(steps).toEqual(["lead null", `vote out ${SELF}`, "goodbye", `removed ${SELF}`]);
@@ -116,12 +116,12 @@ describe("leaving", () => {
     expect(bootstrap.state.name).toBe("idle");
   });
 
-  test("the only voter has nobody to lead in its place before it is voted out", async () => {
+  test("skips the leadership transfer on the only voter", async () => {
     await wait(departure.leave(BY));
     expect(steps[0]).toBe(`vote out ${SELF}`);
   });
 
-  test("what would leave no majority is refused, and nothing has happened", async () => {
+  test("is rejected without side effects if it would lose quorum", async () => {
     refuseVote = new AppError("change_refused", { what: "x", reason: "too few answer" });
     expect(await refusal(departure.leave(BY))).toBe("too few answer");
     expect(steps).toEqual([]);
@@ -130,14 +130,14 @@ describe("leaving", () => {
     expect(reason).toContain("left");
   });
 
-  test("one that is not let go takes its goodbye back", async () => {
+  test("retracts the leave announcement if removal fails", async () => {
     registry.submit = () => Promise.reject(new AppError("not_in_cluster", {}));
     await expect(wait(departure.leave(BY))).rejects.toThrow(AppError);
     expect(steps.slice(-2)).toEqual(["goodbye", "stays"]);
     expect(bootstrap.state.name).toBe("completed");
   });
 
-  test("a host that alone has the disks of instances stays, and is not removed, unless it is forced", async () => {
+  test("requires force if the host has the only copy of instance disks", async () => {
     for (const peer of [SELF, OTHER])
       await registry.submit({ type: "member.update", peer, software_version: "0.2.0" }, BY);
     await registry.submit({ type: "level.raise", to: 2 }, BY);
@@ -155,7 +155,7 @@ describe("leaving", () => {
     expect(reason).toContain("left its cluster");
   });
 
-  test("the last member stays", async () => {
+  test("the last member cannot leave without `muster leave --force`", async () => {
     await registry.submit({ type: "member.remove", peer: OTHER }, BY);
     steps.length = 0;
     expect(await refusal(departure.leave(BY))).toContain("muster leave --force");
@@ -163,7 +163,7 @@ describe("leaving", () => {
     expect(steps).toEqual([]);
   });
 
-  test("the last member ends the cluster when it is forced to, and leaves a backup", async () => {
+  test("a forced leave of the last member dissolves the cluster and writes a backup", async () => {
     await registry.submit({ type: "member.remove", peer: OTHER }, BY);
     steps.length = 0;
     await wait(departure.leave({ ...BY, force: true }));
@@ -172,7 +172,7 @@ describe("leaving", () => {
     expect(reason).toContain("in the backup");
   });
 
-  test("the last member goes on when it cannot write the backup, or be told that it is out", async () => {
+  test("the last member resumes if the backup or the state change fails", async () => {
     await registry.submit({ type: "member.remove", peer: OTHER }, BY);
     steps.length = 0;
     const noRoom = new AppError("path_error", { path: "/x", cause: "no space" });
@@ -194,27 +194,27 @@ describe("removing another member", () => {
     expect(steps).toEqual([`vote out ${OTHER}`, `removed ${OTHER}`]);
   });
 
-  test("one without a vote is taken out at once", async () => {
+  test("removes a non-voter directly", async () => {
     alive.delete(OTHER);
     await wait(departure.remove(OTHER, { ...BY, force: false }));
     expect(steps).toEqual([`removed ${OTHER}`]);
   });
 
-  test("one that is alive only by force", async () => {
+  test("requires force for a live member", async () => {
     expect(await refusal(departure.remove(OTHER, { ...BY, force: false }))).toContain("it is alive");
     expect(steps).toEqual([]);
     await wait(departure.remove(OTHER, { ...BY, force: true }));
     expect(steps).toEqual([`removed ${OTHER}`]);
   });
 
-  test("force does not make a majority", async () => {
+  test("force does not override the quorum check", async () => {
     votersAre(SELF, OTHER, "peer-3");
     refuseVote = new AppError("change_refused", { what: "x", reason: "too few answer" });
     expect(await refusal(departure.remove(OTHER, { ...BY, force: true }))).toBe("too few answer");
     expect(registry.state.members.has(OTHER)).toBe(true);
   });
 
-  test("of this host itself is leaving, and takes force as it does anywhere else", async () => {
+  test("treats self-removal as a leave and still requires force", async () => {
     expect(await refusal(departure.remove(SELF, { ...BY, force: false }))).toContain("it is alive");
     expect(steps).toEqual([]);
     await wait(departure.remove(SELF, { ...BY, force: true }));
@@ -223,17 +223,17 @@ describe("removing another member", () => {
   });
 });
 
-test("a host that others take out goes to idle, and says so", async () => {
+test("a host removed by another member becomes idle with a reason", async () => {
   await registry.submit({ type: "member.remove", peer: SELF }, BY);
   expect(reason).toContain("was removed from its cluster");
 });
 
-test("a host that learns of its removal by a snapshot goes to idle as well", async () => {
+test("a host becomes idle when its removal arrives in a snapshot", async () => {
   registry.leap({ type: "member.remove", peer: SELF });
   await clock.until(() => reason !== null);
 });
 
-test("a host that learns of its removal before anything watches for it goes to idle as well", async () => {
+test("a host detects at startup that it was already removed", async () => {
   await departure[Symbol.asyncDispose]();
   await registry.submit({ type: "member.remove", peer: SELF }, BY);
   expect(reason).toBeNull();

@@ -24,11 +24,11 @@ let steps: string[];
 let met: Split[];
 let broken: Error | null;
 let say: (event: PeerEvent) => void;
-/** What the later incarnation answers; null: nobody answers there. */
+/** Response from the later cluster incarnation, or null for no response. */
 let answer: MembershipReply | null;
 let asked: Wire[];
 
-/** What was left of a lost cluster: no leader, and nobody remembers one. */
+/** Sets up a surviving member of a lost cluster, with no current or recent leader. */
 beforeEach(async () => {
   clock = new FakeClock();
   registry = new LocalRegistry();
@@ -79,7 +79,7 @@ const hear = async (peer: string, incarnation: number): Promise<void> => {
 };
 const OUT = ["stop", expect.stringMatching(/recovered without this host \(incarnation 4\).*uid 2 /)];
 
-test("a later incarnation, told by a member, ends what is left of this one, and says how to come back", async () => {
+test("leaves with rejoin instructions when a member reports a later incarnation", async () => {
   await hear("peer-1", 4);
   expect(steps).toEqual(OUT);
   await hear("peer-1", 4);
@@ -90,18 +90,18 @@ test.each([
   ["a stranger", "peer-9", 4],
   ["a member of this incarnation", "peer-1", 3],
   ["a member of an earlier one", "peer-1", 2],
-])("%s ends nothing", async (_who, peer, incarnation) => {
+])("ignores a report from %s", async (_who, peer, incarnation) => {
   await hear(peer, incarnation);
   expect([steps, asked]).toEqual([[], []]);
 });
 
-test("who recovers the cluster itself is not disturbed; it hears again should it fail", async () => {
+test("ignores a report while this host is recovering the cluster", async () => {
   bootstrap.state = { name: "running", action: "recover_cluster", attempt: 2, startedAt: AT.startedAt };
   await hear("peer-1", 4);
   expect(steps).toEqual([]);
 });
 
-test("what the disk did not take is tried again", async () => {
+test("retries after a disk error", async () => {
   broken = new Error("EIO");
   await hear("peer-1", 4);
   expect(steps).toEqual(["stop"]);
@@ -110,7 +110,7 @@ test("what the disk did not take is tried again", async () => {
   expect(steps).toEqual(["stop", ...OUT]);
 });
 
-test("a leader may still be found: nothing ends before", async () => {
+test("records a split instead of leaving if a leader appears in time", async () => {
   say({ type: "outlived", peer: "peer-1", incarnation: 4 });
   await clock.advance(5000);
   registry.quorum = true;
@@ -119,13 +119,13 @@ test("a leader may still be found: nothing ends before", async () => {
   expect(met[0]).toEqual({ incarnation: 4, peer: "peer-1", partedAt: null });
 });
 
-test("one that cannot be asked is believed by its hello", async () => {
+test("trusts the peer's handshake if the follow-up query gets no response", async () => {
   answer = null;
   await hear("peer-1", 4);
   expect(steps).toEqual(OUT);
 });
 
-test("a member of a living cluster that is cut off from everybody later on stays one", async () => {
+test("a member of a live cluster stays a member if it is isolated later", async () => {
   registry.quorum = true;
   const parting = { recovered_ms_ago: 60_000, index: 1, knows_split: true };
   answer = { ...LATER, parting };

@@ -22,11 +22,11 @@ let clock: FakeClock;
 let others: LocalRegistry;
 let own: LocalRegistry;
 let heard: number;
-/** Members to whom this host has a link. */
+/** Members connected to this host. */
 let linked: string[];
 let outlived: { peer: string; incarnation: number }[];
 
-/** Three members and this host; in the others' registry it was removed, its own copy ends before that. */
+/** Sets up four members. The other three have removed this host, but its own registry predates that. */
 beforeEach(async () => {
   strangers = new FakeStrangers();
   clock = new FakeClock();
@@ -42,10 +42,10 @@ beforeEach(async () => {
   [others, own] = [new LocalRegistry(), new LocalRegistry()];
   for (const command of commands) for (const registry of [others, own]) await registry.submit(command, BY);
   await others.submit({ type: "member.remove", peer: ME }, BY);
-  own.quorum = false; // Nobody is heard.
+  own.quorum = false; // No contact with other members.
 });
 
-/** A member that answers strangers; `registry`: what it knows. */
+/** Starts a member that serves membership queries from `registry`. */
 function answers(peer: string, registry = others, identity: ClusterIdentity | null = IDENTITY): void {
   const server = new StrangerServer({
     self: peer,
@@ -90,8 +90,8 @@ function startCheck(isMember = true): MembershipCheck {
   return check;
 }
 
-describe("a host that hears nothing of its cluster", () => {
-  test("learns from two members that it was removed", async () => {
+describe("a host that has lost contact with its cluster", () => {
+  test("accepts its removal when two members report it", async () => {
     answers("a");
     answers("b");
     await using _inquiry = startCheck();
@@ -126,7 +126,7 @@ describe("a host that hears nothing of its cluster", () => {
         strangers.meddle = ({ count, body }) => (count === 0 ? body : { removed_at: 99 });
       },
     ],
-  ])("does not believe %s", async (_what, prepare) => {
+  ])("ignores %s", async (_what, prepare) => {
     prepare();
     let said = 0;
     const { meddle } = strangers;
@@ -153,7 +153,7 @@ describe("a host that hears nothing of its cluster", () => {
   test.each<[string, ClusterIdentity]>([
     ["another cluster", { ...IDENTITY, clusterId: "c2", incarnation: 2 }],
     ["an earlier incarnation", { ...IDENTITY, incarnation: 0 }],
-  ])("is not outlived by %s", async (_what, identity) => {
+  ])("is not superseded by %s", async (_what, identity) => {
     answers("b", own, identity);
     let said = 0;
     strangers.meddle = ({ body }) => {
@@ -166,7 +166,7 @@ describe("a host that hears nothing of its cluster", () => {
     expect(outlived).toEqual([]);
   });
 
-  test("asks a few others at a time, ever more seldom, and all in the end", async () => {
+  test("queries all disconnected members in small batches with backoff", async () => {
     const peers = Array.from({ length: 20 }, (_, i) => `p${i}`);
     own.quorum = true;
     for (const [i, peer] of peers.entries()) {
@@ -189,7 +189,7 @@ describe("a host that hears nothing of its cluster", () => {
     expect(new Set(asked.map(({ to }) => to))).toEqual(new Set(["a", "c", ...peers.slice(0, 10)]));
   });
 
-  test("learns of its removal though others that were removed with it count it in", async () => {
+  test("detects its removal even if other removed hosts still list it", async () => {
     linked = ["c"];
     for (const peer of ["a", "b"]) answers(peer);
     answers("c", own);
@@ -197,7 +197,7 @@ describe("a host that hears nothing of its cluster", () => {
     await clock.until(() => heard > 0, 30_000);
   });
 
-  test("asks nobody while it hears a leader, or is no member, or is alone", async () => {
+  test("sends no queries if it has a leader, is not a member or is the only member", async () => {
     for (const peer of ["a", "b", "c"]) answers(peer);
     let said = 0;
     strangers.meddle = ({ body }) => {
@@ -211,7 +211,7 @@ describe("a host that hears nothing of its cluster", () => {
     }
     own.quorum = false;
     const status = own.status.bind(own);
-    own.status = () => ({ ...status(), leader: "a" }); // It catches up with what a leader told it.
+    own.status = () => ({ ...status(), leader: "a" }); // Still catching up with a known leader.
     {
       await using _inquiry = startCheck();
       await clock.advance(30_000);

@@ -18,7 +18,7 @@ const root = process.getuid?.() === 0;
 const NOBODY = 65_534;
 const noMounts = whyNoMounts();
 const hasLoops = existsSync("/dev/loop-control");
-/** Once the program is loaded: nobody else may enter the project where root has cloned it into a folder of its own. */
+/** Drop privileges only after the imports: a checkout owned by root may be unreadable to other users. */
 const GIVE_UP_RIGHTS = `process.setgroups([]); process.setgid(${NOBODY}); process.setuid(${NOBODY});`;
 let dir: string;
 
@@ -45,13 +45,13 @@ async function troubleWith(
 }
 
 describe.each(CHECKS)("%s", (_name, check) => {
-  test("takes a folder that is there, and one that can be made, and tells the size of its file system", async () => {
+  test("accepts an existing or creatable directory and returns the file system size", async () => {
     const { totalBytes } = await check(dir, MAKING);
     expect(totalBytes).toBe(df(dir).size);
     expect(await check(join(dir, "a/b/c"), MAKING)).toEqual({ totalBytes });
   });
 
-  test("a missing folder that may not be made, for its disk may not be mounted", async () => {
+  test("rejects a missing directory if creation is not allowed", async () => {
     const path = join(dir, "disk");
     const elsewhere = { mayMake: false };
     expect(await troubleWith(check, path, elsewhere)).toMatchObject({ path, errno: "ENOENT" });
@@ -60,13 +60,13 @@ describe.each(CHECKS)("%s", (_name, check) => {
     expect((await check(path, elsewhere)).totalBytes).toBe(df(dir).size);
   });
 
-  test("leaves nothing in the folder", async () => {
+  test("leaves no files in the directory", async () => {
     await writeFile(join(dir, "kept"), "data");
     await check(dir, MAKING);
     expect(await readdir(dir)).toEqual(["kept"]);
   });
 
-  test("a file in its place, or above it", async () => {
+  test("rejects a file at the path or at a parent", async () => {
     const path = join(dir, "file");
     await writeFile(path, "");
     expect(await troubleWith(check, path)).toMatchObject({
@@ -77,25 +77,25 @@ describe.each(CHECKS)("%s", (_name, check) => {
     expect(await troubleWith(check, below)).toMatchObject({ path: below, errno: "ENOTDIR" });
   });
 
-  test("a link that leads nowhere", async () => {
+  test("rejects a dangling symlink", async () => {
     const path = join(dir, "link");
     await symlink(join(dir, "gone"), path);
     expect(await troubleWith(check, path)).toMatchObject({ path, errno: "ENOENT" });
   });
 
-  test("a name that is too long", async () => {
+  test("rejects a name that is too long", async () => {
     const path = join(dir, "a".repeat(256));
     expect(await troubleWith(check, path)).toMatchObject({ path, errno: "ENAMETOOLONG" });
   });
 
-  test("a file system that takes no files", async () => {
+  test("rejects a path in /proc", async () => {
     const { path, errno, cause } = await troubleWith(check, "/proc/muster");
     expect(path).toBe("/proc/muster");
     expect(errno).toBe("ENOENT");
     expect(cause).not.toContain("mkdir");
   });
 
-  describe.skipIf(noMounts !== null)(`of a mounted file system${noMounts ?? ""}`, () => {
+  describe.skipIf(noMounts !== null)(`rejects a mounted file system${noMounts ?? ""}`, () => {
     let at: string;
     beforeEach(async () => {
       at = join(dir, "mount");
@@ -109,7 +109,7 @@ describe.each(CHECKS)("%s", (_name, check) => {
       expect(await troubleWith(check, join(at, "a/b"))).toMatchObject({ errno: "EROFS" });
     });
 
-    test("that has next to no room", async () => {
+    test("that has too little free space", async () => {
       await run("mount", ["-t", "tmpfs", "-o", "size=1m", "tmpfs", at]);
       const { errno, cause } = await troubleWith(check, at);
       expect(errno).toBe("ENOSPC");
@@ -117,7 +117,7 @@ describe.each(CHECKS)("%s", (_name, check) => {
     });
 
     test.skipIf(!hasLoops)(
-      `whose room is kept for root${hasLoops ? "" : " (needs loop devices)"}`,
+      `whose free space is reserved for root${hasLoops ? "" : " (needs loop devices)"}`,
       async () => {
         const image = join(dir, "image");
         await writeFile(image, "");
@@ -130,7 +130,7 @@ describe.each(CHECKS)("%s", (_name, check) => {
       },
     );
 
-    test("that has no more room for files", async () => {
+    test("that is out of inodes", async () => {
       await run("mount", ["-t", "tmpfs", "-o", "size=64m,nr_inodes=3", "tmpfs", at]);
       await writeFile(join(at, "1"), "");
       await writeFile(join(at, "2"), "");
@@ -139,9 +139,9 @@ describe.each(CHECKS)("%s", (_name, check) => {
   });
 });
 
-describe("a folder of somebody else", () => {
-  // Nothing is closed to root: somebody with no rights looks in its place.
-  test.each(CHECKS)("%s", async (name) => {
+describe("a directory without write permission", () => {
+  // Root bypasses permissions, so the check runs in an unprivileged child process.
+  test.each(CHECKS)("%s fails with EACCES", async (name) => {
     const path = join(dir, "theirs");
     await mkdir(path);
     await chmod(path, root ? 0o700 : 0o500);
@@ -160,7 +160,7 @@ describe("a folder of somebody else", () => {
   });
 });
 
-test("trying makes sure that the disk takes what is written; looking does not", async () => {
+test("probing fsyncs a test file; inspecting does not", async () => {
   const [probe, ...more] = await syncsDuring(() => probeFolder(dir, MAKING));
   expect(more).toEqual([]);
   expect(dirname(probe?.path ?? "")).toBe(dir);
@@ -168,17 +168,17 @@ test("trying makes sure that the disk takes what is written; looking does not", 
   expect(await syncsDuring(() => inspectFolder(dir, MAKING))).toEqual([]);
 });
 
-test("looking makes nothing", async () => {
+test("inspecting creates no directories", async () => {
   await inspectFolder(join(dir, "a/b/c"), MAKING);
   expect(await readdir(dir)).toEqual([]);
 });
 
-test("what is made is private to the agent", async () => {
+test("creates directories with mode 0750", async () => {
   await probeFolder(join(dir, "a/b"), MAKING);
   expect((await stat(join(dir, "a/b"))).mode & 0o777).toBe(0o750);
 });
 
-/** Why this process cannot mount file systems, to be said behind a test's name; null when it can. */
+/** Returns the reason this process cannot mount file systems, as a test title suffix, or null if it can. */
 function whyNoMounts(): string | null {
   if (!root) return " (needs root, to mount them)";
   const at = mkdtempSync(join(tmpdir(), "muster-mount-"));

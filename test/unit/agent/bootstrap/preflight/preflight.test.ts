@@ -23,8 +23,8 @@ beforeEach(async () => {
 });
 afterEach(() => rm(dir, { recursive: true, force: true }));
 
-describe("storage folders", () => {
-  test("are made when they are missing, private to the agent, and left empty", async () => {
+describe("storage directories", () => {
+  test("are created if missing, private to the agent, and left empty", async () => {
     const persistent = join(dir, "a/b/c");
     const { chosen } = await preflight(host.deps, { ...CREATE, paths: { persistent } }, never);
     expect(chosen).toEqual({ paths: { ...host.paths, persistent } });
@@ -33,7 +33,7 @@ describe("storage folders", () => {
     expect(await readdir(host.paths.ephemeral)).toEqual([]);
   });
 
-  test("outside the agent's data folder must be there: their disk may not be mounted", async () => {
+  test("must exist if outside the data directory, since their disk may be unmounted", async () => {
     const deps = { ...host.deps, dataDir: join(dir, "data") };
     const own = { persistent: join(dir, "data/persist"), ephemeral: join(dir, "data/tmp") };
     const bigstore = { enabled: true };
@@ -46,32 +46,32 @@ describe("storage folders", () => {
       message: expect.stringContaining("mount its disk") as string,
     });
     await mkdir(persistent);
-    // One that is not named is made beside it.
+    // The default bigstore directory is created next to the persistent directory.
     await preflight(deps, { ...CREATE, paths: { ...own, persistent }, bigstore }, never);
     expect((await readdir(dir)).toSorted()).toEqual(["data", "disk", "flash"]);
   });
 
-  test("that are there already keep what is in them", async () => {
+  test("keep their existing contents", async () => {
     await writeFile(join(dir, "kept"), "data");
     await preflight(host.deps, { ...CREATE, paths: { persistent: dir } }, never);
     expect(await readdir(dir)).toContain("kept");
   });
 
-  test("without a choice the configured ones are tested, and none is recorded", async () => {
+  test("default to the configured paths, which are checked but not recorded", async () => {
     expect((await preflight(host.deps, CREATE, never)).chosen).toEqual({});
     expect((await stat(host.paths.persistent)).isDirectory()).toBe(true);
   });
 
-  test("a filesystem that hangs is given up", async () => {
+  test("time out on a hung file system", async () => {
     const asked = preflight(host.deps, CREATE, never);
-    host.clock.advanceSync(5000); // Before any file call can have come back.
+    host.clock.advanceSync(5000); // Time out before any file I/O can complete.
     await expect(asked).rejects.toMatchObject({
       kind: "path_error",
       facts: { path: host.paths.persistent, errno: "ETIMEDOUT" },
     });
   });
 
-  test("that cannot be used are told with path and errno, and what to do", async () => {
+  test("that are unusable are reported with path, errno and a remedy", async () => {
     const path = join(dir, "file");
     await writeFile(path, "");
     const asked = preflight(host.deps, { ...CREATE, paths: { bigstore: path } }, never);
@@ -92,14 +92,14 @@ describe("storage folders", () => {
     expect(await readdir(dir)).toEqual([]);
   });
 
-  test("one of the configured folders counts, too", () => {
+  test("must not collide with a configured directory", () => {
     const body = { ...CREATE, paths: { bigstore: host.paths.persistent } };
     expect(() => storagePathsOf(host.deps, body)).toThrow(
       "node.paths.bigstore_path: must not be the persistent path",
     );
   });
 
-  test("a bigstore that is enabled without a folder lies beside the persistent one", async () => {
+  test("default the bigstore to a sibling of the persistent directory", async () => {
     const persistent = join(dir, "persist");
     const body = { ...CREATE, paths: { persistent }, bigstore: { enabled: true } };
     const { chosen } = await preflight(host.deps, body, never);
@@ -107,7 +107,7 @@ describe("storage folders", () => {
     expect(await readdir(dir)).toContain("flash");
   });
 
-  test("the size of the file system under the bigstore is the host's flash", async () => {
+  test("report the bigstore's file system size as `flash_bytes`", async () => {
     const bigstore = join(dir, "flash");
     const { blocks, bsize } = await statfs(dir);
     const { member } = await preflight(host.deps, { ...CREATE, paths: { bigstore } }, never);
@@ -116,10 +116,10 @@ describe("storage folders", () => {
   });
 });
 
-describe("this host as a member", () => {
+describe("this host's member record", () => {
   const of = (identity: BootstrapRequest["identity"]) => memberRecordOf(host.deps, { ...CREATE, identity });
 
-  test("has what the request says, the rest by itself", () => {
+  test("uses request values and defaults the rest", () => {
     host.addresses = [hostAddress("10.0.0.1"), hostAddress("2001:db8::1", { private: false })];
     const asked = {
       name: "db-1",
@@ -138,7 +138,7 @@ describe("this host as a member", () => {
     expect(of({ externalAddrs: [] })).toMatchObject({ name: "host-oWHost", rack_id: null, addr: "10.0.0.1" });
   });
 
-  test("tells the mesh address on its chosen address first", () => {
+  test("lists the mesh address of the chosen IP first", () => {
     host.addresses = [hostAddress("172.17.0.1", { bridge: true }), hostAddress("10.0.0.1")];
     host.listening.splice(
       0,
@@ -161,14 +161,17 @@ describe("this host as a member", () => {
     expect(() => of({ externalAddrs: [], addr: "127.0.0.3" })).toThrow(/no address of this host/);
   });
 
-  test.each(["1", "10.1", "0x7f.0.0.1", "eth0", "10.0.0.1/24", "::1::"])("%j is no address", (addr) => {
-    expect(() => of({ externalAddrs: [], addr })).toThrow(`node.identity.addr: ${addr} is no IP address`);
-    expect(() => of({ externalAddrs: [addr] })).toThrow(
-      `node.identity.external_addr: ${addr} is no IP address`,
-    );
-  });
+  test.each(["1", "10.1", "0x7f.0.0.1", "eth0", "10.0.0.1/24", "::1::"])(
+    "rejects %j as an IP address",
+    (addr) => {
+      expect(() => of({ externalAddrs: [], addr })).toThrow(`node.identity.addr: ${addr} is no IP address`);
+      expect(() => of({ externalAddrs: [addr] })).toThrow(
+        `node.identity.external_addr: ${addr} is no IP address`,
+      );
+    },
+  );
 
-  test("keeps all that the request says, and leaves out what it does not say", () => {
+  test("includes only the optional fields set in the request", () => {
     const body: BootstrapRequest = {
       ...CREATE,
       identity: { externalAddrs: [], secondRackId: "b", acceptServers: false, useInternalIpv6: false },
@@ -191,14 +194,14 @@ describe("this host as a member", () => {
     );
   });
 
-  test("tells its memory in whole bytes", () => {
+  test("reports memory in whole bytes", () => {
     host.inventory.facts = makeFacts({
       static: { addresses: [hostAddress("10.0.0.1")], memory_total: 1024.5 },
     });
     expect(of({ externalAddrs: [] }).memory_bytes).toBe(1024);
   });
 
-  test("with use_internal_ipv6 is known by an IPv6 address, or refused", () => {
+  test("requires an IPv6 address with `use_internal_ipv6`", () => {
     const wished = { externalAddrs: [], useInternalIpv6: true };
     expect(() => of(wished)).toThrow("node.identity.use_internal_ipv6: this host has no IPv6 address");
     host.addresses = [hostAddress("10.0.0.1"), hostAddress("fd00::7")];

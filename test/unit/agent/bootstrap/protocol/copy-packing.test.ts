@@ -4,7 +4,7 @@ import { packCopy, unpackCopy, ZSTD } from "#agent/bootstrap/protocol/copy-packi
 import { emptyState } from "#shared/registry/empty-state.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 
-test("a copy never unpacks to more than its head says", async () => {
+test("never decompresses a registry copy beyond its declared size", async () => {
   const clock = new FakeClock();
   const packed = await packCopy(emptyState(), ZSTD, clock);
   await expect(unpackCopy({ ...packed, bytes: 100 }, ZSTD, clock)).rejects.toMatchObject({
@@ -13,7 +13,7 @@ test("a copy never unpacks to more than its head says", async () => {
   await expect(unpackCopy({ ...packed, bytes: packed.bytes + 1 }, ZSTD, clock)).rejects.toThrow("hash");
 });
 
-test("a copy that no agent accepts is not sent", async () => {
+test("refuses to pack a registry copy above the size limit", async () => {
   const clock = new FakeClock();
   const { bytes } = await packCopy(emptyState(), ZSTD, clock);
   await expect(packCopy(emptyState(), ZSTD, clock, { bytesMax: bytes })).resolves.toMatchObject({ bytes });

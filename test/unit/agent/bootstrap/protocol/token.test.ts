@@ -16,17 +16,17 @@ const encoded = (value: unknown): string =>
   `muster1.${Buffer.from(JSON.stringify(value)).toString("base64url")}`;
 const wire = { id: "t1", secret: SECRET, cluster_id: "c1", peers: [{ peer: "p", mesh_addrs: [] }] };
 
-test("what is written is read, with white space around it and fields of later versions in it", () => {
+test("round-trips a token, ignoring surrounding whitespace and unknown fields", () => {
   expect(decodeToken(encodeToken(CONTENT))).toEqual(CONTENT);
   expect(decodeToken(`\n ${encodeToken(CONTENT)}\r\n`)).toEqual(CONTENT);
   expect(decodeToken(encoded({ ...wire, more: 1 })).id).toBe("t1");
 });
 
-test("it is one word that needs no quotes anywhere", () => {
+test("encodes a token as one word that needs no quoting", () => {
   expect(encodeToken(CONTENT)).toMatch(/^muster1\.[A-Za-z0-9_-]+$/);
 });
 
-test("however many members with however many addresses: never longer than may be read", () => {
+test("stays within the size limit for any number of peers and addresses", () => {
   const meshAddrs = Array.from({ length: 200 }, (_, i) => `/ip6/2001:db8::${i}/tcp/9444`);
   const peers = Array.from({ length: 50 }, (_, i) => ({ peer: `peer-${i}`.padEnd(128, "x"), meshAddrs }));
   const text = encodeToken({ ...CONTENT, peers });
@@ -38,7 +38,7 @@ test("however many members with however many addresses: never longer than may be
   );
 });
 
-describe("what is no token is refused by its field, and never repeated", () => {
+describe("rejects an invalid token without echoing it", () => {
   test.each([
     ["nothing", ""],
     ["a password", "correct horse"],

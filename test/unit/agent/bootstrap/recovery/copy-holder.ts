@@ -16,7 +16,7 @@ import { history } from "#test/unit/agent/bootstrap/lost-cluster.ts";
 
 export const HOLDER = "12D3KooWHolder";
 
-/** A member of a cluster without a leader, which answers questions about its copy of the registry. */
+/** A member of a leaderless cluster that serves its registry copy for recovery. */
 export class CopyHolder {
   readonly clock = new FakeClock();
   readonly guesses = new GuessLine(this);
@@ -25,7 +25,6 @@ export class CopyHolder {
   readonly registry = new LocalRegistry();
   copy: HeldCopy;
   isMember = true;
-  /** How often its disk was read. */
   reads = 0;
 
   private constructor(copy: HeldCopy) {

@@ -16,7 +16,7 @@ import { history, PASSWORD } from "#test/unit/agent/bootstrap/lost-cluster.ts";
 const ASKER = "12D3KooWAsker";
 const ADMIN = { username: "admin", password: PASSWORD };
 const NEVER = new AbortController().signal;
-/** A wrong proof. */
+/** The failure returned for a wrong password proof. */
 const DENIED = { code: "access_denied", details: { message: new AppError("access_denied", {}).message } };
 
 let holder: CopyHolder;
@@ -39,8 +39,8 @@ async function proven(credentials = ADMIN): Promise<StrangerChannel> {
   return channel;
 }
 
-describe("whoever asks", () => {
-  test("is told which cluster it is, and that it has no leader; the disk is not read for it", async () => {
+describe("an unauthenticated client", () => {
+  test("gets the cluster id and leader status without a disk read", async () => {
     const { reply } = await asked();
     expect(reply).toEqual({
       cluster_id: "c1",
@@ -52,7 +52,7 @@ describe("whoever asks", () => {
     expect(holder.reads).toBe(0);
   });
 
-  test("is told that there is a leader, and nothing else", async () => {
+  test("cannot proceed if the cluster has a leader", async () => {
     holder.registry.quorum = true;
     const { channel, reply } = await asked();
     expect(reply.leader).toBe(true);
@@ -74,7 +74,7 @@ describe("whoever asks", () => {
     });
   });
 
-  test("makes the disk be read once a minute at most, whoever it claims to be", async () => {
+  test("causes at most one disk read per minute, whatever the username", async () => {
     for (let i = 0; i < 5; i += 1) {
       await expect(proven({ username: `user-${i}`, password: "wrong" })).rejects.toThrow();
     }
@@ -85,8 +85,8 @@ describe("whoever asks", () => {
   });
 });
 
-describe("a proof", () => {
-  test("gives the copy, whole", async () => {
+describe("authentication", () => {
+  test("gives access to the complete copy", async () => {
     const channel = await proven();
     const { data, ...piece } = await pullPiece(channel, 0, NEVER);
     const packed = Buffer.from(data, "base64");
@@ -96,16 +96,16 @@ describe("a proof", () => {
     expect(state.users.get("admin")).toEqual(holder.copy.state.users.get("admin"));
   });
 
-  test("has to be made before a piece is pulled", async () => {
+  test("is required before fetching a chunk", async () => {
     const { channel } = await asked();
     await expect(pullPiece(channel, 0, NEVER)).rejects.toThrow();
     const second = await asked();
     await second.channel.send({ username: "admin", client_nonce: "AAAA" });
-    await second.channel.receive({ timeoutMs: 1000 }); // The challenge.
+    await second.channel.receive({ timeoutMs: 1000 }); // Skip the SCRAM challenge.
     await expect(pullPiece(second.channel, 0, NEVER)).rejects.toThrow();
   });
 
-  test("is read for anew: entries may have come since", async () => {
+  test("rereads the store to include new entries", async () => {
     await proven();
     const state = emptyState();
     for (const entry of await history((more) => void more.must({ type: "zone.create", name: "z" })))
@@ -116,7 +116,7 @@ describe("a proof", () => {
     expect(head.index).toBe(state.index);
   });
 
-  test("is for nothing when there is a leader by then", async () => {
+  test("fails if the cluster has regained a leader", async () => {
     const { channel, reply } = await asked();
     holder.registry.quorum = true;
     await expect(
@@ -124,7 +124,7 @@ describe("a proof", () => {
     ).rejects.toThrow("has a leader again");
   });
 
-  test("of a user who is no administrator gives nothing", async () => {
+  test("fails for a non-administrator", async () => {
     const admin = holder.copy.state.users.get("admin") as User;
     holder.copy.state.users.set("viewer", { ...admin, uid: 2, name: "viewer", role: "viewer" });
     await expect(proven({ ...ADMIN, username: "viewer" })).rejects.toThrow("only an administrator");
@@ -133,7 +133,7 @@ describe("a proof", () => {
     );
   });
 
-  test("has to wait once its asker has guessed, and is taken all the same", async () => {
+  test("is throttled after repeated failures but accepts the right password", async () => {
     for (let i = 0; i < 10; i += 1) {
       expect(holder.guesses.slows({ name: `peer ${ASKER}`, free: 10 })).toBe(false);
       await expect(proven({ ...ADMIN, password: `guess ${i}` })).rejects.toMatchObject({ failure: DENIED });
@@ -142,14 +142,14 @@ describe("a proof", () => {
     await proven();
   });
 
-  test("is not made to one that speaks for two clusters", async () => {
+  test("is aborted if the server reports two different cluster ids", async () => {
     holder.strangers.meddle = ({ count, body }) =>
       count === 1 ? { ...(body as object), cluster_id: "another" } : body;
     await expect(proven()).rejects.toMatchObject({ kind: "peer_refused" });
   });
 
-  test("of somebody in the middle is worth nothing: it names him", async () => {
-    // He opens a conversation of his own and passes every word on.
+  test("fails through a man in the middle because the proof binds the peer ids", async () => {
+    // The attacker opens a second channel and relays every message.
     const middle = "12D3KooWMiddle";
     holder.strangers.transportOf(middle, []).onJoin(async (victim) => {
       const channel = await holder.strangers.transportOf(middle, []).openJoin(addressesOf(HOLDER), NEVER);
@@ -165,7 +165,7 @@ describe("a proof", () => {
     ).rejects.toMatchObject({ failure: { code: "access_denied" } });
   });
 
-  test("beyond the end there is nothing", async () => {
+  test("does not allow reading past the end of the copy", async () => {
     const channel = await proven();
     await expect(pullPiece(channel, 10_000_000, NEVER)).rejects.toMatchObject({
       failure: { code: "internal_error" },

@@ -33,19 +33,19 @@ const round = (
 };
 const hang = (): Promise<never> => new Promise(() => undefined);
 
-describe("a round", () => {
-  test("asks each agent once, by whatever addresses it is called", async () => {
+describe("a recovery survey", () => {
+  test("queries each agent once, even if it has several addresses", async () => {
     const { answers, unseen } = await round([target("a"), target("b"), target("c")]);
     expect(answers.map(({ where }) => where)).toEqual(["a"]);
     expect(unseen).toEqual([]);
   });
 
-  test("does not ask this host itself", async () => {
+  test("skips this host", async () => {
     const { answers } = await round([target("self", () => Promise.resolve(addressesOf(ASKER)))]);
     expect(answers).toEqual([]);
   });
 
-  test("gives no member of another cluster a proof of this one's password", async () => {
+  test("sends no password proof to a member of another cluster", async () => {
     const said: string[] = [];
     holder.strangers.meddle = ({ from, body }) => {
       if (from === ASKER) said.push(JSON.stringify(body));
@@ -57,7 +57,7 @@ describe("a round", () => {
     expect(said).toHaveLength(1);
   });
 
-  test("is not delayed by agents that do not answer, and reports why", async () => {
+  test("times out unresponsive agents and reports each cause", async () => {
     const targets = [
       target("silent", hang),
       target("closed", () => Promise.reject(new Error("refused"))),
@@ -75,7 +75,7 @@ describe("a round", () => {
     expect(holder.clock.timers).toBe(0);
   });
 
-  test("ends in time, though many do not answer", async () => {
+  test("meets its deadline with many unresponsive agents", async () => {
     const over = round(Array.from({ length: 100 }, (_, i) => target(`silent-${i}`, hang)));
     await holder.clock.advance(20_000);
     const { unseen } = await over;
@@ -84,7 +84,7 @@ describe("a round", () => {
     expect(holder.clock.timers).toBe(0);
   });
 
-  test("ends with its signal", async () => {
+  test("stops when aborted", async () => {
     const stop = new AbortController();
     const over = round([target("silent", hang)], stop.signal);
     stop.abort(new Error("stopped"));
@@ -92,7 +92,7 @@ describe("a round", () => {
     expect(holder.clock.timers).toBe(0);
   });
 
-  test("an agent that had a leader a moment ago is asked again after the time of an election", async () => {
+  test("queries an agent that recently had a leader again after the election wait", async () => {
     const status = holder.registry.status.bind(holder.registry);
     holder.registry.status = () => ({ ...status(), ageMs: 1500 });
     let heads = 0;
@@ -102,7 +102,7 @@ describe("a round", () => {
     };
     const over = round([target("a")]);
     await expect.poll(() => heads).toBe(1);
-    await expect.poll(() => holder.clock.timers).toBe(2); // The round's own, and the wait for the second question.
+    await expect.poll(() => holder.clock.timers).toBe(2); // The survey deadline and the retry delay.
     holder.registry.quorum = true;
     await holder.clock.advance(3500);
     const { answers } = await over;

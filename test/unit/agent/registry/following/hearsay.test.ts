@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 
 import { Replicas } from "#test/unit/agent/registry/replicas.ts";
 
-test("two that only pull do not keep a dead leader alive by telling each other of it", async () => {
+test("two learners that pull from each other both detect a dead leader", async () => {
   const replicas = new Replicas();
   const founder = await replicas.found();
   await replicas.write(founder, { type: "cluster.configure", candidate_pool_size: 1 });

@@ -24,13 +24,13 @@ test.each([
   ["a member that is neither", "e", {}, true],
   ["a voter that is being voted out", "e", { config: { ...VOTERS, outgoing: ["b", "e"] } }, true],
   ["a leader that is being voted out", "e", { role: "leader", leader: "e" } as const, false],
-])("where the log of %s comes from", (_what, self, status, pulls) => {
+])("selects the log source for %s", (_what, self, status, pulls) => {
   const { source, seen } = bed(self, status);
   source.onTurn();
   expect(seen.pulls).toBe(pulls);
 });
 
-test("a voter without a leader pulls after some seconds, until it hears one", async () => {
+test("a voter pulls after 3 s without a leader, until it has one again", async () => {
   const { clock, loop, seen, source } = bed("a", { leader: null });
   source.onTurn();
   await clock.advance(2900);
@@ -44,7 +44,7 @@ test("a voter without a leader pulls after some seconds, until it hears one", as
   expect(seen.pulls).toBe(false);
 });
 
-test("nothing is pulled once consensus has ended", () => {
+test("stops pulling once consensus has ended", () => {
   const { loop, seen, source } = bed("e");
   source.onTurn();
   loop.ended = true;

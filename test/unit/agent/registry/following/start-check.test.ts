@@ -3,11 +3,11 @@ import { expect, test } from "vitest";
 import { Replicas, type Host, followerOf, leaderOf } from "#test/unit/agent/registry/replicas.ts";
 import { copyOf } from "#test/support/store-content.ts";
 
-// A disk that goes back to an older state, as of a virtual machine that is set back to a snapshot.
+// Tests startup on a disk that was rolled back, as when a VM is restored from a snapshot.
 
 const names = (host: Host): string[] => [...host.replica.state.zones.values()].map(({ name }) => name);
 
-/** Runs `meanwhile` and sets the host's disk back to what it was before. */
+/** Runs `meanwhile`, then stops the host and restores its disk to the earlier state. */
 async function setBack(replicas: Replicas, host: Host, meanwhile: () => Promise<void>): Promise<void> {
   await replicas.kill(host);
   const before = copyOf(host.disk.durable);
@@ -20,7 +20,7 @@ async function setBack(replicas: Replicas, host: Host, meanwhile: () => Promise<
   host.disk.durable = before;
 }
 
-test("an only voter gets back from the others what its disk has lost, and gives out no id twice", async () => {
+test("a sole voter with a rolled-back disk recovers lost entries from peers and reuses no ID", async () => {
   const replicas = await Replicas.form(2);
   const host = leaderOf(replicas);
   await replicas.zone(host, "before");
@@ -36,7 +36,7 @@ test("an only voter gets back from the others what its disk has lost, and gives 
   expect(new Set(replicas.registries())).toHaveLength(1);
 });
 
-test("an only voter that could ask nobody stops as soon as somebody knows better", async () => {
+test("a sole voter that started isolated halts when a peer has entries it lost", async () => {
   const replicas = await Replicas.form(2);
   const host = leaderOf(replicas);
   const other = replicas.anyUp(host);
@@ -55,7 +55,7 @@ test("an only voter that could ask nobody stops as soon as somebody knows better
   expect(names(other)).toEqual(["lost 1", "lost 2", "lost 3"]);
 });
 
-test("a follower gets back from its leader what its disk has lost", async () => {
+test("a follower with a rolled-back disk recovers lost entries from the leader", async () => {
   const replicas = await Replicas.form(3);
   const host = followerOf(replicas);
   await setBack(replicas, host, async () => {

@@ -11,7 +11,7 @@ import type { CoreStatus } from "#shared/consensus/ready.ts";
 import { FakeClock } from "#test/support/fake-clock.ts";
 import { RecordingLog } from "#test/support/recording-log.ts";
 
-/** What the leader `a` of these voters reports. */
+/** Returns the Raft status of agent `a` as leader of the given voters. */
 function leading(voters: readonly string[]): CoreStatus {
   return {
     id: "a",
@@ -31,7 +31,7 @@ function leading(voters: readonly string[]): CoreStatus {
   };
 }
 
-/** The tracker of agent `a`, with links to these peers. */
+/** Creates the status tracker of agent `a`, connected to the given peers. */
 function track(status: CoreStatus, connected: readonly string[] = []) {
   const clock = new FakeClock();
   const log = new RecordingLog();
@@ -59,12 +59,12 @@ function track(status: CoreStatus, connected: readonly string[] = []) {
   return { clock, rounds, loop, tracker };
 }
 
-test("a leader has a quorum while it hears a majority of those who vote now", async () => {
+test("a leader has quorum while a majority of the current voters respond", async () => {
   const { clock, rounds, loop, tracker } = track(leading(["a", "b", "c"]));
   const seen = (): unknown[] => [tracker.status().quorum, tracker.ageMs()];
 
   let round = 0;
-  /** The peer answers a heartbeat that was sent `delayMs` before, in this term or as one that has gone on to a later one. */
+  /** Simulates a peer's response, in `term`, to a heartbeat sent `delayMs` earlier. */
   const answers = async (from: string, { delayMs = 0, term = 1 } = {}): Promise<void> => {
     round += 1;
     rounds.sent({ term: 1, round }, clock.monotonicMs());
@@ -81,7 +81,7 @@ test("a leader has a quorum while it hears a majority of those who vote now", as
   expect(seen()).toEqual([false, null]);
   await answers("d");
   expect(seen()).toEqual([true, 0]);
-  await answers("d", { delayMs: 1300 }); // It waited in a socket: another leader may have been elected since.
+  await answers("d", { delayMs: 1300 }); // After a delayed response, another leader may already exist.
   expect(seen()).toEqual([true, null]);
   await clock.advance(2000);
   expect(seen()).toEqual([false, null]);
@@ -92,7 +92,7 @@ test("a leader has a quorum while it hears a majority of those who vote now", as
 test.each([
   { connected: ["b"], electing: [true, true] },
   { connected: [], electing: [true, false] },
-])("an election may end soon with links to $connected, or while they are to come", async (the) => {
+])("reports electing only while links to a quorum exist or are pending: $connected", async (the) => {
   const status: CoreStatus = { ...leading(["a", "b", "c"]), role: "follower", leader: null };
   const { clock, loop, tracker } = track(status, the.connected);
   const first = tracker.status().electing;

@@ -19,7 +19,7 @@ const nameOf = ({ n }: Host): string => makeMember(n).name;
 const NO_SPACE = new Error("IO error: /memory/000007.log: No space left on device");
 const FULL = { freeBytes: 0, totalBytes: 1e9 };
 const ROOMY = { freeBytes: 5e8, totalBytes: 1e9 };
-/** Below the reserve of 5 %, and still writable. */
+/** Disk space below the 5% reserve, but still writable. */
 const LOW = { freeBytes: 2e7, totalBytes: 1e9 };
 
 function leaderOf(replicas: Replicas): Host {
@@ -31,7 +31,7 @@ function leaderOf(replicas: Replicas): Host {
 const followersOf = (replicas: Replicas): Host[] =>
   replicas.hosts.filter(({ peer }) => peer !== replicas.leader?.peer);
 
-/** The disk answers no write any more until the returned function is called. */
+/** Blocks all disk writes of the host until the returned function is called. */
 function hang(host: Host): () => void {
   const { promise, resolve } = Promise.withResolvers<void>();
   host.disk.beforeWrite = () => promise;
@@ -59,23 +59,23 @@ async function untilAnotherLeads(replicas: Replicas, old: Host): Promise<void> {
 const names = (host: Host): string[] => [...host.replica.state.zones.values()].map(({ name }) => name);
 
 describe("a disk that hangs", () => {
-  test("a leader that nobody asks to write makes way for another within 10 s, and follows afterwards", async () => {
+  test("an idle leader steps down within 10 s and later catches up as a follower", async () => {
     const replicas = await Replicas.form(3);
     await replicas.clock.advance(10_000);
     const old = leaderOf(replicas);
     const release = hang(old);
     const others = followersOf(replicas);
     await untilAnotherLeads(replicas, old);
-    // It has not heard of it: what it hears waits behind its disk.
+    // The old leader has not processed the election yet: incoming messages wait for its disk.
     await replicas.clock.until(() => old.replica.status().role !== "leader", 2000);
     await replicas.zone(others[0] as Host, "without it");
     release();
     await replicas.settled();
     expect(names(old)).toEqual(["without it"]);
-    expect(old.log.matching("the disk hangs; this agent leads no more")).toHaveLength(1);
+    expect(old.log.matching("disk is hung; giving up leadership")).toHaveLength(1);
   });
 
-  test("when it cannot hand over it falls silent, and others elect", async () => {
+  test("a leader that cannot transfer leadership stops sending, and the others elect", async () => {
     const replicas = await Replicas.form(3);
     await replicas.clock.advance(10_000);
     replicas.mesh.filter = ({ body }) => !JSON.stringify(body).includes('"timeout_now"');
@@ -87,7 +87,7 @@ describe("a disk that hangs", () => {
     await replicas.settled();
   });
 
-  test("alone in its cluster it says that it does not lead, and leads again once the disk answers", async () => {
+  test("a single node stops leading, and resumes when the disk responds", async () => {
     const replicas = await Replicas.form(1);
     const [host] = replicas.hosts as [Host];
     await replicas.clock.advance(10_000);
@@ -99,7 +99,7 @@ describe("a disk that hangs", () => {
     await replicas.zone(host, "again");
   });
 
-  test("in a write: acknowledged by nobody, overruled, and applied once", async () => {
+  test("a write stuck on the old leader is applied once after the failover", async () => {
     const replicas = await Replicas.form(3);
     const old = leaderOf(replicas);
     const release = hang(old);
@@ -116,7 +116,7 @@ describe("a disk that hangs", () => {
     expect(names(old)).toEqual(["hung"]);
   });
 
-  test("stopping does not wait for it", async () => {
+  test("does not block shutdown", async () => {
     const replicas = await Replicas.form(1);
     const [host] = replicas.hosts as [Host];
     await replicas.clock.advance(10_000);
@@ -125,7 +125,7 @@ describe("a disk that hangs", () => {
     await replicas.wait(host.replica.stop(), 1000);
   });
 
-  test("only an idle leader probes, and seldom", async () => {
+  test("only an idle leader probes the disk, every 2 s", async () => {
     const replicas = await Replicas.form(3);
     await replicas.clock.advance(5000);
     const writes = new Map<string, number>();
@@ -141,7 +141,7 @@ describe("a disk that hangs", () => {
 });
 
 describe("a disk that is full", () => {
-  test("on a follower: it stops there alone, serves what it had, and takes part again once there is room", async () => {
+  test("a follower halts, serves its last state, and resumes when space is freed", async () => {
     const replicas = await Replicas.form(3);
     const [victim, other] = followersOf(replicas) as [Host, Host];
     await replicas.zone(other, "before");
@@ -172,14 +172,14 @@ describe("a disk that is full", () => {
       return victim.replica.status().halted === null;
     });
     await replicas.settled();
-    expect(oldest).toBe(applied); // Nobody was shown an older state than before.
+    expect(oldest).toBe(applied); // The applied index never went backwards.
     expect(resets).toEqual([]);
     expect(names(victim)).toEqual(["before", "during", "later"]);
     await replicas.zone(victim, "after");
-    expect(victim.log.matching("back in the cluster")).toHaveLength(1);
+    expect(victim.log.matching("resumed cluster membership")).toHaveLength(1);
   });
 
-  test("on the leader: another leads, nothing acknowledged is lost, nothing is doubled", async () => {
+  test("the leader fails over without losing or duplicating acknowledged writes", async () => {
     const replicas = await Replicas.form(3);
     const old = leaderOf(replicas);
     const told: string[] = [];
@@ -207,11 +207,11 @@ describe("a disk that is full", () => {
     expect(told.filter((name) => !there.includes(name))).toEqual([]);
     expect(new Set(there).size).toBe(there.length);
     expect(there.filter((name) => !told.includes(name) && !unknown.includes(name))).toEqual([]);
-    // It says that it leads no more: nobody waits until it is missed.
+    // The leader announces that it steps down, so writes resume without an election timeout.
     expect(told.length).toBeGreaterThan(125);
   });
 
-  test("an error of another kind is waited for like this, and told apart", async () => {
+  test("other I/O errors also pause the node but are not reported as disk_full", async () => {
     const replicas = await Replicas.form(3);
     const [victim, other] = followersOf(replicas) as [Host, Host];
     victim.disk.broken = new Error("IO error: /memory/000007.log: Input/output error");
@@ -222,7 +222,7 @@ describe("a disk that is full", () => {
     await expect(replicas.zone(victim, "refused")).rejects.toMatchObject({ kind: "quorum_lost" });
     const { applied } = victim.replica.status();
     expect(await victim.replica.waitForIndex(applied, { timeoutMs: 1000 })).toBe(applied);
-    const release = hang(victim); // While the stores are opened anew.
+    const release = hang(victim); // Hang the disk while the stores are being reopened.
     await replicas.clock.advance(2000);
     const late = victim.replica.waitForIndex(applied + 5, { timeoutMs: 1000 });
     await expect(replicas.wait(late, 2000)).rejects.toMatchObject({ kind: "quorum_lost" });
@@ -232,7 +232,7 @@ describe("a disk that is full", () => {
     expect(names(victim)).toEqual(["during"]);
   });
 
-  test("on all three: reads go on everywhere, writes are refused, and it recovers", async () => {
+  test("on all nodes: reads continue, writes are rejected, and the cluster recovers", async () => {
     const replicas = await Replicas.form(3);
     await replicas.zone(replicas.host(1), "kept");
     await replicas.settled();
@@ -252,7 +252,7 @@ describe("a disk that is full", () => {
       expect(names(host).toSorted()).toEqual(["kept", "yes 1", "yes 2", "yes 3"]);
   });
 
-  test("a log that has lost what was already applied is damage, not a reason to go back", async () => {
+  test("treats a log that lost applied entries as damaged instead of rolling back", async () => {
     const stores = openMemoryStores(new MemoryDisk());
     const held = { ...emptyState(), index: 5 };
     await expect(loadBeginning(stores, held)).rejects.toThrow(
@@ -260,7 +260,7 @@ describe("a disk that is full", () => {
     );
   });
 
-  test("an agent without a cluster can write again, too", async () => {
+  test("an agent without a cluster can write again when space is freed", async () => {
     const replicas = new Replicas();
     const host = await replicas.found();
     await replicas.wait(host.replica.stop());
@@ -273,7 +273,7 @@ describe("a disk that is full", () => {
 });
 
 describe("a disk that is almost full", () => {
-  test("a leader hands over to a voter that has room", async () => {
+  test("the leader transfers leadership to a voter with free space", async () => {
     const replicas = await Replicas.form(3);
     const old = leaderOf(replicas);
     const [tight, roomy] = followersOf(replicas) as [Host, Host];
@@ -285,7 +285,7 @@ describe("a disk that is almost full", () => {
     await replicas.zone(old, "goes on");
   });
 
-  test("where nobody has room, the leader takes no new commands, from here or elsewhere, until there is some", async () => {
+  test("the leader rejects all commands while no voter has free space", async () => {
     const replicas = await Replicas.form(3);
     const leader = leaderOf(replicas);
     for (const host of replicas.hosts) host.disk.space = LOW;
@@ -305,7 +305,7 @@ describe("a disk that is almost full", () => {
 });
 
 describe("damage at rest", () => {
-  test("ends consensus on that agent within a minute, with what to do; the others go on", async () => {
+  test("halts the agent within a minute with repair advice, while the others continue", async () => {
     const replicas = await Replicas.form(3);
     const victim = leaderOf(replicas);
     await replicas.zone(victim, "kept");
@@ -319,7 +319,7 @@ describe("damage at rest", () => {
     await expect(replicas.zone(victim, "refused")).rejects.toMatchObject({ kind: "quorum_lost" });
   });
 
-  test("is looked for twice a minute where all can be read at once", async () => {
+  test("a small store is scrubbed twice a minute", async () => {
     const replicas = await Replicas.form(1);
     const { disk } = leaderOf(replicas);
     const before = disk.scrubs;
@@ -329,7 +329,7 @@ describe("damage at rest", () => {
   });
 });
 
-describe("what the watchdog is told", () => {
+describe("health reported to the watchdog", () => {
   function bed(part: Partial<MonitoredConsensus>) {
     const clock = new FakeClock();
     const log = new RecordingLog();
@@ -364,7 +364,7 @@ describe("what the watchdog is told", () => {
     return { watch, clock, memory };
   }
 
-  test("nothing is wrong with an agent that is idle, or behind for a while", async () => {
+  test("is healthy while behind but making progress", async () => {
     let applied = 5;
     const { watch, clock } = bed({ status: () => ({ applied: (applied += 1), commit: 900, halted: null }) });
     await clock.advance(300_000);
@@ -374,13 +374,13 @@ describe("what the watchdog is told", () => {
   test.each<[string, Partial<MonitoredConsensus>]>([
     ["what is committed is not applied", { status: () => ({ applied: 5, commit: 6, halted: null }) }],
     ["a turn waits for the disk", { waitsMs: 60_000 }],
-  ])("a restart is due when %s for a minute", async (_what, part) => {
+  ])("is unhealthy when %s for a minute", async (_what, part) => {
     const { watch, clock } = bed(part);
     await clock.advance(70_000);
     expect(watch.healthy()).toBe(false);
   });
 
-  test("a restart is due when a probe hangs for a minute, and not before", async () => {
+  test("is unhealthy only after a disk probe hangs for a minute", async () => {
     const { watch, clock, memory } = bed({ leads: true });
     memory.beforeWrite = () => new Promise(() => undefined);
     await clock.advance(50_000);
@@ -389,7 +389,7 @@ describe("what the watchdog is told", () => {
     expect(watch.healthy()).toBe(false);
   });
 
-  test("what is halted says so itself, and is not restarted for it", async () => {
+  test("stays healthy when halted, so the agent is not restarted", async () => {
     const { watch, clock } = bed({ status: () => ({ applied: 5, commit: 6, halted: "an unknown command" }) });
     await clock.advance(300_000);
     expect(watch.healthy()).toBe(true);

@@ -7,7 +7,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { Replicas, type Host } from "#test/unit/agent/registry/replicas.ts";
 
 const MINUTE = 60_000;
-/** So that every host soon has a snapshot. */
+/** Low thresholds, so that every host takes a snapshot early. */
 const EAGER = { snapshotEntries: 20, logTailEntries: 5 };
 
 async function formed(options = {}): Promise<Replicas> {
@@ -26,12 +26,12 @@ function follower(replicas: Replicas): Host {
 const quarantines = (host: Host): number => host.log.matching("is in quarantine").length;
 const same = (replicas: Replicas): boolean => new Set(replicas.registries()).size === 1;
 
-/** As a defect or a flipped bit would: not through a reducer. */
+/** Corrupts a record in memory without going through a reducer, as a bug or bit flip would. */
 function damage(host: Host): void {
   (host.replica.state as RegistryState).zones.set(7, { id: 7, name: "damaged" });
 }
 
-/** A snapshot that is whole and fits its hash, but is not what was agreed on. */
+/** Replaces the host's snapshot with one that has a valid hash but differs from the replicated state. */
 function damageSnapshot(host: Host): void {
   const { snapshot } = host.disk.seen;
   if (snapshot === null) throw new Error("there is no snapshot yet");
@@ -42,8 +42,8 @@ function damageSnapshot(host: Host): void {
   host.disk.durable.snapshot = host.disk.seen.snapshot;
 }
 
-describe("an agent whose state is not the others'", () => {
-  test("notices a record that was changed in memory, and takes a copy of the others'", async () => {
+describe("an agent with diverged state", () => {
+  test("detects a record corrupted in memory and fetches its peers' state", async () => {
     const replicas = await formed();
     const host = follower(replicas);
     damage(host);
@@ -56,7 +56,7 @@ describe("an agent whose state is not the others'", () => {
     expect(host.replica.status()).toMatchObject({ halted: null, quarantined: false });
   });
 
-  test("notices a wrong snapshot by comparison with the others, and begins from a right one after a restart", async () => {
+  test("detects a wrong snapshot by comparing with peers, and the repair survives a restart", async () => {
     const replicas = await formed(EAGER);
     const host = follower(replicas);
     await replicas.kill(host);
@@ -73,7 +73,7 @@ describe("an agent whose state is not the others'", () => {
     expect(replicas.hosts.map(quarantines).reduce((sum, count) => sum + count)).toBe(1);
   });
 
-  test("is not believed because it leads: it hands over and takes the others' state", async () => {
+  test("gives up leadership and adopts its peers' state", async () => {
     const replicas = await formed(EAGER);
     const { leader } = replicas;
     if (leader === null) throw new Error("nobody leads");
@@ -84,7 +84,7 @@ describe("an agent whose state is not the others'", () => {
     await replicas.zone(leader, "after");
   });
 
-  test("answers no write and no read of now until it is repaired", async () => {
+  test("rejects writes and linearizable reads until repaired", async () => {
     const replicas = await formed();
     const host = follower(replicas);
     damage(host);
@@ -97,7 +97,7 @@ describe("an agent whose state is not the others'", () => {
     expect(host.replica.status().halted).toContain("zones/7");
   });
 
-  test("agrees with the others again though they write all the while", async () => {
+  test("converges under continuous writes", async () => {
     const replicas = await formed(EAGER);
     const host = follower(replicas);
     const writer = replicas.up.find((other) => other !== host) ?? host;
@@ -117,7 +117,7 @@ describe("an agent whose state is not the others'", () => {
   });
 });
 
-test("agents that agree leave each other alone", async () => {
+test("agents with identical state are not quarantined", async () => {
   const replicas = await formed(EAGER);
   await replicas.clock.advance(2 * MINUTE);
   expect(replicas.hosts.map(quarantines)).toEqual([0, 0, 0, 0]);

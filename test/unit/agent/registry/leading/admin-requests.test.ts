@@ -8,8 +8,8 @@ import { Replicas, followerOf, leaderOf, type Host } from "#test/unit/agent/regi
 const configure = (replicas: Replicas, settings: { readonly candidate_pool_size: number }) =>
   replicas.write(replicas.anyUp(), { type: "cluster.configure", ...settings });
 
-describe("handing leadership over", () => {
-  test("to a named voter, asked of a follower, of a learner and of the leader", async () => {
+describe("leadership transfer", () => {
+  test("to a named voter succeeds through a follower, a learner or the leader", async () => {
     const replicas = await Replicas.form(4);
     for (const asked of replicas.hosts) {
       const to = followerOf(replicas);
@@ -19,7 +19,7 @@ describe("handing leadership over", () => {
     expect((await replicas.zone(replicas.host(4), "written")).result.ok).toBe(true);
   });
 
-  test("to the best one when nobody is named; to the one that leads already", async () => {
+  test("picks a voter if none is named, and accepts the current leader as target", async () => {
     const replicas = await Replicas.form(3);
     const old = leaderOf(replicas);
     const heir = await replicas.wait(replicas.host(1).replica.lead(null));
@@ -51,7 +51,7 @@ describe("handing leadership over", () => {
     expect(replicas.leader).toBe(before);
   });
 
-  test("the only member has nobody to hand over to", async () => {
+  test("is refused in a single-member cluster", async () => {
     const replicas = await Replicas.form(1);
     await expect(replicas.wait(replicas.host(1).replica.lead(null))).rejects.toMatchObject({
       kind: "change_refused",
@@ -59,7 +59,7 @@ describe("handing leadership over", () => {
     });
   });
 
-  test("without a leader it is quorum_lost, within seconds", async () => {
+  test("fails with quorum_lost within seconds if there is no leader", async () => {
     const replicas = await Replicas.form(3);
     const [one, ...others] = replicas.hosts as [Host, ...Host[]];
     for (const other of others) await replicas.kill(other);
@@ -70,7 +70,7 @@ describe("handing leadership over", () => {
   });
 });
 
-test("a leader to whom the link is still to come is waited for", async () => {
+test("waits for the link to the leader to come up", async () => {
   const clock = new FakeClock();
   const linkedMs = clock.monotonicMs() + 1500;
   const requests = new AdminRequests({
@@ -91,7 +91,7 @@ test("a leader to whom the link is still to come is waited for", async () => {
   await clock.until(() => led === "peer-2", 2000);
 });
 
-test("whoever was asked to hand leadership over knows the next leader when it answers", async () => {
+test("a leadership transfer returns only once the local agent sees the new leader", async () => {
   const clock = new FakeClock();
   const heardMs = clock.monotonicMs() + 500;
   const leadership = () => ({ leader: clock.monotonicMs() < heardMs ? "peer-2" : "peer-3", term: 1 });
@@ -108,12 +108,12 @@ test("whoever was asked to hand leadership over knows the next leader when it an
   expect(known).toBe("peer-3");
 });
 
-describe("taking a vote", () => {
-  test("of a voter: a standby is caught up and takes its place, and it gets none back at once", async () => {
+describe("demoting a voter", () => {
+  test("replaces it with a caught-up standby and does not re-promote it immediately", async () => {
     const replicas = await Replicas.form(4);
     const goes = followerOf(replicas);
     await replicas.wait(replicas.host(4).replica.voteOut(goes.peer));
-    // It learns of it at once, though the leader sends it nothing any more.
+    // The demoted member sees the change promptly, although the leader no longer replicates to it.
     await replicas.clock.until(() => !replicas.votersOf(goes).includes(goes.peer), 1000);
     await replicas.clock.until(() => goes.replica.status().config.outgoing.length === 0, 1000);
     const voters = replicas.votersOf(leaderOf(replicas));
@@ -123,7 +123,7 @@ describe("taking a vote", () => {
     expect(replicas.votersOf(leaderOf(replicas))).toEqual(voters);
   });
 
-  test("lasts for half a minute: one that does not leave after all gets its vote back", async () => {
+  test("is undone after 30 s if the member does not leave", async () => {
     const replicas = await Replicas.form(3);
     await replicas.wait(replicas.host(1).replica.voteOut(followerOf(replicas).peer));
     await replicas.clock.advance(20_000);
@@ -131,7 +131,7 @@ describe("taking a vote", () => {
     await replicas.clock.until(() => replicas.votersOf(leaderOf(replicas)).length === 3, 20_000);
   });
 
-  test("of the leader: somebody else leads then", async () => {
+  test("moves leadership if it is the leader", async () => {
     const replicas = await Replicas.form(3);
     const old = leaderOf(replicas);
     await replicas.wait(old.replica.voteOut(old.peer));
@@ -140,14 +140,14 @@ describe("taking a vote", () => {
     expect((await replicas.zone(old, "still a member")).result.ok).toBe(true);
   });
 
-  test("of the only voter: the other member votes and leads then", async () => {
+  test("makes the other member voter and leader if it is the only voter", async () => {
     const replicas = await Replicas.form(2);
     await replicas.wait(replicas.host(1).replica.voteOut("peer-1"));
     await replicas.clock.until(() => replicas.leader === replicas.host(2));
     expect(replicas.votersOf(replicas.host(2))).toEqual(["peer-2"]);
   });
 
-  test("of a dead voter", async () => {
+  test("succeeds if it is dead", async () => {
     const replicas = await Replicas.form(3);
     const dead = followerOf(replicas);
     await replicas.kill(dead);
@@ -155,7 +155,7 @@ describe("taking a vote", () => {
     expect(replicas.votersOf(leaderOf(replicas))).toEqual([leaderOf(replicas).peer]);
   });
 
-  test("of the last member is refused", async () => {
+  test("is refused for the last member", async () => {
     const replicas = await Replicas.form(1);
     await expect(replicas.wait(replicas.host(1).replica.voteOut("peer-1"))).rejects.toMatchObject({
       kind: "change_refused",
@@ -165,8 +165,8 @@ describe("taking a vote", () => {
   });
 });
 
-describe("the pool of candidates", () => {
-  test("bounds the voters, also once there are more of them", async () => {
+describe("candidate_pool_size", () => {
+  test("limits the number of voters and demotes excess voters", async () => {
     const replicas = await Replicas.form(5);
     await configure(replicas, { candidate_pool_size: 4 });
     await replicas.clock.until(() => replicas.votersOf(leaderOf(replicas)).length === 3);

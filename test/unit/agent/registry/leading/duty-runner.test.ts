@@ -37,7 +37,7 @@ function makeRunner(run: (view: ClusterView) => void = () => undefined): DutyRun
   );
 }
 
-test("duties run a few times a second, however many turns there are", async () => {
+test("runs controllers five times a second regardless of the loop rate", async () => {
   const runner = makeRunner();
   for (let ms = 0; ms < 1000; ms += 10) {
     runner.onTurn();
@@ -46,7 +46,7 @@ test("duties run a few times a second, however many turns there are", async () =
   expect(done.filter((what) => what === "second")).toHaveLength(5);
 });
 
-test("they are reset once when this agent no longer leads, and do not run then", () => {
+test("resets controllers once on losing leadership, and does not run them on a follower", () => {
   const runner = makeRunner();
   become("follower");
   runner.onTurn();
@@ -59,7 +59,7 @@ test("they are reset once when this agent no longer leads, and do not run then",
   expect(done).toEqual(["voters", "second", "reset voters", "reset first", "reset second"]);
 });
 
-test("a participation that ends while it leads resets the duties, for they outlive it", () => {
+test("resets controllers when stopped while leading", () => {
   const runner = makeRunner();
   runner.onTurn();
   done = [];
@@ -67,11 +67,11 @@ test("a participation that ends while it leads resets the duties, for they outli
   expect(done).toEqual(["reset first", "reset second"]);
 });
 
-test("a duty that throws stops neither the others nor consensus", () => {
+test("a throwing controller stops neither other controllers nor consensus", () => {
   const runner = makeRunner(() => {
     throw new Error("a defect");
   });
   runner.onTurn();
   expect(done).toContain("second");
-  expect(log.matching("a duty of the leader failed")).toHaveLength(1);
+  expect(log.matching("leader controller failed")).toHaveLength(1);
 });

@@ -5,7 +5,7 @@ import { leaderOf, Replicas } from "#test/unit/agent/registry/replicas.ts";
 const YEAR_MS = 365 * 24 * 3_600_000;
 
 test.each([-YEAR_MS, YEAR_MS])(
-  "a leader whose clock is set wrong by %i ms stamps by the other voters' clocks",
+  "a leader whose clock is off by %i ms timestamps entries by the other voters' clocks",
   async (aheadMs) => {
     const replicas = await Replicas.form(3);
     const leader = leaderOf(replicas);

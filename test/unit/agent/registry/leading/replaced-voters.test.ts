@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { makeMember } from "#test/support/registry-log.ts";
 import { Replicas, leaderOf, type Host } from "#test/unit/agent/registry/replicas.ts";
 
-/** A cluster of `count` that all vote, of which one that does not lead is dead and has failed. */
+/** Creates a cluster of `count` voters in which one follower is dead and marked as failed. */
 async function oneLost(count: number): Promise<{ readonly replicas: Replicas; readonly lost: Host }> {
   const replicas = await Replicas.form(count, { joiningMs: 20_000 });
   await replicas.write(replicas.anyUp(), { type: "cluster.configure", failed_after_ms: 5000 });
@@ -17,24 +17,24 @@ async function oneLost(count: number): Promise<{ readonly replicas: Replicas; re
   return { replicas, lost };
 }
 
-/** Waits until this member votes, and nothing is left to do. */
+/** Waits until `host` is a voter and the cluster has settled. Returns the voters. */
 async function voting(replicas: Replicas, host: Host): Promise<readonly string[]> {
   await replicas.clock.until(() => replicas.votersOf(leaderOf(replicas)).includes(host.peer), 30_000);
   await replicas.settled();
   return replicas.votersOf(leaderOf(replicas));
 }
 
-/** How many voters each configuration has had that a leader asked for. */
+/** Returns the number of voters in each configuration proposed by a leader. */
 function votersAskedFor(replicas: Replicas): number[] {
   return replicas.hosts.flatMap(({ log }) =>
     log
-      .matching("the leader changes who votes")
+      .matching("changing the voter set")
       .map(({ fields }) => (fields as { voters: readonly string[] }).voters.length),
   );
 }
 
-describe("a failed voter's place is taken", () => {
-  test.each([3, 5])("of %i: as many vote all the time, and the newcomer votes in the end", async (count) => {
+describe("replacing a failed voter", () => {
+  test.each([3, 5])("keeps %i voters throughout and promotes the replacement", async (count) => {
     const { replicas, lost } = await oneLost(count);
     const before = votersAskedFor(replicas).length;
     const heir = await replicas.join({ wantUid: lost.n, activates: false });
@@ -51,7 +51,7 @@ describe("a failed voter's place is taken", () => {
     expect((await replicas.zone(heir, "written")).result.ok).toBe(true);
   });
 
-  test("and another one can be lost then", async () => {
+  test("restores tolerance of another failure", async () => {
     const { replicas, lost } = await oneLost(3);
     await voting(replicas, await replicas.join({ wantUid: lost.n }));
     await replicas.kill(leaderOf(replicas));
@@ -60,8 +60,8 @@ describe("a failed voter's place is taken", () => {
   });
 });
 
-describe("a join in a failed member's place that breaks off", () => {
-  test("is marked as failed, keeps the place, and the next one takes it", async () => {
+describe("an interrupted replacement join", () => {
+  test("is marked as failed and holds the UID until the next replacement", async () => {
     const { replicas, lost } = await oneLost(3);
     const broken = await replicas.join({ wantUid: lost.n, activates: false });
     await replicas.kill(broken);
@@ -79,7 +79,7 @@ describe("a join in a failed member's place that breaks off", () => {
     expect(new Set([...members().values()].map(({ uid }) => uid))).toEqual(new Set([1, 2, 3]));
   });
 
-  test("a member that had taken part and joins again is not removed either", async () => {
+  test("does not remove an existing member that was rejoining", async () => {
     const replicas = await Replicas.form(4, { joiningMs: 5000 });
     const host = replicas.host(4);
     await replicas.kill(host);

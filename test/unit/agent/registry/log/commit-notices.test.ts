@@ -28,14 +28,14 @@ const append = (to: string, index: number): Message => {
   return { type: "append", from: "l", to, term: 1, prevIndex: 0, prevTerm: 0, entries: [], commit: index };
 };
 
-test("news that nobody waits for is held back for a moment", async () => {
+test("briefly delays a commit notice that is not awaited", async () => {
   news.send(commit("a", 5));
   expect(sent).toEqual([]);
   await clock.advance(2);
   expect(sent).toEqual(["commit 5 to a"]);
 });
 
-test("an append says it instead, and only to its own follower", async () => {
+test("an append replaces the pending notice of the same follower only", async () => {
   news.send(commit("a", 5));
   news.send(commit("b", 5));
   news.send(append("a", 5));
@@ -43,14 +43,14 @@ test("an append says it instead, and only to its own follower", async () => {
   expect(sent).toEqual(["append 5 to a", "commit 5 to b"]);
 });
 
-test("an append that says less does not take its place", async () => {
+test("an append with a lower commit index does not replace the notice", async () => {
   news.send(commit("a", 5));
   news.send(append("a", 4));
   await clock.advance(2);
   expect(sent).toEqual(["append 4 to a", "commit 5 to a"]);
 });
 
-test("newer news waits its own moment, and the older one is not sent any more", async () => {
+test("a newer notice replaces the pending one and restarts the delay", async () => {
   news.send(commit("a", 5));
   await clock.advance(1);
   news.send(commit("a", 6));
@@ -60,7 +60,7 @@ test("newer news waits its own moment, and the older one is not sent any more", 
   expect(sent).toEqual(["commit 6 to a"]);
 });
 
-test("who waits for an index is told at once, once", async () => {
+test("sends only the notice for an awaited index immediately", async () => {
   news.awaited("a", 6);
   news.send(commit("a", 5));
   expect(sent).toEqual([]);
@@ -71,7 +71,7 @@ test("who waits for an index is told at once, once", async () => {
   expect(sent).toHaveLength(1);
 });
 
-test("whoever begins to wait hears what was held back", () => {
+test("flushes a pending notice when its index becomes awaited", () => {
   news.send(commit("a", 5));
   news.awaited("a", 6);
   expect(sent).toEqual([]);
@@ -79,21 +79,21 @@ test("whoever begins to wait hears what was held back", () => {
   expect(sent).toEqual(["commit 5 to a"]);
 });
 
-test("after the end nothing leaves", async () => {
+test("sends nothing after drop", async () => {
   news.send(commit("a", 5));
   news.drop();
   await clock.advance(5);
   expect(sent).toEqual([]);
 });
 
-test("news of many entries leaves at once: followers apply them while the leader answers", async () => {
+test("sends a notice that covers many entries immediately", async () => {
   news.send(append("a", 100));
   news.send(commit("a", 115));
   expect(sent).toEqual(["append 100 to a"]);
   news.send(commit("a", 116));
   expect(sent).toEqual(["append 100 to a", "commit 116 to a"]);
   news.send(commit("a", 117));
-  expect(sent).toHaveLength(2); // Counted from what was told last.
+  expect(sent).toHaveLength(2); // The threshold counts entries since the last commit index sent.
   await clock.advance(2);
   expect(sent).toEqual(["append 100 to a", "commit 116 to a", "commit 117 to a"]);
 });

@@ -11,7 +11,7 @@ const answer = (index: number): Message => {
   return { type: "append_answer", from: "a", to: "b", term: 1, ok: true, index, hintTerm: 0 };
 };
 
-/** All that a Ready can hold; shared/consensus/ready.ts says in which order it is to be worked off. */
+/** A Raft `Ready` batch with every kind of work. shared/consensus/ready.ts defines the processing order. */
 const FULL: Ready = {
   sendNow: [{ type: "heartbeat_answer", from: "a", to: "b", term: 1, round: 1 }],
   snapshot: { index: 5, term: 1, config: { voters: ["a", "b"], outgoing: [], learners: [] } },
@@ -24,7 +24,7 @@ const FULL: Ready = {
   reads: [],
 };
 
-test("a Ready is worked off in its order: what may leave at once waits for nothing, promises wait for the disk", async () => {
+test("processes a Ready in order, sending sendNow first and sendAfter only after the save", async () => {
   const done: string[] = [];
   const later = async (what: string): Promise<void> => {
     done.push(`${what} begins`);

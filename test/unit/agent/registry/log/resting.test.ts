@@ -15,17 +15,17 @@ import { CountedCore, Replicas } from "#test/unit/agent/registry/replicas.ts";
 const TICK_MS = 100;
 const ELECTION_TICKS = 12;
 
-/** A voter among three that hears nobody, on a clock that a test moves by hand. */
+/** One of three voters, with no live peers and a manually advanced clock. */
 class Follower {
   nowMs = 0;
   ticks = 0;
-  /** When the beat is due, as the loop has asked for it. */
+  /** Time for which the consensus loop has scheduled its next timer callback. */
   dueMs = TICK_MS;
   readonly sent: Message[] = [];
   readonly loop: ConsensusLoop;
   #beat: (lateMs: number) => void = () => undefined;
 
-  /** `awakeEveryMs`: when its process is awake for other things, which a rest with some slack makes use of. */
+  /** @param awakeEveryMs Interval of the process's other wake-ups, with which a timer with slack aligns. */
   constructor({ heartbeatTicks = 4, awakeEveryMs = Infinity } = {}) {
     const beat: Beat = {
       rest: (ms, slackMs = 0) => {
@@ -79,7 +79,7 @@ class Follower {
     this.loop.start(TICK_MS);
   }
 
-  /** The next beat comes, so much later than it is due. */
+  /** Fires the next timer callback, `lateMs` after its due time. */
   async beat(lateMs = 0): Promise<void> {
     this.nowMs = this.dueMs + lateMs;
     this.dueMs = (Math.floor(this.nowMs / TICK_MS) + 1) * TICK_MS;
@@ -96,7 +96,7 @@ class Follower {
     for (let i = 0; i < 5; i += 1) await turn();
   }
 
-  /** Wins an election that the former leader asked for. */
+  /** Wins an election triggered by the previous leader's `timeout_now`. */
   async comesToLead(): Promise<void> {
     await this.hear({ type: "timeout_now", from: "b", to: "a", term: 1 });
     await this.hear({ type: "vote_answer", from: "b", to: "a", term: 2, granted: true });
@@ -110,8 +110,8 @@ class Follower {
   }
 }
 
-describe("ticks that bring nothing are not waited for", () => {
-  test("one that hears nobody stands for election after as many ticks as ever, and wakes up twice for it", async () => {
+describe("skipping idle ticks", () => {
+  test("an isolated follower campaigns after the normal timeout with at most three wake-ups", async () => {
     const follower = new Follower();
     let beats = 0;
     for (; !follower.campaigns; beats += 1) await follower.beat();
@@ -120,7 +120,7 @@ describe("ticks that bring nothing are not waited for", () => {
     expect(beats).toBeLessThanOrEqual(3);
   });
 
-  test("one that hears its leader in between counts anew from there", async () => {
+  test("a heartbeat during sleep restarts the election timeout", async () => {
     const follower = new Follower();
     await follower.beat();
     follower.nowMs = 770;
@@ -130,7 +130,7 @@ describe("ticks that bring nothing are not waited for", () => {
     expect(follower.nowMs).toBe(700 + ELECTION_TICKS * TICK_MS);
   });
 
-  test("one that comes to lead while it rests tells so every four ticks from then on", async () => {
+  test("a node elected while sleeping sends heartbeats every four ticks", async () => {
     const follower = new Follower();
     await follower.beat();
     expect(follower.dueMs - follower.nowMs).toBeGreaterThan(4 * TICK_MS);
@@ -143,7 +143,7 @@ describe("ticks that bring nothing are not waited for", () => {
     expect(heartbeats() - before).toBe(2 * 2);
   });
 
-  test("one that comes to lead in the middle of a second tells so at whole seconds, when it is awake anyway", async () => {
+  test("a node elected mid-second aligns its heartbeats to whole seconds", async () => {
     const follower = new Follower({ heartbeatTicks: 10, awakeEveryMs: 1000 });
     await follower.beat();
     follower.nowMs = 350;
@@ -158,7 +158,7 @@ describe("ticks that bring nothing are not waited for", () => {
     expect(at).toEqual([1000, 2000, 3000, 4000]);
   });
 
-  test("one that stood still hears what waits for it before it stands for election", async () => {
+  test("a stalled follower processes queued messages before campaigning", async () => {
     const follower = new Follower();
     await follower.beat();
     await follower.beat(5000);
@@ -171,7 +171,7 @@ describe("ticks that bring nothing are not waited for", () => {
   });
 });
 
-test("an idle cluster's cores get as many ticks as time passes, and its hosts are seldom woken", async () => {
+test("an idle cluster's tick count matches elapsed time with few wake-ups", async () => {
   const replicas = await Replicas.form(3);
   await replicas.clock.advance(5000);
   const before = replicas.hosts.map(({ ticks }) => ticks);
@@ -180,6 +180,6 @@ test("an idle cluster's cores get as many ticks as time passes, and its hosts ar
   for (const [i, { ticks }] of replicas.hosts.entries()) {
     expect(Math.abs(ticks - (before[i] ?? 0) - 600)).toBeLessThanOrEqual(ELECTION_TICKS);
   }
-  // One that waited for each of its ticks would be woken twenty times a second.
+  // Without tick skipping, each host would wake up twenty times per second.
   expect((replicas.clock.fired - fired) / replicas.hosts.length / 60).toBeLessThan(8);
 });

@@ -4,13 +4,12 @@ import type { Clock } from "#agent/ports/clock.ts";
 import { Ticker } from "#agent/registry/log/ticker.ts";
 import { epochMs } from "#shared/lib/time.ts";
 
-// Goal: the core gets as many ticks as time passes, however seldom the agent is awake, but never a burst of them after a stall.
-// Method: a core that says after how many ticks there is work, and a clock whose beats the test fires by hand. resting.test.ts has the
-// same over the real core.
+// Verifies that the Raft core's tick count follows elapsed time however rarely the agent wakes, with no burst after a
+// stall. Uses a stub core and manually fired timers; resting.test.ts covers the real core.
 
 const TICK_MS = 100;
 
-/** `workAfter`: the core has work after every so many ticks. */
+/** Creates a ticker with a stub Raft core that has work every `workAfter` ticks. */
 function bed(workAfter: number, { leads = false } = {}) {
   const seen = { nowMs: 0, ticks: 0, wakes: 0, restsUntilMs: null as number | null };
   let fire: (lateMs: number) => void = () => undefined;
@@ -45,12 +44,12 @@ function bed(workAfter: number, { leads = false } = {}) {
   return {
     seen,
     ticker,
-    /** The clock calls back for this moment, so much later. */
+    /** Fires the timer scheduled for `dueMs` with a delay of `lateMs`. */
     beatAt: (dueMs: number, lateMs = 0) => {
       seen.nowMs = dueMs + lateMs;
       fire(lateMs);
     },
-    /** Ends the turn that the ticker has begun, in which the core's work was done. */
+    /** Marks the core's work as done and ends the loop iteration that the ticker started. */
     endTurn: () => {
       done = seen.ticks;
       ticker.endTurn(true);
@@ -58,7 +57,7 @@ function bed(workAfter: number, { leads = false } = {}) {
   };
 }
 
-test("sleeps through the ticks that bring nothing, and gives them to the core afterwards", () => {
+test("sleeps through idle ticks and delivers them afterwards", () => {
   const { seen, beatAt } = bed(5);
   beatAt(100);
   expect(seen).toMatchObject({ ticks: 1, wakes: 0, restsUntilMs: 500 });
@@ -66,7 +65,7 @@ test("sleeps through the ticks that bring nothing, and gives them to the core af
   expect(seen).toMatchObject({ ticks: 5, wakes: 1 });
 });
 
-test("messages during a rest find a core that knows how much time has passed", () => {
+test("delivers elapsed ticks before a message that arrives during sleep", () => {
   const { seen, ticker, beatAt } = bed(8);
   beatAt(100);
   for (const [nowMs, ticks] of [
@@ -83,7 +82,7 @@ test("messages during a rest find a core that knows how much time has passed", (
   expect(seen).toMatchObject({ ticks: 8, wakes: 1 });
 });
 
-test("ticks that come during a turn wait for it to take them", () => {
+test("queues ticks that arrive during an iteration", () => {
   const { seen, ticker, beatAt } = bed(1);
   beatAt(100);
   beatAt(200);
@@ -94,7 +93,7 @@ test("ticks that come during a turn wait for it to take them", () => {
   expect(ticker.hasWaiting).toBe(false);
 });
 
-test("a turn that was held up makes up for two ticks and forgives the rest", () => {
+test("delivers two ticks after a delayed iteration and drops the rest", () => {
   const { seen, ticker, beatAt } = bed(1);
   beatAt(100);
   for (let ms = 200; ms <= 900; ms += TICK_MS) beatAt(ms);
@@ -102,7 +101,7 @@ test("a turn that was held up makes up for two ticks and forgives the rest", () 
   expect(seen.ticks).toBe(3);
 });
 
-test("a process that stood still does not give its core the tick that brings work before it has heard its messages", () => {
+test("after a stall, defers the tick that triggers work so that messages come first", () => {
   const { seen, beatAt } = bed(5);
   beatAt(100);
   beatAt(500, 30_000);
@@ -111,14 +110,14 @@ test("a process that stood still does not give its core the tick that brings wor
   expect(seen).toMatchObject({ ticks: 5, wakes: 1 });
 });
 
-test("there is a turn after eight quiet ticks at the latest", () => {
+test("runs an iteration once eight idle ticks have passed", () => {
   const { seen, beatAt } = bed(Infinity);
   beatAt(100);
   beatAt(1200);
   expect(seen).toMatchObject({ ticks: 12, wakes: 1 });
 });
 
-test("a leader's heartbeats move to whole seconds, where an idle agent is awake for other things as well", () => {
+test("aligns a leader's heartbeats to whole seconds", () => {
   const { seen, beatAt, endTurn } = bed(10, { leads: true });
   beatAt(700);
   expect(seen).toMatchObject({ ticks: 1, wakes: 0 });

@@ -15,7 +15,7 @@ const entries: readonly Entry[] = [
   { index: 44, term: 7, kind: "command", data: '{"a":"\\u2028 ä"}' },
 ];
 
-/** One of each kind: a kind that is added and forgotten here does not compile. */
+/** One sample of each message type. The mapped type makes a missing sample a compile error. */
 const ALL: { readonly [K in Message["type"]]: Extract<Message, { type: K }> } = {
   pre_vote: { type: "pre_vote", ...head, lastIndex: 9, lastTerm: 6 },
   pre_vote_answer: { type: "pre_vote_answer", ...head, granted: true, asked: 8 },
@@ -35,11 +35,11 @@ function travel(wire: Wire, from = A, to = B): Message | null {
 }
 
 describe("a consensus message on the wire", () => {
-  test.each(Object.values(ALL))("$type arrives as it was", (message) => {
+  test.each(Object.values(ALL))("$type round-trips", (message) => {
     expect(travel(encodeMessage(message))).toEqual(message);
   });
 
-  test.each(Object.values(ALL))("$type does not say who speaks to whom", (message) => {
+  test.each(Object.values(ALL))("$type omits sender and recipient", (message) => {
     const wire = JSON.parse(JSON.stringify(encodeMessage(message))) as object;
     expect("from" in wire || "to" in wire).toBe(false);
     expect(travel(encodeMessage(message), "peer-x", "peer-y")).toMatchObject({
@@ -48,7 +48,7 @@ describe("a consensus message on the wire", () => {
     });
   });
 
-  test("an append without entries, the first of a log included", () => {
+  test("an empty append at the start of the log round-trips", () => {
     const message: Message = { ...ALL.append, prevIndex: 0, prevTerm: 0, entries: [] };
     expect(travel(encodeMessage(message))).toEqual(message);
   });
@@ -70,7 +70,7 @@ describe("a consensus message on the wire", () => {
     ["the name of something every object has", ["constructor", 1]],
     ["somebody who speaks for another", { ...ALL.vote_answer, from: "peer-z" }],
     ["somebody who speaks to another", { type: "timeout_now", term: 1, to: "peer-z" }],
-  ])("%s is none", (_name, body) => {
+  ])("rejects %s", (_name, body) => {
     expect(travel(body)).toBeNull();
   });
 });

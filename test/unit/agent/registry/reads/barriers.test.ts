@@ -5,7 +5,7 @@ import { INDEX_WAITERS_MAX } from "#shared/lib/limits.ts";
 import { Replicas } from "#test/unit/agent/registry/replicas.ts";
 
 describe("read barriers", () => {
-  test("on every agent, what was acknowledged anywhere before is there afterwards", async () => {
+  test("make all previously acknowledged writes visible on every agent", async () => {
     const replicas = await Replicas.form(4);
     for (const reader of replicas.hosts) {
       const writer = replicas.host((reader.n % 4) + 1);
@@ -17,7 +17,7 @@ describe("read barriers", () => {
     }
   });
 
-  test("a leader that is cut off answers none, though it still calls itself leader", async () => {
+  test("fail on a partitioned leader that has not stepped down yet", async () => {
     const replicas = await Replicas.form(3);
     const { leader } = replicas;
     if (leader === null) throw new Error("no leader");
@@ -38,7 +38,7 @@ describe("read barriers", () => {
     expect(leader.replica.state.index).toBeGreaterThanOrEqual(index);
   });
 
-  test("one that is asked for while nobody leads is answered by the next leader", async () => {
+  test("complete under the next leader if requested while there is none", async () => {
     const replicas = await Replicas.form(3);
     const { leader } = replicas;
     if (leader === null) throw new Error("no leader");
@@ -48,7 +48,7 @@ describe("read barriers", () => {
 });
 
 describe("waiting for an index", () => {
-  test("resolves when it is applied, rejects when it is not in time, with both numbers", async () => {
+  test("resolves once applied, or times out with the applied and requested indexes", async () => {
     const replicas = await Replicas.form(3);
     const { replica } = replicas.host(2);
     const { applied } = replica.status();
@@ -64,7 +64,7 @@ describe("waiting for an index", () => {
     expect(await replica.waitForIndex(applied, { timeoutMs: 0 })).toBe(applied + 1);
   });
 
-  test("is bounded, and a waiter that gives up makes room", async () => {
+  test("limits the number of waiters and frees slots on abort", async () => {
     const replicas = await Replicas.form(1);
     const { replica } = replicas.host(1);
     const stop = new AbortController();
@@ -82,8 +82,8 @@ describe("waiting for an index", () => {
   });
 });
 
-describe("age", () => {
-  test("stays small on voters and learners while the cluster is healthy, and grows on whoever is cut off", async () => {
+describe("state age", () => {
+  test("stays low in a healthy cluster and grows on a partitioned learner", async () => {
     const replicas = await Replicas.form(4);
     const learner = replicas.host(4);
     await replicas.clock.advance(10_000);
@@ -100,7 +100,7 @@ describe("age", () => {
     await replicas.clock.until(() => (learner.replica.status().ageMs ?? Infinity) < 2500, 20_000);
   });
 
-  test("grows on a leader that is cut off, before consensus itself notices", async () => {
+  test("grows on a partitioned leader before it steps down", async () => {
     const replicas = await Replicas.form(3);
     const { leader } = replicas;
     if (leader === null) throw new Error("no leader");
@@ -111,7 +111,7 @@ describe("age", () => {
     expect(leader.replica.status().ageMs).toBeGreaterThan(1200);
   });
 
-  test("a learner that reaches no voter follows another learner, and says how old that one's copy is", async () => {
+  test("stays low on a learner that reaches no voter but follows another learner", async () => {
     const replicas = await Replicas.form(7);
     const voters = replicas.votersOf(replicas.host(1));
     const [cutOff, relay] = replicas.hosts.filter(({ peer }) => !voters.includes(peer));

@@ -4,7 +4,7 @@ import { encodeState } from "#shared/registry/snapshot.ts";
 
 import { Replicas, type Host } from "#test/unit/agent/registry/replicas.ts";
 
-/** Small enough that a few dozen zones make a snapshot and forget the log behind it. */
+/** Thresholds low enough that a few dozen writes trigger a snapshot and log compaction. */
 const EAGER = { snapshotEntries: 20, logTailEntries: 5 };
 
 async function zones(replicas: Replicas, host: Host, from: number, to: number): Promise<void> {
@@ -19,7 +19,7 @@ async function zones(replicas: Replicas, host: Host, from: number, to: number): 
 const same = (replicas: Replicas): boolean => new Set(replicas.registries()).size === 1;
 
 describe("snapshots", () => {
-  test("are taken as the log grows, and the log behind them is forgotten", async () => {
+  test("are taken as the log grows, and the log is compacted", async () => {
     const replicas = await Replicas.form(1, EAGER);
     const host = replicas.host(1);
     await zones(replicas, host, 1, 100);
@@ -37,7 +37,7 @@ describe("snapshots", () => {
     const before = replicas.registries()[0];
     for (const host of replicas.hosts) await replicas.kill(host);
     for (const host of replicas.hosts) await replicas.restart(host);
-    // A leader that has just been elected does not know yet what the last one had committed.
+    // A newly elected leader does not yet have its predecessor's commit index.
     await replicas.wait(replicas.host(1).replica.readBarrier({ timeoutMs: 10_000 }));
     await replicas.settled();
     for (const { replica } of replicas.hosts) {
@@ -48,7 +48,7 @@ describe("snapshots", () => {
     expect(before).toBeDefined();
   });
 
-  test("a large state is not written again for every few entries", async () => {
+  test("a large state is not snapshotted again after every few entries", async () => {
     const replicas = await Replicas.form(1, EAGER);
     const host = replicas.host(1);
     const bulk = { padding: "x".repeat(50_000) };
@@ -60,12 +60,12 @@ describe("snapshots", () => {
     await zones(replicas, host, 2, 40);
     await replicas.clock.advance(200);
     const taken = host.log.matching("took a snapshot").length;
-    await zones(replicas, host, 41, 200); // Many entries, but few bytes beside a large state.
+    await zones(replicas, host, 41, 200); // Many entries, but few bytes relative to the state size.
     await replicas.clock.advance(200);
     expect(host.log.matching("took a snapshot").length - taken).toBeLessThanOrEqual(1);
   });
 
-  test("a voter that was away too long installs the leader's", async () => {
+  test("a voter that is too far behind installs the leader's snapshot", async () => {
     const replicas = await Replicas.form(3, EAGER);
     const away = replicas.hosts.find(({ peer }) => peer !== replicas.leader?.peer);
     if (away === undefined) throw new Error("no follower");
@@ -83,7 +83,7 @@ describe("snapshots", () => {
     expect(same(replicas)).toBe(true);
   });
 
-  test("a newcomer behind the log installs one, and a learner that was away does too", async () => {
+  test("a new member and a lagging learner install a snapshot", async () => {
     const replicas = await Replicas.form(4, EAGER);
     const learner = replicas.host(4);
     expect(learner.replica.status().role).toBe("learner");
@@ -98,7 +98,7 @@ describe("snapshots", () => {
     expect(same(replicas)).toBe(true);
   });
 
-  test("a damaged one is not installed; the sound one that follows is", async () => {
+  test("a corrupt snapshot is rejected and the next valid one is installed", async () => {
     const replicas = await Replicas.form(4, EAGER);
     const learner = replicas.host(4);
     await replicas.kill(learner);
@@ -119,11 +119,11 @@ describe("snapshots", () => {
     expect(same(replicas)).toBe(true);
   });
 
-  test("a waiting writer whose entry comes inside a snapshot is answered", async () => {
+  test("a pending write resolves when its entry arrives in a snapshot", async () => {
     const replicas = await Replicas.form(4, EAGER);
     const learner = replicas.host(4);
     await replicas.settled();
-    // The leader takes the learner's write and says so; then nothing reaches it until the log is forgotten behind it.
+    // The learner receives only the leader's acceptance of its write until the log has been compacted.
     replicas.mesh.filter = ({ to, body }) =>
       to !== learner.peer || (typeof body === "object" && body !== null && "ok" in body);
     const writing = learner.replica.submit(
@@ -140,7 +140,7 @@ describe("snapshots", () => {
     expect(encodeState(learner.replica.state)).toBe(replicas.registries()[0]);
   });
 
-  test("a crash between saving a fetched snapshot and clearing the log is mended at the next start", async () => {
+  test("a crash between saving a fetched snapshot and clearing the log is repaired at startup", async () => {
     const replicas = await Replicas.form(3, EAGER);
     const away = replicas.hosts.find(({ peer }) => peer !== replicas.leader?.peer);
     if (away === undefined) throw new Error("no follower");
@@ -149,7 +149,7 @@ describe("snapshots", () => {
     await replicas.clock.advance(200);
     const { snapshot } = replicas.anyUp().disk.durable;
     if (snapshot === null) throw new Error("no snapshot");
-    away.disk.seen.snapshot = snapshot; // Beside the old, much shorter log.
+    away.disk.seen.snapshot = snapshot; // Store the new snapshot next to the old, much shorter log.
     await replicas.restart(away);
     expect(away.replica.state.index).toBe(snapshot.meta.index);
     await replicas.settled();
@@ -158,7 +158,7 @@ describe("snapshots", () => {
 });
 
 describe("damage", () => {
-  test("a gap between snapshot and log, or a lost committed entry, stops the start with advice", async () => {
+  test("startup fails on a gap between snapshot and log or a lost committed entry", async () => {
     const replicas = await Replicas.form(1, EAGER);
     const host = replicas.host(1);
     await zones(replicas, host, 1, 80);

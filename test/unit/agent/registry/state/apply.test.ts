@@ -29,7 +29,7 @@ function zones(count: number): RegistryLog {
   return log;
 }
 
-test("entries that a copy of the state holds already are passed over", () => {
+test("skips entries already contained in the installed state", () => {
   const one = machine();
   const log = zones(9);
   const early = zones(5);
@@ -40,7 +40,7 @@ test("entries that a copy of the state holds already are passed over", () => {
   expect(one.hashAt(9)).toBe(stateHash(log.state));
 });
 
-test("in quarantine nothing is applied, and a copy ends it", () => {
+test("applies nothing in quarantine until the state is replaced", () => {
   const one = machine();
   const { entries, state } = zones(3);
   one.quarantine("it differs");
@@ -50,7 +50,7 @@ test("in quarantine nothing is applied, and a copy ends it", () => {
   expect([one.index, one.halted, one.quarantined]).toEqual([3, null, false]);
 });
 
-test("the hash is known now and at some indexes of before, the newest first", () => {
+test("keeps state hashes for the current index and earlier checkpoints, newest first", () => {
   const one = machine();
   for (const { entries } of [zones(200)]) for (const entry of entries) one.apply(entry);
   expect(one.points(8).map(({ index }) => index)).toEqual([200, 192, 128, 64]);
@@ -59,7 +59,7 @@ test("the hash is known now and at some indexes of before, the newest first", ()
   expect(one.hashAt(130)).toBeNull();
 });
 
-test("an answer that is learnt from a copy is that of its entry, index included", () => {
+test("a result recovered from installed state has the index of its original entry", () => {
   const told: number[][] = [];
   const log = zones(3);
   log.append("", "noop");

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 
 import { Arrivals } from "#agent/registry/state/arrivals.ts";
 
-test("a message counts from when it comes, as long as the agent is awake", () => {
+test("dates a message at its arrival while the agent is responsive", () => {
   const arrivals = new Arrivals(0);
   for (const nowMs of [1000, 2100]) {
     expect(arrivals.sentMs(nowMs)).toBe(nowMs);
@@ -13,7 +13,7 @@ test("a message counts from when it comes, as long as the agent is awake", () =>
 });
 
 test.each(["a message", "a beat"])(
-  "what waited while the agent stood still counts from before, when %s is first",
+  "backdates messages queued during a stall when %s comes first",
   (first) => {
     const arrivals = new Arrivals(0);
     arrivals.beat(1000, 0);

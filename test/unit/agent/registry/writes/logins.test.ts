@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 
 import { followerOf, Replicas } from "#test/unit/agent/registry/replicas.ts";
 
-test("a command goes into the log with the login that asked for it", async () => {
+test("a log entry records the login that submitted the command", async () => {
   const replicas = await Replicas.form(3);
   const login = { uid: 1, salt: "c2FsdA==" };
   const { replica, disk } = followerOf(replicas);

@@ -28,10 +28,10 @@ function submission(seq: number, name: string): Submission {
   };
 }
 
-/** Some are always under way, as with many clients. */
+/** Number of commands kept in flight at all times, to simulate many clients. */
 const UNDER_WAY = 50;
 
-test("what was answered is given back by the next small collection, however old the list is", () => {
+test("minor GC frees completed commands even if the list is in the old generation", () => {
   const pending = new PendingCommands();
   for (let seq = 1; seq <= UNDER_WAY; seq += 1) pending.add(submission(seq, ""));
   collect({ type: "major" });
@@ -45,7 +45,7 @@ test("what was answered is given back by the next small collection, however old 
   expect(process.memoryUsage().heapUsed - before).toBeLessThan(5_000_000);
 });
 
-test("the oldest one that nobody has answered is where the numbers go on from", () => {
+test("ack returns the oldest pending sequence number", () => {
   const pending = new PendingCommands();
   expect(pending.ack(7)).toBe(7);
   for (const seq of [7, 8, 9]) pending.add(submission(seq, ""));

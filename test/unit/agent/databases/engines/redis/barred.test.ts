@@ -11,14 +11,14 @@ import {
 
 const userWith = (rules: string) => ({ name: "u", on: true, rules: ["#hash", "~*", ...rules.split(" ")] });
 
-describe("who may have a copy of the data, and is told otherwise", () => {
+describe("ACL replication permission", () => {
   test.each([
     ["+@all", "+@all -psync -sync"],
     ["+@all -@admin +ping +psync", "+@all -@admin +ping"],
     ["-@all +@admin", "-@all +@admin -psync -sync"],
     ["+@all -sync", "+@all -psync -sync"],
     ["-@all +psync +sync", "-@all"],
-  ])("%s", (rules, shut) => {
+  ])("is revoked and restored for %s", (rules, shut) => {
     const user = userWith(rules);
     expect(has(COPYING, user)).toBe(true);
     expect(barred(COPYING, user)).toEqual(userWith(shut));
@@ -26,15 +26,18 @@ describe("who may have a copy of the data, and is told otherwise", () => {
     expect(admitted(COPYING, barred(COPYING, user), rulesAbout(COPYING, user))).toEqual(user);
   });
 
-  test("scripts are another right", () => {
+  test("is separate from the scripting permission", () => {
     const user = userWith("+@all -@admin");
     expect(barred(SCRIPTS, user)).toEqual(userWith("+@all -@admin -@scripting"));
     expect(has(SCRIPTS, userWith("+@all -@scripting"))).toBe(false);
   });
 
-  test.each(["+@all -@admin", "-@all +get", "+@all -psync -sync", "~+psync"])("not with %s", (rules) => {
-    expect(has(COPYING, userWith(rules))).toBe(false);
-    const shut = barred(COPYING, userWith(rules));
-    expect(barred(COPYING, shut)).toEqual(shut);
-  });
+  test.each(["+@all -@admin", "-@all +get", "+@all -psync -sync", "~+psync"])(
+    "is absent with %s",
+    (rules) => {
+      expect(has(COPYING, userWith(rules))).toBe(false);
+      const shut = barred(COPYING, userWith(rules));
+      expect(barred(COPYING, shut)).toEqual(shut);
+    },
+  );
 });

@@ -62,7 +62,7 @@ const REPLICA = [
 const info = (...lines: readonly string[]) => parseInfo([...SERVER, "", ...lines, ""].join("\r\n"));
 
 describe("report", () => {
-  test("of a master: its replicas, with the uuids of those that are known", () => {
+  test("of a primary lists its replicas, with uuids where known", () => {
     expect(reportOf(info(...MASTER), KNOWN)).toEqual({
       uuid: "u",
       version: "7.0.15",
@@ -91,12 +91,12 @@ describe("report", () => {
     });
   });
 
-  test("of a sealed master and of a replica: takes no writes", () => {
+  test("of a fenced primary or a replica has `takesWrites` false", () => {
     expect(reportOf(info(...MASTER), { ...KNOWN, sealed: true }).takesWrites).toBe(false);
     expect(reportOf(info(...REPLICA), KNOWN).takesWrites).toBe(false);
   });
 
-  test("of a replica: its master, and since when it is gone", () => {
+  test("of a replica includes the link to its primary and its downtime", () => {
     const link = { uuid: "a", address: "10.0.0.1:6379", error: null };
     expect(reportOf(info(...REPLICA), KNOWN).replication).toEqual([{ ...link, state: "up", lagS: 4 }]);
     const cut = [
@@ -111,10 +111,10 @@ describe("report", () => {
 
   test.each([
     ["-1", "0", "it was not reached yet"],
-    // As Redis 6 says it.
+    // Redis 6 reports this value for a link that was never up.
     ["1766000000", "0", "it was not reached yet"],
     ["-1", "1", null],
-  ])("of a replica that never had its master: down since %s, loading %s", (since, loading, error) => {
+  ])("of a replica that never connected: down since %s, loading %s", (since, loading, error) => {
     const never = [
       "master_link_status:down",
       `master_link_down_since_seconds:${since}`,
@@ -124,7 +124,7 @@ describe("report", () => {
   });
 });
 
-test("a master replicates from nobody", () => {
+test("only a replica has an upstream address", () => {
   expect(masterOf(info(...MASTER))).toBeNull();
   expect(masterOf(info(...REPLICA))).toBe("10.0.0.1:6379");
 });

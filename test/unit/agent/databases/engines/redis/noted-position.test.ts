@@ -13,7 +13,7 @@ import { FakeClock } from "#test/support/fake-clock.ts";
 
 const NOTE = { number: 1, run: "r", position: "h:1", at: 5, bytes: 9, start: null };
 
-describe("the position beside the data", () => {
+describe("the persisted replication position", () => {
   let folder: string;
   let path: string;
 
@@ -24,7 +24,7 @@ describe("the position beside the data", () => {
 
   afterEach(() => rm(folder, { recursive: true }));
 
-  test("is the newest one that was written whole", async () => {
+  test("is read from the newest intact record", async () => {
     expect(await readPosition(new WorkloadPath(dirname(path)))).toBeNull();
     for (let number = 1; number <= 5; number += 1) {
       await writePosition(new WorkloadPath(dirname(path)), { ...NOTE, number, position: `h:${number}` });
@@ -37,7 +37,7 @@ describe("the position beside the data", () => {
     expect(await readPosition(new WorkloadPath(dirname(path)))).toBeNull();
   });
 
-  describe("is noted", () => {
+  describe("is recorded", () => {
     const WHOLE = {
       aof_enabled: 1,
       aof_last_write_status: "ok",
@@ -62,7 +62,7 @@ describe("the position beside the data", () => {
           .join("\r\n"),
       );
 
-    /** Looks each second while the offset grows by one; answers what is noted after each look. */
+    /** Polls once a second while the offset grows by one, and returns the persisted position after each poll. */
     const looks = async (
       appendfsync: string,
       seconds: number,
@@ -79,7 +79,7 @@ describe("the position beside the data", () => {
       return all;
     };
 
-    test("at once where Redis waits for the disk, and else once it must be there", async () => {
+    test("immediately with `appendfsync always`, otherwise after the fsync delay", async () => {
       expect(await looks("always", 2)).toEqual(["h:0", "h:1"]);
       await rm(path);
       expect((await looks("everysec", 7)).slice(4)).toEqual([undefined, "h:0", "h:1"]);
@@ -90,23 +90,26 @@ describe("the position beside the data", () => {
     test.each([
       ["more than was seen", 5000, "h:6024"],
       ["less", 1000, "h:2024"],
-    ])("in the first seconds only about, for a file that has %s", async (_what, bytes, atMost) => {
-      const options = { dir: folder, appendfsync: "everysec" };
-      await new NotedPosition(new FakeClock(), anywhere).look(info(3000), options, false);
-      // And once more: nothing has changed.
-      for (const run of ["second", "third"]) {
-        const restarted = info(0, { run_id: run, master_replid: run, aof_current_size: bytes });
-        const start = await new NotedPosition(new FakeClock(), anywhere).look(restarted, options, true);
-        expect(start).toMatchObject({ position: "h:0", isAll: false, atMost });
-      }
-    });
+    ])(
+      "only as an upper bound in the first seconds, for a file that has %s",
+      async (_what, bytes, atMost) => {
+        const options = { dir: folder, appendfsync: "everysec" };
+        await new NotedPosition(new FakeClock(), anywhere).look(info(3000), options, false);
+        // A second restart must give the same result.
+        for (const run of ["second", "third"]) {
+          const restarted = info(0, { run_id: run, master_replid: run, aof_current_size: bytes });
+          const start = await new NotedPosition(new FakeClock(), anywhere).look(restarted, options, true);
+          expect(start).toMatchObject({ position: "h:0", isAll: false, atMost });
+        }
+      },
+    );
 
-    test("what is certain stays, though a Redis has only just begun again", async () => {
+    test("and retained right after Redis restarts", async () => {
       await looks("everysec", 7);
       expect(await looks("everysec", 2, () => ({ run_id: "next" }))).toEqual(["h:1", "h:1"]);
     });
 
-    test("not while the disk is behind", async () => {
+    test("only once pending or delayed fsyncs are done", async () => {
       const busy = (second: number) => ({ aof_pending_bio_fsync: second < 8 ? 1 : 0 });
       expect((await looks("everysec", 9, busy)).slice(7)).toEqual([undefined, "h:3"]);
       await rm(path);
@@ -114,7 +117,7 @@ describe("the position beside the data", () => {
       expect((await looks("everysec", 9, delayed)).slice(7)).toEqual([undefined, "h:3"]);
     });
 
-    test("not while a replica writes the file anew, which may be for other data", async () => {
+    test("during an AOF rewrite on a primary, but not on a replica", async () => {
       const anew = (role: string) => (second: number) => ({
         role,
         master_link_status: "up",
@@ -129,7 +132,7 @@ describe("the position beside the data", () => {
       expect((await looks("everysec", 9, anew("master"))).at(-1)).toBe("h:3");
     });
 
-    test("not of a history that it has left", async () => {
+    test("only for the current replication id", async () => {
       const left = (second: number) => ({ master_replid: second < 3 ? "h" : "other" });
       expect((await looks("everysec", 9, left)).slice(6)).toEqual([undefined, undefined, "other:3"]);
     });

@@ -4,7 +4,7 @@ import { CfgRefused } from "#agent/databases/engines/engine.ts";
 import { optionsOf, planOptions } from "#agent/databases/engines/redis/options.ts";
 
 describe("the operator's options", () => {
-  test("get the form and the names that Redis has for them today", () => {
+  test("are normalized to current Redis names and value formats", () => {
     const cfg = { MaxMemory: 1024, appendonly: true, save: [3600, 1], "min-slaves-to-write": "1" };
     expect(optionsOf(cfg)).toEqual({
       maxmemory: "1024",
@@ -28,7 +28,7 @@ describe("the operator's options", () => {
 });
 
 describe("plan", () => {
-  test("changes what differs, and remembers the former values of all that is wanted", () => {
+  test("changes differing options and records the original values of all desired ones", () => {
     const plan = planOptions({ hz: "20", timeout: "0" }, {}, { hz: "10", timeout: "0" });
     expect(plan).toEqual({
       changes: [{ name: "hz", from: "10", to: "20" }],
@@ -36,7 +36,7 @@ describe("plan", () => {
     });
   });
 
-  test("puts back what is wanted no more, and forgets it", () => {
+  test("restores and stops tracking options that are no longer desired", () => {
     const plan = planOptions({ hz: "30" }, { hz: "10", timeout: "0" }, { hz: "20", timeout: "5" });
     expect(plan).toEqual({
       changes: [
@@ -47,13 +47,13 @@ describe("plan", () => {
     });
   });
 
-  test("an option that Redis does not have is refused; one that it has no more is forgotten", () => {
+  test("rejects an unknown option and drops a tracked one that Redis no longer has", () => {
     expect(() => planOptions({ gone: "1" }, {}, {})).toThrow(CfgRefused);
     expect(() => planOptions({ constructor: "1" }, {}, {})).toThrow(CfgRefused);
     expect(planOptions({}, { gone: "1" }, {})).toEqual({ changes: [], former: {} });
   });
 
-  test("what the driver decides can be named with the value that it has, and with no other one", () => {
+  test("accepts a driver-managed option only with its current value", () => {
     const current = { port: "6379", "replica-read-only": "yes" };
     expect(planOptions({ port: "6379", "replica-read-only": "yes" }, {}, current).changes).toEqual([]);
     expect(() => planOptions({ port: "6380" }, {}, current)).toThrow("a database keeps its address");

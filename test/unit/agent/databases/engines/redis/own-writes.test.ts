@@ -43,12 +43,12 @@ test.each<[string, Partial<Parameters<typeof ownWrites>[0]>, string, string | nu
     "old:40",
     "it has restarted, and may have writes",
   ],
-])("a former master: %s", async (_, former, from, words) => {
+])("checks a former primary for unreplicated writes: %s", async (_, former, from, words) => {
   const all = { info: MANY, start: null, sealedAt: null, ...former };
   expect(await ownWrites(all, from, async () => false)).toBe(words);
 });
 
-test("signs of life are no writes", async () => {
+test("replication heartbeats do not count as writes", async () => {
   const asked: string[] = [];
   const isIdle = async (position: string) => asked.push(position) > 0;
   expect(await ownWrites({ info: MANY, start: null, sealedAt: null }, "new:62", isIdle)).toBeNull();

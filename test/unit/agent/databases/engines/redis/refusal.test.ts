@@ -40,7 +40,7 @@ test.each<[string, readonly string[], Readonly<Record<string, string>>, string |
     null,
   ],
   ["there is no limit", ["maxmemory:0", ...FULL.slice(1), "maxmemory_policy:noeviction"], SAVES, null],
-])("why it refuses writes: %s", async (_, lines, options, word) => {
+])("determines why Redis rejects writes when %s", async (_, lines, options, word) => {
   const redis = { options: async () => options } as unknown as RedisCommands;
   const refusal = await refusalOf(redis, parseInfo(lines.join("\r\n")));
   expect(refusal?.split(" ")[0] ?? null).toBe(word);

@@ -19,7 +19,7 @@ const saidFor = (version: string, role: string) =>
     users: async () => parseUsers(USERS),
   } as unknown as RedisCommands);
 
-test("the guard is told how to end scripts that write on a sealed master: before version 7", async () => {
+test("the lease watchdog revokes scripting only on a primary older than Redis 7", async () => {
   const end = (name: string) => ["ACL", "SETUSER", name, "-@scripting"];
   for (const version of ["6.0.16", "6.2.14"])
     expect(await saidFor(version, "master")).toEqual([end("default"), end("shop")]);

@@ -7,7 +7,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { redisMemory } from "#agent/databases/engines/redis/memory.ts";
 import { prepareStart } from "#agent/databases/engines/redis/start.ts";
 
-describe("with what a Redis is started", () => {
+describe("Redis startup arguments", () => {
   let folder: string;
 
   beforeEach(async () => {
@@ -43,7 +43,7 @@ describe("with what a Redis is started", () => {
     expect(await readFile(join(folder, "redis.conf"), "utf8")).toBe(text);
   });
 
-  test("one that was open to everybody on its host stays so", async () => {
+  test("leaves a passwordless default user unchanged", async () => {
     const text = "user default on nopass ~* &* +@all\n";
     await put("redis.conf", text);
     await prepareStart(join(folder, "redis.conf"), folder, redisMemory(join(folder, "redis.json")));

@@ -12,7 +12,7 @@ const WANTED: WantedEngine = {
 };
 const SECRET_HASH = "#2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b";
 
-test("the application may do everything but administer, the replicas nothing but replicate", () => {
+test("grants the application all but admin commands, and replicas only replication", () => {
   const [shop, copier, ...others] = usersOf(WANTED);
   expect(shop).toEqual({
     name: "shop",
@@ -24,7 +24,7 @@ test("the application may do everything but administer, the replicas nothing but
 });
 
 test.each(["6.0.16", "6.2.0", "7.0.15", "10.1.0"])(
-  "version %s is told of channels if it knows them",
+  "version %s gets channel rules only if it supports them",
   (version) => {
     const rules = inWordsOf(version, usersOf(WANTED)).flatMap((user) => user.rules);
     const hasChannels = version !== "6.0.16";
@@ -32,7 +32,7 @@ test.each(["6.0.16", "6.2.0", "7.0.15", "10.1.0"])(
   },
 );
 
-test("one user may be both", () => {
+test("one user can serve both the application and replication", () => {
   const both = usersOf({ ...WANTED, replUser: WANTED.user });
   expect(both.map(({ name }) => name)).toEqual(["shop"]);
   expect(both[0]?.rules).toEqual(expect.arrayContaining(["+@all", "-@admin", "+psync"]));
@@ -44,13 +44,13 @@ test.each<[string, string, Partial<WantedEngine>]>([
   ["the name of Redis's own user", "user", { user: { name: "default", password: "secret" } }],
   ["one user with two passwords", "replUser", { replUser: { name: "shop", password: "other" } }],
   ["a set whose databases could not log in", "replUser", { replUser: null }],
-])("%s is refused, without a word of the password", (_, option, change) => {
+])("rejects %s without revealing the password", (_, option, change) => {
   const act = () => usersOf({ ...WANTED, ...change });
   expect(act).toThrow(expect.objectContaining({ name: "CfgRefused", option }));
   expect(act).not.toThrow(/secret|hidden|other/);
 });
 
-test("what Redis lists can be compared with what is wanted", () => {
+test("parses listed ACL users into the form of the desired users", () => {
   const line = `user shop on sanitize-payload ${SECRET_HASH} ~* &* +@all -@admin +role`;
   const [shop] = usersOf(WANTED);
   expect(parseUsers([line])).toEqual([shop]);
@@ -59,14 +59,14 @@ test("what Redis lists can be compared with what is wanted", () => {
   ]);
 });
 
-test("a user is the same in whatever order its rules are listed, and not with another rule or turned off", () => {
+test("user comparison ignores rule order but not extra rules or the enabled flag", () => {
   const user = { name: "copier", on: true, rules: ["-@all", "+ping", "+psync"] };
   expect(isSameUser(user, { ...user, rules: ["-@all", "+psync", "+ping"] })).toBe(true);
   expect(isSameUser(user, { ...user, rules: [...user.rules, "+get"] })).toBe(false);
   expect(isSameUser(user, { ...user, on: false })).toBe(false);
 });
 
-test("where the agent has a user of its own, the application may be the default one, with a password or without", () => {
+test("the application may use the default user if the agent has its own", () => {
   const rulesOf = (password: string) =>
     usersOf({ ...WANTED, user: { name: "default", password } }, "muster-agent")[0]?.rules;
   expect(rulesOf("secret")).toEqual([SECRET_HASH, "~*", "&*", "+@all", "-@admin", "+role"]);
@@ -81,7 +81,7 @@ test.each([
   ["6.2.6", "~* &* +@all -@admin"],
   ["7.0.15", "~* &* +@all -@admin +role"],
   ["7.2.4", "~* &* alldbs +@all -@admin +role"], // Valkey 9.1
-])("an application's user is as wanted when %s lists it so", (version, rules) => {
+])("the application user as listed by %s matches the desired one", (version, rules) => {
   const [wanted] = inWordsOf(version, usersOf(WANTED));
   const [listed] = parseUsers([`user ${wanted?.name} on sanitize-payload ${wanted?.rules[0]} ${rules}`]);
   expect(wanted !== undefined && listed !== undefined && isSameUser(wanted, listed)).toBe(true);

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 
 import { parseInfo, reportOf } from "#agent/databases/engines/redis/info.ts";
 
-test("a Valkey is known by its own version, not by that of the Redis from which it has come", () => {
+test("reports `valkey_version` instead of `redis_version` for Valkey", () => {
   const info = parseInfo(
     ["redis_version:7.2.4", "server_name:valkey", "valkey_version:8.0.1", "role:master"].join("\r\n"),
   );

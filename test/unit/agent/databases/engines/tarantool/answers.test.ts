@@ -29,14 +29,14 @@ const LOOK: Running = {
   logins: [],
 };
 
-test("equal positions are equal texts, and only positions are read", () => {
+test("serializes positions canonically and rejects malformed ones", () => {
   expect(writePosition({ "10": 1, "2": 5 })).toBe(writePosition({ "2": 5, "10": 1 }));
   expect(readPosition(writePosition({ "2": 5 }))).toEqual({ "2": 5 });
   for (const wrong of ["", "[]", "null", '{"a":1}', '{"1":-1}', '{"1":"5"}'])
     expect(() => readPosition(wrong), wrong).toThrow();
 });
 
-test("a refusal names its option, whoever knows it", () => {
+test("takes a rejected option's name from the field or the error message", () => {
   expect(readRefusal({ reason: "Incorrect value for option 'readahead': out of\n    bounds" })).toEqual({
     option: "readahead",
     reason: "out of bounds",
@@ -48,13 +48,13 @@ test("a refusal names its option, whoever knows it", () => {
   expect(readRefusal({ option: "listen", reason: "taken" })).toEqual({ option: "listen", reason: "taken" });
 });
 
-test("a database that has loaded nothing takes no writes", () => {
+test("an unconfigured or loading database does not accept writes", () => {
   const common = { version: "2.6.0", uptime: 1 };
   expect(reportOf({ ...common, status: "bare" })).toMatchObject({ configured: false, takesWrites: false });
   expect(reportOf({ ...common, status: "loading" })).toMatchObject({ configured: true, takesWrites: false });
 });
 
-test("the report has each peer that is wanted or follows, and none that was taken out", () => {
+test("reports configured and following peers, but not removed ones", () => {
   const { replication } = reportOf({
     ...LOOK,
     sources: ["copier:2@b:3301", "copier:2@never:3301"],

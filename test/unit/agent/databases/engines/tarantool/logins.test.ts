@@ -5,19 +5,19 @@ import { changedLogins, hashPassword, wantedLogins } from "#agent/databases/engi
 
 const login = (name: string, password = "secret"): Login => ({ name, password });
 
-test("a password is hashed as the engine does it", () => {
-  // What Tarantool 2.6.0 has in `_user` for the password "p".
+test("hashes passwords as Tarantool does", () => {
+  // The hash that Tarantool 2.6.0 stores in `_user` for the password "p".
   expect(hashPassword("p")).toBe("e56+7SaqUu0QwPVJ+oY/E8OeAgk=");
 });
 
-test("names that the engine has or cannot have are refused", () => {
+test("rejects reserved and invalid usernames", () => {
   for (const name of ["admin", "guest", "super", "", "a\nb", "a\u0000", "a\u2028"]) {
     expect(() => wantedLogins({ user: login(name), replUser: null }), name).toThrow(/^user: /);
     expect(() => wantedLogins({ user: null, replUser: login(name) }), name).toThrow(/^repl_user: /);
   }
 });
 
-test("only the login for replication must fit into a URI", () => {
+test("only the replication login must be URI-safe", () => {
   for (const text of ["a@b", "a:b", "a/b", "a%41", "a b", "ü"]) {
     const odd = login(text, text);
     expect(wantedLogins({ user: odd, replUser: null })).toHaveLength(1);
@@ -27,12 +27,12 @@ test("only the login for replication must fit into a URI", () => {
   expect(wantedLogins({ user: null, replUser: login(all, all) })).toHaveLength(1);
 });
 
-test("one user may serve both purposes, with one password", () => {
+test("application and replication can share a user only with the same password", () => {
   expect(wantedLogins({ user: login("a"), replUser: login("a") })).toHaveLength(2);
   expect(() => wantedLogins({ user: login("a"), replUser: login("a", "other") })).toThrow(/^repl_user: /);
 });
 
-test("a purpose has changed when its user, its password or its being there has", () => {
+test("detects added, removed and changed logins", () => {
   const logins = (user: Login | null, replUser: Login | null) => wantedLogins({ user, replUser });
   const before = logins(login("a"), login("b"));
   expect(changedLogins(before, before)).toEqual([]);

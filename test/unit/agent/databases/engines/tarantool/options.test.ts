@@ -5,7 +5,7 @@ import { checkOptions } from "#agent/databases/engines/tarantool/options.ts";
 const GIB = 1024 ** 3;
 const check = (cfg: Record<string, unknown>) => checkOptions(cfg, 4 * GIB);
 
-test("what a start would die of is refused, what is just inside is not", () => {
+test("rejects values that would crash startup and accepts boundary values", () => {
   for (const [name, inside, outside] of [
     ["memtx_memory", [32 * 1024 ** 2, 4 * GIB], [32 * 1024 ** 2 - 1, 4 * GIB + 1, "64M", true]],
     ["memtx_max_tuple_size", [1024], [1023]],
@@ -17,26 +17,26 @@ test("what a start would die of is refused, what is just inside is not", () => {
   }
 });
 
-test("what muster decides is not the operator's, by any name", () => {
+test("rejects muster-managed options and deprecated aliases", () => {
   for (const name of ["replication", "read_only", "instance_uuid", "feedback_enabled", "dont_check"])
     expect(() => check({ [name]: true })).toThrow(`${name}: muster sets this itself`);
   expect(() => check({ replication_source: "a" })).toThrow("is called replication today");
   expect(() => check({ slab_alloc_arena: 0.1 })).toThrow("is called memtx_memory today");
 });
 
-test("null and the empty text are the engine's words for nothing", () => {
+test("treats null and the empty string as unset", () => {
   expect(check({ readahead: null, custom_proc_title: "" })).toEqual([]);
 });
 
-test("a port is a text, as the engine keeps it", () => {
+test("converts a numeric `listen` port to a string", () => {
   expect(check({ listen: 3301 })).toEqual([{ name: "listen", value: "3301" }]);
 });
 
-test("what cannot be taken back comes last", () => {
+test("orders irreversible options last", () => {
   const options = check({ vinyl_memory: 1, memtx_memory: GIB, readahead: 1 });
   expect(options.map(({ name }) => name)).toEqual(["readahead", "vinyl_memory", "memtx_memory"]);
 });
 
-test("who is meant to lead is muster's to know, and none of the engine's options", () => {
+test("does not pass `replica-priority` to Tarantool", () => {
   expect(check({ "replica-priority": 0, readahead: 16_320 })).toEqual([{ name: "readahead", value: 16_320 }]);
 });

@@ -25,7 +25,7 @@ const inSet = (master: Peer, peers: readonly Peer[]): WantedEngine => ({
   replicaSet: { uuid: SET, master, peers },
 });
 
-/** A database that is as wanted. */
+/** Returns the state of a running database that matches the desired configuration. */
 function as(wanted: WantedEngine, more: Partial<Running> = {}): Running {
   const { set, options, sources } = planStart(SELF, wanted);
   const isMaster = wanted.replicaSet?.master.uuid === SELF.uuid;
@@ -57,15 +57,15 @@ function as(wanted: WantedEngine, more: Partial<Running> = {}): Running {
 
 const changes = (is: Running, wanted: WantedEngine) => planChange(SELF, is, wanted);
 
-describe("a start", () => {
-  test("leaves out the address: an error there would end the process", () => {
+describe("a start plan", () => {
+  test("keeps `listen` out of `cfg`, where an error would kill the process", () => {
     const start = planStart(SELF, { ...ALONE, cfg: { listen: 3302, readahead: 1024 } });
     expect(start.listen).toBe("3302");
     expect(start.cfg).toEqual({ ...FIXED, readahead: 1024 });
     expect(start.options).toEqual(["listen", "readahead"]);
   });
 
-  test("takes the data from the master first; only the master may begin without", () => {
+  test("lists the primary as the first source and lets only the primary bootstrap the set", () => {
     const replica = planStart(SELF, inSet(B, [C, B]));
     expect(replica.sources.map(({ uri }) => uri)).toEqual(["copier:2@b:3301", "copier:2@c:3301"]);
     expect(replica.founds).toBe(false);
@@ -74,17 +74,17 @@ describe("a start", () => {
   });
 });
 
-describe("a change", () => {
+describe("a change plan", () => {
   test.each([
     ["alone", ALONE],
     ["a master", inSet(A, [B])],
     ["a replica", inSet(B, [B, C])],
     ["with options", { ...ALONE, cfg: { readahead: 1024, listen: "3302" } }],
-  ])("is none when all is as wanted: %s", (_name, wanted) => {
+  ])("is empty in the desired state: %s", (_name, wanted) => {
     expect(changes(as(wanted), wanted).names).toEqual([]);
   });
 
-  test("brings back what the engine had when an option is wanted no more", () => {
+  test("resets options that are no longer desired", () => {
     const is = as({ ...ALONE, cfg: { readahead: 1024, listen: "3302" } });
     const { change, names } = changes(is, ALONE);
     expect(names).toEqual(["readahead", "listen"]);
@@ -95,7 +95,7 @@ describe("a change", () => {
     expect(change.names).toEqual([]);
   });
 
-  test("never opens a database that replicates, and seals one that is not the master", () => {
+  test("never makes a set member writable, and makes a non-primary read-only", () => {
     const writes = { read_only: false };
     for (const [is, wanted, seals, opens] of [
       [as(inSet(A, [B])), inSet(A, [B]), false, false],
@@ -108,7 +108,7 @@ describe("a change", () => {
       expect(changes(is, wanted).change).toMatchObject({ seals, opens });
   });
 
-  test("touches logins only where writes are taken", () => {
+  test("changes logins only on a writable database", () => {
     const user = { name: "shop", password: "new" };
     const wanted = { ...inSet(A, [B]), user };
     expect(changes(as(inSet(A, [B])), wanted).names).toEqual([]);
@@ -118,7 +118,7 @@ describe("a change", () => {
     ).toBeNull();
   });
 
-  test("lets a replica follow its master, and a master nobody once it has what it needs", () => {
+  test("points a replica at its primary and clears a primary's sources once it has caught up", () => {
     const uriOf = ({ address }: Peer) => `copier:2@${address}`;
     const replica = changes(as(ALONE), inSet(B, [C, B])).change;
     expect(replica).toMatchObject({ sources: [uriOf(B)], follows: true });
@@ -131,7 +131,7 @@ describe("a change", () => {
     expect(changeAt({ 1: 6 }, false)).toMatchObject({ sources: [], follows: false });
   });
 
-  test("wants more than half to have a write where that is promised, unless the operator asks for more", () => {
+  test("sets a majority write quorum in `safe` mode unless a larger one is configured", () => {
     const quorum = "replication_synchro_quorum";
     const promised = (others: readonly Peer[], cfg = {}): WantedEngine => {
       const wanted = inSet(A, others);
@@ -149,7 +149,7 @@ describe("a change", () => {
     expect(optionsFor(inSet(A, [B]), { is_safe: true })).toEqual([{ name: quorum, value: null }]);
   });
 
-  test("begins anew where the engine has given up, unless the data does not fit", () => {
+  test("restarts stopped replication unless the data conflicts", () => {
     const given = (message: string) =>
       as(inSet(B, [B]), { replication: [{ uuid: "b", upstream: { status: "stopped", message } }] });
     expect(changes(given("Failed to write to disk"), inSet(B, [B])).names).toEqual(["replication"]);
@@ -158,11 +158,11 @@ describe("a change", () => {
     expect(changes(given(unknown), inSet(B, [B])).names).toEqual([]);
   });
 
-  test("is none of a database that is another one", () => {
+  test("rejects a mismatched instance uuid", () => {
     expect(() => changes(as(ALONE, { uuid: "other" }), ALONE)).toThrow(/^instance_uuid: /);
   });
 
-  test("gives a set its data by the master only", () => {
+  test("lets only the primary of a new set seed it with existing data", () => {
     const other = { set_uuid: "another", read_only: false };
     const { founds } = changes(as(ALONE, { ...other, read_only: true }), inSet(A, [B])).change;
     expect(founds).toMatchObject({ uuid: SET, members: [B.uuid] });
@@ -173,7 +173,7 @@ describe("a change", () => {
   });
 });
 
-test("databases that replicate need a login and a journal; one by itself does not", () => {
+test("requires a replication login and a WAL only if there are peers", () => {
   const single = inSet(A, []);
   const pair = inSet(A, [B]);
   for (const [more, option] of [
